@@ -1,4 +1,6 @@
-"""The command line of benches/run. Each module of benches/benchmarks is a benchmark with a function `main`."""
+"""The command line of benches/run. Each module of benches/benchmarks is a benchmark with a function
+`main`.
+"""
 
 import importlib
 import pkgutil
@@ -16,7 +18,15 @@ def load(name):
 def usage():
     """Returns the help, with the first line of each benchmark's description."""
     rows = [f"  {name:15}{load(name).__doc__.splitlines()[0]}" for name in NAMES]
-    return "\n".join(["usage: benches/run NAME [OPTION...]", "", *rows, "", "`benches/run NAME --help` describes a benchmark and its options."])
+    return "\n".join(
+        [
+            "usage: benches/run NAME [OPTION...]",
+            "",
+            *rows,
+            "",
+            "`benches/run NAME --help` describes a benchmark and its options.",
+        ]
+    )
 
 
 def main():

@@ -14,9 +14,21 @@ from compat.lib.paths import TARGET
 
 def pytest_addoption(parser):
     group = parser.getgroup("compat")
-    group.addoption("--peer", action="store_true", help="test Apache Kafka instead of Ottla, to validate the checks")
-    group.addoption("--record", action="store_true", help="with --peer: update the expected output in comparisons/tools")
-    group.addoption("--keep", action="store_true", help="keep the directories and logs of the brokers even if all checks pass")
+    group.addoption(
+        "--peer",
+        action="store_true",
+        help="test Apache Kafka instead of Ottla, to validate the checks",
+    )
+    group.addoption(
+        "--record",
+        action="store_true",
+        help="with --peer: update the expected output in comparisons/tools",
+    )
+    group.addoption(
+        "--keep",
+        action="store_true",
+        help="keep the directories and logs of the brokers even if all checks pass",
+    )
 
 
 def pytest_configure(config):
@@ -28,7 +40,9 @@ def pytest_configure(config):
 
 def pytest_collection_modifyitems(config, items):
     if config.getoption("peer"):
-        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("ottla")])
+        config.hook.pytest_deselected(
+            items=[item for item in items if item.get_closest_marker("ottla")]
+        )
         items[:] = [item for item in items if not item.get_closest_marker("ottla")]
 
 
@@ -44,13 +58,17 @@ def suite(request):
 
     # Runs after the last teardown, which can fail too.
     config.add_cleanup(remove_unless_needed)
-    with closing(Suite("kafka" if config.getoption("peer") else "ottla", run_dir, config.getoption("record"))) as suite:
+    with closing(
+        Suite("kafka" if config.getoption("peer") else "ottla", run_dir, config.getoption("record"))
+    ) as suite:
         yield suite
 
 
 @pytest.fixture(scope="module")
 def module_ctx(suite, request):
-    """The context for fixtures that the checks of a module share. Its processes stop after the last check of the module."""
+    """The context for fixtures that the checks of a module share. Its processes stop after the last
+    check of the module.
+    """
     with closing(Ctx(suite, f"{request.path.parent.name}-{request.path.stem}")) as ctx:
         yield ctx
     suite.tools.close_if_clients_remain()

@@ -1,7 +1,9 @@
-"""Runs the training load of profile-guided optimization with an instrumented binary (decision 51). Usage: packaging/train BINARY
+"""Runs the training load of profile-guided optimization with an instrumented binary (decision 51).
+Usage: packaging/train BINARY
 
-The compiler optimizes the code that does not run here for size, so the load must include all work whose speed matters. Its clients are librdkafka
-and the tools in the binary. It must not use benches/driver, with which the benchmarks measure the result.
+The compiler optimizes the code that does not run here for size, so the load must include all work
+whose speed matters. Its clients are librdkafka and the tools in the binary. It must not use
+benches/driver, with which the benchmarks measure the result.
 """
 
 import itertools
@@ -29,18 +31,26 @@ CODECS = ("none", "lz4", "zstd", "snappy", "gzip")
 TIMEOUT_S = 120
 WORK_DIR = ROOT / "target/pgo"
 # Clients with a certificate are not super users, so the ACLs apply to them.
-AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true",
-              "super.users": "User:ANONYMOUS", "ssl.client.auth": "required"}
+AUTHORIZER = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found": "true",
+    "super.users": "User:ANONYMOUS",
+    "ssl.client.auth": "required",
+}
 
 
 def ottla(nodes, command):
     """Runs a command of the binary against a broker or a cluster, and returns its output."""
     words = [os.environ["OTTLA_BIN"], *command.split(), "--bootstrap-server", nodes.bootstrap]
-    return subprocess.run(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, check=True, timeout=TIMEOUT_S).stdout
+    return subprocess.run(
+        words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, check=True, timeout=TIMEOUT_S
+    ).stdout
 
 
 def stop(node):
-    """Stops a node and checks its exit code. A process writes its profile only when it exits normally."""
+    """Stops a node and checks its exit code. A process writes its profile only when it exits
+    normally.
+    """
     if code := node.stop():
         sys.exit(f"packaging/train: a node exited with code {code}; see {node.log_path}")
 
@@ -48,28 +58,47 @@ def stop(node):
 def send(producer, topic, count):
     errors = []
     for _ in range(count):
-        order = {"id": random.getrandbits(48), "items": [{"sku": random.randrange(1000), "status": "reserved"} for _ in range(random.randrange(16))]}
-        producer.produce(topic, json.dumps(order), f"customer-{random.randrange(10_000)}", headers={"source": "shop"},
-                         on_delivery=lambda error, _: error and errors.append(error))
+        order = {
+            "id": random.getrandbits(48),
+            "items": [
+                {"sku": random.randrange(1000), "status": "reserved"}
+                for _ in range(random.randrange(16))
+            ],
+        }
+        producer.produce(
+            topic,
+            json.dumps(order),
+            f"customer-{random.randrange(10_000)}",
+            headers={"source": "shop"},
+            on_delivery=lambda error, _: error and errors.append(error),
+        )
     if producer.flush(TIMEOUT_S) or errors:
         sys.exit(f"packaging/train: the records for {topic} were not acknowledged: {errors[:1]}")
 
 
 def receive(consumer, count):
     while count:
-        events = consumer.consume(count, TIMEOUT_S) or sys.exit("packaging/train: a consumer did not receive all records")
+        events = consumer.consume(count, TIMEOUT_S) or sys.exit(
+            "packaging/train: a consumer did not receive all records"
+        )
         count -= sum(not event.error() for event in events)
 
 
 def applications(client):
     """Runs producers, and a group of each protocol that follows them and commits its offsets."""
     from confluent_kafka import Consumer, Producer
+
     group = {**client, "auto.offset.reset": "earliest", "enable.auto.commit": False}
-    consumers = [Consumer({**group, "group.id": protocol, "group.protocol": protocol}) for protocol in ("classic", "consumer")]
+    consumers = [
+        Consumer({**group, "group.id": protocol, "group.protocol": protocol})
+        for protocol in ("classic", "consumer")
+    ]
     for consumer in consumers:
         consumer.subscribe(["orders"])
     for codec, acks in itertools.product(CODECS, (1, -1)):
-        producer = Producer({**client, "compression.type": codec, "acks": acks, "enable.idempotence": acks == -1})
+        producer = Producer(
+            {**client, "compression.type": codec, "acks": acks, "enable.idempotence": acks == -1}
+        )
         for count in (1, 1, 1, 5, 30) * 100 + (3000,):
             send(producer, "orders", count)
             for consumer in consumers:
@@ -80,7 +109,9 @@ def applications(client):
     for number in range(300):
         producer.begin_transaction()
         send(producer, "orders", 5)
-        producer.send_offsets_to_transaction(consumer.position(consumer.assignment()), consumer.consumer_group_metadata(), TIMEOUT_S)
+        producer.send_offsets_to_transaction(
+            consumer.position(consumer.assignment()), consumer.consumer_group_metadata(), TIMEOUT_S
+        )
         (producer.commit_transaction if number % 10 else producer.abort_transaction)(TIMEOUT_S)
     for consumer in consumers:
         receive(consumer, 270 * 5)
@@ -94,12 +125,20 @@ def tools(cluster):
     produce = "kafka-producer-perf-test --topic events --record-size 300"
     ottla(cluster, f"{produce} --num-records 300000 --throughput -1")
     ottla(cluster, f"{produce} --num-records 30000 --throughput -1 --command-property batch.size=0")
-    ottla(cluster, f"{produce} --num-records 10000 --throughput 2000 --command-property linger.ms=0")
+    ottla(
+        cluster, f"{produce} --num-records 10000 --throughput 2000 --command-property linger.ms=0"
+    )
     ottla(cluster, f"{produce} --num-records 5000 --throughput 1000 --transaction-duration-ms 1")
     ottla(cluster, "config set group/queue share.auto.offset.reset=earliest --yes")
-    ottla(cluster, "kafka-share-consumer-perf-test --topic events --group queue --num-records 100000")
+    ottla(
+        cluster, "kafka-share-consumer-perf-test --topic events --group queue --num-records 100000"
+    )
     for size_bytes in (4096, 1 << 20):
-        ottla(cluster, f"kafka-consumer-perf-test --topic events --num-records 300000 --fetch-size {size_bytes}")
+        ottla(
+            cluster,
+            "kafka-consumer-perf-test --topic events --num-records 300000 --fetch-size"
+            f" {size_bytes}",
+        )
 
 
 def replication(work_dir, is_secured):
@@ -111,9 +150,20 @@ def replication(work_dir, is_secured):
         cluster.settle("orders")
         if is_secured:
             ottla(cluster, "acl allow User:CN=node all topic:orders")
-            ottla(cluster, "quota set --client-defaults producer_byte_rate=1GiB consumer_byte_rate=1GiB request_percentage=1000")
-            client |= {"bootstrap.servers": cluster.brokers[0].tls_bootstrap, "security.protocol": "SSL", "ssl.key.location": str(work_dir / "key.pem"),
-                       **dict.fromkeys(("ssl.ca.location", "ssl.certificate.location"), str(work_dir / "certificate.pem"))}
+            ottla(
+                cluster,
+                "quota set --client-defaults producer_byte_rate=1GiB consumer_byte_rate=1GiB"
+                " request_percentage=1000",
+            )
+            client |= {
+                "bootstrap.servers": cluster.brokers[0].tls_bootstrap,
+                "security.protocol": "SSL",
+                "ssl.key.location": str(work_dir / "key.pem"),
+                **dict.fromkeys(
+                    ("ssl.ca.location", "ssl.certificate.location"),
+                    str(work_dir / "certificate.pem"),
+                ),
+            }
         applications(client)
         tools(cluster)
         cluster.create_topic("wide", 300)
@@ -125,25 +175,55 @@ def replication(work_dir, is_secured):
 
 
 def storage(stack, work_dir):
-    """Runs recompressions, a recovery, a scrub, lookups by timestamp, compactions, uploads and remote reads."""
+    """Runs recompressions, a recovery, a scrub, lookups by timestamp, compactions, uploads and
+    remote reads.
+    """
     from confluent_kafka import Producer
+
     store, (port,) = work_dir / "store", free_ports(1)
     store.mkdir()
     (store / "latency_s").write_text("0")
-    stack.callback(subprocess.Popen([sys.executable, ROOT / "benches/lib/object_store.py", store, str(port)]).kill)
-    broker = BenchBroker("ottla", work_dir / "storage", None, {
-        **minio_server.settings(f"127.0.0.1:{port}"), "log.segment.bytes": 1 << 20, "log.initial.task.delay.ms": 0, "log.cleaner.backoff.ms": 100,
-        "log.retention.check.interval.ms": 200, "remote.log.manager.task.interval.ms": 200})
+    stack.callback(
+        subprocess.Popen(
+            [sys.executable, ROOT / "benches/lib/object_store.py", store, str(port)]
+        ).kill
+    )
+    broker = BenchBroker(
+        "ottla",
+        work_dir / "storage",
+        None,
+        {
+            **minio_server.settings(f"127.0.0.1:{port}"),
+            "log.segment.bytes": 1 << 20,
+            "log.initial.task.delay.ms": 0,
+            "log.cleaner.backoff.ms": 100,
+            "log.retention.check.interval.ms": 200,
+            "remote.log.manager.task.interval.ms": 200,
+        },
+    )
     stack.callback(broker.kill9)
     broker.start()
     ottla(broker, f"topic create history {' '.join(CODECS)}")
     for codec in CODECS:
-        producer = Producer({"bootstrap.servers": broker.bootstrap, "log_level": 0, "compression.type": codec, "batch.size": 1 << 16})
+        producer = Producer(
+            {
+                "bootstrap.servers": broker.bootstrap,
+                "log_level": 0,
+                "compression.type": codec,
+                "batch.size": 1 << 16,
+            }
+        )
         for topic in (codec, "history"):
             send(producer, topic, 50_000)
     for codec in CODECS[1:]:
         ottla(broker, f"topic create recompressed-{codec} -c compression.type={codec}")
-        send(Producer({"bootstrap.servers": broker.bootstrap, "log_level": 0, "batch.size": 1 << 14}), f"recompressed-{codec}", 10_000)
+        send(
+            Producer(
+                {"bootstrap.servers": broker.bootstrap, "log_level": 0, "batch.size": 1 << 14}
+            ),
+            f"recompressed-{codec}",
+            10_000,
+        )
     broker.kill9()
     broker.start()
     ottla(broker, "scrub")
@@ -153,17 +233,25 @@ def storage(stack, work_dir):
         ottla(broker, f"config set topic/{codec} cleanup.policy=compact --yes")
         wait_until(lambda codec=codec: checkpoint.exists() and codec in checkpoint.read_text())
     ottla(broker, "config set topic/history remote.storage.enable=true local.retention.ms=1 --yes")
-    wait_until(lambda: any(topic["local_bytes"] == 0 for topic in json.loads(ottla(broker, "tier status -o json"))["topics"]))
+    wait_until(
+        lambda: any(
+            topic["local_bytes"] == 0
+            for topic in json.loads(ottla(broker, "tier status -o json"))["topics"]
+        )
+    )
     ottla(broker, "consume history --from start --exit")
     stop(broker)
 
 
 def web_console(stack, work_dir):
     from confluent_kafka import Producer
+
     console = ConsoleBroker(work_dir / "console")
     stack.callback(console.broker.kill9)
     ottla(console.broker, "topic create orders")
-    send(Producer({"bootstrap.servers": console.broker.bootstrap, "log_level": 3}), "orders", 50_000)
+    send(
+        Producer({"bootstrap.servers": console.broker.bootstrap, "log_level": 3}), "orders", 50_000
+    )
     for query in ("shipped", "value.id == 17"):
         with console.request("records/search", {"topic": "orders", "filter": query}) as response:
             response.read()
@@ -173,11 +261,24 @@ def web_console(stack, work_dir):
 
 
 def restart_with_librdkafka():
-    """Restarts this script in a virtual environment that has only librdkafka, so that a release installs no other test dependencies."""
+    """Restarts this script in a virtual environment that has only librdkafka, so that a release
+    installs no other test dependencies.
+    """
     venv = WORK_DIR / "venv"
     if Path(sys.prefix) != venv:
         subprocess.run([sys.executable, "-m", "venv", venv], check=True)
-        subprocess.run([venv / "bin/pip", "install", "--quiet", "--no-deps", "--only-binary", ":all:", "confluent-kafka==2.16.1"], check=True)
+        subprocess.run(
+            [
+                venv / "bin/pip",
+                "install",
+                "--quiet",
+                "--no-deps",
+                "--only-binary",
+                ":all:",
+                "confluent-kafka==2.16.1",
+            ],
+            check=True,
+        )
         os.execv(venv / "bin/python", [venv / "bin/python", *sys.orig_argv[1:]])
 
 
@@ -190,7 +291,10 @@ def main():
     # On SIGTERM, stop the nodes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     work_dir = Path(tempfile.mkdtemp(prefix="nodes-", dir=WORK_DIR))
-    print(f"Running the training load in {work_dir}, which keeps the logs after a failure", file=sys.stderr)
+    print(
+        f"Running the training load in {work_dir}, which keeps the logs after a failure",
+        file=sys.stderr,
+    )
     with ExitStack() as stack:
         replication(work_dir / "plaintext", is_secured=False)
         replication(work_dir / "secured", is_secured=True)

@@ -3,15 +3,18 @@
     benches/run balancing           15 GB of old records, five rounds; needs 30 GB of disk space and over an hour
     benches/run balancing --smoke   300 MB, one round; fails if a move does not end, or if its rate without clients is far too low
 
-Each run starts three combined nodes on loopback. Nodes 1 and 2 have twelve partitions whose files are not in the page cache, and
-`ottla balance run` moves a third of them to node 3. Meanwhile, a producer writes batches of 16 KB with `acks=all` to a partition on all three
-nodes, at 30 % of the highest rate that the cluster accepts.
+Each run starts three combined nodes on loopback. Nodes 1 and 2 have twelve partitions whose files
+are not in the page cache, and `ottla balance run` moves a third of them to node 3. Meanwhile, a
+producer writes batches of 16 KB with `acks=all` to a partition on all three nodes, at 30 % of the
+highest rate that the cluster accepts.
 
-The baseline is the p99 of that producer before the moves. The limit is 1.5 times the baseline, or 2 ms above it if that is more. The run without
-a throttle must exceed the limit; otherwise, the moves cannot delay producers on this machine, and the other runs prove nothing. Copy rates refer to
-the whole duration of the command. Latencies are not reliable on a busy machine.
+The baseline is the p99 of that producer before the moves. The limit is 1.5 times the baseline, or 2
+ms above it if that is more. The run without a throttle must exceed the limit; otherwise, the moves
+cannot delay producers on this machine, and the other runs prove nothing. Copy rates refer to the
+whole duration of the command. Latencies are not reliable on a busy machine.
 
-The run without clients measures the copy rate from 5 to 10 seconds after the first byte. Its rate is low enough for the moves to last that long.
+The run without clients measures the copy rate from 5 to 10 seconds after the first byte. Its rate
+is low enough for the moves to last that long.
 """
 
 import argparse
@@ -36,22 +39,49 @@ OLD_TOPICS = 12
 BATCHES = {"acks": -1, "record_bytes": 1024, "batch_records": 15}
 LOAD_SHARE = 0.3
 # Retention keeps the live partition from filling the disk.
-SETTINGS = {"ottla.scrub.enable": "false", "log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 1000}
+SETTINGS = {
+    "ottla.scrub.enable": "false",
+    "log.initial.task.delay.ms": 0,
+    "log.retention.check.interval.ms": 1000,
+}
 LIVE_CONFIG = {"retention.bytes": 1 << 29, "segment.bytes": 1 << 27, "file.delete.delay.ms": 0}
 UNTHROTTLED, IDLE = "no throttle", "fixed rate without clients"
 FIXED_MB_PER_S, SMOKE_FIXED_MB_PER_S = (12, 25, 50, 100, 200), (25,)
 
-TIMES_LIMIT = {"key": "times_limit", "unit": "x", "name": "p99 compared with the limit", "smoke": rows.NOISY}
-MEASURED = (rows.Figure("baseline_ms", "ms", name="baseline"), rows.Figure("p99_ms", "ms", name="p99"), rows.Figure("mb_per_s", "MB/s", name="copy rate"))
+TIMES_LIMIT = {
+    "key": "times_limit",
+    "unit": "x",
+    "name": "p99 compared with the limit",
+    "smoke": rows.NOISY,
+}
+MEASURED = (
+    rows.Figure("baseline_ms", "ms", name="baseline"),
+    rows.Figure("p99_ms", "ms", name="p99"),
+    rows.Figure("mb_per_s", "MB/s", name="copy rate"),
+)
 FIGURES = {
     UNTHROTTLED: (*MEASURED, rows.Figure(target=rows.Target(1, at_least=True), **TIMES_LIMIT)),
-    IDLE: (rows.Figure("percent", "% of the setting", rows.Target(90, at_least=True), name="copy rate after 5 s", smoke=rows.STEADY),),
+    IDLE: (
+        rows.Figure(
+            "percent",
+            "% of the setting",
+            rows.Target(90, at_least=True),
+            name="copy rate after 5 s",
+            smoke=rows.STEADY,
+        ),
+    ),
 }
 
 
 def create_topic(cluster, name, replicas, config):
     from confluent_kafka.admin import NewTopic
-    topic = NewTopic(name, 1, replica_assignment=[replicas], config={key: str(value) for key, value in config.items()})
+
+    topic = NewTopic(
+        name,
+        1,
+        replica_assignment=[replicas],
+        config={key: str(value) for key, value in config.items()},
+    )
     cluster.admin.create_topics([topic])[name].result()
     wait_until(lambda: cluster.leaders(name))
 
@@ -84,9 +114,26 @@ def fill_command(cluster, rate):
     """Applies the rate in bytes per second. Returns the command that fills node 3."""
     settings = {"exclude.topics": LIVE, "rate": rate}
     configs = ",".join(f"ottla.balancer.{key}={value}" for key, value in settings.items())
-    if "Completed" not in cluster.tool("kafka-configs", "--alter", "--entity-type", "brokers", "--entity-default", "--add-config", configs):
+    if "Completed" not in cluster.tool(
+        "kafka-configs",
+        "--alter",
+        "--entity-type",
+        "brokers",
+        "--entity-default",
+        "--add-config",
+        configs,
+    ):
         raise SystemExit(f"cannot set {configs}")
-    return [os.environ["OTTLA_BIN"], "balance", "run", "--to", "3", "--yes", "-b", cluster.bootstrap]
+    return [
+        os.environ["OTTLA_BIN"],
+        "balance",
+        "run",
+        "--to",
+        "3",
+        "--yes",
+        "-b",
+        cluster.bootstrap,
+    ]
 
 
 def copied_bytes(cluster):
@@ -94,27 +141,48 @@ def copied_bytes(cluster):
 
 
 def records_per_s_max(cluster, megabytes):
-    phase = drive("produce", **cluster.first_leader(), topic=LIVE, bytes=megabytes * 200_000, in_flight=5, **BATCHES)["produce"]
+    phase = drive(
+        "produce",
+        **cluster.first_leader(),
+        topic=LIVE,
+        bytes=megabytes * 200_000,
+        in_flight=5,
+        **BATCHES,
+    )["produce"]
     return phase["bytes"] / BATCHES["record_bytes"] / phase["seconds"]
 
 
 def measure_with_clients(cluster, rate, records_per_s, seconds):
     def produce_during(command):
-        return drive("produce-during", **cluster.first_leader(), topic=LIVE, rate=records_per_s, in_flight=1000, exec=command, **BATCHES)["produce-during"]
+        return drive(
+            "produce-during",
+            **cluster.first_leader(),
+            topic=LIVE,
+            rate=records_per_s,
+            in_flight=1000,
+            exec=command,
+            **BATCHES,
+        )["produce-during"]
 
     command = shlex.join(fill_command(cluster, rate))
     baseline_ms = produce_during(f"sleep {seconds}")["p99_ms"]
     phase = produce_during(command)
     if not copied_bytes(cluster):
         raise SystemExit(f"{command} has moved nothing")
-    return {"baseline_ms": baseline_ms, "p99_ms": phase["p99_ms"], "times_limit": phase["p99_ms"] / max(1.5 * baseline_ms, baseline_ms + 2),
-            "mb_per_s": copied_bytes(cluster) / 1e6 / phase["seconds"]}
+    return {
+        "baseline_ms": baseline_ms,
+        "p99_ms": phase["p99_ms"],
+        "times_limit": phase["p99_ms"] / max(1.5 * baseline_ms, baseline_ms + 2),
+        "mb_per_s": copied_bytes(cluster) / 1e6 / phase["seconds"],
+    }
 
 
 def measure_without_clients(cluster, megabytes):
     # The moves take 25 seconds.
     rate = megabytes * 1_000_000 // 3 // 25
-    with subprocess.Popen(fill_command(cluster, rate), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as command:
+    with subprocess.Popen(
+        fill_command(cluster, rate), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+    ) as command:
         try:
             wait_until(lambda: copied_bytes(cluster))
             time.sleep(5)
@@ -139,11 +207,19 @@ def measure(figures, fixed, options, run_dir):
             if name == IDLE:
                 figures.add(name, "ottla", **measure_without_clients(cluster, options.megabytes))
             else:
-                figures.add(name, "ottla", **measure_with_clients(cluster, rates[name], records_per_s, options.seconds))
+                figures.add(
+                    name,
+                    "ottla",
+                    **measure_with_clients(cluster, rates[name], records_per_s, options.seconds),
+                )
 
 
 def parse():
-    parser = argparse.ArgumentParser(prog="benches/run balancing", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="benches/run balancing",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--smoke", action="store_true")
     parser.add_argument("--rounds", type=int)
     parser.add_argument("--megabytes", type=int, help="size of the old records")
@@ -160,9 +236,15 @@ def main():
     options = parse()
     run_with_librdkafka()
     build("ottla-bench-driver", with_kafka=False)
-    fixed = {f"fixed rate of {rate} MB/s": rate * 1_000_000 for rate in (SMOKE_FIXED_MB_PER_S if options.smoke else FIXED_MB_PER_S)}
+    fixed = {
+        f"fixed rate of {rate} MB/s": rate * 1_000_000
+        for rate in (SMOKE_FIXED_MB_PER_S if options.smoke else FIXED_MB_PER_S)
+    }
     table = {**FIGURES, **dict.fromkeys(fixed, (*MEASURED, rows.Figure(**TIMES_LIMIT)))}
-    measured = [rows.Row("balancing", name, name, figures, guarantees=rows.REPLICATED) for name, figures in table.items()]
+    measured = [
+        rows.Row("balancing", name, name, figures, guarantees=rows.REPLICATED)
+        for name, figures in table.items()
+    ]
     figures, run_dir = Figures(), Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     # On SIGTERM, stop the nodes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
@@ -172,7 +254,9 @@ def main():
         shutil.rmtree(run_dir, ignore_errors=True)
     text = report.markdown(figures, measured)
     if figures.median(UNTHROTTLED, "ottla", "times_limit") <= 1:
-        text += "\nThe run without a throttle stays within the limit, so the latencies prove nothing."
+        text += (
+            "\nThe run without a throttle stays within the limit, so the latencies prove nothing."
+        )
     print(text)
     if options.write:
         Path(options.write).write_text(text + "\n")

@@ -9,7 +9,8 @@ There is one broker, and the requests are those of the browser.
 lists         Time until the complete response, for the first request and as the median of ten.
 search        Megabytes of records per second of broker CPU (user + system), to find the oldest record of a topic. The physical limit
               is a substring search over the same segment files in the page cache.
-interference  Produce latency at 1,000 records/s, alternately without and with 50 searches and 50 tails. The tails follow the producer's
+interference  Produce latency at 1,000 records/s, alternately without and with 50 searches and 50
+tails. The tails follow the producer's
               topic. The HTTP clients run on the same machine, with the lowest priority.
 """
 
@@ -32,8 +33,15 @@ from benches.lib.side_by_side import build, drive
 from compat.lib.paths import TARGET
 
 NEEDLE = "ORD-FIRST"
-LISTS = ("topics", "topics?sort=size_bytes&order=desc", "topics?sort=lag_max&order=desc", "topics?filter=t-99", "groups", "groups?sort=lag&order=desc",
-         "search?q=t-99")
+LISTS = (
+    "topics",
+    "topics?sort=size_bytes&order=desc",
+    "topics?sort=lag_max&order=desc",
+    "topics?filter=t-99",
+    "groups",
+    "groups?sort=lag&order=desc",
+    "search?q=t-99",
+)
 
 
 class Console(ConsoleBroker):
@@ -49,18 +57,37 @@ class Console(ConsoleBroker):
         return [os.environ["OTTLA_BIN"], *map(str, words), "-b", self.broker.bootstrap]
 
     def ottla(self, *words):
-        return subprocess.run(self.command(*words), check=True, capture_output=True, text=True).stdout
+        return subprocess.run(
+            self.command(*words), check=True, capture_output=True, text=True
+        ).stdout
 
     def fill(self, topic, megabytes):
         """Writes orders of about 300 bytes to six partitions. Only the first one contains NEEDLE."""
         self.ottla("topic", "create", topic, "--partitions", 6)
         self.ottla("produce", topic, json.dumps({"order": NEEDLE, "customer": {"id": -1}}))
         rng = random.Random(1)
-        orders = ({"order": f"ORD-{rng.randrange(10**9)}", "customer": {"id": rng.randrange(10**6), "country": rng.choice(["DE", "FR", "US"])},
-                   "items": [{"sku": rng.randbytes(8).hex(), "quantity": rng.randrange(9), "price": rng.randrange(9999) / 100} for _ in range(3)],
-                   "status": "PAID"} for _ in range(10_000))
+        orders = (
+            {
+                "order": f"ORD-{rng.randrange(10**9)}",
+                "customer": {"id": rng.randrange(10**6), "country": rng.choice(["DE", "FR", "US"])},
+                "items": [
+                    {
+                        "sku": rng.randbytes(8).hex(),
+                        "quantity": rng.randrange(9),
+                        "price": rng.randrange(9999) / 100,
+                    }
+                    for _ in range(3)
+                ],
+                "status": "PAID",
+            }
+            for _ in range(10_000)
+        )
         lines = "".join(json.dumps(order) + "\n" for order in orders).encode()
-        with subprocess.Popen(self.command("produce", topic, "-z", "none"), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as producer:
+        with subprocess.Popen(
+            self.command("produce", topic, "-z", "none"),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+        ) as producer:
             for _ in range(megabytes * 10**6 // len(lines)):
                 producer.stdin.write(lines)
         if producer.returncode != 0:
@@ -70,9 +97,30 @@ class Console(ConsoleBroker):
 def lists(console, options):
     topics, groups = (200, 20) if options.smoke else (10_000, 1000)
     for batch in range(10):
-        drive("create", console.broker, prefix=f"t-{batch}9", topics=topics // 10, partitions=1, fill=True)
+        drive(
+            "create",
+            console.broker,
+            prefix=f"t-{batch}9",
+            topics=topics // 10,
+            partitions=1,
+            fill=True,
+        )
     with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda n: console.ottla("group", "seek", f"g-{n}", "--to", 0, "--topic", f"t-{n % 10}9-{n // 10}", "--yes"), range(groups)))
+        list(
+            pool.map(
+                lambda n: console.ottla(
+                    "group",
+                    "seek",
+                    f"g-{n}",
+                    "--to",
+                    0,
+                    "--topic",
+                    f"t-{n % 10}9-{n // 10}",
+                    "--yes",
+                ),
+                range(groups),
+            )
+        )
     for path in LISTS:
         times_ms = []
         for _ in range(10):
@@ -80,11 +128,26 @@ def lists(console, options):
             with console.request(path) as response:
                 page = json.load(response)
             times_ms.append((time.monotonic() - begun) * 1000)
-            # One principal has written to all topics, which exceeds its share of the table of clients.
-            omissions = [omission for omission in page["omissions"] if omission["subject"] != "complete client data"]
-            if not page["items"] or omissions or page.get("total") != {"topics": topics, "groups": groups}.get(path, page.get("total")):
-                raise SystemExit(f"{path} is incomplete: {page.get('total')} rows, omissions {page['omissions']}")
-        yield f"`{path}` with {topics:,} topics and {groups:,} groups", f"{statistics.median(times_ms):.0f} ms (first request: {times_ms[0]:.0f} ms)"
+            # One principal has written to all topics, which exceeds its share of the table of
+            # clients.
+            omissions = [
+                omission
+                for omission in page["omissions"]
+                if omission["subject"] != "complete client data"
+            ]
+            if (
+                not page["items"]
+                or omissions
+                or page.get("total")
+                != {"topics": topics, "groups": groups}.get(path, page.get("total"))
+            ):
+                raise SystemExit(
+                    f"{path} is incomplete: {page.get('total')} rows, omissions {page['omissions']}"
+                )
+        yield (
+            f"`{path}` with {topics:,} topics and {groups:,} groups",
+            f"{statistics.median(times_ms):.0f} ms (first request: {times_ms[0]:.0f} ms)",
+        )
 
 
 def search(console, options):
@@ -96,15 +159,23 @@ def search(console, options):
         with open(segment, "rb", buffering=0) as file:
             while chunk := file.read(1 << 20):
                 chunk.find(b"\xff")
-    yield "physical limit: `read` and `memchr`", f"{megabytes / (time.process_time() - begun_s):.0f} MB per CPU-second"
+    yield (
+        "physical limit: `read` and `memchr`",
+        f"{megabytes / (time.process_time() - begun_s):.0f} MB per CPU-second",
+    )
     for query in (NEEDLE, "value.customer.id == -1"):
         begun_s = sum(console.broker.cpu())
         items = list(console.items("records/search", {"topic": "orders", "filter": query}))
         used_s = sum(console.broker.cpu()) - begun_s
         found = [record for item in items for record in item["records"]]
         if len(found) != 1 or not items[-1]["progress"]["is_complete"]:
-            raise SystemExit(f"the search for {query} found {len(found)} records: {items[-1]['progress']}")
-        yield f"search of {megabytes:.0f} MB for `{query}`", f"{megabytes / used_s:.0f} MB per CPU-second"
+            raise SystemExit(
+                f"the search for {query} found {len(found)} records: {items[-1]['progress']}"
+            )
+        yield (
+            f"search of {megabytes:.0f} MB for `{query}`",
+            f"{megabytes / used_s:.0f} MB per CPU-second",
+        )
 
 
 @contextmanager
@@ -123,7 +194,10 @@ def streams(console, count):
                 while not stop.is_set() and response.read1(1 << 20):
                     pass
 
-    requests = [("records/search", {"topic": "orders", "filter": NEEDLE}), ("records/tail", {"topic": "live"})] * count
+    requests = [
+        ("records/search", {"topic": "orders", "filter": NEEDLE}),
+        ("records/tail", {"topic": "live"}),
+    ] * count
     with ThreadPoolExecutor(len(requests)) as pool:
         readers = [pool.submit(read, *request) for request in requests]
         try:
@@ -141,7 +215,18 @@ def interference(console, options):
     count, rounds, seconds = (3, 1, 2) if options.smoke else (50, 3, 10)
 
     def p99_ms():
-        summary = console.ottla("bench", "produce", "--topic", "live", "--rate", 1000, "--duration", f"{seconds}s", "-o", "json")
+        summary = console.ottla(
+            "bench",
+            "produce",
+            "--topic",
+            "live",
+            "--rate",
+            1000,
+            "--duration",
+            f"{seconds}s",
+            "-o",
+            "json",
+        )
         return json.loads(summary)["latency_ms"]["p99"]
 
     idle, busy = [], []
@@ -150,13 +235,20 @@ def interference(console, options):
         with streams(console, count):
             busy.append(p99_ms())
     idle, busy = statistics.median(idle), statistics.median(busy)
-    yield f"p99 of Produce with {count} searches and {count} tails", f"{busy:.2f} ms, {busy / idle:.1f} times that without them ({idle:.2f} ms)"
+    yield (
+        f"p99 of Produce with {count} searches and {count} tails",
+        f"{busy:.2f} ms, {busy / idle:.1f} times that without them ({idle:.2f} ms)",
+    )
     yield "RSS afterwards", f"{console.broker.rss_mb():.0f} MB"
 
 
 def main():
     parts = {part.__name__: part for part in (lists, search, interference)}
-    parser = argparse.ArgumentParser(prog="benches/run console", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="benches/run console",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--smoke", action="store_true")
     parser.add_argument("--only", action="append", choices=parts)
     options = parser.parse_args()

@@ -5,12 +5,14 @@
     benches/run count --only TEXT counts only the workloads whose name contains TEXT, for example "fetch"; the others only create records
     benches/run count --keep DIR  keeps the files of callgrind, one per workload; `callgrind_annotate FILE` lists the functions
 
-Instruction counts reveal regressions of a few percent even on a busy machine. The broker is built with the profile `release` and runs with one worker thread, and one client
-sends one request at a time. All instructions of the broker process are counted, but not the kernel's. Runs differ by less than one percent,
-except when a large request arrives in a different number of reads. Workloads that exceed the limit are therefore counted again, and the
-lowest count is used.
+Instruction counts reveal regressions of a few percent even on a busy machine. The broker is built
+with the profile `release` and runs with one worker thread, and one client sends one request at a
+time. All instructions of the broker process are counted, but not the kernel's. Runs differ by less
+than one percent, except when a large request arrives in a different number of reads. Workloads that
+exceed the limit are therefore counted again, and the lowest count is used.
 
-The counts depend on the compiler and the C library, whose versions are stored with them. Renew the file after an upgrade.
+The counts depend on the compiler and the C library, whose versions are stored with them. Renew the
+file after an upgrade.
 """
 
 import argparse
@@ -58,7 +60,12 @@ class Work:
 
 
 def produce(name, topic, requests, batch_records, record_bytes=1024, **options):
-    options = {"batch_records": batch_records, "record_bytes": record_bytes, "in_flight": 1, **options}
+    options = {
+        "batch_records": batch_records,
+        "record_bytes": record_bytes,
+        "in_flight": 1,
+        **options,
+    }
     return Work(name, topic, requests, batch_records * record_bytes, options)
 
 
@@ -79,7 +86,9 @@ WORKS = [
 
 
 def count(work_dir, keep, only):
-    """Instructions per request, by workload. A fetch reads what the produce workload with the same topic has written."""
+    """Instructions per request, by workload. A fetch reads what the produce workload with the same
+    topic has written.
+    """
     broker = CountedBroker("ottla", work_dir, None, overrides=QUIET)
     broker.env = {"TOKIO_WORKER_THREADS": "1"}
     counted, parts = {}, 0
@@ -100,7 +109,9 @@ def count(work_dir, keep, only):
             parts += 2
             counted[work.name] = round(instructions / operations)
             if keep:
-                shutil.copy(path, keep / f"{work.name.replace(' ', '-').replace(',', '')}.callgrind")
+                shutil.copy(
+                    path, keep / f"{work.name.replace(' ', '-').replace(',', '')}.callgrind"
+                )
     finally:
         broker.stop()
     return counted
@@ -121,8 +132,15 @@ def count_until_good(work_dir, keep, stored, only):
 
 def made_with():
     def first_line(*command):
-        return subprocess.run(command, capture_output=True, text=True, check=True, cwd=ROOT).stdout.splitlines()[0]
-    return {"rustc": first_line("rustc", "--version"), "valgrind": first_line("valgrind", "--version"), "libc": " ".join(os.confstr("CS_GNU_LIBC_VERSION").split())}
+        return subprocess.run(
+            command, capture_output=True, text=True, check=True, cwd=ROOT
+        ).stdout.splitlines()[0]
+
+    return {
+        "rustc": first_line("rustc", "--version"),
+        "valgrind": first_line("valgrind", "--version"),
+        "libc": " ".join(os.confstr("CS_GNU_LIBC_VERSION").split()),
+    }
 
 
 def compare(stored, counted):
@@ -147,15 +165,25 @@ def report(stored, counted):
     for line in bad:
         print(f"regression: {line}")
     if bad:
-        print("benches/run count --keep DIR shows where; if it is meant, benches/run count --renew stores it")
+        print(
+            "benches/run count --keep DIR shows where; if it is meant, benches/run count --renew"
+            " stores it"
+        )
         for key, value in made.items():
             if stored["made_with"].get(key) != value:
-                print(f"the stored figures were made with {stored['made_with'].get(key)}, these with {value}: that may be why")
+                print(
+                    f"the stored figures were made with {stored['made_with'].get(key)}, these with"
+                    f" {value}: that may be why"
+                )
     return 1 if bad else 0
 
 
 def parse():
-    parser = argparse.ArgumentParser(prog="benches/run count", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="benches/run count",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--renew", action="store_true")
     parser.add_argument("--only", default="", metavar="TEXT")
     parser.add_argument("--keep", type=Path, metavar="DIR")
@@ -176,11 +204,15 @@ def main():
     work_dir = Path(tempfile.mkdtemp(prefix="count-", dir=TARGET))
     stored = json.loads(STORED.read_text())
     try:
-        counted = count_until_good(work_dir, options.keep, {} if options.renew else stored["instructions"], options.only)
+        counted = count_until_good(
+            work_dir, options.keep, {} if options.renew else stored["instructions"], options.only
+        )
     finally:
         shutil.rmtree(work_dir, ignore_errors=True)
     if options.renew:
-        STORED.write_text(json.dumps({"made_with": made_with(), "instructions": counted}, indent=2) + "\n")
+        STORED.write_text(
+            json.dumps({"made_with": made_with(), "instructions": counted}, indent=2) + "\n"
+        )
         print(STORED.read_text(), end="")
         return 0
     return report(stored, counted)

@@ -1,12 +1,15 @@
-"""How long clients wait when a node fails or a leader moves, with Ottla and with Apache Kafka 4.4.0.
+"""How long clients wait when a node fails or a leader moves, with Ottla and with Apache Kafka
+4.4.0.
 
     benches/run failover                            every scenario, with both brokers and both clients; takes about 20 minutes
     benches/run failover --rounds 3 --broker ottla --scenario leader
     benches/run failover --rounds 20 --broker ottla --scenario stop --client librdkafka -X retry.backoff.ms=20 --new-clients --partitions 1 --limit-ms 200
 
-Three combined nodes with default timeouts, replication factor 3 and `min.insync.replicas=2`. A client writes to each of three partitions every
-5 ms with `acks=all`, commits transactions, or commits offsets. A figure is the longest time without an acknowledgement from the affected
-partition or coordinator. With `--partitions`, a failed node can lead several partitions, and the slowest one counts.
+Three combined nodes with default timeouts, replication factor 3 and `min.insync.replicas=2`. A
+client writes to each of three partitions every 5 ms with `acks=all`, commits transactions, or
+commits offsets. A figure is the longest time without an acknowledgement from the affected partition
+or coordinator. With `--partitions`, a failed node can lead several partitions, and the slowest one
+counts.
 
     leader        kill -9 of the leader of the partition
     controller    kill -9 of the leader of the partition, which is also the active controller
@@ -57,7 +60,9 @@ def terminate(cluster, _partition, node, signal_number):
 @contextmanager
 def move_leader(cluster, partition, node, keeps_replica):
     replicas = cluster.assignment(partition)
-    cluster.reassign(TOPIC, partition, replicas[1:] + replicas[:1] if keeps_replica else replicas[1:])
+    cluster.reassign(
+        TOPIC, partition, replicas[1:] + replicas[:1] if keeps_replica else replicas[1:]
+    )
     if keeps_replica:
         cluster.elect_preferred_leaders()
     wait_until(lambda: cluster.partitions(TOPIC)[partition].leader != node.id)
@@ -79,7 +84,14 @@ class Scenario:
         if self.topic != TOPIC:
             return 0
         # With a single partition there is no choice.
-        return next((partition for partition, leader in leaders.items() if (leader == controller_id) == self.affects_controller), 0)
+        return next(
+            (
+                partition
+                for partition, leader in leaders.items()
+                if (leader == controller_id) == self.affects_controller
+            ),
+            0,
+        )
 
     def affected_partitions(self, leaders, chosen):
         if self.event.func is move_leader:
@@ -93,7 +105,11 @@ SCENARIOS = {
     "transactions": Scenario(workload="transactions", topic="__transaction_state"),
     "commits": Scenario(workload="commits", topic="__consumer_offsets"),
     "freeze": Scenario(partial(terminate, signal_number=signal.SIGSTOP), request_timeout_ms=1000),
-    "freeze-active": Scenario(partial(terminate, signal_number=signal.SIGSTOP), affects_controller=True, request_timeout_ms=1000),
+    "freeze-active": Scenario(
+        partial(terminate, signal_number=signal.SIGSTOP),
+        affects_controller=True,
+        request_timeout_ms=1000,
+    ),
     "stop": Scenario(partial(terminate, signal_number=signal.SIGTERM)),
     "election": Scenario(partial(move_leader, keeps_replica=True)),
     "reassignment": Scenario(partial(move_leader, keeps_replica=False)),
@@ -101,13 +117,21 @@ SCENARIOS = {
 
 
 def measure(cluster, scenario, options, rounds):
-    """Returns the interruptions of each client in milliseconds, one per round. All clients observe the same events."""
+    """Returns the interruptions of each client in milliseconds, one per round. All clients observe
+    the same events.
+    """
     results = []
     for events in [1] * rounds if options.new_clients else [rounds]:
         # A new client must not connect to a leader that `settle` replaces.
         cluster.settle(TOPIC)
         with ExitStack() as cleanup:
-            settings = (scenario.workload, cluster.bootstrap, options.partitions, options.request_timeout_ms or scenario.request_timeout_ms, dict(options.librdkafka))
+            settings = (
+                scenario.workload,
+                cluster.bootstrap,
+                options.partitions,
+                options.request_timeout_ms or scenario.request_timeout_ms,
+                dict(options.librdkafka),
+            )
             clients = [CLIENTS[name](*settings) for name in options.client]
             for client in clients:
                 client.start()
@@ -128,7 +152,10 @@ def interruptions_ms(cluster, clients, scenario):
     with scenario.event(cluster, partition, cluster[leaders[partition]]):
         observe(clients)
         affected = scenario.affected_partitions(leaders, partition)
-        return [max(client.longest_gap_ms(partition, since) for partition in affected) for client in clients]
+        return [
+            max(client.longest_gap_ms(partition, since) for partition in affected)
+            for client in clients
+        ]
 
 
 def observe(clients):
@@ -146,26 +173,69 @@ def run_scenarios(kind, options, work_dir, tools):
         if options.idle_partitions:
             cluster.create_topic("idle", options.idle_partitions)
         for name in options.scenario or SCENARIOS:
-            for client, gaps in zip(options.client, measure(cluster, SCENARIOS[name], options, rounds), strict=False):
-                print(f"{kind:8}{name:14}{client:12}{statistics.median(gaps):7.0f} ms{max(gaps):7.0f} ms", flush=True)
+            for client, gaps in zip(
+                options.client, measure(cluster, SCENARIOS[name], options, rounds), strict=False
+            ):
+                print(
+                    f"{kind:8}{name:14}{client:12}{statistics.median(gaps):7.0f}"
+                    f" ms{max(gaps):7.0f} ms",
+                    flush=True,
+                )
                 longest_ms = max(longest_ms, *gaps)
     return longest_ms
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="benches/run failover", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="benches/run failover",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--rounds", type=int, default=10, help="events per scenario with Ottla")
-    parser.add_argument("--kafka-rounds", type=int, default=3, help="events per scenario with Apache Kafka, where each takes up to half a minute")
+    parser.add_argument(
+        "--kafka-rounds",
+        type=int,
+        default=3,
+        help="events per scenario with Apache Kafka, where each takes up to half a minute",
+    )
     parser.add_argument("--broker", choices=KINDS, action="append")
     parser.add_argument("--scenario", choices=SCENARIOS, action="append")
     parser.add_argument("--client", choices=CLIENTS, action="append")
     parser.add_argument("--partitions", type=int, default=3)
-    parser.add_argument("--idle-partitions", type=int, default=0, help="partitions of another topic, whose leaders move too")
-    parser.add_argument("--new-clients", action="store_true", help="start new clients for each event, so that they are connected only to the leaders")
-    parser.add_argument("-X", dest="librdkafka", metavar="KEY=VALUE", type=lambda text: text.split("=", 1), action="append", default=[], help="setting of librdkafka")
-    parser.add_argument("--override", metavar="KEY=VALUE", type=lambda text: text.split("=", 1), action="append", default=[], help="setting of the nodes")
-    parser.add_argument("--request-timeout-ms", type=int, help="request timeout of the clients in all scenarios")
-    parser.add_argument("--limit-ms", type=float, default=float("inf"), help="fail if an interruption is longer")
+    parser.add_argument(
+        "--idle-partitions",
+        type=int,
+        default=0,
+        help="partitions of another topic, whose leaders move too",
+    )
+    parser.add_argument(
+        "--new-clients",
+        action="store_true",
+        help="start new clients for each event, so that they are connected only to the leaders",
+    )
+    parser.add_argument(
+        "-X",
+        dest="librdkafka",
+        metavar="KEY=VALUE",
+        type=lambda text: text.split("=", 1),
+        action="append",
+        default=[],
+        help="setting of librdkafka",
+    )
+    parser.add_argument(
+        "--override",
+        metavar="KEY=VALUE",
+        type=lambda text: text.split("=", 1),
+        action="append",
+        default=[],
+        help="setting of the nodes",
+    )
+    parser.add_argument(
+        "--request-timeout-ms", type=int, help="request timeout of the clients in all scenarios"
+    )
+    parser.add_argument(
+        "--limit-ms", type=float, default=float("inf"), help="fail if an interruption is longer"
+    )
     options = parser.parse_args()
     options.client = options.client or list(CLIENTS)
     run_with_librdkafka()
@@ -176,9 +246,13 @@ def main():
     tools = ToolJvm(work_dir)
     print(f"{'':34}{'median':>10}{'longest':>10}", flush=True)
     try:
-        longest_ms = max(run_scenarios(kind, options, work_dir / kind, tools) for kind in options.broker or KINDS)
+        longest_ms = max(
+            run_scenarios(kind, options, work_dir / kind, tools) for kind in options.broker or KINDS
+        )
     finally:
         tools.close()
         shutil.rmtree(work_dir, ignore_errors=True)
     if longest_ms > options.limit_ms:
-        sys.exit(f"an interruption of {longest_ms:.0f} ms exceeds the limit of {options.limit_ms:.0f} ms")
+        sys.exit(
+            f"an interruption of {longest_ms:.0f} ms exceeds the limit of {options.limit_ms:.0f} ms"
+        )

@@ -5,13 +5,16 @@
 
 Three combined nodes on loopback. The large partition has two replicas, and batches of 16 KB.
 
-Repair: the leader is stopped, one bit in the middle of a closed segment is flipped, and the leader starts again. The time is measured from the
-start of a consumer at that offset, which makes the leader find the damage, until the consumer has the record and the leader has replaced the
-segment. Bytes written are those of the leader's process.
+Repair: the leader is stopped, one bit in the middle of a closed segment is flipped, and the leader
+starts again. The time is measured from the start of a consumer at that offset, which makes the
+leader find the damage, until the consumer has the record and the leader has replaced the segment.
+Bytes written are those of the leader's process.
 
-Scrubber: the cluster restarts without the scrubber, with its default settings, and with the highest rate that the default settings allow,
-which applies to log directories of 14 TiB and more. Meanwhile, a producer writes 1,000 records per second with `acks=all` to another
-partition of the same leader. CPU is what the leader uses at rest beyond its use without the scrubber. Latencies are not reliable on a busy machine.
+Scrubber: the cluster restarts without the scrubber, with its default settings, and with the highest
+rate that the default settings allow, which applies to log directories of 14 TiB and more.
+Meanwhile, a producer writes 1,000 records per second with `acks=all` to another partition of the
+same leader. CPU is what the leader uses at rest beyond its use without the scrubber. Latencies are
+not reliable on a busy machine.
 """
 
 import argparse
@@ -39,35 +42,63 @@ from compat.lib.ports import free_ports
 LARGE, LIVE = "large", "live"
 BATCHES = {"acks": -1, "record_bytes": 1024, "batch_records": 15, "in_flight": 5}
 RECORDS_PER_S = 1000
-SINGLE = {"acks": -1, "record_bytes": 100, "batch_records": 1, "in_flight": 1000, "rate": RECORDS_PER_S}
+SINGLE = {
+    "acks": -1,
+    "record_bytes": 100,
+    "batch_records": 1,
+    "in_flight": 1000,
+    "rate": RECORDS_PER_S,
+}
 WEEK_MS = 7 * 24 * 3600 * 1000
 BYTES_PER_S_MAX = 50 << 20
 OFF = "without the scrubber"
 SCRUBBERS = {
     OFF: {"ottla.scrub.enable": "false"},
-    "scrubber with default settings": {"ottla.scrub.enable": "true", "ottla.scrub.interval.ms": WEEK_MS},
-    "scrubber at its highest default rate": {"ottla.scrub.enable": "true", "ottla.scrub.interval.ms": None},
+    "scrubber with default settings": {
+        "ottla.scrub.enable": "true",
+        "ottla.scrub.interval.ms": WEEK_MS,
+    },
+    "scrubber at its highest default rate": {
+        "ottla.scrub.enable": "true",
+        "ottla.scrub.interval.ms": None,
+    },
 }
 
-REPAIRED = (rows.Figure("seconds", "s", rows.at_most(5), name="from discovery to repair"),
-            rows.Figure("fetched", "segments", rows.at_most(1), name="fetched", smoke=1),
-            rows.Figure("fetched_kb", "KB", name="fetched"),
-            rows.Figure("written", "segments", rows.at_most(1.01), name="written, with indexes", smoke=1.1))
-SCRUBBED = (rows.Figure("cpu_percent", "% of a core", rows.at_most(2), name="CPU"),
-            rows.Figure("times_p99", "x", rows.at_most(1.1), name="p99 of Produce compared with no scrubber", smoke=rows.NOISY))
+REPAIRED = (
+    rows.Figure("seconds", "s", rows.at_most(5), name="from discovery to repair"),
+    rows.Figure("fetched", "segments", rows.at_most(1), name="fetched", smoke=1),
+    rows.Figure("fetched_kb", "KB", name="fetched"),
+    rows.Figure("written", "segments", rows.at_most(1.01), name="written, with indexes", smoke=1.1),
+)
+SCRUBBED = (
+    rows.Figure("cpu_percent", "% of a core", rows.at_most(2), name="CPU"),
+    rows.Figure(
+        "times_p99",
+        "x",
+        rows.at_most(1.1),
+        name="p99 of Produce compared with no scrubber",
+        smoke=rows.NOISY,
+    ),
+)
 
 
 def metric(leader, name):
-    with urllib.request.urlopen(f"http://{leader.overrides['ottla.metrics.listeners']}/metrics", timeout=30) as response:
+    with urllib.request.urlopen(
+        f"http://{leader.overrides['ottla.metrics.listeners']}/metrics", timeout=30
+    ) as response:
         return float(re.search(rf"^{name} (\S+)$", response.read().decode(), re.MULTILINE)[1])
 
 
 def written_bytes(node):
-    return int(re.search(r"^write_bytes: (\d+)", Path(f"/proc/{node.pid}/io").read_text(), re.MULTILINE)[1])
+    return int(
+        re.search(r"^write_bytes: (\d+)", Path(f"/proc/{node.pid}/io").read_text(), re.MULTILINE)[1]
+    )
 
 
 def restart(cluster, settings, while_stopped=lambda: None):
-    """Restarts the brokers of the large partition one by one. `while_stopped` runs while its leader is down."""
+    """Restarts the brokers of the large partition one by one. `while_stopped` runs while its leader
+    is down.
+    """
     for node in reversed(cluster.brokers[:2]):
         node.stop()
         (node.data_dir / "scrub-checkpoint").unlink(missing_ok=True)
@@ -97,19 +128,43 @@ def measure_repair(figures, name, cluster):
     original = checksum(segment)
     restart(cluster, SCRUBBERS[OFF], lambda: offsets.append(flip_bit(segment)))
     start, before_bytes = time.monotonic(), written_bytes(leader)
-    consume = [environ["OTTLA_BIN"], "consume", LARGE, "-b", leader.bootstrap, "-p", "0", "--from", str(offsets[0]), "-c", "1"]
+    consume = [
+        environ["OTTLA_BIN"],
+        "consume",
+        LARGE,
+        "-b",
+        leader.bootstrap,
+        "-p",
+        "0",
+        "--from",
+        str(offsets[0]),
+        "-c",
+        "1",
+    ]
     subprocess.run(consume, check=True, stdout=subprocess.DEVNULL, timeout=300)
     wait_until(lambda: metric(leader, "ottla_log_repaired_segments_total"))
     seconds, written = time.monotonic() - start, written_bytes(leader) - before_bytes
-    fetched, size_bytes = metric(leader, "ottla_log_repair_fetched_bytes_total"), segment.stat().st_size
+    fetched, size_bytes = (
+        metric(leader, "ottla_log_repair_fetched_bytes_total"),
+        segment.stat().st_size,
+    )
     if checksum(segment) != original:
         raise SystemExit(f"{segment} differs from the original after the repair")
-    figures.add(name, "ottla", seconds=seconds, fetched=fetched / size_bytes, fetched_kb=fetched / 1000, written=written / size_bytes)
+    figures.add(
+        name,
+        "ottla",
+        seconds=seconds,
+        fetched=fetched / size_bytes,
+        fetched_kb=fetched / 1000,
+        written=written / size_bytes,
+    )
 
 
 def checksum(path):
     with path.open("rb") as file:
-        return functools.reduce(lambda crc, chunk: zlib.crc32(chunk, crc), iter(lambda: file.read(1 << 20), b""), 0)
+        return functools.reduce(
+            lambda crc, chunk: zlib.crc32(chunk, crc), iter(lambda: file.read(1 << 20), b""), 0
+        )
 
 
 def measure_scrubber(cluster, settings, seconds):
@@ -120,21 +175,37 @@ def measure_scrubber(cluster, settings, seconds):
     time.sleep(seconds)
     cpu_percent = 100 * (sum(leader.cpu()) - before_s) / (time.monotonic() - start)
     size_bytes = int(RECORDS_PER_S * seconds * SINGLE["record_bytes"])
-    p99_ms = drive("produce", **cluster.first_leader(), topic=LIVE, bytes=size_bytes, **SINGLE)["produce"]["p99_ms"]
-    mb_per_s = (metric(leader, "ottla_scrub_read_bytes_total") - before_bytes) / 1e6 / (time.monotonic() - start)
+    p99_ms = drive("produce", **cluster.first_leader(), topic=LIVE, bytes=size_bytes, **SINGLE)[
+        "produce"
+    ]["p99_ms"]
+    mb_per_s = (
+        (metric(leader, "ottla_scrub_read_bytes_total") - before_bytes)
+        / 1e6
+        / (time.monotonic() - start)
+    )
     if bool(mb_per_s) != (settings["ottla.scrub.enable"] == "true"):
         raise SystemExit(f"the scrubber has read {mb_per_s} MB/s with {settings}")
     return {"cpu_percent": cpu_percent, "p99_ms": p99_ms, "mb_per_s": mb_per_s}
 
 
 def measure(figures, repair_row, options, work_dir):
-    settings = {"log.initial.task.delay.ms": 0, "log.segment.bytes": min(1 << 30, options.megabytes * 250_000), **SCRUBBERS[OFF]}
+    settings = {
+        "log.initial.task.delay.ms": 0,
+        "log.segment.bytes": min(1 << 30, options.megabytes * 250_000),
+        **SCRUBBERS[OFF],
+    }
     with closing(BenchCluster("ottla", work_dir, None, settings)) as cluster:
         cluster.brokers[0].overrides["ottla.metrics.listeners"] = f"127.0.0.1:{free_ports(1)[0]}"
         for topic, replicas in ((LARGE, 2), (LIVE, 3)):
             cluster.create_topic(topic, 1, replicas)
             cluster.settle(topic)
-        drive("produce", **cluster.first_leader(), topic=LARGE, bytes=options.megabytes * 1_000_000, **BATCHES)
+        drive(
+            "produce",
+            **cluster.first_leader(),
+            topic=LARGE,
+            bytes=options.megabytes * 1_000_000,
+            **BATCHES,
+        )
         # A pass is spread over half of the interval.
         fastest_ms = 2000 * options.megabytes * 1_000_000 // BYTES_PER_S_MAX
         runs = {}
@@ -143,13 +214,25 @@ def measure(figures, repair_row, options, work_dir):
             runs[number, name] = measure_scrubber(cluster, scrubber, options.seconds)
         for (number, name), run in runs.items():
             off = runs[number, OFF]
-            figures.add(name, "ottla", **{**run, "cpu_percent": max(run["cpu_percent"] - off["cpu_percent"], 0), "times_p99": run["p99_ms"] / off["p99_ms"]})
+            figures.add(
+                name,
+                "ottla",
+                **{
+                    **run,
+                    "cpu_percent": max(run["cpu_percent"] - off["cpu_percent"], 0),
+                    "times_p99": run["p99_ms"] / off["p99_ms"],
+                },
+            )
         for _ in range(options.rounds):
             measure_repair(figures, repair_row, cluster)
 
 
 def parse():
-    parser = argparse.ArgumentParser(prog="benches/run repair", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="benches/run repair",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--smoke", action="store_true")
     parser.add_argument("--rounds", type=int)
     parser.add_argument("--megabytes", type=int, help="size of the large partition")
@@ -167,8 +250,13 @@ def main():
     run_with_librdkafka()
     build("ottla-bench-driver", with_kafka=False)
     repair_row = f"one damaged batch in {rows.size(options.megabytes)}"
-    measured = [rows.Row("repair", name, name, figures, guarantees=rows.REPLICATED, also=also) for name, figures, also in (
-        (repair_row, REPAIRED, ()), *((name, SCRUBBED, ("mb_per_s", "p99_ms")) for name in SCRUBBERS if name != OFF))]
+    measured = [
+        rows.Row("repair", name, name, figures, guarantees=rows.REPLICATED, also=also)
+        for name, figures, also in (
+            (repair_row, REPAIRED, ()),
+            *((name, SCRUBBED, ("mb_per_s", "p99_ms")) for name in SCRUBBERS if name != OFF),
+        )
+    ]
     figures, run_dir = Figures(), Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     # On SIGTERM, stop the nodes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))

@@ -1,25 +1,32 @@
 """The cost of replication, compared with Apache Kafka 4.4.0 and with the floor.
 
-All are measured in the same run: same machine, same settings, same clients, alternating runs, medians.
+All are measured in the same run: same machine, same settings, same clients, alternating runs,
+medians.
 
     benches/run replication                     every row, three rounds
     benches/run replication --smoke             under a minute, without Apache Kafka; fails on large regressions of broker CPU
     benches/run replication --only latency      rows whose names contain the text; may be repeated
     benches/run replication --broker ottla      without Apache Kafka
 
-Three combined nodes on loopback with default timeouts, replication factor 3, `min.insync.replicas=2`, and producers with `acks=all`. The clients
-write to one partition. CPU is that of all three nodes (user + system) without what they use at rest, which would otherwise count more on a busy
-machine, where a run takes longer. Times are not reliable there. The CPU per request at a fixed rate is lower there, because nodes handle late requests
-together. Batches have the default `batch.size` of librdkafka (1 MB) or of the Java producer (16 KB), with five requests in flight. At a fixed
-rate, every request has one record, and latencies are measured from the time when the request was due.
+Three combined nodes on loopback with default timeouts, replication factor 3,
+`min.insync.replicas=2`, and producers with `acks=all`. The clients write to one partition. CPU is
+that of all three nodes (user + system) without what they use at rest, which would otherwise count
+more on a busy machine, where a run takes longer. Times are not reliable there. The CPU per request
+at a fixed rate is lower there, because nodes handle late requests together. Batches have the
+default `batch.size` of librdkafka (1 MB) or of the Java producer (16 KB), with five requests in
+flight. At a fixed rate, every request has one record, and latencies are measured from the time when
+the request was due.
 
-The floor is three processes without a protocol (benches/driver/src/floor/replicated.rs). The leader appends each request to a file, sends it to
-two followers that do the same, and answers when both have responded.
+The floor is three processes without a protocol (benches/driver/src/floor/replicated.rs). The leader
+appends each request to a file, sends it to two followers that do the same, and answers when both
+have responded.
 
-For the catch-up, a follower is stopped, and starts again after records were written. The figures describe the time from its first fetched record
-to its last one. Meanwhile, a producer writes 1,000 records per second to another partition of the same leader.
+For the catch-up, a follower is stopped, and starts again after records were written. The figures
+describe the time from its first fetched record to its last one. Meanwhile, a producer writes 1,000
+records per second to another partition of the same leader.
 
-The rows with TLS and with 4,000 partitions are described in benches/lib/replicated_tls.py and replicated_partitions.py.
+The rows with TLS and with 4,000 partitions are described in benches/lib/replicated_tls.py and
+replicated_partitions.py.
 """
 
 import argparse
@@ -47,14 +54,27 @@ FLOOR = "recv, crc32c, pwritev in three processes"
 WARM_UPS = {"kafka": 8, "ottla": 1}
 
 CPU = rows.Figure("cpu", rows.CPU, rows.at_most(1.5, "floor"), smoke=rows.STEADY)
-LATENCIES = tuple(rows.Figure(f"{key}_ms", "ms", name=key, smoke=rows.NOISY) for key in ("p50", "p99", "max"))
-TIMES_SINGLE = rows.Figure("times_single", "x", rows.at_most(3), name="p99 compared with one replica", smoke=rows.NOISY)
+LATENCIES = tuple(
+    rows.Figure(f"{key}_ms", "ms", name=key, smoke=rows.NOISY) for key in ("p50", "p99", "max")
+)
+TIMES_SINGLE = rows.Figure(
+    "times_single", "x", rows.at_most(3), name="p99 compared with one replica", smoke=rows.NOISY
+)
 # Rows that need a cluster of their own, by `Row.part`.
 PARTS = {"tls": replicated_tls, "partitions": replicated_partitions}
 
 
 def produced(record_bytes, batch_records, share):
-    return rows.Work("produce", share, options={**ACKS_ALL, "record_bytes": record_bytes, "batch_records": batch_records, "in_flight": 5})
+    return rows.Work(
+        "produce",
+        share,
+        options={
+            **ACKS_ALL,
+            "record_bytes": record_bytes,
+            "batch_records": batch_records,
+            "in_flight": 5,
+        },
+    )
 
 
 def row(key, name, figures, **options):
@@ -62,18 +82,70 @@ def row(key, name, figures, **options):
 
 
 def all_rows(megabytes):
-    at_rate = (rows.Figure("us_per_request", rows.US_PER_RECORD, rows.at_most(1.5, "floor"), name="CPU", smoke=rows.STEADY), *LATENCIES, TIMES_SINGLE)
+    at_rate = (
+        rows.Figure(
+            "us_per_request",
+            rows.US_PER_RECORD,
+            rows.at_most(1.5, "floor"),
+            name="CPU",
+            smoke=rows.STEADY,
+        ),
+        *LATENCIES,
+        TIMES_SINGLE,
+    )
     return [
-        row("produce-large", "produce 1 KiB, requests of 1 MB", (CPU,), floor=FLOOR, also=("user", "system", "mb_per_s"), work=produced(1024, 950, 1),
-            in_smoke=False),
-        row("produce-1024", "produce 1 KiB, requests of 16 KB", (CPU,), floor=FLOOR, also=("user", "system", "mb_per_s"), work=produced(1024, 15, 1)),
-        row("produce-100", "produce 100 B, requests of 16 KB", (CPU,), floor=FLOOR, also=("user", "system", "mb_per_s"), work=produced(100, 150, 0.5)),
-        *(row(f"rate-{rate}", f"latency of {rate:,} requests/s of one record of 100 B", at_rate, floor=FLOOR, work=rows.Work("produce", records_per_s=rate, options=SINGLE))
-          for rate in (500, 3000)),
-        row("rest", "at rest, per second", (rows.Figure("cpu_ms", "ms of CPU", smoke=rows.STEADY),), also=("rss_mb",)),
-        row("catch-up", f"catch-up of a follower that lacks {rows.size(megabytes)}",
-            (rows.Figure("mb_per_s", "MB/s", smoke=rows.NOISY, more_is_better=True), rows.Figure("p99_ms", "ms", name="p99 of other traffic", smoke=rows.NOISY)),
-            floor="sendfile, recv, crc32c, pwritev", also=("cpu_s", "p50_ms"), in_smoke=False),
+        row(
+            "produce-large",
+            "produce 1 KiB, requests of 1 MB",
+            (CPU,),
+            floor=FLOOR,
+            also=("user", "system", "mb_per_s"),
+            work=produced(1024, 950, 1),
+            in_smoke=False,
+        ),
+        row(
+            "produce-1024",
+            "produce 1 KiB, requests of 16 KB",
+            (CPU,),
+            floor=FLOOR,
+            also=("user", "system", "mb_per_s"),
+            work=produced(1024, 15, 1),
+        ),
+        row(
+            "produce-100",
+            "produce 100 B, requests of 16 KB",
+            (CPU,),
+            floor=FLOOR,
+            also=("user", "system", "mb_per_s"),
+            work=produced(100, 150, 0.5),
+        ),
+        *(
+            row(
+                f"rate-{rate}",
+                f"latency of {rate:,} requests/s of one record of 100 B",
+                at_rate,
+                floor=FLOOR,
+                work=rows.Work("produce", records_per_s=rate, options=SINGLE),
+            )
+            for rate in (500, 3000)
+        ),
+        row(
+            "rest",
+            "at rest, per second",
+            (rows.Figure("cpu_ms", "ms of CPU", smoke=rows.STEADY),),
+            also=("rss_mb",),
+        ),
+        row(
+            "catch-up",
+            f"catch-up of a follower that lacks {rows.size(megabytes)}",
+            (
+                rows.Figure("mb_per_s", "MB/s", smoke=rows.NOISY, more_is_better=True),
+                rows.Figure("p99_ms", "ms", name="p99 of other traffic", smoke=rows.NOISY),
+            ),
+            floor="sendfile, recv, crc32c, pwritev",
+            also=("cpu_s", "p50_ms"),
+            in_smoke=False,
+        ),
         *(one for part in PARTS.values() for one in part.ROWS),
     ]
 
@@ -81,7 +153,11 @@ def all_rows(megabytes):
 def options_of(work, options):
     if work.records_per_s:
         count = int(work.records_per_s * options.seconds)
-        return {**work.options, "rate": work.records_per_s, "bytes": count * work.options["record_bytes"]}
+        return {
+            **work.options,
+            "rate": work.records_per_s,
+            "bytes": count * work.options["record_bytes"],
+        }
     return {**work.options, "bytes": int(options.megabytes * 1e6 * work.share)}
 
 
@@ -103,9 +179,21 @@ def measure_floor(figures, measured, options, work_dir):
         if one.key == "rest":
             continue
         if one.work:
-            add(figures, one, "floor", drive("floor-replicated", dir=work_dir, **options_of(one.work, options))["floor-replicated"])
+            add(
+                figures,
+                one,
+                "floor",
+                drive("floor-replicated", dir=work_dir, **options_of(one.work, options))[
+                    "floor-replicated"
+                ],
+            )
         else:
-            phase = drive("floor-follower-catch-up", dir=work_dir, missing_bytes=options.missing_megabytes * 1_000_000, **LIVE)
+            phase = drive(
+                "floor-follower-catch-up",
+                dir=work_dir,
+                missing_bytes=options.missing_megabytes * 1_000_000,
+                **LIVE,
+            )
             add(figures, one, "floor", phase["floor-follower-catch-up"])
 
 
@@ -120,17 +208,39 @@ def measure_cluster(figures, kind, measured, options, work_dir, tools):
                 touch_memory(work_dir, REPLICAS * work["bytes"])
                 phase = produce(cluster, one.key, **work)
                 if one.work.records_per_s:
-                    phase["times_single"] = phase["p99_ms"] / produce(cluster, f"{one.key}-single", replicas=1, **work)["p99_ms"]
+                    phase["times_single"] = (
+                        phase["p99_ms"]
+                        / produce(cluster, f"{one.key}-single", replicas=1, **work)["p99_ms"]
+                    )
                 add(figures, one, kind, phase, idle)
             elif one.key == "rest":
-                figures.add(one.name, kind, cpu_ms=1000 * idle, rss_mb=sum(node.rss_mb() for node in cluster.brokers))
+                figures.add(
+                    one.name,
+                    kind,
+                    cpu_ms=1000 * idle,
+                    rss_mb=sum(node.rss_mb() for node in cluster.brokers),
+                )
             else:
-                add(figures, one, kind, catch_up(cluster, options.missing_megabytes * 1_000_000), idle)
+                add(
+                    figures,
+                    one,
+                    kind,
+                    catch_up(cluster, options.missing_megabytes * 1_000_000),
+                    idle,
+                )
 
 
 def warm_up(cluster, number, options):
-    produce(cluster, f"warm-large-{number}", **{**produced(1024, 15, 1).options, "bytes": options.megabytes * 500_000})
-    produce(cluster, f"warm-small-{number}", **{**LIVE, "bytes": int(LIVE["rate"] * LIVE["record_bytes"] * options.seconds)})
+    produce(
+        cluster,
+        f"warm-large-{number}",
+        **{**produced(1024, 15, 1).options, "bytes": options.megabytes * 500_000},
+    )
+    produce(
+        cluster,
+        f"warm-small-{number}",
+        **{**LIVE, "bytes": int(LIVE["rate"] * LIVE["record_bytes"] * options.seconds)},
+    )
 
 
 def produce(cluster, topic, replicas=REPLICAS, **options):
@@ -146,36 +256,85 @@ def create(cluster, topic, replicas=REPLICAS):
 def catch_up(cluster, size_bytes):
     produce(cluster, "missed", **produced(1024, 15, 1).options, bytes=1_000_000)
     create(cluster, "live")
-    leader, follower = cluster.brokers[0], next(node for node in cluster.brokers[1:] if node.id != cluster.controller())
+    leader, follower = (
+        cluster.brokers[0],
+        next(node for node in cluster.brokers[1:] if node.id != cluster.controller()),
+    )
     follower.stop()
-    drive("produce", **cluster.first_leader(), topic="missed", **produced(1024, 15, 1).options, bytes=size_bytes)
+    drive(
+        "produce",
+        **cluster.first_leader(),
+        topic="missed",
+        **produced(1024, 15, 1).options,
+        bytes=size_bytes,
+    )
     touch_memory(cluster.brokers[0].work_dir, size_bytes)
     log_bytes = sum(path.stat().st_size for path in leader.partition_dir("missed").glob("*.log"))
     follower.launch()
-    phase = drive("follower-catch-up", **cluster.first_leader(), topic="live", replica_dir=follower.partition_dir("missed"), log_bytes=log_bytes, **LIVE)
+    phase = drive(
+        "follower-catch-up",
+        **cluster.first_leader(),
+        topic="live",
+        replica_dir=follower.partition_dir("missed"),
+        log_bytes=log_bytes,
+        **LIVE,
+    )
     return phase["follower-catch-up"]
 
 
 def add(figures, one, kind, phase, idle=0.0):
     """`idle`: CPU seconds per second at rest."""
     used = max(1 - idle * phase["seconds"] / cpu(phase), 0)
-    user, system, gigabytes = used * phase["cpu_user_s"], used * phase["cpu_system_s"], phase["bytes"] / 1e9
-    figures.add(one.name, kind, cpu=(user + system) / gigabytes, user=user / gigabytes, system=system / gigabytes, cpu_s=user + system,
-                us_per_request=(user + system) * 1e6 / phase["operations"], mb_per_s=phase["bytes"] / 1e6 / phase["seconds"],
-                p50_ms=phase["p50_ms"], p99_ms=phase["p99_ms"], max_ms=phase["max_ms"], times_single=phase.get("times_single"))
+    user, system, gigabytes = (
+        used * phase["cpu_user_s"],
+        used * phase["cpu_system_s"],
+        phase["bytes"] / 1e9,
+    )
+    figures.add(
+        one.name,
+        kind,
+        cpu=(user + system) / gigabytes,
+        user=user / gigabytes,
+        system=system / gigabytes,
+        cpu_s=user + system,
+        us_per_request=(user + system) * 1e6 / phase["operations"],
+        mb_per_s=phase["bytes"] / 1e6 / phase["seconds"],
+        p50_ms=phase["p50_ms"],
+        p99_ms=phase["p99_ms"],
+        max_ms=phase["max_ms"],
+        times_single=phase.get("times_single"),
+    )
 
 
 def parse():
-    parser = argparse.ArgumentParser(prog="benches/run replication", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="benches/run replication",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--smoke", action="store_true")
     parser.add_argument("--rounds", type=int)
-    parser.add_argument("--broker", choices=KINDS, action="append", help="may be repeated; the floor is always measured")
-    parser.add_argument("--only", action="append", metavar="TEXT", help="part of a row's name; may be repeated")
+    parser.add_argument(
+        "--broker",
+        choices=KINDS,
+        action="append",
+        help="may be repeated; the floor is always measured",
+    )
+    parser.add_argument(
+        "--only", action="append", metavar="TEXT", help="part of a row's name; may be repeated"
+    )
     parser.add_argument("--megabytes", type=int, help="written by a run")
     parser.add_argument("--seconds", type=float, help="duration of a run at a fixed rate")
-    parser.add_argument("--missing-megabytes", type=int, default=500, help="fetched by the follower that was away")
+    parser.add_argument(
+        "--missing-megabytes", type=int, default=500, help="fetched by the follower that was away"
+    )
     parser.add_argument("--write", metavar="FILE", help="write the table to this Markdown file too")
-    parser.add_argument("--plot", type=Path, metavar="FILE", help="write the comparison with Apache Kafka to this SVG file")
+    parser.add_argument(
+        "--plot",
+        type=Path,
+        metavar="FILE",
+        help="write the comparison with Apache Kafka to this SVG file",
+    )
     options = parser.parse_args()
     options.rounds = options.rounds or (1 if options.smoke else 3)
     options.broker = options.broker or (["ottla"] if options.smoke else KINDS)
@@ -187,8 +346,14 @@ def parse():
 def main():
     options = parse()
     run_with_librdkafka()
-    measured = [one for one in all_rows(options.missing_megabytes) if one.in_smoke or not options.smoke]
-    measured = [one for one in measured if not options.only or any(text.lower() in one.name.lower() for text in options.only)]
+    measured = [
+        one for one in all_rows(options.missing_megabytes) if one.in_smoke or not options.smoke
+    ]
+    measured = [
+        one
+        for one in measured
+        if not options.only or any(text.lower() in one.name.lower() for text in options.only)
+    ]
     if not measured:
         sys.exit(f"no row matches --only {options.only}")
     build("ottla-bench-driver", with_kafka="kafka" in options.broker)

@@ -1,14 +1,16 @@
 """Consumer groups, loading of offsets and log compaction, compared with Apache Kafka 4.4.0.
 
-Both are measured in the same run: same machine, same server.properties, same clients, alternating runs, medians.
+Both are measured in the same run: same machine, same server.properties, same clients, alternating
+runs, medians.
 
     benches/run scale                   medium sizes
     benches/run scale --full            1,000 groups, a group of 1,000 members, 20,000 commits/s, 1 GB of offsets, 1 GB to compact; three rounds
     benches/run scale --smoke           under a minute, without the load; fails if Ottla uses more broker CPU than Apache Kafka
     benches/run scale --only cleaner    one of groups, load, cleaner; may be repeated
 
-Broker CPU (user + system, from /proc/PID/stat) is reliable on a busy machine; times are not. benches/lib/groups.py, load.py and cleaner.py
-describe the measurements. The clients are in benches/driver.
+Broker CPU (user + system, from /proc/PID/stat) is reliable on a busy machine; times are not.
+benches/lib/groups.py, load.py and cleaner.py describe the measurements. The clients are in
+benches/driver.
 """
 
 import argparse
@@ -22,17 +24,49 @@ from compat.lib.jvm import ToolJvm
 from compat.lib.paths import TARGET
 
 PARTS = ("groups", "load", "cleaner")
-GROUPS_SMOKE = groups.Size(groups=50, commit_rate=3000, commit_seconds=2, rest_seconds=1, leaves={3: 20, 50: 5}, warm_up_seconds=1,
-                           initial_delay_ms=300)
-GROUPS_DAILY = groups.Size(groups=300, commit_rate=10_000, commit_seconds=5, rest_seconds=5, leaves={3: 50, 100: 10}, warm_up_seconds=5)
-GROUPS_FULL = groups.Size(groups=1000, commit_rate=20_000, commit_seconds=10, rest_seconds=10, leaves={3: 200, 100: 50, 1000: 15},
-                          warm_up_seconds=20)
+GROUPS_SMOKE = groups.Size(
+    groups=50,
+    commit_rate=3000,
+    commit_seconds=2,
+    rest_seconds=1,
+    leaves={3: 20, 50: 5},
+    warm_up_seconds=1,
+    initial_delay_ms=300,
+)
+GROUPS_DAILY = groups.Size(
+    groups=300,
+    commit_rate=10_000,
+    commit_seconds=5,
+    rest_seconds=5,
+    leaves={3: 50, 100: 10},
+    warm_up_seconds=5,
+)
+GROUPS_FULL = groups.Size(
+    groups=1000,
+    commit_rate=20_000,
+    commit_seconds=10,
+    rest_seconds=10,
+    leaves={3: 200, 100: 50, 1000: 15},
+    warm_up_seconds=20,
+)
 
 
 CPU = rows.Figure("cpu_us", "µs of CPU", smoke=rows.STEADY)
 CODEC_CPU = rows.Figure("cpu_us", "µs of CPU", rows.at_most(1.3, "floor"), smoke=rows.STEADY)
-FLOOR = "recv and send of requests of the same size over as many connections; for compaction, the codec alone"
-ALSO = ("seconds", "own_ms", "requests_per_s", "mb_per_s", "p50_ms", "p99_ms", "left_percent", "rss_mb")
+FLOOR = (
+    "recv and send of requests of the same size over as many connections; for compaction, the codec"
+    " alone"
+)
+ALSO = (
+    "seconds",
+    "own_ms",
+    "requests_per_s",
+    "mb_per_s",
+    "p50_ms",
+    "p99_ms",
+    "left_percent",
+    "rss_mb",
+)
 
 
 def run(options, run_dir):
@@ -52,29 +86,56 @@ def run(options, run_dir):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="benches/run scale", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="benches/run scale",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--smoke", action="store_true")
     parser.add_argument("--full", action="store_true")
     parser.add_argument("--only", action="append", choices=PARTS)
-    parser.add_argument("--protocol", action="append", choices=("classic", "consumer"), help="of the groups; may be repeated")
+    parser.add_argument(
+        "--protocol",
+        action="append",
+        choices=("classic", "consumer"),
+        help="of the groups; may be repeated",
+    )
     parser.add_argument("--rounds", type=int)
     parser.add_argument("--megabytes", type=int, help="of offsets to load and of a log to clean")
     parser.add_argument("--write", metavar="FILE", help="write the table to this Markdown file too")
-    parser.add_argument("--plot", type=Path, metavar="FILE", help="write the comparison with Apache Kafka to this SVG file")
+    parser.add_argument(
+        "--plot",
+        type=Path,
+        metavar="FILE",
+        help="write the comparison with Apache Kafka to this SVG file",
+    )
     options = parser.parse_args()
     BenchBroker.is_smoke_test = options.smoke
     options.only = options.only or (("groups", "cleaner") if options.smoke else PARTS)
-    options.protocol = options.protocol or (["classic"] if options.smoke else ["classic", "consumer"])
+    options.protocol = options.protocol or (
+        ["classic"] if options.smoke else ["classic", "consumer"]
+    )
     options.rounds = options.rounds or (3 if options.full else 1)
-    options.megabytes = options.megabytes or (1000 if options.full else 20 if options.smoke else 200)
+    options.megabytes = options.megabytes or (
+        1000 if options.full else 20 if options.smoke else 200
+    )
     build("ottla-bench-driver")
     run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     try:
         figures = run(options, run_dir)
     finally:
         shutil.rmtree(run_dir, ignore_errors=True)
-    measured = [rows.Row("scale", name, name, (CODEC_CPU if name.startswith("cleaning") and "floor" in kinds else CPU,), FLOOR if "floor" in kinds else "", also=ALSO)
-                for name, kinds in figures.rows.items()]
+    measured = [
+        rows.Row(
+            "scale",
+            name,
+            name,
+            (CODEC_CPU if name.startswith("cleaning") and "floor" in kinds else CPU,),
+            FLOOR if "floor" in kinds else "",
+            also=ALSO,
+        )
+        for name, kinds in figures.rows.items()
+    ]
     text = report.markdown(figures, measured)
     print(text)
     if options.write:

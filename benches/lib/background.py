@@ -1,8 +1,10 @@
 """The p99 of Produce at 1,000 requests per second, without and with expensive work in the broker.
 
-The clients that cause the work run at idle priority. They can still delay other threads, so the column "floor" of the replay has the p99 while
-`cat` reads the same files at idle priority. That is a control, not a lower bound. benches/run tiered, benches/run console and benches/run repair measure the same
-for transfers, searches and the scrubber."""
+The clients that cause the work run at idle priority. They can still delay other threads, so the
+column "floor" of the replay has the p99 while `cat` reads the same files at idle priority. That is
+a control, not a lower bound. benches/run tiered, benches/run console and benches/run repair measure
+the same for transfers, searches and the scrubber.
+"""
 
 import os
 import shlex
@@ -23,8 +25,17 @@ def beside(broker, *commands, quiet_s=3):
     subprocess.run(["sync"], check=True)
     quiet = drive("produce-during", broker, exec=f"sleep {quiet_s - 0.5}", **LIVE)["produce-during"]
     starts = "".join(f'{shlex.join([*IDLE, *command])} & all="$all $!"; ' for command in commands)
-    phase = drive("produce-during", broker, exec=starts + "for one in $all; do wait $one || exit; done", **LIVE)["produce-during"]
-    return {"times_quiet": phase["p99_ms"] / quiet["p99_ms"], "p99_ms": phase["p99_ms"], "seconds": phase["seconds"]}
+    phase = drive(
+        "produce-during",
+        broker,
+        exec=starts + "for one in $all; do wait $one || exit; done",
+        **LIVE,
+    )["produce-during"]
+    return {
+        "times_quiet": phase["p99_ms"] / quiet["p99_ms"],
+        "p99_ms": phase["p99_ms"],
+        "seconds": phase["seconds"],
+    }
 
 
 def measure(bench, kind):
@@ -54,24 +65,49 @@ def replay(broker, sizes):
     drive("produce", broker, topic="old", bytes=size_bytes)
     evicted_segments(broker)
     share = size_bytes // CONSUMERS
-    return size_bytes / 1e6, beside(broker, driver_command("consume", broker, topic="old", consumers=CONSUMERS, bytes=share, spacing=share // RECORD_BYTES))
+    return size_bytes / 1e6, beside(
+        broker,
+        driver_command(
+            "consume",
+            broker,
+            topic="old",
+            consumers=CONSUMERS,
+            bytes=share,
+            spacing=share // RECORD_BYTES,
+        ),
+    )
 
 
 def gzip(broker, sizes):
     create_topic(broker, "gzip", 1, compression_type="gzip")
-    command = driver_command("produce", broker, topic="gzip", bytes=sizes.megabytes * 500_000 // PRODUCERS, batch_records=100)
+    command = driver_command(
+        "produce",
+        broker,
+        topic="gzip",
+        bytes=sizes.megabytes * 500_000 // PRODUCERS,
+        batch_records=100,
+    )
     return sizes.megabytes / 2, beside(broker, *[command] * PRODUCERS)
 
 
 def dirty_topic(broker, topic, sizes):
     """Fills a topic, and returns the driver's options that compact it."""
-    create_topic(broker, topic, 1, cleanup_policy="compact", min_cleanable_dirty_ratio=1, segment_bytes=max(sizes.cold_megabytes * 10_000, 1 << 20))
+    create_topic(
+        broker,
+        topic,
+        1,
+        cleanup_policy="compact",
+        min_cleanable_dirty_ratio=1,
+        segment_bytes=max(sizes.cold_megabytes * 10_000, 1 << 20),
+    )
     drive("fill-keys", broker, topic=topic, megabytes=sizes.cold_megabytes, codec="zstd")
     return {"topic": topic, "checkpoint": broker.data_dir / "cleaner-offset-checkpoint"}
 
 
 def compaction(broker, sizes):
-    return sizes.cold_megabytes, beside(broker, driver_command("clean", broker, **dirty_topic(broker, "compacted", sizes)))
+    return sizes.cold_megabytes, beside(
+        broker, driver_command("clean", broker, **dirty_topic(broker, "compacted", sizes))
+    )
 
 
 def progress(broker, sizes):

@@ -1,5 +1,6 @@
-"""The frame of the benchmark vs_kafka: command line, alternating rounds, and one table. rows.py defines the rows, and one module per part
-measures them."""
+"""The frame of the benchmark vs_kafka: command line, alternating rounds, and one table. rows.py
+defines the rows, and one module per part measures them.
+"""
 
 import argparse
 import importlib
@@ -70,8 +71,9 @@ class Bench:
 
     @contextmanager
     def broker(self, kind, settings=None, source=None):
-        """Creates a broker without starting it, on new directories or on the directories of a stopped broker, which are kept. It is stopped at
-        the end."""
+        """Creates a broker without starting it, on new directories or on the directories of a
+        stopped broker, which are kept. It is stopped at the end.
+        """
         broker = source.hand_over(kind) if source else self.new_broker(kind, settings)
         try:
             yield broker
@@ -82,7 +84,9 @@ class Bench:
 
     def new_broker(self, kind, settings=None):
         """Creates a broker with directories that exist until the part ends."""
-        return BenchBroker(kind, tempfile.mkdtemp(prefix=f"{kind}-", dir=self.part_dir), self.tools, settings)
+        return BenchBroker(
+            kind, tempfile.mkdtemp(prefix=f"{kind}-", dir=self.part_dir), self.tools, settings
+        )
 
     def prepared(self, key, prepare):
         """Returns a value that all rounds of a part share; created in the first round."""
@@ -95,7 +99,9 @@ class Bench:
         self.part_dir.mkdir()
         try:
             kinds = part.SMOKE_KINDS if self.is_smoke else part.KINDS
-            for _, kind in in_turn(self.sizes.rounds, [kind for kind in self.figures.kinds if kind in kinds]):
+            for _, kind in in_turn(
+                self.sizes.rounds, [kind for kind in self.figures.kinds if kind in kinds]
+            ):
                 part.measure(self, kind)
         finally:
             self._prepared.clear()
@@ -110,7 +116,10 @@ def main(doc):
     if not rows:
         raise SystemExit(f"no row has {' or '.join(options.only)} in its name")
     kinds = tuple(kind for kind in KINDS if kind != "kafka" or not options.no_kafka)
-    build("ottla-bench-driver", with_kafka="kafka" in kinds or any(row.clients == table_rows.PERF_TOOLS for row in rows))
+    build(
+        "ottla-bench-driver",
+        with_kafka="kafka" in kinds or any(row.clients == table_rows.PERF_TOOLS for row in rows),
+    )
     run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     # On SIGTERM, stop the brokers and print the results so far.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
@@ -128,7 +137,9 @@ def main(doc):
 
 
 def write(options, name, figures, rows):
-    """Prints the table, and writes it as Markdown, with medians only, as a plot, and as raw figures that a later run can add to."""
+    """Prints the table, and writes it as Markdown, with medians only, as a plot, and as raw figures
+    that a later run can add to.
+    """
     out = options.out or ROOT / "target" / "bench"
     out.mkdir(parents=True, exist_ok=True)
     kept = out / f"{name}.json"
@@ -145,14 +156,30 @@ def write(options, name, figures, rows):
 
 
 def parse(doc):
-    parser = argparse.ArgumentParser(prog=f"benches/run {NAME}", description=doc, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--smoke", action="store_true", help="small sizes, one round; fails on a gross regression")
+    parser = argparse.ArgumentParser(
+        prog=f"benches/run {NAME}",
+        description=doc,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "--smoke", action="store_true", help="small sizes, one round; fails on a gross regression"
+    )
     parser.add_argument("--full", action="store_true", help="sizes for a quiet machine")
     parser.add_argument("--no-kafka", action="store_true", help="the floor and Ottla alone")
-    parser.add_argument("--only", action="append", metavar="TEXT", help="rows with TEXT in their name, or whose part it is; may be repeated")
+    parser.add_argument(
+        "--only",
+        action="append",
+        metavar="TEXT",
+        help="rows with TEXT in their name, or whose part it is; may be repeated",
+    )
     for size in fields(Sizes):
         parser.add_argument(f"--{size.name.replace('_', '-')}", type=size.type)
-    parser.add_argument("--out", type=Path, metavar="DIR", help="where the table, the plot and the figures go; target/bench without it")
+    parser.add_argument(
+        "--out",
+        type=Path,
+        metavar="DIR",
+        help="where the table, the plot and the figures go; target/bench without it",
+    )
     parser.add_argument("--add", action="store_true", help="to the figures that are there already")
     parser.add_argument("--write", metavar="FILE", help="write the table to this Markdown file too")
     return parser.parse_args()
@@ -160,9 +187,16 @@ def parse(doc):
 
 def sizes_of(options):
     preset = SMOKE if options.smoke else FULL if options.full else DAILY
-    return Sizes(**{name: value if getattr(options, name) is None else getattr(options, name) for name, value in vars(preset).items()})
+    return Sizes(
+        **{
+            name: value if getattr(options, name) is None else getattr(options, name)
+            for name, value in vars(preset).items()
+        }
+    )
 
 
 def chosen(row, options):
-    is_asked_for = not options.only or any(text.lower() in row.name.lower() or text == row.part for text in options.only)
+    is_asked_for = not options.only or any(
+        text.lower() in row.name.lower() or text == row.part for text in options.only
+    )
     return is_asked_for and (row.in_smoke or not options.smoke)

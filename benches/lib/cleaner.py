@@ -1,9 +1,11 @@
 """Log compaction of the same closed segments by each broker.
 
-A compacted topic is filled once, with compaction disabled (`min.cleanable.dirty.ratio` is 1). Half of its records repeat an earlier key. Each
-broker starts with a copy of the directory and becomes idle. Then the ratio is lowered. Time and CPU are measured from this moment until
-`cleaner-offset-checkpoint` contains the topic. The cleaner has its default settings, except for a lower `log.cleaner.backoff.ms`, which would
-add up to 15 s. The floor of a compressed topic is the codec alone: two decompressions of each batch, and one compression of each changed batch.
+A compacted topic is filled once, with compaction disabled (`min.cleanable.dirty.ratio` is 1). Half
+of its records repeat an earlier key. Each broker starts with a copy of the directory and becomes
+idle. Then the ratio is lowered. Time and CPU are measured from this moment until
+`cleaner-offset-checkpoint` contains the topic. The cleaner has its default settings, except for a
+lower `log.cleaner.backoff.ms`, which would add up to 15 s. The floor of a compressed topic is the
+codec alone: two decompressions of each batch, and one compression of each changed batch.
 """
 
 import shutil
@@ -24,13 +26,30 @@ def run(figures, megabytes, rounds, run_dir, tools, codecs=CODECS):
         source.start()
         try:
             segment_bytes = max(megabytes * 100_000, 1 << 20)
-            create_topic(source, TOPIC, 1, cleanup_policy="compact", min_cleanable_dirty_ratio=1, segment_bytes=segment_bytes)
+            create_topic(
+                source,
+                TOPIC,
+                1,
+                cleanup_policy="compact",
+                min_cleanable_dirty_ratio=1,
+                segment_bytes=segment_bytes,
+            )
             drive("fill-keys", source, topic=TOPIC, megabytes=megabytes, codec=codec)
         finally:
             source.stop()
-        closed_bytes = sum(sorted(f.stat().st_size for f in source.partition_dir(TOPIC).glob("*.log"))) - active_bytes(source)
+        closed_bytes = sum(
+            sorted(f.stat().st_size for f in source.partition_dir(TOPIC).glob("*.log"))
+        ) - active_bytes(source)
         for number, kind in in_turn(rounds):
-            clean(figures, source, kind, run_dir / f"cleaner-{codec}-{kind}-{number}", f"cleaning {megabytes:,} MB, {codec}, per GB", closed_bytes, codec)
+            clean(
+                figures,
+                source,
+                kind,
+                run_dir / f"cleaner-{codec}-{kind}-{number}",
+                f"cleaning {megabytes:,} MB, {codec}, per GB",
+                closed_bytes,
+                codec,
+            )
 
 
 def active_bytes(broker):
@@ -42,12 +61,25 @@ def clean(figures, source, kind, work_dir, row, closed_bytes, codec):
     broker.start()
     try:
         time.sleep(REST_S)
-        phase = drive("clean", broker, topic=TOPIC, checkpoint=broker.data_dir / "cleaner-offset-checkpoint")["clean"]
-        left = sum(f.stat().st_size for f in broker.partition_dir(TOPIC).glob("*.log")) - active_bytes(broker)
-        figures.add(row, kind, cpu_us=cpu(phase) * 1e6 * 1e9 / closed_bytes, seconds=phase["seconds"], rss_mb=phase["rss_mb"],
-                    mb_per_s=closed_bytes / 1e6 / phase["seconds"], left_percent=100 * left / closed_bytes)
+        phase = drive(
+            "clean", broker, topic=TOPIC, checkpoint=broker.data_dir / "cleaner-offset-checkpoint"
+        )["clean"]
+        left = sum(
+            f.stat().st_size for f in broker.partition_dir(TOPIC).glob("*.log")
+        ) - active_bytes(broker)
+        figures.add(
+            row,
+            kind,
+            cpu_us=cpu(phase) * 1e6 * 1e9 / closed_bytes,
+            seconds=phase["seconds"],
+            rss_mb=phase["rss_mb"],
+            mb_per_s=closed_bytes / 1e6 / phase["seconds"],
+            left_percent=100 * left / closed_bytes,
+        )
         if kind == "ottla" and codec != "none":
-            phase = drive("floor-clean", before=source.partition_dir(TOPIC), after=broker.partition_dir(TOPIC))["floor-clean"]
+            phase = drive(
+                "floor-clean", before=source.partition_dir(TOPIC), after=broker.partition_dir(TOPIC)
+            )["floor-clean"]
             figures.add(row, "floor", cpu_us=cpu(phase) * 1e6 * 1e9 / closed_bytes)
     finally:
         broker.stop()

@@ -1,4 +1,6 @@
-"""A cluster of three combined nodes and any number of additional brokers, with default timeouts, of Ottla or Apache Kafka."""
+"""A cluster of three combined nodes and any number of additional brokers, with default timeouts, of
+Ottla or Apache Kafka.
+"""
 
 import json
 import os
@@ -15,7 +17,12 @@ from compat.lib.ports import free_ports
 
 SETTLE_S = 120
 VOTERS = 3
-REPLICATED = {"min.insync.replicas": 2, "offsets.topic.replication.factor": 3, "transaction.state.log.replication.factor": 3, "transaction.state.log.min.isr": 2}
+REPLICATED = {
+    "min.insync.replicas": 2,
+    "offsets.topic.replication.factor": 3,
+    "transaction.state.log.replication.factor": 3,
+    "transaction.state.log.min.isr": 2,
+}
 
 
 class BenchNode(Node, BenchBroker):
@@ -42,7 +49,12 @@ class BenchCluster(Cluster):
     heap = "-Xmx512m"
 
     def __init__(self, kind, directory, tools, settings=None, nodes=VOTERS):
-        super().__init__(kind, directory, tools, {**BASE_PROPERTIES, **PRODUCTION_SETTINGS, **REPLICATED, **(settings or {})})
+        super().__init__(
+            kind,
+            directory,
+            tools,
+            {**BASE_PROPERTIES, **PRODUCTION_SETTINGS, **REPLICATED, **(settings or {})},
+        )
         self.has_tls = "ssl.keystore.location" in self.settings
         if self.has_tls:
             self.settings["listener.security.protocol.map"] += ",SSL:SSL"
@@ -68,19 +80,39 @@ class BenchCluster(Cluster):
         wait_until(lambda: len(self.admin.list_topics(timeout=10).brokers) == len(self.nodes))
 
     def assignment(self, partition):
-        """Returns the replicas of a partition. The first partition is led by the first node, the second one by the second, and so on."""
+        """Returns the replicas of a partition. The first partition is led by the first node, the
+        second one by the second, and so on.
+        """
         ids = [node.id for node in self.brokers]
-        return ids[partition % len(ids):] + ids[:partition % len(ids)]
+        return ids[partition % len(ids) :] + ids[: partition % len(ids)]
 
     def create_topic(self, name, partitions, replication_factor=3):
         from confluent_kafka.admin import NewTopic
-        replicas = [self.assignment(partition)[:replication_factor] for partition in range(partitions)]
-        self.admin.create_topics([NewTopic(name, partitions, replica_assignment=replicas)])[name].result()
+
+        replicas = [
+            self.assignment(partition)[:replication_factor] for partition in range(partitions)
+        ]
+        self.admin.create_topics([NewTopic(name, partitions, replica_assignment=replicas)])[
+            name
+        ].result()
 
     def reassign(self, topic, partition, replicas):
         plan = self.directory / "reassignment.json"
-        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": partition, "replicas": replicas}]}))
-        self.tool("kafka-reassign-partitions", "--execute", "--additional", "--reassignment-json-file", plan)
+        plan.write_text(
+            json.dumps(
+                {
+                    "version": 1,
+                    "partitions": [{"topic": topic, "partition": partition, "replicas": replicas}],
+                }
+            )
+        )
+        self.tool(
+            "kafka-reassign-partitions",
+            "--execute",
+            "--additional",
+            "--reassignment-json-file",
+            plan,
+        )
         wait_until(lambda: self.partitions(topic)[partition].replicas == replicas)
 
     def elect_preferred_leaders(self):
@@ -88,23 +120,43 @@ class BenchCluster(Cluster):
 
     def tool(self, *arguments):
         """Runs one of Apache Kafka's tools from the Ottla binary, which works with both brokers."""
-        command = [os.environ["OTTLA_BIN"], arguments[0], "--bootstrap-server", self.bootstrap, *arguments[1:]]
-        return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
+        command = [
+            os.environ["OTTLA_BIN"],
+            arguments[0],
+            "--bootstrap-server",
+            self.bootstrap,
+            *arguments[1:],
+        ]
+        return subprocess.run(
+            command, capture_output=True, text=True, timeout=60, check=False
+        ).stdout
 
     def partitions(self, topic):
         return self.admin.list_topics(topic, timeout=60).topics[topic].partitions
 
     def leaders(self, topic):
-        """Returns the leader of each partition, or None if not every replica is in sync or the preferred leader."""
+        """Returns the leader of each partition, or None if not every replica is in sync or the
+        preferred leader.
+        """
         partitions = self.partitions(topic)
-        is_settled = partitions and all(len(partition.isrs) == len(partition.replicas) and partition.leader == partition.replicas[0] for partition in partitions.values())
-        return {number: partition.leader for number, partition in partitions.items()} if is_settled else None
+        is_settled = partitions and all(
+            len(partition.isrs) == len(partition.replicas)
+            and partition.leader == partition.replicas[0]
+            for partition in partitions.values()
+        )
+        return (
+            {number: partition.leader for number, partition in partitions.items()}
+            if is_settled
+            else None
+        )
 
     def settle(self, topic):
         """Waits until all nodes are back and lead their partitions."""
+
         def is_settled():
             self.elect_preferred_leaders()
             return self.leaders(topic)
+
         return wait_until(is_settled)
 
     def controller(self):
@@ -125,8 +177,13 @@ class BenchCluster(Cluster):
         return (self.cpu_s() - before_s) / (time.monotonic() - start)
 
     def first_leader(self):
-        """Returns the driver's options for the leader of the first partition of each topic, and for the CPU time of all running nodes."""
-        return {"pid": ",".join(str(node.pid) for node in self.brokers if node.running()), "bootstrap": self[1].bootstrap}
+        """Returns the driver's options for the leader of the first partition of each topic, and for
+        the CPU time of all running nodes.
+        """
+        return {
+            "pid": ",".join(str(node.pid) for node in self.brokers if node.running()),
+            "bootstrap": self[1].bootstrap,
+        }
 
     def close(self):
         self.kill()
@@ -142,7 +199,9 @@ def wait_until(condition):
 
 
 def run_with_librdkafka():
-    """Restarts the benchmark in the virtual environment with librdkafka, unless it already runs there."""
+    """Restarts the benchmark in the virtual environment with librdkafka, unless it already runs
+    there.
+    """
     python = toolchains.python_interpreter()
     if Path(sys.prefix) != Path(python).parent.parent:
         os.execv(python, [python, *sys.orig_argv[1:]])

@@ -18,11 +18,17 @@ class ConsoleBroker:
     def __init__(self, work_dir):
         (self.port,) = free_ports(1)
         # All searches and tails come from one address, whose default share is too small for them.
-        settings = {"ottla.console.listeners": f"127.0.0.1:{self.port}", "ottla.console.memory.bytes": str(2 << 30)}
+        settings = {
+            "ottla.console.listeners": f"127.0.0.1:{self.port}",
+            "ottla.console.memory.bytes": str(2 << 30),
+        }
         self.broker = BenchBroker("ottla", work_dir, None, settings).start()
         wait_until(self.is_listening)
         self.connecting = threading.Semaphore(CONNECTING_MAX)
-        self.headers = {"Content-Type": "application/json", "Origin": f"http://127.0.0.1:{self.port}"}
+        self.headers = {
+            "Content-Type": "application/json",
+            "Origin": f"http://127.0.0.1:{self.port}",
+        }
         with self.request("session") as response:
             self.headers["X-CSRF-Token"] = json.load(response)["csrf_token"]
             if cookie := response.getheader("Set-Cookie"):
@@ -36,7 +42,12 @@ class ConsoleBroker:
     def request(self, path, body=None):
         with closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=300)) as connection:
             with self.connecting:
-                connection.request("POST" if body else "GET", f"/api/v1/{path}", body and json.dumps(body), self.headers)
+                connection.request(
+                    "POST" if body else "GET",
+                    f"/api/v1/{path}",
+                    body and json.dumps(body),
+                    self.headers,
+                )
                 response = connection.getresponse()
             if response.status != 200:
                 raise SystemExit(f"{path}: {response.status} {response.read().decode()}")

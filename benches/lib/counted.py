@@ -15,8 +15,14 @@ class CountedBroker(Broker):
     OPTIONS = ()
 
     def _command(self):
-        return ["valgrind", "--tool=callgrind", f"--callgrind-out-file={self.counts}", "--quiet", *self.OPTIONS,
-                *super()._command()]
+        return [
+            "valgrind",
+            "--tool=callgrind",
+            f"--callgrind-out-file={self.counts}",
+            "--quiet",
+            *self.OPTIONS,
+            *super()._command(),
+        ]
 
     @property
     def counts(self):
@@ -32,7 +38,13 @@ class CountedBroker(Broker):
         raise SystemExit(f"{path} has no total")
 
     def _tell(self, command):
-        done = subprocess.run(["vgdb", f"--pid={self.pid}", command], capture_output=True, text=True, timeout=VGDB_TIMEOUT_S, check=False)
+        done = subprocess.run(
+            ["vgdb", f"--pid={self.pid}", command],
+            capture_output=True,
+            text=True,
+            timeout=VGDB_TIMEOUT_S,
+            check=False,
+        )
         if done.returncode != 0:
             raise SystemExit(f"vgdb {command} failed\n{done.stdout}{done.stderr}")
 
@@ -41,4 +53,7 @@ def require_valgrind():
     install_if_missing("valgrind", lambda: shutil.which("valgrind"))
     missing = [name for name in ("valgrind", "vgdb") if shutil.which(name) is None]
     if missing:
-        raise SystemExit(f"{' and '.join(missing)} not found: this needs valgrind (Debian, Ubuntu: apt-get install valgrind)")
+        raise SystemExit(
+            f"{' and '.join(missing)} not found: this needs valgrind (Debian, Ubuntu: apt-get"
+            " install valgrind)"
+        )

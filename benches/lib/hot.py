@@ -1,13 +1,17 @@
-"""Produce and fetch at full speed or at a fixed rate. rows.py defines the load, and benches/driver generates it.
+"""Produce and fetch at full speed or at a fixed rate. rows.py defines the load, and benches/driver
+generates it.
 
-The floor is a server without a protocol (benches/driver/src/floor/mod.rs). It receives data, computes checksums and writes to a file, and at a fixed
-rate also sends the data to a waiting consumer. For reads, it sends a file with `sendfile`. For compressed batches, it is the decoder alone. CPU
-is measured for the serving process, and for the floor for its serving threads. Memory that the machine has not used before is several times more
-expensive, so a file of the size of the run is written and removed before each run.
+The floor is a server without a protocol (benches/driver/src/floor/mod.rs). It receives data,
+computes checksums and writes to a file, and at a fixed rate also sends the data to a waiting
+consumer. For reads, it sends a file with `sendfile`. For compressed batches, it is the decoder
+alone. CPU is measured for the serving process, and for the floor for its serving threads. Memory
+that the machine has not used before is several times more expensive, so a file of the size of the
+run is written and removed before each run.
 
-Producers send prepared batches repeatedly, and consumers discard the records, so one client can saturate a broker on two cores. Throughput still
-depends on the client as well. With a fixed rate, the latency of a record is measured from the time when its request was due until a consumer
-has received it.
+Producers send prepared batches repeatedly, and consumers discard the records, so one client can
+saturate a broker on two cores. Throughput still depends on the client as well. With a fixed rate,
+the latency of a record is measured from the time when its request was due until a consumer has
+received it.
 """
 
 from benches.lib.side_by_side import drive
@@ -43,7 +47,11 @@ def run(bench, row, kind, broker):
 
 def options_of(work, sizes):
     if work.records_per_s:
-        return {"bytes": int(work.records_per_s * sizes.seconds * RECORD_BYTES), "rate": work.records_per_s, **work.options}
+        return {
+            "bytes": int(work.records_per_s * sizes.seconds * RECORD_BYTES),
+            "rate": work.records_per_s,
+            **work.options,
+        }
     return {"bytes": max(int(sizes.megabytes * 1e6 * work.share), 1_000_000), **work.options}
 
 
@@ -67,7 +75,19 @@ def add(bench, row, kind, phase):
     operations, size_bytes = phase["operations"], phase["bytes"]
     user, system = phase["cpu_user_s"], phase["cpu_system_s"]
     records, gigabytes = operations * row.work.options.get("batch_records", 1), size_bytes / 1e9
-    bench.add("hot", row.key, kind, cpu=(user + system) / gigabytes, user=user / gigabytes, system=system / gigabytes,
-              cpu_us_per_record=(user + system) * 1e6 / records, us_per_request=(user + system) * 1e6 / operations,
-              requests_per_s=operations / phase["seconds"], mb_per_s=size_bytes / 1e6 / phase["seconds"],
-              p50_ms=phase["p50_ms"], p99_ms=phase["p99_ms"], p99_9_ms=phase["p99_9_ms"], rss_mb=phase.get("rss_mb"))
+    bench.add(
+        "hot",
+        row.key,
+        kind,
+        cpu=(user + system) / gigabytes,
+        user=user / gigabytes,
+        system=system / gigabytes,
+        cpu_us_per_record=(user + system) * 1e6 / records,
+        us_per_request=(user + system) * 1e6 / operations,
+        requests_per_s=operations / phase["seconds"],
+        mb_per_s=size_bytes / 1e6 / phase["seconds"],
+        p50_ms=phase["p50_ms"],
+        p99_ms=phase["p99_ms"],
+        p99_9_ms=phase["p99_9_ms"],
+        rss_mb=phase.get("rss_mb"),
+    )

@@ -1,7 +1,9 @@
 """A large log: startup after a clean stop, and lookups by random timestamps.
 
-The log is written once, with the append time in each batch, and both brokers use the same directory in turn. Each broker is started and stopped
-once before the measured start, so that it opens files that it has closed itself."""
+The log is written once, with the append time in each batch, and both brokers use the same directory
+in turn. Each broker is started and stopped once before the measured start, so that it opens files
+that it has closed itself.
+"""
 
 from benches.lib.side_by_side import cpu, drive
 
@@ -27,14 +29,27 @@ def measure(bench, kind):
 
 
 def add_seek(bench, kind, phase):
-    bench.add("large", "seek", kind, p50_ms=phase["p50_ms"], p99_ms=phase["p99_ms"], us_per_request=cpu(phase) * 1e6 / phase["operations"])
+    bench.add(
+        "large",
+        "seek",
+        kind,
+        p50_ms=phase["p50_ms"],
+        p99_ms=phase["p99_ms"],
+        us_per_request=cpu(phase) * 1e6 / phase["operations"],
+    )
 
 
 def large_log(bench):
     broker = bench.new_broker("ottla", SETTINGS)
     broker.start()
     try:
-        drive("produce", broker, topic="large", bytes=bench.sizes.log_megabytes * 1_000_000, batch_records=BATCH_RECORDS)
+        drive(
+            "produce",
+            broker,
+            topic="large",
+            bytes=bench.sizes.log_megabytes * 1_000_000,
+            batch_records=BATCH_RECORDS,
+        )
     finally:
         broker.stop()
     return broker

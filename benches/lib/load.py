@@ -1,8 +1,10 @@
-"""Loading a large `__consumer_offsets` partition, filled once, with the same files for both brokers.
+"""Loading a large `__consumer_offsets` partition, filled once, with the same files for both
+brokers.
 
-The records are commits of many groups (benches/driver fill-offsets): one per partition and commit, and occasionally a group record. The time is
-measured from the start of the process to the first OffsetFetch that returns the offsets. CPU excludes the cost of a start with an empty log.
-`own_ms` is the duration of the load according to the broker's log.
+The records are commits of many groups (benches/driver fill-offsets): one per partition and commit,
+and occasionally a group record. The time is measured from the start of the process to the first
+OffsetFetch that returns the offsets. CPU excludes the cost of a start with an empty log. `own_ms`
+is the duration of the load according to the broker's log.
 """
 
 import re
@@ -24,15 +26,22 @@ def run(figures, megabytes, rounds, run_dir, tools):
     for source in (filled, empty):
         source.start()
         try:
-            # Even the empty log gets a few records, which create the topic, so that both starts load a partition.
+            # Even the empty log gets a few records, which create the topic, so that both starts
+            # load a partition.
             drive("fill-offsets", source, megabytes=megabytes if source is filled else 0)
         finally:
             source.stop()
     for number, kind in in_turn(rounds):
         idle = start(empty, kind, run_dir / f"load-empty-{kind}-{number}")[0]
         loaded, own_ms = start(filled, kind, run_dir / f"load-{kind}-{number}", is_filled=True)
-        figures.add(f"load of {megabytes:,} MB of offsets, per GB", kind, cpu_us=max(cpu(loaded) - cpu(idle), 0.01) * 1e9 / megabytes,
-                    seconds=loaded["seconds"], own_ms=own_ms, rss_mb=loaded["rss_mb"])
+        figures.add(
+            f"load of {megabytes:,} MB of offsets, per GB",
+            kind,
+            cpu_us=max(cpu(loaded) - cpu(idle), 0.01) * 1e9 / megabytes,
+            seconds=loaded["seconds"],
+            own_ms=own_ms,
+            rss_mb=loaded["rss_mb"],
+        )
 
 
 def start(source, kind, work_dir, **options):

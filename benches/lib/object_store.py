@@ -1,6 +1,8 @@
-"""A minimal S3 server on files, which adds a latency to each request. It sends with sendfile, so that it costs little CPU time.
+"""A minimal S3 server on files, which adds a latency to each request. It sends with sendfile, so
+that it costs little CPU time.
 
-Arguments: directory, port. The file `latency_s` in the directory sets the latency. Signatures are not checked.
+Arguments: directory, port. The file `latency_s` in the directory sets the latency. Signatures are
+not checked.
 """
 
 import re
@@ -25,13 +27,21 @@ class Handler(BaseHTTPRequestHandler):
             return False
         time.sleep(float((ROOT / "latency_s").read_text()))
         url = urlsplit(self.path)
-        self.file, self.query = ROOT / url.path.lstrip("/"), parse_qs(url.query, keep_blank_values=True)
+        self.file, self.query = (
+            ROOT / url.path.lstrip("/"),
+            parse_qs(url.query, keep_blank_values=True),
+        )
         self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         return True
 
     def respond(self, status, length=0, **headers):
         self.send_response_only(status)
-        for name, value in {"Content-Length": length, "ETag": "1", "Last-Modified": "Thu, 01 Jan 2026 00:00:00 GMT", **headers}.items():
+        for name, value in {
+            "Content-Length": length,
+            "ETag": "1",
+            "Last-Modified": "Thu, 01 Jan 2026 00:00:00 GMT",
+            **headers,
+        }.items():
             self.send_header(name, value)
         self.end_headers()
 
@@ -39,9 +49,16 @@ class Handler(BaseHTTPRequestHandler):
         self.respond(*((200, self.file.stat().st_size) if self.file.exists() else (404,)))
 
     def do_GET(self):
-        size, wanted = self.file.stat().st_size, re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", ""))
+        size, wanted = (
+            self.file.stat().st_size,
+            re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", "")),
+        )
         first, last = (int(wanted[1]), min(int(wanted[2]), size - 1)) if wanted else (0, size - 1)
-        self.respond(206 if wanted else 200, last + 1 - first, **{"Content-Range": f"bytes {first}-{last}/{size}"})
+        self.respond(
+            206 if wanted else 200,
+            last + 1 - first,
+            **{"Content-Range": f"bytes {first}-{last}/{size}"},
+        )
         with self.file.open("rb") as file:
             self.connection.sendfile(file, first, last + 1 - first)
 

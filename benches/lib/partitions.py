@@ -1,7 +1,10 @@
-"""Many partitions in topics with a hundred each: creation with one request, resources at rest, and startup after a clean stop and after a kill.
+"""Many partitions in topics with a hundred each: creation with one request, resources at rest, and
+startup after a clean stop and after a kill.
 
-Creation ends when every partition responds, not with the response to CreateTopics. Each partition then gets a record, so that recovery has to
-read every log. The first acknowledgement after a start is measured on a partition of the last topic."""
+Creation ends when every partition responds, not with the response to CreateTopics. Each partition
+then gets a record, so that recovery has to read every log. The first acknowledgement after a start
+is measured on a partition of the last topic.
+"""
 
 import time
 
@@ -16,12 +19,21 @@ def measure(bench, kind):
     topics = bench.sizes.partitions // PER_TOPIC
     if kind == "floor":
         if bench.wants("partitions", "create"):
-            add_phase(bench, kind, "create", drive("floor-create", dir=bench.part_dir, topics=topics, partitions=PER_TOPIC)["floor-create"])
+            add_phase(
+                bench,
+                kind,
+                "create",
+                drive("floor-create", dir=bench.part_dir, topics=topics, partitions=PER_TOPIC)[
+                    "floor-create"
+                ],
+            )
         return
     last = f"many-{topics - 1}"
     with bench.broker(kind) as broker:
         broker.start()
-        phase = drive("create", broker, prefix="many", topics=topics, partitions=PER_TOPIC, fill=True)["create"]
+        phase = drive(
+            "create", broker, prefix="many", topics=topics, partitions=PER_TOPIC, fill=True
+        )["create"]
         add_phase(bench, kind, "create", phase)
         time.sleep(bench.sizes.rest_seconds)
         bench.add("partitions", "rss", kind, rss_mb=broker.rss_mb())

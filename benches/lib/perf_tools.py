@@ -1,6 +1,8 @@
 """The same brokers with Apache Kafka's own performance tools as clients.
 
-The tools need more CPU than either broker, so throughput mostly describes the tools; broker CPU does not."""
+The tools need more CPU than either broker, so throughput mostly describes the tools; broker CPU
+does not.
+"""
 
 import time
 
@@ -18,17 +20,42 @@ def producer(record_bytes, **settings):
         properties = {"bootstrap.servers": broker.bootstrap, **LINGERING, **settings}
         create_topic(broker, topic, 1)
         records = size_bytes // record_bytes
-        call(broker, "kafka-producer-perf-test", "--topic", topic, "--num-records", records, "--record-size", record_bytes, "--throughput", -1,
-             "--producer-props", *(f"{key}={value}" for key, value in properties.items()))
+        call(
+            broker,
+            "kafka-producer-perf-test",
+            "--topic",
+            topic,
+            "--num-records",
+            records,
+            "--record-size",
+            record_bytes,
+            "--throughput",
+            -1,
+            "--producer-props",
+            *(f"{key}={value}" for key, value in properties.items()),
+        )
         return records * record_bytes
+
     return run
 
 
 def consumer(record_bytes, read):
     def run(broker, _topic, size_bytes):
         records = size_bytes // record_bytes
-        call(broker, "kafka-consumer-perf-test", "--bootstrap-server", broker.bootstrap, "--topic", read, "--messages", records, "--timeout", 60000)
+        call(
+            broker,
+            "kafka-consumer-perf-test",
+            "--bootstrap-server",
+            broker.bootstrap,
+            "--topic",
+            read,
+            "--messages",
+            records,
+            "--timeout",
+            60000,
+        )
         return records * record_bytes
+
     return run
 
 
@@ -47,7 +74,11 @@ def measure(bench, kind):
     with bench.broker(kind) as broker:
         broker.start()
         producer(1024, **{"compression.type": "snappy"})(broker, "warm", WARM_UP_BYTES)
-        producer(1024)(broker, "read", size_bytes if bench.wants("perf_tools", "consume-1024") else WARM_UP_BYTES)
+        producer(1024)(
+            broker,
+            "read",
+            size_bytes if bench.wants("perf_tools", "consume-1024") else WARM_UP_BYTES,
+        )
         for row in bench.wanted("perf_tools"):
             share, run = WORKS[row.key]
             add(bench, row, kind, broker, run, int(size_bytes * share))
@@ -59,10 +90,21 @@ def add(bench, row, kind, broker, run, size_bytes):
     begun = time.monotonic()
     done_bytes = run(broker, row.key, size_bytes)
     elapsed_s = time.monotonic() - begun
-    user, system = (after - before for after, before in zip(broker.cpu(), (user_before, system_before), strict=False))
+    user, system = (
+        after - before
+        for after, before in zip(broker.cpu(), (user_before, system_before), strict=False)
+    )
     gigabytes = done_bytes / 1e9
-    bench.add("perf_tools", row.key, kind, cpu=(user + system) / gigabytes, user=user / gigabytes, system=system / gigabytes,
-              mb_per_s=done_bytes / 1e6 / elapsed_s, rss_mb=broker.rss_mb())
+    bench.add(
+        "perf_tools",
+        row.key,
+        kind,
+        cpu=(user + system) / gigabytes,
+        user=user / gigabytes,
+        system=system / gigabytes,
+        mb_per_s=done_bytes / 1e6 / elapsed_s,
+        rss_mb=broker.rss_mb(),
+    )
 
 
 def call(broker, tool, *arguments):

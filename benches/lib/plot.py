@@ -1,4 +1,6 @@
-"""Plots the table as SVG: the factor by which each row is better than Apache Kafka, and the used part of its target."""
+"""Plots the table as SVG: the factor by which each row is better than Apache Kafka, and the used
+part of its target.
+"""
 
 import math
 from html import escape
@@ -18,24 +20,54 @@ class Axis:
 
     def x(self, value):
         clamped = min(max(value, self.least), self.most)
-        return self.left + PANEL_PX * math.log(clamped / self.least) / math.log(self.most / self.least)
+        return self.left + PANEL_PX * math.log(clamped / self.least) / math.log(
+            self.most / self.least
+        )
 
     def marks(self):
-        return [10.0 ** power for power in range(math.ceil(math.log10(self.least)), math.floor(math.log10(self.most)) + 1)]
+        return [
+            10.0**power
+            for power in range(
+                math.ceil(math.log10(self.least)), math.floor(math.log10(self.most)) + 1
+            )
+        ]
 
 
 def svg(figures, rows):
-    lines = [(row, figure) for row in rows for figure in row.figures if figure.target or report.advantage(figures, row, figure)]
+    lines = [
+        (row, figure)
+        for row in rows
+        for figure in row.figures
+        if figure.target or report.advantage(figures, row, figure)
+    ]
     bottom = TOP_PX + ROW_PX * len(lines)
     better, used = Axis(NAMES_PX, 0.1, 1000), Axis(NAMES_PX + PANEL_PX + GAP_PX, 0.01, 100)
-    shapes = [*frame(better, bottom, "times better than Apache Kafka"), *frame(used, bottom, "share of what the target allows (left of 1: met)")]
+    shapes = [
+        *frame(better, bottom, "times better than Apache Kafka"),
+        *frame(used, bottom, "share of what the target allows (left of 1: met)"),
+    ]
     for number, (row, figure) in enumerate(lines):
         y = TOP_PX + ROW_PX * (number + 0.5)
-        shapes.append(text(NAMES_PX - 8, y + 4, report.title(row, figure) + (f" [{figure.unit}]" if figure.unit else ""), "end"))
-        shapes += [*advantage(better, y, report.advantage(figures, row, figure)), *share(used, y, report.miss_of(figures, row, figure))]
+        shapes.append(
+            text(
+                NAMES_PX - 8,
+                y + 4,
+                report.title(row, figure) + (f" [{figure.unit}]" if figure.unit else ""),
+                "end",
+            )
+        )
+        shapes += [
+            *advantage(better, y, report.advantage(figures, row, figure)),
+            *share(used, y, report.miss_of(figures, row, figure)),
+        ]
     width, height = NAMES_PX + 2 * PANEL_PX + 2 * GAP_PX, bottom + BOTTOM_PX
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" font-family="sans-serif" font-size="11">'
-    return "\n".join([head, f'<rect width="{width}" height="{height}" fill="white"/>', *shapes, "</svg>", ""])
+    head = (
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}"'
+        ' font-family="sans-serif" font-size="11">'
+    )
+    return "\n".join(
+        [head, f'<rect width="{width}" height="{height}" fill="white"/>', *shapes, "</svg>", ""]
+    )
 
 
 def frame(axis, bottom, title):
@@ -51,13 +83,19 @@ def advantage(axis, y, ratios):
         return
     ordered = sorted(ratios)
     ends = sorted((axis.x(1), axis.x(ordered[len(ordered) // 2])))
-    yield f'<rect x="{ends[0]:.1f}" y="{y - 5:.1f}" width="{ends[1] - ends[0]:.1f}" height="10" fill="{BETTER}" fill-opacity="0.6"/>'
+    yield (
+        f'<rect x="{ends[0]:.1f}" y="{y - 5:.1f}" width="{ends[1] - ends[0]:.1f}" height="10"'
+        f' fill="{BETTER}" fill-opacity="0.6"/>'
+    )
     yield line(axis.x(ordered[0]), y, axis.x(ordered[-1]), y, "black")
 
 
 def share(axis, y, miss):
     if miss is not None:
-        yield f'<circle cx="{axis.x(miss):.1f}" cy="{y:.1f}" r="4" fill="{MET if miss <= 1 else MISSED}"/>'
+        yield (
+            f'<circle cx="{axis.x(miss):.1f}" cy="{y:.1f}" r="4"'
+            f' fill="{MET if miss <= 1 else MISSED}"/>'
+        )
 
 
 def line(x1, y1, x2, y2, color):
@@ -65,4 +103,7 @@ def line(x1, y1, x2, y2, color):
 
 
 def text(x, y, words, anchor, weight="normal"):
-    return f'<text x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}" font-weight="{weight}">{escape(words)}</text>'
+    return (
+        f'<text x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}"'
+        f' font-weight="{weight}">{escape(words)}</text>'
+    )

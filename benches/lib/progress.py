@@ -1,6 +1,8 @@
-"""Clients that work continuously and record the time of each acknowledgement: librdkafka and Apache Kafka's Java client.
+"""Clients that work continuously and record the time of each acknowledgement: librdkafka and Apache
+Kafka's Java client.
 
-Each has the workloads `records`, `transactions` and `commits`. Transactions and offset commits count for partition 0.
+Each has the workloads `records`, `transactions` and `commits`. Transactions and offset commits
+count for partition 0.
 """
 
 import itertools
@@ -34,7 +36,9 @@ class Client(threading.Thread):
         if not self.is_alive():
             raise SystemExit(f"the client with the workload {self.workload} failed")
         partitions = range(self.partitions if self.workload == "records" else 1)
-        return all(self.times[partition] and self.times[partition][-1] > since for partition in partitions)
+        return all(
+            self.times[partition] and self.times[partition][-1] > since for partition in partitions
+        )
 
     def longest_gap_ms(self, partition, since):
         times = [at for at in self.times[partition] if at > since]
@@ -68,11 +72,23 @@ class Librdkafka(Client):
 
     def commits(self):
         from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
-        consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": "librdkafka", "enable.auto.commit": False, "log_level": 0,
-                             **self.librdkafka_settings})
+
+        consumer = Consumer(
+            {
+                "bootstrap.servers": self.bootstrap,
+                "group.id": "librdkafka",
+                "enable.auto.commit": False,
+                "log_level": 0,
+                **self.librdkafka_settings,
+            }
+        )
         consumer.subscribe([TOPIC])
         # librdkafka leaves the retry to the application after these errors.
-        retriable = (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS)
+        retriable = (
+            KafkaError.NOT_COORDINATOR,
+            KafkaError.COORDINATOR_NOT_AVAILABLE,
+            KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+        )
         while not self.has_ended.is_set():
             consumer.poll(INTERVAL_S)
             try:
@@ -86,9 +102,22 @@ class Librdkafka(Client):
 
     def producer(self, settings):
         from confluent_kafka import Producer
-        timeouts = {"request.timeout.ms": self.request_timeout_ms, "socket.timeout.ms": self.request_timeout_ms}
-        return Producer({"bootstrap.servers": self.bootstrap, "enable.idempotence": True, "linger.ms": 0, "log_level": 0, **timeouts, **settings,
-                         **self.librdkafka_settings})
+
+        timeouts = {
+            "request.timeout.ms": self.request_timeout_ms,
+            "socket.timeout.ms": self.request_timeout_ms,
+        }
+        return Producer(
+            {
+                "bootstrap.servers": self.bootstrap,
+                "enable.idempotence": True,
+                "linger.ms": 0,
+                "log_level": 0,
+                **timeouts,
+                **settings,
+                **self.librdkafka_settings,
+            }
+        )
 
     def delivered(self, error, message):
         if error:
@@ -102,8 +131,12 @@ class Java(Client):
     def __init__(self, *settings):
         super().__init__(*settings)
         class_path = java_classes("failover-client", Path(__file__).parent / "java")
-        arguments = map(str, (self.workload, self.bootstrap, TOPIC, self.partitions, self.request_timeout_ms))
-        command = java_command("-Xmx256m", "-Dkafka.loglevel=OFF", "-cp", class_path, "Progress", *arguments)
+        arguments = map(
+            str, (self.workload, self.bootstrap, TOPIC, self.partitions, self.request_timeout_ms)
+        )
+        command = java_command(
+            "-Xmx256m", "-Dkafka.loglevel=OFF", "-cp", class_path, "Progress", *arguments
+        )
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
 
     def run(self):

@@ -1,7 +1,9 @@
-"""Part of the benchmark `replication`: a cluster with 4,000 partitions, each with a replica on every node.
+"""Part of the benchmark `replication`: a cluster with 4,000 partitions, each with a replica on
+every node.
 
-After `kill -9` of a node, librdkafka writes a record to every partition; the failover ends with the last acknowledgement. The start of the node
-ends when it is in all ISRs again."""
+After `kill -9` of a node, librdkafka writes a record to every partition; the failover ends with the
+last acknowledgement. The start of the node ends when it is in all ISRs again.
+"""
 
 import time
 from contextlib import closing
@@ -15,31 +17,72 @@ RATE = 500
 
 
 def row(key, name, *figures, also=()):
-    return rows.Row("partitions", key, f"4,000 partitions: {name}", figures, guarantees=rows.REPLICATED, also=also, in_smoke=False)
+    return rows.Row(
+        "partitions",
+        key,
+        f"4,000 partitions: {name}",
+        figures,
+        guarantees=rows.REPLICATED,
+        also=also,
+        in_smoke=False,
+    )
 
 
 REST = row("rest", "at rest, per second", rows.Figure("cpu_ms", "ms of CPU"), also=("rss_mb",))
-ONE_BUSY = row("rate", f"{RATE} requests/s to one of them", rows.Figure("us_per_request", rows.US_PER_RECORD, name="CPU"),
-               rows.Figure("p50_ms", "ms", name="p50"), rows.Figure("p99_ms", "ms", name="p99"))
-FAILOVER = row("failover", "kill -9 of a node, until all accept records", rows.Figure("seconds", "s"))
+ONE_BUSY = row(
+    "rate",
+    f"{RATE} requests/s to one of them",
+    rows.Figure("us_per_request", rows.US_PER_RECORD, name="CPU"),
+    rows.Figure("p50_ms", "ms", name="p50"),
+    rows.Figure("p99_ms", "ms", name="p99"),
+)
+FAILOVER = row(
+    "failover", "kill -9 of a node, until all accept records", rows.Figure("seconds", "s")
+)
 START = row("start", "start of that node, until it is in all ISRs", rows.Figure("seconds", "s"))
 ROWS = (REST, ONE_BUSY, FAILOVER, START)
 
 
 def measure(figures, kind, options, work_dir, tools):
     from confluent_kafka import Producer
-    with optional_for_kafka(kind, "4,000 partitions"), closing(BenchCluster(kind, work_dir, tools)) as cluster:
+
+    with (
+        optional_for_kafka(kind, "4,000 partitions"),
+        closing(BenchCluster(kind, work_dir, tools)) as cluster,
+    ):
         for topic in TOPICS:
             cluster.create_topic(topic, PER_TOPIC)
-        producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "log_level": 0})
+        producer = Producer(
+            {"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "log_level": 0}
+        )
         write_to_all(producer)
         wait_until(lambda: is_in_sync(cluster))
         # The first run warms up the JVMs.
         for _ in range(2):
-            phase = drive("produce", **cluster.first_leader(), topic=TOPICS[0], acks=-1, record_bytes=100, batch_records=1, in_flight=1000,
-                          rate=RATE, bytes=int(100 * RATE * options.seconds))["produce"]
-        figures.add(ONE_BUSY.name, kind, us_per_request=1e6 * cpu(phase) / phase["operations"], p50_ms=phase["p50_ms"], p99_ms=phase["p99_ms"])
-        figures.add(REST.name, kind, cpu_ms=1000 * cluster.cpu_at_rest(options.seconds), rss_mb=sum(node.rss_mb() for node in cluster.brokers))
+            phase = drive(
+                "produce",
+                **cluster.first_leader(),
+                topic=TOPICS[0],
+                acks=-1,
+                record_bytes=100,
+                batch_records=1,
+                in_flight=1000,
+                rate=RATE,
+                bytes=int(100 * RATE * options.seconds),
+            )["produce"]
+        figures.add(
+            ONE_BUSY.name,
+            kind,
+            us_per_request=1e6 * cpu(phase) / phase["operations"],
+            p50_ms=phase["p50_ms"],
+            p99_ms=phase["p99_ms"],
+        )
+        figures.add(
+            REST.name,
+            kind,
+            cpu_ms=1000 * cluster.cpu_at_rest(options.seconds),
+            rss_mb=sum(node.rss_mb() for node in cluster.brokers),
+        )
 
         node = next(node for node in cluster.brokers if node.id != cluster.controller())
         start = time.monotonic()
@@ -57,7 +100,12 @@ def write_to_all(producer):
     errors = []
     for topic in TOPICS:
         for partition in range(PER_TOPIC):
-            producer.produce(topic, b"x" * 100, partition=partition, on_delivery=lambda error, _: errors.append(error))
+            producer.produce(
+                topic,
+                b"x" * 100,
+                partition=partition,
+                on_delivery=lambda error, _: errors.append(error),
+            )
     if unacknowledged := producer.flush(SETTLE_S):
         raise Unfinished(f"{unacknowledged} records were not acknowledged within {SETTLE_S} s")
     if any(errors):
@@ -66,4 +114,8 @@ def write_to_all(producer):
 
 def is_in_sync(cluster):
     topics = cluster.admin.list_topics(timeout=60).topics
-    return all(len(partition.isrs) == len(cluster.brokers) for topic in TOPICS for partition in topics[topic].partitions.values())
+    return all(
+        len(partition.isrs) == len(cluster.brokers)
+        for topic in TOPICS
+        for partition in topics[topic].partitions.values()
+    )

@@ -1,7 +1,10 @@
-"""Part of the benchmark `replication`: TLS between the clients and the brokers, and between the brokers.
+"""Part of the benchmark `replication`: TLS between the clients and the brokers, and between the
+brokers.
 
-The clients are those of the other rows, behind a proxy that adds TLS. All connections use TLS 1.3 with AES-GCM.
-The floor adds one pass of that cipher for each connection that the records cross. The row with one replica has the CPU time of one node."""
+The clients are those of the other rows, behind a proxy that adds TLS. All connections use TLS 1.3
+with AES-GCM. The floor adds one pass of that cipher for each connection that the records cross. The
+row with one replica has the CPU time of one node.
+"""
 
 import subprocess
 from contextlib import ExitStack, closing, contextmanager
@@ -17,16 +20,42 @@ PASSES = 4
 WARM_UPS = {"kafka": 4, "ottla": 1}
 CPU = rows.Figure("cpu", rows.CPU, rows.at_most(1.2, "floor"), smoke=rows.STEADY)
 ROWS = SINGLE, PRODUCE, CONSUME = tuple(
-    rows.Row("tls", key, f"TLS: {name}", (CPU,), floor, guarantees, also=("mb_per_s",), in_smoke=False) for key, name, floor, guarantees in (
-        ("floor-produce", "produce 1 KiB, requests of 256 KB, one replica", "recv, decrypt, crc32c, pwritev", "acks=all, page cache"),
-        ("floor-replicated", "produce 1 KiB, requests of 256 KB", "the same in three processes, and encrypt, send", rows.REPLICATED),
-        ("floor-consume", "consume 1 KiB", "read, encrypt, send", rows.REPLICATED)))
+    rows.Row(
+        "tls", key, f"TLS: {name}", (CPU,), floor, guarantees, also=("mb_per_s",), in_smoke=False
+    )
+    for key, name, floor, guarantees in (
+        (
+            "floor-produce",
+            "produce 1 KiB, requests of 256 KB, one replica",
+            "recv, decrypt, crc32c, pwritev",
+            "acks=all, page cache",
+        ),
+        (
+            "floor-replicated",
+            "produce 1 KiB, requests of 256 KB",
+            "the same in three processes, and encrypt, send",
+            rows.REPLICATED,
+        ),
+        ("floor-consume", "consume 1 KiB", "read, encrypt, send", rows.REPLICATED),
+    )
+)
 
 
 def measure_floor(figures, options, work_dir):
     work_dir.mkdir()
     for row in ROWS:
-        add(figures, row, "floor", drive(row.key, dir=work_dir, tls=True, bytes=options.megabytes * 1_000_000, **({} if row is CONSUME else BATCHES)))
+        add(
+            figures,
+            row,
+            "floor",
+            drive(
+                row.key,
+                dir=work_dir,
+                tls=True,
+                bytes=options.megabytes * 1_000_000,
+                **({} if row is CONSUME else BATCHES),
+            ),
+        )
 
 
 @contextmanager
@@ -35,7 +64,11 @@ def cluster_with_proxy(kind, work_dir, tools):
     work_dir.mkdir(parents=True)
     settings = tls_settings(work_dir)
     with closing(BenchCluster(kind, work_dir, tools, settings)) as cluster, ExitStack() as stack:
-        command = driver_command("tls-proxy", to=cluster.brokers[0].tls_bootstrap, certificate=settings["ssl.truststore.location"])
+        command = driver_command(
+            "tls-proxy",
+            to=cluster.brokers[0].tls_bootstrap,
+            certificate=settings["ssl.truststore.location"],
+        )
         proxy = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         stack.callback(proxy.kill)
         yield cluster, proxy.stdout.readline().strip()
@@ -50,7 +83,11 @@ def measure(figures, kind, options, work_dir, tools):
             cluster.create_topic(topic, 1, replicas)
             wait_until(lambda topic=topic: cluster.leaders(topic))
             touch_memory(work_dir, replicas * size_bytes)
-            target = {"bootstrap": bootstrap, "topic": topic, "pid": ",".join(str(node.pid) for node in cluster.brokers[:replicas])}
+            target = {
+                "bootstrap": bootstrap,
+                "topic": topic,
+                "pid": ",".join(str(node.pid) for node in cluster.brokers[:replicas]),
+            }
             produced = drive("produce", **target, bytes=size_bytes, **BATCHES)
             consumed = drive("consume", **target, bytes=PASSES * size_bytes)
             if row:
@@ -59,15 +96,47 @@ def measure(figures, kind, options, work_dir, tools):
 
 
 def tls_settings(directory):
-    """Writes `keystore.pem` with a self-signed certificate for all nodes. Returns the settings of nodes that use it."""
+    """Writes `keystore.pem` with a self-signed certificate for all nodes. Returns the settings of
+    nodes that use it.
+    """
     key, certificate = directory / "key.pem", directory / "certificate.pem"
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=node", "-addext", "subjectAltName=IP:127.0.0.1",
-                    "-addext", "basicConstraints=CA:false", "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    subprocess.run(
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-subj",
+            "/CN=node",
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-addext",
+            "basicConstraints=CA:false",
+            "-keyout",
+            key,
+            "-out",
+            certificate,
+        ],
+        check=True,
+        capture_output=True,
+    )
     (directory / "keystore.pem").write_text(key.read_text() + certificate.read_text())
-    return {"ssl.truststore.type": "PEM", "ssl.truststore.location": certificate,
-            "ssl.keystore.type": "PEM", "ssl.keystore.location": directory / "keystore.pem", "inter.broker.listener.name": "SSL"}
+    return {
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": certificate,
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": directory / "keystore.pem",
+        "inter.broker.listener.name": "SSL",
+    }
 
 
 def add(figures, row, kind, phases):
     (phase,) = phases.values()
-    figures.add(row.name, kind, cpu=cpu(phase) * 1e9 / phase["bytes"], mb_per_s=phase["bytes"] / 1e6 / phase["seconds"])
+    figures.add(
+        row.name,
+        kind,
+        cpu=cpu(phase) * 1e9 / phase["bytes"],
+        mb_per_s=phase["bytes"] / 1e6 / phase["seconds"],
+    )

@@ -1,4 +1,6 @@
-"""Formats the table as Markdown: medians with their spread, ratios, and whether the targets are met. Also detects regressions of smoke runs."""
+"""Formats the table as Markdown: medians with their spread, ratios, and whether the targets are
+met. Also detects regressions of smoke runs.
+"""
 
 from statistics import median
 
@@ -6,11 +8,34 @@ from benches.lib import rows
 
 NAMES = {"kafka": "Kafka", "ottla": "Ottla", "floor": "floor"}
 BRIEF_HEADS = ("work", "unit", "Kafka", "Ottla", "better", "floor", "target", "met")
-HEADS = ("work", "unit", "Kafka", "Ottla", "floor", "better than Kafka", "Ottla / floor", "target", "met", "also")
+HEADS = (
+    "work",
+    "unit",
+    "Kafka",
+    "Ottla",
+    "floor",
+    "better than Kafka",
+    "Ottla / floor",
+    "target",
+    "met",
+    "also",
+)
 # Formats of the additional values at the end of a row.
-ALSO = {"user": "user {:.2f}", "system": "system {:.2f}", "cpu_s": "{:.2f} s of CPU", "us_per_request": "{:.1f} µs of CPU a request",
-        "mb_per_s": "{:,.0f} MB/s", "cold_mb_per_s": "{:,.0f} MB/s of it", "requests_per_s": "{:,.0f}/s", "p50_ms": "p50 {:.2f} ms",
-        "p99_ms": "p99 {:.2f} ms", "rss_mb": "RSS {:,.0f} MB", "seconds": "{:.2f} s", "own_ms": "{:.0f} ms by its log", "left_percent": "{:.0f} % left"}
+ALSO = {
+    "user": "user {:.2f}",
+    "system": "system {:.2f}",
+    "cpu_s": "{:.2f} s of CPU",
+    "us_per_request": "{:.1f} µs of CPU a request",
+    "mb_per_s": "{:,.0f} MB/s",
+    "cold_mb_per_s": "{:,.0f} MB/s of it",
+    "requests_per_s": "{:,.0f}/s",
+    "p50_ms": "p50 {:.2f} ms",
+    "p99_ms": "p99 {:.2f} ms",
+    "rss_mb": "RSS {:,.0f} MB",
+    "seconds": "{:.2f} s",
+    "own_ms": "{:.0f} ms by its log",
+    "left_percent": "{:.0f} % left",
+}
 
 
 def markdown(figures, table_rows):
@@ -30,27 +55,50 @@ def brief(figures, table_rows):
 
 
 def brief_cells(figures, row, figure):
-    kafka, ottla, floor = (value if value is None else number(value)
-                           for value in (figures.median(row.name, kind, figure.key) for kind in ("kafka", "ottla", "floor")))
+    kafka, ottla, floor = (
+        value if value is None else number(value)
+        for value in (
+            figures.median(row.name, kind, figure.key) for kind in ("kafka", "ottla", "floor")
+        )
+    )
     better = advantage(figures, row, figure)
     times = f"{number(median(better))} x" if better else "-"
     target, met = verdict(figures, row, figure)
-    return title(row, figure), figure.unit, kafka or "-", ottla or "-", times, floor or "-", target, met
+    return (
+        title(row, figure),
+        figure.unit,
+        kafka or "-",
+        ottla or "-",
+        times,
+        floor or "-",
+        target,
+        met,
+    )
 
 
 def regressions(figures, table_rows):
-    """Regressions: figures that exceed their target several times, or that are worse than with Apache Kafka. Neither is acceptable on any machine."""
+    """Regressions: figures that exceed their target several times, or that are worse than with
+    Apache Kafka. Neither is acceptable on any machine.
+    """
     for row in table_rows:
         for figure in row.figures:
             if row.name not in figures.rows:
                 continue
-            kafka, ottla = (figures.median(row.name, kind, figure.key) for kind in ("kafka", "ottla"))
+            kafka, ottla = (
+                figures.median(row.name, kind, figure.key) for kind in ("kafka", "ottla")
+            )
             miss = miss_of(figures, row, figure)
             if miss is not None and miss > figure.smoke:
-                yield (f"{title(row, figure)}: Ottla's {number(ottla)} {figure.unit} is {miss:.1f} times what the target allows "
-                       f"({figure.target.words(figure.unit)}); a smoke accepts {figure.smoke} times")
+                yield (
+                    f"{title(row, figure)}: Ottla's {number(ottla)} {figure.unit} is {miss:.1f}"
+                    f" times what the target allows ({figure.target.words(figure.unit)}); a smoke"
+                    f" accepts {figure.smoke} times"
+                )
             elif figure.smoke == rows.STEADY and kafka and ottla is not None and ottla > kafka:
-                yield f"{title(row, figure)}: Apache Kafka does better with {number(kafka)} {figure.unit} than Ottla with {number(ottla)}"
+                yield (
+                    f"{title(row, figure)}: Apache Kafka does better with {number(kafka)}"
+                    f" {figure.unit} than Ottla with {number(ottla)}"
+                )
 
 
 def miss_of(figures, row, figure):
@@ -66,16 +114,39 @@ def advantage(figures, row, figure):
 
 def cells(figures, row, figure, is_first):
     values = [spread(figures.values(row.name, kind, figure.key), number) for kind in NAMES]
-    ratios = [spread(ratios, lambda ratio: f"{number(ratio)} x")
-              for ratios in (advantage(figures, row, figure), figures.ratios(row.name, figure.key, "ottla", "floor"))]
-    return (title(row, figure), figure.unit, *values, *ratios, *verdict(figures, row, figure), also(figures, row) if is_first else "")
+    ratios = [
+        spread(ratios, lambda ratio: f"{number(ratio)} x")
+        for ratios in (
+            advantage(figures, row, figure),
+            figures.ratios(row.name, figure.key, "ottla", "floor"),
+        )
+    ]
+    return (
+        title(row, figure),
+        figure.unit,
+        *values,
+        *ratios,
+        *verdict(figures, row, figure),
+        also(figures, row) if is_first else "",
+    )
 
 
 def verdict(figures, row, figure):
     """The target, and whether it is met."""
     miss = miss_of(figures, row, figure)
     target = figure.target.words(figure.unit) if figure.target else "-"
-    return target, "-" if miss is None else "yes" if miss <= 1 else "no" if figure.target.bound == 0 else f"no, {miss:.2f} x"
+    return (
+        target,
+        (
+            "-"
+            if miss is None
+            else "yes"
+            if miss <= 1
+            else "no"
+            if figure.target.bound == 0
+            else f"no, {miss:.2f} x"
+        ),
+    )
 
 
 def title(row, figure):
@@ -88,14 +159,24 @@ def spread(values, shape):
         return "-"
     ordered = sorted(values)
     middle = (ordered[(len(ordered) - 1) // 2] + ordered[len(ordered) // 2]) / 2
-    return shape(middle) if len(ordered) == 1 else f"{shape(middle)} ({shape(ordered[0])}..{shape(ordered[-1])})"
+    return (
+        shape(middle)
+        if len(ordered) == 1
+        else f"{shape(middle)} ({shape(ordered[0])}..{shape(ordered[-1])})"
+    )
 
 
 def number(value):
     """Formats a number with three significant digits."""
     if value == 0 or abs(value) >= 100:
         return f"{value:,.0f}"
-    return f"{value:.1f}" if abs(value) >= 10 else f"{value:.2f}" if abs(value) >= 0.1 else f"{value:.3f}"
+    return (
+        f"{value:.1f}"
+        if abs(value) >= 10
+        else f"{value:.2f}"
+        if abs(value) >= 0.1
+        else f"{value:.3f}"
+    )
 
 
 def also(figures, row):
@@ -111,8 +192,12 @@ def notes(table_rows):
     """Notes below the table."""
     yield "Medians, with minimum and maximum in brackets. Ratios compare runs of the same round."
     yield from grouped("Clients", ((row.clients, row.name) for row in table_rows), rows.DRIVER)
-    yield from grouped("Guarantees", ((row.guarantees, row.name) for row in table_rows), rows.PAGE_CACHE)
-    yield from grouped("The floor", ((row.floor, row.name) for row in table_rows if row.floor), None)
+    yield from grouped(
+        "Guarantees", ((row.guarantees, row.name) for row in table_rows), rows.PAGE_CACHE
+    )
+    yield from grouped(
+        "The floor", ((row.floor, row.name) for row in table_rows if row.floor), None
+    )
 
 
 def grouped(what, pairs, default):

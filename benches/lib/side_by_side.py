@@ -1,4 +1,6 @@
-"""Common parts of the benchmarks that compare with Apache Kafka 4.4.0: production settings of both brokers, builds, and evaluation."""
+"""Common parts of the benchmarks that compare with Apache Kafka 4.4.0: production settings of both
+brokers, builds, and evaluation.
+"""
 
 import json
 import os
@@ -16,7 +18,11 @@ from compat.lib.paths import KAFKA_HOME, LIB, ROOT, TARGET
 KINDS = ("kafka", "ottla")
 DRIVER_TIMEOUT_S = 900
 # The checks in compat/ lower these settings to save time. Benchmarks use the default values.
-PRODUCTION_SETTINGS = {"broker.session.timeout.ms": "9000", "broker.heartbeat.interval.ms": "2000", "log.cleaner.dedupe.buffer.size": str(128 << 20)}
+PRODUCTION_SETTINGS = {
+    "broker.session.timeout.ms": "9000",
+    "broker.heartbeat.interval.ms": "2000",
+    "log.cleaner.dedupe.buffer.size": str(128 << 20),
+}
 
 
 class Unfinished(SystemExit):
@@ -25,7 +31,9 @@ class Unfinished(SystemExit):
 
 @contextmanager
 def optional_for_kafka(kind, name):
-    """Continues without the remaining figures of Apache Kafka, for workloads that can be too large for it on this machine."""
+    """Continues without the remaining figures of Apache Kafka, for workloads that can be too large
+    for it on this machine.
+    """
     try:
         yield
     except Unfinished as reason:
@@ -35,9 +43,12 @@ def optional_for_kafka(kind, name):
 
 
 class BenchBroker(Broker):
-    """A broker with production settings. Apache Kafka has the JVM flags of its own start script. Both log at their default level."""
+    """A broker with production settings. Apache Kafka has the JVM flags of its own start script.
+    Both log at their default level.
+    """
 
-    # In a smoke test, Apache Kafka has the JVM flags of the compat checks. The optimizing compiler would use half of its CPU time.
+    # In a smoke test, Apache Kafka has the JVM flags of the compat checks. The optimizing compiler
+    # would use half of its CPU time.
     is_smoke_test = False
 
     def default_properties(self):
@@ -65,7 +76,9 @@ class BenchBroker(Broker):
         return int(re.search(r"VmRSS:\s+(\d+)", status).group(1)) / 1024
 
     def cpu(self):
-        """User and system time of the process in seconds. The sum is exact, the parts have the resolution of clock ticks."""
+        """User and system time of the process in seconds. The sum is exact, the parts have the
+        resolution of clock ticks.
+        """
         fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
         user, system = int(fields[11]), int(fields[12])
         total = process_cpu_s(self.pid)
@@ -76,10 +89,23 @@ class BenchBroker(Broker):
         if self.kind == "ottla" or self.is_smoke_test:
             return super()._command()
         log4j = KAFKA_HOME / "config" / "log4j2.properties"
-        return ["java", "-Xmx1g", "-Xms1g", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
-                "-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
-                "-Dkafka.loglevel=INFO", f"-Dlog4j2.configurationFile={log4j}", "-cp", f"{KAFKA_HOME}/libs/*", "kafka.Kafka",
-                str(self.properties_path)]
+        return [
+            "java",
+            "-Xmx1g",
+            "-Xms1g",
+            "-server",
+            "-XX:+UseG1GC",
+            "-XX:MaxGCPauseMillis=20",
+            "-XX:InitiatingHeapOccupancyPercent=35",
+            "-XX:+ExplicitGCInvokesConcurrent",
+            "-Djava.awt.headless=true",
+            "-Dkafka.loglevel=INFO",
+            f"-Dlog4j2.configurationFile={log4j}",
+            "-cp",
+            f"{KAFKA_HOME}/libs/*",
+            "kafka.Kafka",
+            str(self.properties_path),
+        ]
 
 
 def process_cpu_s(pid):
@@ -88,25 +114,34 @@ def process_cpu_s(pid):
 
 
 def build(*packages, with_kafka=True):
-    """Builds the required programs with the profile of released binaries, unless OTTLA_BIN names a broker. In that case, bench-driver must be in
-    the same directory."""
+    """Builds the required programs with the profile of released binaries, unless OTTLA_BIN names a
+    broker. In that case, bench-driver must be in the same directory.
+    """
     if with_kafka:
         subprocess.run([LIB / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
     if "OTTLA_BIN" not in os.environ:
         packages = [option for package in ("ottla", *packages) for option in ("-p", package)]
         subprocess.run(["cargo", "build", "--release", "--bins", *packages], check=True, cwd=ROOT)
-        os.environ["OTTLA_BIN"] = str(Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "release" / "ottla")
+        os.environ["OTTLA_BIN"] = str(
+            Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+            / "release"
+            / "ottla"
+        )
     TARGET.mkdir(exist_ok=True)
 
 
 def in_turn(rounds, kinds=KINDS):
-    """The brokers in the order of their runs, which alternates, so that none always benefits from a warm machine."""
+    """The brokers in the order of their runs, which alternates, so that none always benefits from a
+    warm machine.
+    """
     for number in range(rounds):
         yield from ((number, kind) for kind in (kinds if number % 2 == 0 else reversed(kinds)))
 
 
 def driver_command(command, broker=None, **options):
-    """Returns a command line of benches/driver. Options have underscores for dashes; True is a flag."""
+    """Returns a command line of benches/driver. Options have underscores for dashes; True is a
+    flag.
+    """
     words = [str(Path(os.environ["OTTLA_BIN"]).parent / "bench-driver"), command]
     if broker is not None:
         options = {"pid": broker.pid, "bootstrap": broker.bootstrap, **options}
@@ -118,7 +153,9 @@ def driver_command(command, broker=None, **options):
 def drive(command, broker=None, **options):
     """Runs benches/driver; returns its phases by name."""
     words = driver_command(command, broker, **options)
-    done = subprocess.run(words, capture_output=True, text=True, timeout=DRIVER_TIMEOUT_S, check=False)
+    done = subprocess.run(
+        words, capture_output=True, text=True, timeout=DRIVER_TIMEOUT_S, check=False
+    )
     if done.returncode != 0:
         raise Unfinished(f"{' '.join(words)} failed\n{done.stdout}{done.stderr}")
     phases = [json.loads(line) for line in done.stdout.splitlines()]
@@ -130,8 +167,21 @@ def cpu(phase):
 
 
 def create_topic(broker, topic, partitions, **configs):
-    options = [word for key, value in configs.items() for word in ("--config", f"{key.replace('_', '.')}={value}")]
-    arguments = ["--bootstrap-server", broker.bootstrap, "--create", "--topic", topic, "--partitions", partitions, *options]
+    options = [
+        word
+        for key, value in configs.items()
+        for word in ("--config", f"{key.replace('_', '.')}={value}")
+    ]
+    arguments = [
+        "--bootstrap-server",
+        broker.bootstrap,
+        "--create",
+        "--topic",
+        topic,
+        "--partitions",
+        partitions,
+        *options,
+    ]
     result = broker.tools.call("kafka-topics", arguments, b"", 120)
     if result.rc != 0:
         raise SystemExit(f"cannot create {topic}\n{result}")
@@ -146,7 +196,9 @@ class Figures:
 
     def add(self, row, kind, **figures):
         self.rows.setdefault(row, {}).setdefault(kind, []).append(figures)
-        told = ", ".join(f"{name} {value:.4g}" for name, value in figures.items() if value is not None)
+        told = ", ".join(
+            f"{name} {value:.4g}" for name, value in figures.items() if value is not None
+        )
         print(f"{row}: {kind}: {told}", file=sys.stderr, flush=True)
 
     def add_all(self, earlier):

@@ -1,5 +1,6 @@
-"""An empty broker: time until its first acknowledged record, resources at rest and with idle connections, and the duration of its stop. Its
-directory is formatted before the run."""
+"""An empty broker: time until its first acknowledged record, resources at rest and with idle
+connections, and the duration of its stop. Its directory is formatted before the run.
+"""
 
 import time
 
@@ -18,6 +19,8 @@ def measure(bench, kind):
         bench.add("starts", "rss-idle", kind, rss_mb=idle)
         if bench.wants("starts", "connections"):
             count = bench.sizes.connections
-            phase = drive("connections", broker, count=count, rest_seconds=bench.sizes.rest_seconds)["connections"]
+            phase = drive(
+                "connections", broker, count=count, rest_seconds=bench.sizes.rest_seconds
+            )["connections"]
             bench.add("starts", "connections", kind, kib=(phase["rss_mb"] - idle) * 1024 / count)
         bench.add("starts", "stop", kind, ms=broker.timed_stop() * 1e3)

@@ -27,18 +27,53 @@ def batch(values, producer_id=-1, epoch=-1, sequence=-1, transactional=False, ti
     """One uncompressed batch, one record per value."""
     records = b"".join(record(delta, value) for delta, value in enumerate(values))
     attributes = TRANSACTIONAL if transactional else 0
-    return with_header(records, len(values), attributes, timestamp, timestamp, producer_id, epoch, sequence)
+    return with_header(
+        records, len(values), attributes, timestamp, timestamp, producer_id, epoch, sequence
+    )
 
 
 def keyed_batch(key, value, timestamp):
     """One uncompressed batch with one record that has a key."""
-    body = b"\0" + varint(0) + varint(0) + varint(len(key)) + key + varint(len(value)) + value + varint(0)
+    body = (
+        b"\0"
+        + varint(0)
+        + varint(0)
+        + varint(len(key))
+        + key
+        + varint(len(value))
+        + value
+        + varint(0)
+    )
     return with_header(varint(len(body)) + body, 1, 0, timestamp, timestamp)
 
 
-def with_header(records, count, attributes, first_timestamp, last_timestamp, producer_id=-1, epoch=-1, sequence=-1):
-    """A batch of `count` encoded records, which are already compressed if `attributes` names a codec."""
-    body = struct.pack(">hiqqqhii", attributes, count - 1, first_timestamp, last_timestamp, producer_id, epoch, sequence, count) + records
+def with_header(
+    records,
+    count,
+    attributes,
+    first_timestamp,
+    last_timestamp,
+    producer_id=-1,
+    epoch=-1,
+    sequence=-1,
+):
+    """A batch of `count` encoded records, which are already compressed if `attributes` names a
+    codec.
+    """
+    body = (
+        struct.pack(
+            ">hiqqqhii",
+            attributes,
+            count - 1,
+            first_timestamp,
+            last_timestamp,
+            producer_id,
+            epoch,
+            sequence,
+            count,
+        )
+        + records
+    )
     return struct.pack(">qiibI", 0, len(body) + 9, -1, 2, crc32c(body)) + body
 
 
@@ -54,14 +89,18 @@ def record_start(offset_delta, value_bytes, timestamp_delta=0):
 
 
 def whole_batches(data):
-    """Returns the complete batches of a response as (first offset, last offset, attributes, producer id, epoch, sequence, records)."""
+    """Returns the complete batches of a response as (first offset, last offset, attributes,
+    producer id, epoch, sequence, records).
+    """
     found = []
     while len(data) >= HEADER.size:
-        base, length, _, _, _, attributes, delta, _, _, producer_id, epoch, sequence, count = HEADER.unpack_from(data)
+        base, length, _, _, _, attributes, delta, _, _, producer_id, epoch, sequence, count = (
+            HEADER.unpack_from(data)
+        )
         if len(data) < length + 12:
             break
         found.append((base, base + delta, attributes, producer_id, epoch, sequence, count))
-        data = data[length + 12:]
+        data = data[length + 12 :]
     return found
 
 

@@ -2,7 +2,8 @@
 
 import subprocess
 
-# Timeouts are chosen for an idle machine and multiplied by this factor, because the machine may be busy.
+# Timeouts are chosen for an idle machine and multiplied by this factor, because the machine may be
+# busy.
 PATIENCE = 3
 
 
@@ -16,7 +17,9 @@ class Beside:
         self.process.wait()
 
     def stop(self, timeout_s=20):
-        """Stops the process with SIGTERM, and with SIGKILL after the timeout. Does nothing if it has already ended."""
+        """Stops the process with SIGTERM, and with SIGKILL after the timeout. Does nothing if it
+        has already ended.
+        """
         if self.process.poll() is None:
             self.process.terminate()
             try:

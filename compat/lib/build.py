@@ -1,4 +1,6 @@
-"""Builds and installs programs below compat/target/. A build is repeated only if its inputs have changed."""
+"""Builds and installs programs below compat/target/. A build is repeated only if its inputs have
+changed.
+"""
 
 import fcntl
 import hashlib
@@ -44,24 +46,39 @@ def once(name, inputs, build):
 
 
 def java_classes(name, source_dir, jars=KAFKA_HOME / "libs", shared=()):
-    """Returns the class path of the Java program in `source_dir`: its classes and the jars, by default Apache Kafka's. `shared` contains
-    additional source files."""
+    """Returns the class path of the Java program in `source_dir`: its classes and the jars, by
+    default Apache Kafka's. `shared` contains additional source files.
+    """
     need("javac", "java")
     classes = TARGET / name
     sources = sorted([*source_dir.glob("*.java"), *shared])
 
     def build():
         shutil.rmtree(classes, ignore_errors=True)
-        run(["javac", *(f"-J{option}" for option in LOW_CPU_OPTIONS), "-proc:none", "-Xlint:all,-classfile,-serial,-path,-try", "-Werror",
-             "-cp", f"{jars}/*", "-d", classes, *sources])
+        run(
+            [
+                "javac",
+                *(f"-J{option}" for option in LOW_CPU_OPTIONS),
+                "-proc:none",
+                "-Xlint:all,-classfile,-serial,-path,-try",
+                "-Werror",
+                "-cp",
+                f"{jars}/*",
+                "-d",
+                classes,
+                *sources,
+            ]
+        )
 
     once(name, sources, build)
     return f"{jars}/*:{classes}"
 
 
 def rust_program(name, package, package_dir, env=None, not_resumable=()):
-    """Builds the program `name` of a Cargo package and returns its path. Reuses the compiled dependencies in CARGO_CACHE.
-    `not_resumable` lists the dependencies that cannot continue an interrupted build."""
+    """Builds the program `name` of a Cargo package and returns its path. Reuses the compiled
+    dependencies in CARGO_CACHE. `not_resumable` lists the dependencies that cannot continue an
+    interrupted build.
+    """
     need("cargo")
     program, target = TARGET / name, CARGO_CACHE / name
     env = {"CARGO_TARGET_DIR": str(target), **(env or {})}
@@ -70,16 +87,25 @@ def rust_program(name, package, package_dir, env=None, not_resumable=()):
         program.unlink(missing_ok=True)
         incomplete = CARGO_CACHE / f"{name}.incomplete"
         with locked(name, CARGO_CACHE) as lock:
-            # Always clean the package: Cargo compares modification times, so it could reuse the program of another clone.
+            # Always clean the package: Cargo compares modification times, so it could reuse the
+            # program of another clone.
             outdated = [package, *(not_resumable if incomplete.exists() else ())]
             incomplete.touch()
-            run(["cargo", "clean", "--locked", *(f"--package={crate}" for crate in outdated)], cwd=package_dir, env=env)
+            run(
+                ["cargo", "clean", "--locked", *(f"--package={crate}" for crate in outdated)],
+                cwd=package_dir,
+                env=env,
+            )
             # Child processes that outlive this one keep the lock.
             run(["cargo", "build", "--locked"], cwd=package_dir, env=env, pass_fds=[lock.fileno()])
             incomplete.unlink()
             shutil.copy(target / "debug" / name, program)
 
-    once(name, [package_dir / "Cargo.toml", package_dir / "Cargo.lock", *sorted(package_dir.glob("*.rs"))], build)
+    once(
+        name,
+        [package_dir / "Cargo.toml", package_dir / "Cargo.lock", *sorted(package_dir.glob("*.rs"))],
+        build,
+    )
     return str(program)
 
 
@@ -99,10 +125,33 @@ def copy_dependencies(pom, directory, *options):
     need("mvn")
     # Maven 3.8 does not lock its local repository.
     with locked("maven"):
-        run(["mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", f"-DoutputDirectory={directory}", "-DincludeScope=runtime", *options])
+        run(
+            [
+                "mvn",
+                "-q",
+                "-B",
+                "-f",
+                pom,
+                "dependency:copy-dependencies",
+                f"-DoutputDirectory={directory}",
+                "-DincludeScope=runtime",
+                *options,
+            ]
+        )
 
 
 def run(command, cwd=None, env=None, pass_fds=()):
-    done = subprocess.run([str(part) for part in command], cwd=cwd, env={**os.environ, **(env or {})}, capture_output=True, text=True,
-                          stdin=subprocess.DEVNULL, pass_fds=pass_fds, check=False)
-    assert done.returncode == 0, f"{' '.join(map(str, command))} ended with {done.returncode}\n{clip(done.stdout)}\n{clip(done.stderr)}"
+    done = subprocess.run(
+        [str(part) for part in command],
+        cwd=cwd,
+        env={**os.environ, **(env or {})},
+        capture_output=True,
+        text=True,
+        stdin=subprocess.DEVNULL,
+        pass_fds=pass_fds,
+        check=False,
+    )
+    assert done.returncode == 0, (
+        f"{' '.join(map(str, command))} ended with"
+        f" {done.returncode}\n{clip(done.stdout)}\n{clip(done.stderr)}"
+    )

@@ -1,5 +1,6 @@
-"""A scripted controller for brokers that follow a metadata log. It records the requests of the brokers, and can return responses that
-Apache Kafka's controllers rarely send."""
+"""A scripted controller for brokers that follow a metadata log. It records the requests of the
+brokers, and can return responses that Apache Kafka's controllers rarely send.
+"""
 
 import socket
 import struct
@@ -21,7 +22,10 @@ class Controller:
 
     def __init__(self, snapshot=None):
         libs = KAFKA_HOME / "libs"
-        self.requests, self.records = Schemas(libs), Schemas(libs, "kafka-metadata", r"common/metadata/\w+\.json")
+        self.requests, self.records = (
+            Schemas(libs),
+            Schemas(libs, "kafka-metadata", r"common/metadata/\w+\.json"),
+        )
         self.snapshot, self.end, _ = snapshot or (None, 0, 0)
         self.snapshot_epoch = snapshot[2] if snapshot else 0
         self.node_id, self.epoch, self.leader = NODE_ID, EPOCH, self
@@ -40,22 +44,44 @@ class Controller:
             opened.close()
 
     def hand_over(self):
-        """Makes another controller with the same log the leader. From now on, this one returns it as the leader."""
+        """Makes another controller with the same log the leader. From now on, this one returns it
+        as the leader.
+        """
         other = Controller()
         other.node_id, other.epoch = self.node_id + 1, self.epoch + 1
-        other.batches, other.end, other.epochs, other.dirs = list(self.batches), self.end, self.epochs, self.dirs
+        other.batches, other.end, other.epochs, other.dirs = (
+            list(self.batches),
+            self.end,
+            self.epochs,
+            self.dirs,
+        )
         self.leader = other
         return other
 
     def append(self, *records):
-        """Appends records, each given as name, version and fields. Returns the offset of the first one."""
-        values = [uvarint(1) + uvarint(self.records[name]["apiKey"]) + uvarint(version) + self.records.encode(name, version, fields)
-                  for name, version, fields in records]
+        """Appends records, each given as name, version and fields. Returns the offset of the first
+        one.
+        """
+        values = [
+            uvarint(1)
+            + uvarint(self.records[name]["apiKey"])
+            + uvarint(version)
+            + self.records.encode(name, version, fields)
+            for name, version, fields in records
+        ]
         data = batch(values)
         with self.changed:
             first = self.end
             # The checksum does not cover the base offset and the leader epoch.
-            self.batches.append((first, struct.pack(">q", first) + data[8:12] + struct.pack(">i", self.epoch) + data[16:]))
+            self.batches.append(
+                (
+                    first,
+                    struct.pack(">q", first)
+                    + data[8:12]
+                    + struct.pack(">i", self.epoch)
+                    + data[16:],
+                )
+            )
             self.end += len(values)
             self.changed.notify_all()
         return first
@@ -66,9 +92,24 @@ class Controller:
         records = [("TopicRecord", 0, {"Name": name, "TopicId": topic_id})]
         for index, replicas in enumerate(partitions):
             directories = [self.dirs.get(broker, bytes(15) + b"\1") for broker in replicas]
-            records.append(("PartitionRecord", 2, {
-                "PartitionId": index, "TopicId": topic_id, "Replicas": replicas, "Isr": replicas, "RemovingReplicas": [], "AddingReplicas": [],
-                "Leader": replicas[0], "LeaderEpoch": 0, "PartitionEpoch": 0, "Directories": directories}))
+            records.append(
+                (
+                    "PartitionRecord",
+                    2,
+                    {
+                        "PartitionId": index,
+                        "TopicId": topic_id,
+                        "Replicas": replicas,
+                        "Isr": replicas,
+                        "RemovingReplicas": [],
+                        "AddingReplicas": [],
+                        "Leader": replicas[0],
+                        "LeaderEpoch": 0,
+                        "PartitionEpoch": 0,
+                        "Directories": directories,
+                    },
+                )
+            )
         self.append(*records)
         return topic_id
 
@@ -97,25 +138,47 @@ class Controller:
         key, version, correlation_id, length = struct.unpack(">hhih", frame[:10])
         api = self.requests.api(key)
         flexible = Layout(self.requests[api + "Request"], version).flexible
-        body = frame[10 + max(length, 0) + flexible:]
+        body = frame[10 + max(length, 0) + flexible :]
         request = self.requests.decode(api + "Request", version, body)
         self.asked.append((api, request))
         is_led = self.leader is self or api in ("ApiVersions", "Fetch")
-        answer = self.requests.encode(api + "Response", version, getattr(self, "_" + api)(request) if is_led else {"ErrorCode": NOT_CONTROLLER})
-        return struct.pack(">i", correlation_id) + (b"\0" if flexible and api != "ApiVersions" else b"") + answer
+        answer = self.requests.encode(
+            api + "Response",
+            version,
+            getattr(self, "_" + api)(request) if is_led else {"ErrorCode": NOT_CONTROLLER},
+        )
+        return (
+            struct.pack(">i", correlation_id)
+            + (b"\0" if flexible and api != "ApiVersions" else b"")
+            + answer
+        )
 
     def _ApiVersions(self, _request):
         served = [name[1:] for name in dir(self) if name[1:2].isupper()]
-        ranges = [(self.requests[api + "Request"]["apiKey"], *self.requests.versions(api)) for api in served]
-        return {"ApiKeys": [{"ApiKey": key, "MinVersion": first, "MaxVersion": last} for key, first, last in ranges]}
+        ranges = [
+            (self.requests[api + "Request"]["apiKey"], *self.requests.versions(api))
+            for api in served
+        ]
+        return {
+            "ApiKeys": [
+                {"ApiKey": key, "MinVersion": first, "MaxVersion": last}
+                for key, first, last in ranges
+            ]
+        }
 
     def _Fetch(self, request):
         topic = request["Topics"][0]
         requested = topic["Partitions"][0]
         leader = self.leader
-        partition = {"CurrentLeader": {"LeaderId": leader.node_id, "LeaderEpoch": leader.epoch}, "Records": b"", **self._read(requested, request["MaxWaitMs"])}
-        return {"NodeEndpoints": [{"NodeId": leader.node_id, "Host": "127.0.0.1", "Port": leader.port}],
-                "Responses": [{"TopicId": topic["TopicId"], "Partitions": [partition]}]}
+        partition = {
+            "CurrentLeader": {"LeaderId": leader.node_id, "LeaderEpoch": leader.epoch},
+            "Records": b"",
+            **self._read(requested, request["MaxWaitMs"]),
+        }
+        return {
+            "NodeEndpoints": [{"NodeId": leader.node_id, "Host": "127.0.0.1", "Port": leader.port}],
+            "Responses": [{"TopicId": topic["TopicId"], "Partitions": [partition]}],
+        }
 
     def _read(self, requested, wait_ms):
         if self.leader is not self:
@@ -126,26 +189,49 @@ class Controller:
         assert 0 <= requested["LastFetchedEpoch"] <= requested["CurrentLeaderEpoch"], requested
         if self.snapshot and requested["FetchOffset"] == 0:
             first = self.batches[0][0] if self.batches else self.end
-            return {"SnapshotId": {"EndOffset": first, "Epoch": self.snapshot_epoch}, "HighWatermark": self.end}
+            return {
+                "SnapshotId": {"EndOffset": first, "Epoch": self.snapshot_epoch},
+                "HighWatermark": self.end,
+            }
         with self.changed:
             if requested["FetchOffset"] >= self.end and requested["HighWatermark"] >= self.end:
                 self.changed.wait(wait_ms / 1000)
-            records = b"".join(data for first, data in self.batches if first >= requested["FetchOffset"])
+            records = b"".join(
+                data for first, data in self.batches if first >= requested["FetchOffset"]
+            )
             return {"Records": records, "HighWatermark": self.end}
 
     def _FetchSnapshot(self, request):
         requested = request["Topics"][0]["Partitions"][0]
         at = requested["Position"]
-        piece = {"SnapshotId": requested["SnapshotId"], "Size": len(self.snapshot), "Position": at, "UnalignedRecords": self.snapshot[at:at + PIECE_BYTES]}
+        piece = {
+            "SnapshotId": requested["SnapshotId"],
+            "Size": len(self.snapshot),
+            "Position": at,
+            "UnalignedRecords": self.snapshot[at : at + PIECE_BYTES],
+        }
         return {"Topics": [{"Name": "__cluster_metadata", "Partitions": [piece]}]}
 
     def _BrokerRegistration(self, request):
         broker = request["BrokerId"]
         self.dirs[broker] = request["LogDirs"][0]
         epoch = self.end
-        self.append(("RegisterBrokerRecord", 4, {
-            "BrokerId": broker, "IncarnationId": request["IncarnationId"], "BrokerEpoch": epoch, "EndPoints": request["Listeners"],
-            "Features": request["Features"], "Rack": request["Rack"], "Fenced": True, "LogDirs": request["LogDirs"]}))
+        self.append(
+            (
+                "RegisterBrokerRecord",
+                4,
+                {
+                    "BrokerId": broker,
+                    "IncarnationId": request["IncarnationId"],
+                    "BrokerEpoch": epoch,
+                    "EndPoints": request["Listeners"],
+                    "Features": request["Features"],
+                    "Rack": request["Rack"],
+                    "Fenced": True,
+                    "LogDirs": request["LogDirs"],
+                },
+            )
+        )
         self.epochs[broker] = epoch, True
         return {"BrokerEpoch": epoch}
 
@@ -154,16 +240,35 @@ class Controller:
         epoch, is_fenced = self.epochs[broker]
         is_caught_up = request["CurrentMetadataOffset"] >= epoch
         if is_fenced and is_caught_up and not request["WantFence"] and not request["WantShutDown"]:
-            self.append(("BrokerRegistrationChangeRecord", 3, {"BrokerId": broker, "BrokerEpoch": epoch, "Fenced": -1}))
+            self.append(
+                (
+                    "BrokerRegistrationChangeRecord",
+                    3,
+                    {"BrokerId": broker, "BrokerEpoch": epoch, "Fenced": -1},
+                )
+            )
             is_fenced = False
             self.epochs[broker] = epoch, is_fenced
-        return {"IsCaughtUp": is_caught_up, "IsFenced": is_fenced, "ShouldShutDown": request["WantShutDown"]}
+        return {
+            "IsCaughtUp": is_caught_up,
+            "IsFenced": is_fenced,
+            "ShouldShutDown": request["WantShutDown"],
+        }
 
     def _CreateTopics(self, request):
         created = []
         for topic in request["Topics"]:
-            topic_id = self.topic(topic["Name"], *[[next(iter(self.epochs))]] * max(topic["NumPartitions"], 1))
-            created.append({"Name": topic["Name"], "TopicId": topic_id, "NumPartitions": max(topic["NumPartitions"], 1), "ReplicationFactor": 1})
+            topic_id = self.topic(
+                topic["Name"], *[[next(iter(self.epochs))]] * max(topic["NumPartitions"], 1)
+            )
+            created.append(
+                {
+                    "Name": topic["Name"],
+                    "TopicId": topic_id,
+                    "NumPartitions": max(topic["NumPartitions"], 1),
+                    "ReplicationFactor": 1,
+                }
+            )
         return {"Topics": created}
 
     def _AlterPartition(self, request):
@@ -172,9 +277,26 @@ class Controller:
             partitions = []
             for requested in topic["Partitions"]:
                 isr = [member["BrokerId"] for member in requested["NewIsrWithEpochs"]]
-                self.append(("PartitionChangeRecord", 2, {"PartitionId": requested["PartitionIndex"], "TopicId": topic["TopicId"], "Isr": isr}))
-                partitions.append({"PartitionIndex": requested["PartitionIndex"], "LeaderId": request["BrokerId"], "LeaderEpoch": requested["LeaderEpoch"],
-                                   "Isr": isr, "PartitionEpoch": requested["PartitionEpoch"] + 1})
+                self.append(
+                    (
+                        "PartitionChangeRecord",
+                        2,
+                        {
+                            "PartitionId": requested["PartitionIndex"],
+                            "TopicId": topic["TopicId"],
+                            "Isr": isr,
+                        },
+                    )
+                )
+                partitions.append(
+                    {
+                        "PartitionIndex": requested["PartitionIndex"],
+                        "LeaderId": request["BrokerId"],
+                        "LeaderEpoch": requested["LeaderEpoch"],
+                        "Isr": isr,
+                        "PartitionEpoch": requested["PartitionEpoch"] + 1,
+                    }
+                )
             topics.append({"TopicId": topic["TopicId"], "Partitions": partitions})
         return {"Topics": topics}
 

@@ -18,7 +18,13 @@ def debian_archive(ctx):
         expect(os.geteuid() == 0, "debootstrap requires root")
         root = ctx.work_dir / "debian"
         run(["debootstrap", "--variant=minbase", "bookworm", root])
-        unused = ("var/cache/apt/*", "var/lib/apt/lists/*", "usr/share/doc/*", "usr/share/locale/*", "usr/share/man/*")
+        unused = (
+            "var/cache/apt/*",
+            "var/lib/apt/lists/*",
+            "usr/share/doc/*",
+            "usr/share/locale/*",
+            "usr/share/man/*",
+        )
         run(["tar", "-cf", archive, "-C", root, *(f"--exclude=./{path}" for path in unused), "."])
         shutil.rmtree(root)
 

@@ -3,8 +3,14 @@
 import re
 import time
 
-KAFKA = re.compile(r"Principal = (.*) is Denied operation = (\w+) from host = (\S+) on resource = (\w+):LITERAL:(.*) for request = (\w+) ")
-OTTLA = re.compile(r'authorization principal=(.*) host=(\S+) operation=(\w+) resource=(\w+) name="(.*)" api="(\w+)" decision=(?:DeniedByAcl|NotAllowed)')
+KAFKA = re.compile(
+    r"Principal = (.*) is Denied operation = (\w+) from host = (\S+) on resource ="
+    r" (\w+):LITERAL:(.*) for request = (\w+) "
+)
+OTTLA = re.compile(
+    r'authorization principal=(.*) host=(\S+) operation=(\w+) resource=(\w+) name="(.*)"'
+    r' api="(\w+)" decision=(?:DeniedByAcl|NotAllowed)'
+)
 
 
 class Denials:
@@ -14,20 +20,27 @@ class Denials:
         self.broker, self.position = broker, 0
 
     def new(self):
-        """Returns principal, host, operation, resource type, resource name and API of the denials since the last call."""
+        """Returns principal, host, operation, resource type, resource name and API of the denials
+        since the last call.
+        """
         with open(self.broker.log_path, "rb") as log:
             log.seek(self.position)
             data = log.read()
-        data = data[:data.rfind(b"\n") + 1]
+        data = data[: data.rfind(b"\n") + 1]
         self.position += len(data)
 
         text = data.decode(errors="replace")
         if self.broker.kind == "ottla":
             return set(OTTLA.findall(text))
-        return {(principal, host, operation.title().replace("_", ""), *rest) for principal, operation, host, *rest in KAFKA.findall(text)}
+        return {
+            (principal, host, operation.title().replace("_", ""), *rest)
+            for principal, operation, host, *rest in KAFKA.findall(text)
+        }
 
     def missing(self, expected, timeout_s):
-        """Returns the expected denials that the log lacks since the last call. A broker may write them after its response."""
+        """Returns the expected denials that the log lacks since the last call. A broker may write
+        them after its response.
+        """
         deadline = time.monotonic() + timeout_s
         missing = expected - self.new()
         while missing and time.monotonic() < deadline:

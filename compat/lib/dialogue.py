@@ -1,8 +1,10 @@
-"""Runs dialogues with the console tools: text files that contain commands and the output of Apache Kafka.
+"""Runs dialogues with the console tools: text files that contain commands and the output of Apache
+Kafka.
 
-Lines that begin with "$ " are commands. The output follows: stdout indented by two spaces, stderr after "! ", and "? N" for an exit code other
-than 0. Lines that begin with "#" and empty lines are comments. `compat/run --peer --record` runs the commands against Apache Kafka and updates
-the output. Every other run compares it.
+Lines that begin with "$ " are commands. The output follows: stdout indented by two spaces, stderr
+after "! ", and "? N" for an exit code other than 0. Lines that begin with "#" and empty lines are
+comments. `compat/run --peer --record` runs the commands against Apache Kafka and updates the
+output. Every other run compares it.
 
 A command is one of Kafka's tools, or one of these:
     produce TOPIC KEY...         writes one record for each key, in this order; the key determines the partition
@@ -15,9 +17,10 @@ A command is one of Kafka's tools, or one of these:
     begin ID TOPIC               starts a transaction that stays open
     hang PRODUCER TOPIC          starts a transaction that no coordinator knows
     sort COMMAND...              runs a tool whose output has no fixed order, and sorts it
-In arguments, `{dir}` is the directory of the files, `{data}` the log directory of the broker, `{config}` its properties file, `{controller}` the
-address of its controller, and `{NAME:FORMAT}` a time that `mark` has stored. `> FILE` after a tool writes its stdout to a file, and `< FILE` uses
-a file as its stdin.
+In arguments, `{dir}` is the directory of the files, `{data}` the log directory of the broker,
+`{config}` its properties file, `{controller}` the address of its controller, and `{NAME:FORMAT}` a
+time that `mark` has stored. `> FILE` after a tool writes its stdout to a file, and `< FILE` uses a
+file as its stdin.
 """
 
 import difflib
@@ -33,12 +36,21 @@ from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
 
 # Patterns for text that differs between runs and is replaced.
-UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?<= )[\w-]{22}(?= +(instance-\d+ +)?/127\.0\.0\.1 )|(?<=TopicId: )[\w-]{22}")
+UUID = re.compile(
+    r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?<= )[\w-]{22}(?= +(instance-\d+ +)?/127\.0\.0\.1"
+    r" )|(?<=TopicId: )[\w-]{22}"
+)
 # Stack traces, and log lines about stopped brokers from clients that earlier commands left open.
-NOISE = re.compile(r"^\s+(at .*\)( ~?\[.*\])?|\.\.\. \d+ (more|common frames omitted))$|\(org\.apache\.kafka\.clients\.NetworkClient\)$")
-# The lines on stderr that Ottla's tools have to print too. Their other messages have their own words. Whether they print a total of 0 after an
-# error can differ.
-SHARED = re.compile(r"! (Processed a total of [1-9]\d* messages|\w+ group '.*' has no active members\.|Warning: \w+ group '.*' is rebalancing\.)$")
+NOISE = re.compile(
+    r"^\s+(at .*\)( ~?\[.*\])?|\.\.\. \d+ (more|common frames"
+    r" omitted))$|\(org\.apache\.kafka\.clients\.NetworkClient\)$"
+)
+# The lines on stderr that Ottla's tools have to print too. Their other messages have their own
+# words. Whether they print a total of 0 after an error can differ.
+SHARED = re.compile(
+    r"! (Processed a total of [1-9]\d* messages|\w+ group '.*' has no active members\.|Warning: \w+"
+    r" group '.*' is rebalancing\.)$"
+)
 # First line of a stack trace on stdout.
 THROWN = re.compile(r"  (Caused by: )?(java|org\.apache)\.[\w.$]+(Exception|Error)\b")
 # Lists that the tools print in arbitrary order.
@@ -46,14 +58,21 @@ SET = re.compile(r"((?:options|scenarios|states are|types are): |consumer groups
 # Configs in the description of a topic, in arbitrary order.
 CONFIGS = re.compile(r"(?<=\tConfigs: ).*")
 # Timestamps and ids in the records of a group.
-OWN = re.compile(r'("(?:\w*[tT]imestamp|topicId|TopicId|memberId|metadataHash|leader)":)("[\w-]{22}"|-?\d{5,})')
+OWN = re.compile(
+    r'("(?:\w*[tT]imestamp|topicId|TopicId|memberId|metadataHash|leader)":)("[\w-]{22}"|-?\d{5,})'
+)
 RECORD = re.compile(r"^\| offset: .*? key: (.*?)(?: payload: (.*))?$")
 # Values in the output of single tools that differ between runs.
 VARIABLE = {
     "kafka-features": [(r"Epoch: \d+", "Epoch: N")],
     "kafka-log-dirs": [(r'(?<="size":)\d+', "N")],
-    "kafka-metadata-quorum": [(r"(?<![\w-])[\w-]{22}(?![\w-])", "UUID"), (r"^((?:HighWatermark|LeaderEpoch): +)\d+", r"\1N"), (r"(UUID\t)\d+", r"\1N"),
-                              (r"\d{13}", "TIME"), (r"\d+ ms ago", "N ms ago")],
+    "kafka-metadata-quorum": [
+        (r"(?<![\w-])[\w-]{22}(?![\w-])", "UUID"),
+        (r"^((?:HighWatermark|LeaderEpoch): +)\d+", r"\1N"),
+        (r"(UUID\t)\d+", r"\1N"),
+        (r"\d{13}", "TIME"),
+        (r"\d+ ms ago", "N ms ago"),
+    ],
     "kafka-transactions": [(r"\d{13}", "TIME"), (r"(TIME\s+)\d+(?=\s+\S+-\d+$)", r"\1N")],
 }
 WORD = re.compile(r"[\w-]+")
@@ -62,7 +81,9 @@ LOGGED = re.compile(r"^\[\d{4}-[^]]*\] |(?<=clientId=adminclient-)\d+")
 
 
 def run_dialogue(ctx, broker, path):
-    """Runs all commands of the file and compares their output, or writes it to the file with --record."""
+    """Runs all commands of the file and compares their output, or writes it to the file with
+    --record.
+    """
     dialogue = Dialogue(ctx, broker)
     expected = path.read_text().splitlines()
     got = []
@@ -92,8 +113,9 @@ def reset_order(line):
 
 
 class Moment:
-    """A recorded time. It can be formatted as milliseconds, or as a date with a time zone (`{m:+02:00}`, `{m:Z}`) or without one
-    (`{m:}`)."""
+    """A recorded time. It can be formatted as milliseconds, or as a date with a time zone
+    (`{m:+02:00}`, `{m:Z}`) or without one (`{m:}`).
+    """
 
     def __init__(self):
         time.sleep(0.02)
@@ -104,13 +126,20 @@ class Moment:
         if form == "ms":
             return str(int(self.at.timestamp() * 1000))
         hours = int(form[:3]) if form[:1] in ("+", "-") else 0
-        return (self.at + timedelta(hours=hours)).strftime("%Y-%m-%dT%H:%M:%S.") + f"{self.at.microsecond // 1000:03}{form}"
+        return (self.at + timedelta(hours=hours)).strftime(
+            "%Y-%m-%dT%H:%M:%S."
+        ) + f"{self.at.microsecond // 1000:03}{form}"
 
 
 class Dialogue:
     def __init__(self, ctx, broker):
         self.ctx, self.broker = ctx, broker
-        self.names = {"dir": ctx.work_dir, "data": broker.data_dir, "config": broker.properties_path, "controller": broker.controller}
+        self.names = {
+            "dir": ctx.work_dir,
+            "data": broker.data_dir,
+            "config": broker.properties_path,
+            "controller": broker.controller,
+        }
         self.members = []
 
     def answer(self, command):
@@ -128,7 +157,9 @@ class Dialogue:
         result = self.ctx.tool(*words, broker=self.broker, rc=None, input=given)
         out, err = self.plain(result.out), self.plain(result.err)
         for pattern, replacement in VARIABLE.get(words[0], []):
-            out, err = ([re.sub(pattern, replacement, line) for line in lines] for lines in (out, err))
+            out, err = (
+                [re.sub(pattern, replacement, line) for line in lines] for lines in (out, err)
+            )
         if words[0] == "kafka-acls":  # The first entry of a list has a different indentation.
             out = [line.strip() for line in out]
         if "--list" in words or words[0] == "kafka-acls":  # The order depends on a hash table.
@@ -138,11 +169,22 @@ class Dialogue:
         if keep is not None:
             (self.ctx.work_dir / keep).write_text(result.out)
             out = []
-        return [*(f"  {line}" for line in out), *(f"! {line}" for line in err), *([f"? {result.rc}"] if result.rc else [])]
+        return [
+            *(f"  {line}" for line in out),
+            *(f"! {line}" for line in err),
+            *([f"? {result.rc}"] if result.rc else []),
+        ]
 
     def plain(self, text):
-        """Returns the lines without values that differ between runs. Of a usage message, only the error remains."""
-        texts = {self.broker.bootstrap: "SERVER", self.broker.controller: "CONTROLLER", self.broker.data_dir: "DATA", self.ctx.work_dir: "DIR"}
+        """Returns the lines without values that differ between runs. Of a usage message, only the
+        error remains.
+        """
+        texts = {
+            self.broker.bootstrap: "SERVER",
+            self.broker.controller: "CONTROLLER",
+            self.broker.data_dir: "DATA",
+            self.ctx.work_dir: "DIR",
+        }
         for value, name in texts.items():
             text = text.replace(str(value), name)
         text = UUID.sub("UUID", text)
@@ -151,14 +193,19 @@ class Dialogue:
             if USAGE.match(line):
                 return [*lines, "(usage)"]
             if line.strip() and not NOISE.search(line):
-                line = SET.sub(lambda found: found[1] + ", ".join(sorted(WORD.findall(found[2]))), LOGGED.sub("", line.rstrip()))
+                line = SET.sub(
+                    lambda found: found[1] + ", ".join(sorted(WORD.findall(found[2]))),
+                    LOGGED.sub("", line.rstrip()),
+                )
                 line = CONFIGS.sub(lambda found: ",".join(sorted(found[0].split(","))), line)
                 lines.append(re.sub(" {2,}", "  ", line))
         return lines
 
     def do_records(self, directory):
         files = sorted((self.broker.data_dir / directory).glob("*.log"))
-        result = self.ctx.tool("kafka-dump-log", "--offsets-decoder", "--files", ",".join(map(str, files)))
+        result = self.ctx.tool(
+            "kafka-dump-log", "--offsets-decoder", "--files", ",".join(map(str, files))
+        )
         found = [RECORD.match(line) for line in result.lines if line.startswith("| ")]
         text = OWN.sub(r"\1OWN", "\n".join(f"{record[1]} {record[2]}" for record in found))
         return [f"  {line}" for line in self.plain(text)]
@@ -167,8 +214,15 @@ class Dialogue:
         return sorted(self.tool(words))
 
     def do_produce(self, topic, *keys):
-        self.ctx.produce(topic, [f"{key}:{n}" for n, key in enumerate(keys)], "--reader-property", "parse.key=true",
-                         "--reader-property", "key.separator=:", broker=self.broker)
+        self.ctx.produce(
+            topic,
+            [f"{key}:{n}" for n, key in enumerate(keys)],
+            "--reader-property",
+            "parse.key=true",
+            "--reader-property",
+            "key.separator=:",
+            broker=self.broker,
+        )
 
     def do_consume(self, group, topic, count):
         self.ctx.consume(topic, int(count), "--group", group, broker=self.broker)
@@ -179,48 +233,110 @@ class Dialogue:
         # The console consumer reads either one topic or all topics that match a pattern.
         source = ["--topic", *topics] if len(topics) == 1 else ["--include", "|".join(topics)]
         before = self.ids(group)
-        self.members.append((group, self.ctx.tool_start("kafka-console-consumer", *source, "--group", group, *settings, broker=self.broker)))
+        self.members.append(
+            (
+                group,
+                self.ctx.tool_start(
+                    "kafka-console-consumer",
+                    *source,
+                    "--group",
+                    group,
+                    *settings,
+                    broker=self.broker,
+                ),
+            )
+        )
         count = str(sum(1 for name, _ in self.members if name == group))
-        # A static member may rejoin without the group leaving the Stable state, so also wait for the new member id.
+        # A static member may rejoin without the group leaving the Stable state, so also wait for
+        # the new member id.
         eventually(lambda: self.ids(group) - before, f"a new member is in {group}", timeout_s=40)
         self.wait_for(group, "Stable", count)
 
     def ids(self, group):
-        result = self.ctx.tool("kafka-consumer-groups", "--describe", "--group", group, "--members", broker=self.broker)
+        result = self.ctx.tool(
+            "kafka-consumer-groups", "--describe", "--group", group, "--members", broker=self.broker
+        )
         return {row["CONSUMER-ID"] for row in table(result.out, "GROUP")}
 
     def do_leave(self):
         for _, process in self.members:
             process.stop()
-        for group in {name for name, process in self.members if "group.instance.id" not in process.command}:
+        for group in {
+            name for name, process in self.members if "group.instance.id" not in process.command
+        }:
             self.wait_for(group, "Empty", "0")
         self.members = []
 
     def wait_for(self, group, state, members):
         def there():
-            result = self.ctx.tool("kafka-consumer-groups", "--describe", "--group", group, "--state", broker=self.broker, rc=None)
-            return re.search(rf"^{re.escape(group)} .* {state} +{members}$", result.out, re.MULTILINE)
+            result = self.ctx.tool(
+                "kafka-consumer-groups",
+                "--describe",
+                "--group",
+                group,
+                "--state",
+                broker=self.broker,
+                rc=None,
+            )
+            return re.search(
+                rf"^{re.escape(group)} .* {state} +{members}$", result.out, re.MULTILINE
+            )
+
         eventually(there, f"{group} is {state} with {members} members", timeout_s=40)
 
     def do_begin(self, transactional_id, topic):
         connection = Connection(Schemas(KAFKA_HOME / "libs"), self.broker.bootstrap)
-        producer = connection.call("InitProducerId", 4, {"TransactionalId": transactional_id, "TransactionTimeoutMs": 600_000})
+        producer = connection.call(
+            "InitProducerId",
+            4,
+            {"TransactionalId": transactional_id, "TransactionTimeoutMs": 600_000},
+        )
         expect(producer["ErrorCode"] == 0, f"no producer id: {producer}")
-        added = connection.call("AddPartitionsToTxn", 3, {
-            "V3AndBelowTransactionalId": transactional_id, "V3AndBelowProducerId": producer["ProducerId"],
-            "V3AndBelowProducerEpoch": producer["ProducerEpoch"], "V3AndBelowTopics": [{"Name": topic, "Partitions": [0]}]})
-        expect(added["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0]["PartitionErrorCode"] == 0, f"not added: {added}")
-        self.produce_in_transaction(connection, transactional_id, topic, producer["ProducerId"], producer["ProducerEpoch"])
+        added = connection.call(
+            "AddPartitionsToTxn",
+            3,
+            {
+                "V3AndBelowTransactionalId": transactional_id,
+                "V3AndBelowProducerId": producer["ProducerId"],
+                "V3AndBelowProducerEpoch": producer["ProducerEpoch"],
+                "V3AndBelowTopics": [{"Name": topic, "Partitions": [0]}],
+            },
+        )
+        expect(
+            added["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0]["PartitionErrorCode"]
+            == 0,
+            f"not added: {added}",
+        )
+        self.produce_in_transaction(
+            connection, transactional_id, topic, producer["ProducerId"], producer["ProducerEpoch"]
+        )
 
     def do_hang(self, producer_id, topic):
         # Needs transaction.partition.verification.enable=false.
-        self.produce_in_transaction(Connection(Schemas(KAFKA_HOME / "libs"), self.broker.bootstrap), "x", topic, int(producer_id), 0)
+        self.produce_in_transaction(
+            Connection(Schemas(KAFKA_HOME / "libs"), self.broker.bootstrap),
+            "x",
+            topic,
+            int(producer_id),
+            0,
+        )
 
     def produce_in_transaction(self, connection, transactional_id, topic, producer_id, epoch):
         records = batch([b"open"], producer_id, epoch, 0, True, timestamp=int(time.time() * 1000))
-        answer = connection.call("Produce", 11, {"TransactionalId": transactional_id, "Acks": -1, "TimeoutMs": 10_000,
-                                                 "TopicData": [{"Name": topic, "PartitionData": [{"Index": 0, "Records": records}]}]})
-        expect(answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0, f"not written: {answer}")
+        answer = connection.call(
+            "Produce",
+            11,
+            {
+                "TransactionalId": transactional_id,
+                "Acks": -1,
+                "TimeoutMs": 10_000,
+                "TopicData": [{"Name": topic, "PartitionData": [{"Index": 0, "Records": records}]}],
+            },
+        )
+        expect(
+            answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0,
+            f"not written: {answer}",
+        )
         connection.close()
 
     def do_mark(self, name):

@@ -1,4 +1,6 @@
-"""Disk faults: an ext4 file system on a loop device that loses power, hangs, fills up or fails, and functions that damage files."""
+"""Disk faults: an ext4 file system on a loop device that loses power, hangs, fills up or fails, and
+functions that damage files.
+"""
 
 import contextlib
 import errno
@@ -18,10 +20,13 @@ SECTOR = 512
 _EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 _EXT4_IOC_MOVE_EXT = 0xC028660F
 _FIFREEZE, _FITHAW = 0xC0045877, 0xC0045878
-# Without these options, ext4 commits its journal every 5 s and writes a file when it is renamed. Both hide a missing fsync.
+# Without these options, ext4 commits its journal every 5 s and writes a file when it is renamed.
+# Both hide a missing fsync.
 _MOUNT_OPTIONS = "loop,noatime,commit=600,noauto_da_alloc"
 # Runs until its standard input is closed, which also happens if the owner of the disk is killed.
-_CLEANUP = 'read -r _; fsfreeze -u "$1"; umount -l "$1"; umount -l "$2"; rm -f "$3"; rmdir "$1" "$2"'
+_CLEANUP = (
+    'read -r _; fsfreeze -u "$1"; umount -l "$1"; umount -l "$2"; rm -f "$3"; rmdir "$1" "$2"'
+)
 
 
 class DiskError(AssertionError):
@@ -29,30 +34,54 @@ class DiskError(AssertionError):
 
 
 class Disk:
-    """An ext4 file system that is mounted at `path`. Requires root and loop devices. Use it in a `with` statement, or call close().
+    """An ext4 file system that is mounted at `path`. Requires root and loop devices. Use it in a
+    `with` statement, or call close().
 
-    With `can_fail`, the image is on its own tmpfs, which fail_writes() requires. Any number of processes may create disks in parallel.
+    With `can_fail`, the image is on its own tmpfs, which fail_writes() requires. Any number of
+    processes may create disks in parallel.
     """
 
     def __init__(self, path, size_mib=256, can_fail=False):
         if os.geteuid() != 0:
             raise DiskError("disk faults require root, to mount a file system")
         if not os.path.exists("/dev/loop-control"):
-            raise DiskError("disk faults require loop devices, but /dev/loop-control does not exist")
+            raise DiskError(
+                "disk faults require loop devices, but /dev/loop-control does not exist"
+            )
         self.path = Path(path).resolve()
         self.can_fail = can_fail
         self._image_dir = self.path.with_name(f"{self.path.name}.image")
         self._image = self._image_dir / "ext4"
         self.path.mkdir(parents=True, exist_ok=True)
         self._image_dir.mkdir(exist_ok=True)
-        self._cleanup = subprocess.Popen(["sh", "-c", _CLEANUP, "sh", self.path, self._image_dir, self._image], stdin=subprocess.PIPE,
-                                         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True)
+        self._cleanup = subprocess.Popen(
+            ["sh", "-c", _CLEANUP, "sh", self.path, self._image_dir, self._image],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
         try:
             if can_fail:
-                _run("mount", "-t", "tmpfs", "-o", f"size={size_mib + 1}m", "tmpfs", self._image_dir)
+                _run(
+                    "mount", "-t", "tmpfs", "-o", f"size={size_mib + 1}m", "tmpfs", self._image_dir
+                )
             with open(self._image, "wb") as image:
                 image.truncate(size_mib * MIB)
-            _run("mkfs.ext4", "-q", "-F", "-b", PAGE, "-T", "small", "-m", 0, "-E", "nodiscard,lazy_journal_init=1", self._image)
+            _run(
+                "mkfs.ext4",
+                "-q",
+                "-F",
+                "-b",
+                PAGE,
+                "-T",
+                "small",
+                "-m",
+                0,
+                "-E",
+                "nodiscard,lazy_journal_init=1",
+                self._image,
+            )
             self._mount()
             # A broker refuses to start with an unknown directory in its log directory.
             (self.path / "lost+found").rmdir()
@@ -68,12 +97,16 @@ class Disk:
         self.close()
 
     def close(self):
-        """Unmounts and deletes the file system. The kernel releases the loop device when the last open file is closed."""
+        """Unmounts and deletes the file system. The kernel releases the loop device when the last
+        open file is closed.
+        """
         self._cleanup.stdin.close()
         self._cleanup.wait()
 
     def power_cut(self, *processes):
-        """Kills the processes (`subprocess.Popen`), discards all data that was not synced, and mounts the file system again."""
+        """Kills the processes (`subprocess.Popen`), discards all data that was not synced, and
+        mounts the file system again.
+        """
         # Kill first, so that a process never sees the errors of a file system that is shut down.
         for process in processes:
             process.kill()
@@ -83,15 +116,19 @@ class Disk:
         self.remount()
 
     def shut_down(self):
-        """Stops all writes to the device without flushing the journal. Every operation fails with EIO until remount()."""
+        """Stops all writes to the device without flushing the journal. Every operation fails with
+        EIO until remount().
+        """
         self.thaw()
         self._ioctl(_EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH)
 
     def remount(self):
         """Unmounts and mounts the file system, which replays its journal. No file may be open."""
-        # A lazy unmount succeeds even if a child process of another thread has inherited a descriptor and not closed it yet.
+        # A lazy unmount succeeds even if a child process of another thread has inherited a
+        # descriptor and not closed it yet.
         _run("umount", "--lazy", self.path)
-        # Mount namespaces that any process has created in the meantime have a copy of the mount. Removing the directory unmounts them.
+        # Mount namespaces that any process has created in the meantime have a copy of the mount.
+        # Removing the directory unmounts them.
         self.path.rmdir()
         self.path.mkdir()
         deadline = time.monotonic() + 30
@@ -102,7 +139,9 @@ class Disk:
         self._mount()
 
     def freeze(self):
-        """Syncs the file system, and blocks all writes until thaw(). A process that is blocked in a write cannot be killed."""
+        """Syncs the file system, and blocks all writes until thaw(). A process that is blocked in a
+        write cannot be killed.
+        """
         self._ioctl(_FIFREEZE)
 
     def thaw(self):
@@ -121,9 +160,11 @@ class Disk:
         (self.path / "filler").unlink(missing_ok=True)
 
     def fail_writes(self):
-        """Makes the device reject writes to blocks that were never written, so that fsync fails with EIO or ENOSPC.
+        """Makes the device reject writes to blocks that were never written, so that fsync fails
+        with EIO or ENOSPC.
 
-        ext4 may then abort its journal. To recover, stop the processes, and call repair() and remount().
+        ext4 may then abort its journal. To recover, stop the processes, and call repair() and
+        remount().
         """
         if not self.can_fail:
             raise DiskError(f"{self.path}: fail_writes() requires can_fail=True")
@@ -134,23 +175,39 @@ class Disk:
         (self._image_dir / "filler").unlink(missing_ok=True)
 
     def make_unreadable(self, path, position):
-        """Makes reads of one page of a file fail with EIO: moves it to the last block of the device, and then shrinks the device."""
-        # With delayed allocation, the file could otherwise get blocks after those of the filler, and all of it would become unreadable.
+        """Makes reads of one page of a file fail with EIO: moves it to the last block of the
+        device, and then shrinks the device.
+        """
+        # With delayed allocation, the file could otherwise get blocks after those of the filler,
+        # and all of it would become unreadable.
         _run("sync", path)
         self.fill()
         filler = self.path / "filler"
-        extents = re.findall(r"\d+: +\d+\.\. *(\d+): +\d+\.\. *(\d+):", _run("filefrag", "-v", filler))
-        logical, physical = max(((int(logical), int(physical)) for logical, physical in extents), key=lambda ends: ends[1])
+        extents = re.findall(
+            r"\d+: +\d+\.\. *(\d+): +\d+\.\. *(\d+):", _run("filefrag", "-v", filler)
+        )
+        logical, physical = max(
+            ((int(logical), int(physical)) for logical, physical in extents),
+            key=lambda ends: ends[1],
+        )
         # The move needs free blocks.
         _run("fallocate", "--punch-hole", "--length", logical * PAGE, filler)
         with open(path, "r+b") as file, open(filler, "r+b") as donor:
-            fcntl.ioctl(file, _EXT4_IOC_MOVE_EXT, struct.pack("IIQQQQ", 0, donor.fileno(), position // PAGE, logical, 1, 0))
+            fcntl.ioctl(
+                file,
+                _EXT4_IOC_MOVE_EXT,
+                struct.pack("IIQQQQ", 0, donor.fileno(), position // PAGE, logical, 1, 0),
+            )
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         self.unfill()
         _run("sync", "--file-system", self.path)
         os.truncate(self._image, physical * PAGE)
-        _run("losetup", "--set-capacity", _run("findmnt", "--noheadings", "--output", "SOURCE", self.path).strip())
+        _run(
+            "losetup",
+            "--set-capacity",
+            _run("findmnt", "--noheadings", "--output", "SOURCE", self.path).strip(),
+        )
 
     def _mount(self):
         _run("mount", "-t", "ext4", "-o", _MOUNT_OPTIONS, self._image, self.path)
@@ -177,7 +234,13 @@ class Disk:
 def _run(*command):
     command = [str(part) for part in command]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, env={**os.environ, "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"}, check=False)
+        done = subprocess.run(
+            command,
+            capture_output=True,
+            text=True,
+            env={**os.environ, "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"},
+            check=False,
+        )
     except FileNotFoundError:
         raise DiskError(f"disk faults require the program {command[0]}") from None
     if done.returncode != 0:
@@ -197,7 +260,8 @@ def _fill(path):
                 step //= 2
 
 
-# A mutator takes the content of a file, which is not empty, and a `random.Random`. It returns the damaged content.
+# A mutator takes the content of a file, which is not empty, and a `random.Random`. It returns the
+# damaged content.
 
 
 def flip_bit(data, chance):
@@ -210,7 +274,9 @@ def zero_page(data, chance):
 
 
 def stale_chunk(data, chance):
-    """Overwrites a chunk with bytes from another position of the file, as a lost or misdirected write does."""
+    """Overwrites a chunk with bytes from another position of the file, as a lost or misdirected
+    write does.
+    """
     size = min(chance.choice([SECTOR, PAGE]), max(1, len(data) // 4))
     source, target = chance.randrange(0, len(data), size), chance.randrange(0, len(data), size)
     return _overwrite(data, target, data[source : source + size])
@@ -221,7 +287,9 @@ def truncate(data, chance):
 
 
 def torn_write(data, chance):
-    """Replaces up to a page at the end with zeros or random bytes, as if the file size had been written but not the data."""
+    """Replaces up to a page at the end with zeros or random bytes, as if the file size had been
+    written but not the data.
+    """
     size = chance.randint(1, min(len(data), PAGE))
     return data[:-size] + chance.choice([bytes(size), chance.randbytes(size)])
 
@@ -230,8 +298,9 @@ MUTATORS = (flip_bit, zero_page, stale_chunk, truncate, torn_write)
 
 
 def damage(path, mutator, chance):
-    """Applies a mutator to a file. Returns the range from the first to the last changed or removed byte, or None if the file is empty or
-    the mutator cannot change it."""
+    """Applies a mutator to a file. Returns the range from the first to the last changed or removed
+    byte, or None if the file is empty or the mutator cannot change it.
+    """
     # A running broker may replace the file, so it is opened only once.
     with open(path, "r+b") as file:
         before = file.read()
@@ -244,7 +313,9 @@ def damage(path, mutator, chance):
         file.truncate()
     if len(after) < len(before):
         return range(len(after), len(before))
-    difference = (int.from_bytes(before, "big") ^ int.from_bytes(after, "big")).to_bytes(len(before), "big")
+    difference = (int.from_bytes(before, "big") ^ int.from_bytes(after, "big")).to_bytes(
+        len(before), "big"
+    )
     return range(len(difference) - len(difference.lstrip(b"\0")), len(difference.rstrip(b"\0")))
 
 

@@ -1,4 +1,6 @@
-"""The context of a check, and assertions that `eventually` can repeat or that print the output of a tool. ../conftest.py has the fixtures."""
+"""The context of a check, and assertions that `eventually` can repeat or that print the output of a
+tool. ../conftest.py has the fixtures.
+"""
 
 import difflib
 import itertools
@@ -14,12 +16,21 @@ from compat.lib.cluster.broker import Broker, BrokerError
 from compat.lib.jvm import Result, ToolJvm, ToolProcess, ToolTimeout, clip
 
 # Tools that read files, or that use another option for the server.
-_NO_BOOTSTRAP = {"keytool", "kafka-metadata-shell", "kafka-dump-log", "kafka-storage", "connect-distributed", "connect-standalone", "connect-mirror-maker", "kafka-replica-verification"}
-# Tools that cannot run in the warm JVM: the producer sends its last records and prints its summary only when the JVM
-# exits, and the shell would wait forever for the end of a snapshot.
+_NO_BOOTSTRAP = {
+    "keytool",
+    "kafka-metadata-shell",
+    "kafka-dump-log",
+    "kafka-storage",
+    "connect-distributed",
+    "connect-standalone",
+    "connect-mirror-maker",
+    "kafka-replica-verification",
+}
+# Tools that cannot run in the warm JVM: the producer sends its last records and prints its summary
+# only when the JVM exits, and the shell would wait forever for the end of a snapshot.
 _OWN_PROCESS = {"kafka-verifiable-producer", "kafka-metadata-shell"}
-# By default, the console producer has a request timeout of 1.5 s and retries three times, which is not enough on a busy
-# machine.
+# By default, the console producer has a request timeout of 1.5 s and retries three times, which is
+# not enough on a busy machine.
 PATIENT_PRODUCER = ("--request-timeout-ms", "60000")
 
 
@@ -28,7 +39,9 @@ class CheckFailed(AssertionError):
 
 
 class Suite:
-    """State that the checks of one process share: a broker, the JVM of the tools, and the directory for all files."""
+    """State that the checks of one process share: a broker, the JVM of the tools, and the directory
+    for all files.
+    """
 
     def __init__(self, kind, run_dir, record=False):
         self.kind = kind
@@ -40,7 +53,9 @@ class Suite:
 
     def shared_broker(self):
         if self._shared is None:
-            self._shared = Broker(self.kind, self.run_dir / f"shared-{next(self._starts)}", self.tools)
+            self._shared = Broker(
+                self.kind, self.run_dir / f"shared-{next(self._starts)}", self.tools
+            )
             self._shared.start()
         return self._shared
 
@@ -80,12 +95,24 @@ class Ctx:
     def new_broker(self, overrides=None, log_dirs=1, start=True, kind=None, name=None):
         """Returns a new broker for this check. It is stopped, or killed, when the check ends."""
         kind = kind or self.suite.kind
-        broker = self.register_broker(Broker(kind, self.work_dir / (name or f"{kind}-{len(self._brokers)}"), self.tools, overrides, log_dirs))
+        broker = self.register_broker(
+            Broker(
+                kind,
+                self.work_dir / (name or f"{kind}-{len(self._brokers)}"),
+                self.tools,
+                overrides,
+                log_dirs,
+            )
+        )
         return broker.start() if start else broker
 
     def twin(self, broker, kind=None):
-        """Returns a broker with a copy of a stopped broker's directories. It is not started; see Broker.copy()."""
-        return self.register_broker(broker.copy(kind or self.suite.kind, self.work_dir / f"twin-{len(self._brokers)}"))
+        """Returns a broker with a copy of a stopped broker's directories. It is not started; see
+        Broker.copy().
+        """
+        return self.register_broker(
+            broker.copy(kind or self.suite.kind, self.work_dir / f"twin-{len(self._brokers)}")
+        )
 
     def register_broker(self, broker):
         """Adds a broker to those that are stopped when the check ends, and returns it."""
@@ -97,19 +124,34 @@ class Ctx:
         return f"{prefix}-{next(self._serial)}-{uuid.uuid4().hex[:6]}"
 
     def topic(self, prefix="t", partitions=1, broker=None, **configs):
-        """Creates a topic and returns its name. Config names have underscores instead of dots, for example retention_ms=1000."""
+        """Creates a topic and returns its name. Config names have underscores instead of dots, for
+        example retention_ms=1000.
+        """
         name = self.unique(prefix)
-        args = [arg for key, value in configs.items() for arg in ("--config", f"{key.replace('_', '.')}={value}")]
-        result = self.tool("kafka-topics", "--create", "--topic", name, "--partitions", partitions, *args, broker=broker)
+        args = [
+            arg
+            for key, value in configs.items()
+            for arg in ("--config", f"{key.replace('_', '.')}={value}")
+        ]
+        result = self.tool(
+            "kafka-topics",
+            "--create",
+            "--topic",
+            name,
+            "--partitions",
+            partitions,
+            *args,
+            broker=broker,
+        )
         expect_in(f"Created topic {name}.", result.out, result)
         return name
 
     def tool(self, name, *args, input=None, timeout=60, rc=0, broker=None, original=False):
         """Runs one of Kafka's console tools and returns its Result.
 
-        --bootstrap-server is added unless the tool reads files or `args` name a server. The exit code must be `rc`;
-        rc=None leaves it to the check. `input` (str or bytes) is the tool's stdin. `original` runs Apache Kafka's tool
-        in any case.
+        --bootstrap-server is added unless the tool reads files or `args` name a server. The exit
+        code must be `rc`; rc=None leaves it to the check. `input` (str or bytes) is the tool's
+        stdin. `original` runs Apache Kafka's tool in any case.
         """
         args = self._with_server(name, [*map(str, args)], broker)
         if name in _OWN_PROCESS:
@@ -121,25 +163,66 @@ class Ctx:
         return result
 
     def together(self, name, *runs, broker=None, timeout=60):
-        """Runs a tool concurrently for several lists of arguments in the warm JVM. Useful for tools that mostly wait."""
+        """Runs a tool concurrently for several lists of arguments in the warm JVM. Useful for tools
+        that mostly wait.
+        """
         lists = [self._with_server(name, [*map(str, args)], broker) for args in runs]
-        args = [self.tools.classes[name], *lists[0], *(arg for more in lists[1:] for arg in ("--", *more))]
+        args = [
+            self.tools.classes[name],
+            *lists[0],
+            *(arg for more in lists[1:] for arg in ("--", *more)),
+        ]
         result = self.tools.call("together", args, b"", timeout)
         expect(result.rc == 0, f"exit code {result.rc}", result)
         return result
 
-    def tool_start(self, name, *args, broker=None, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None):
-        """Starts a tool in a separate process, in parallel with the check. This requires a JVM start."""
-        return self._tool_process(name, self._with_server(name, [*map(str, args)], broker), stdin, heap, log_level, class_path)
+    def tool_start(
+        self,
+        name,
+        *args,
+        broker=None,
+        stdin=False,
+        heap="-Xmx128m",
+        log_level="WARN",
+        class_path=None,
+    ):
+        """Starts a tool in a separate process, in parallel with the check. This requires a JVM
+        start.
+        """
+        return self._tool_process(
+            name,
+            self._with_server(name, [*map(str, args)], broker),
+            stdin,
+            heap,
+            log_level,
+            class_path,
+        )
 
     def sh(self, *command, input=None, timeout=60, rc=0, env=None, cwd=None):
         """Runs another program, with the same rules as tool()."""
         command = [str(part) for part in command]
         try:
-            done = subprocess.run(command, input=as_bytes(input), capture_output=True, timeout=PATIENCE * timeout, cwd=cwd or self.work_dir, env={**os.environ, **(env or {})}, check=False)
+            done = subprocess.run(
+                command,
+                input=as_bytes(input),
+                capture_output=True,
+                timeout=PATIENCE * timeout,
+                cwd=cwd or self.work_dir,
+                env={**os.environ, **(env or {})},
+                check=False,
+            )
         except subprocess.TimeoutExpired as late:
-            raise ToolTimeout(f"no end after {PATIENCE * timeout} s: {' '.join(command)}\n{clip((late.stdout or b'').decode(errors='replace'))}\n{clip((late.stderr or b'').decode(errors='replace'))}") from None
-        result = Result(" ".join(command), done.stdout.decode(errors="replace"), done.stderr.decode(errors="replace"), done.returncode, done.stdout)
+            raise ToolTimeout(
+                f"no end after {PATIENCE * timeout} s:"
+                f" {' '.join(command)}\n{clip((late.stdout or b'').decode(errors='replace'))}\n{clip((late.stderr or b'').decode(errors='replace'))}"
+            ) from None
+        result = Result(
+            " ".join(command),
+            done.stdout.decode(errors="replace"),
+            done.stderr.decode(errors="replace"),
+            done.returncode,
+            done.stdout,
+        )
         if rc is not None and result.rc != rc:
             raise CheckFailed(f"exit code {result.rc}, expected {rc}\n{result}")
         return result
@@ -153,22 +236,47 @@ class Ctx:
         return self.tool("kafka-storage", subcommand, *args, rc=rc, timeout=timeout)
 
     def produce(self, topic, lines, *args, broker=None):
-        """Writes lines with the console producer. With --property parse.key=true in `args`, a line is "key\\tvalue"."""
-        return self.tool("kafka-console-producer", "--topic", topic, *PATIENT_PRODUCER, *args, input="".join(f"{line}\n" for line in lines), broker=broker)
+        """Writes lines with the console producer. With --property parse.key=true in `args`, a line
+        is "key\\tvalue".
+        """
+        return self.tool(
+            "kafka-console-producer",
+            "--topic",
+            topic,
+            *PATIENT_PRODUCER,
+            *args,
+            input="".join(f"{line}\n" for line in lines),
+            broker=broker,
+        )
 
     def consume(self, topic, count, *args, broker=None, timeout=30, from_beginning=True):
         """Reads exactly `count` records with the console consumer and returns the printed lines."""
         start = ["--from-beginning"] if from_beginning else []
-        result = self.tool("kafka-console-consumer", "--topic", topic, *start, "--max-messages", count, "--timeout-ms", 15000, *args, broker=broker, timeout=timeout)
+        result = self.tool(
+            "kafka-console-consumer",
+            "--topic",
+            topic,
+            *start,
+            "--max-messages",
+            count,
+            "--timeout-ms",
+            15000,
+            *args,
+            broker=broker,
+            timeout=timeout,
+        )
         lines = result.out.splitlines()
         if len(lines) != count:
             raise CheckFailed(f"{len(lines)} lines instead of {count}\n{result}")
         return lines
 
     def read(self, topic, broker=None):
-        """Key and value of every committed record, None as "null". The console consumer needs the number of records, which is unknown
-        if the log has gaps or transaction markers."""
-        result = self.tools.call("topic-data", ["read", (broker or self.broker).bootstrap, topic], b"", 60)
+        """Key and value of every committed record, None as "null". The console consumer needs the
+        number of records, which is unknown if the log has gaps or transaction markers.
+        """
+        result = self.tools.call(
+            "topic-data", ["read", (broker or self.broker).bootstrap, topic], b"", 60
+        )
         expect(result.rc == 0, f"reading {topic} failed", result)
         return [tuple(line.split("\t", 1)) for line in result.lines]
 
@@ -178,7 +286,9 @@ class Ctx:
         for broker in self._brokers:
             broker.kill9()
 
-    def _tool_process(self, name, args, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None):
+    def _tool_process(
+        self, name, args, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None
+    ):
         work_dir = self.work_dir / f"process-{len(self.processes)}"
         work_dir.mkdir()
         process = ToolProcess(name, args, work_dir, stdin, heap, log_level, class_path)
@@ -186,11 +296,15 @@ class Ctx:
         return process
 
     def _with_server(self, name, args, broker):
-        named = any(arg.startswith(("--bootstrap-server", "--bootstrap-controller", "--help", "--version")) for arg in args)
+        named = any(
+            arg.startswith(("--bootstrap-server", "--bootstrap-controller", "--help", "--version"))
+            for arg in args
+        )
         if name in _NO_BOOTSTRAP or named:
             return args
         server = ["--bootstrap-server", (broker or self.broker).bootstrap]
-        # kafka-cluster expects its subcommand before the options, kafka-features and kafka-metadata-quorum after them.
+        # kafka-cluster expects its subcommand before the options, kafka-features and
+        # kafka-metadata-quorum after them.
         return [*args, *server] if name == "kafka-cluster" else [*server, *args]
 
 
@@ -206,30 +320,57 @@ def expect(condition, message, result=None):
 def expect_eq(actual, expected, what="value", result=None):
     if actual == expected:
         return
-    if isinstance(actual, list) and isinstance(expected, list) and max(len(actual), len(expected)) > 6:
-        diff = difflib.unified_diff([*map(str, expected)], [*map(str, actual)], "expected", "got", lineterm="", n=0)
-        expect(False, f"{what}:\n" + clip("\n".join(line for line in diff if not line.startswith("@@"))), result)
-    expect(False, f"{what}:\n  expected {clip(repr(expected))}\n  got      {clip(repr(actual))}", result)
+    if (
+        isinstance(actual, list)
+        and isinstance(expected, list)
+        and max(len(actual), len(expected)) > 6
+    ):
+        diff = difflib.unified_diff(
+            [*map(str, expected)], [*map(str, actual)], "expected", "got", lineterm="", n=0
+        )
+        expect(
+            False,
+            f"{what}:\n" + clip("\n".join(line for line in diff if not line.startswith("@@"))),
+            result,
+        )
+    expect(
+        False,
+        f"{what}:\n  expected {clip(repr(expected))}\n  got      {clip(repr(actual))}",
+        result,
+    )
 
 
 def expect_in(part, text, result=None):
-    expect(part in text, f"{part!r} is not in the output", result if result is not None else Result("", str(text), "", 0))
+    expect(
+        part in text,
+        f"{part!r} is not in the output",
+        result if result is not None else Result("", str(text), "", 0),
+    )
 
 
 def expect_not_in(part, text, result=None):
-    expect(part not in text, f"{part!r} must not be in the output", result if result is not None else Result("", str(text), "", 0))
+    expect(
+        part not in text,
+        f"{part!r} must not be in the output",
+        result if result is not None else Result("", str(text), "", 0),
+    )
 
 
 def expect_match(pattern, text, result=None):
     """Searches the pattern in multi-line mode, and returns the match."""
     match = re.search(pattern, text, re.MULTILINE)
-    expect(match is not None, f"nothing matches /{pattern}/", result if result is not None else Result("", str(text), "", 0))
+    expect(
+        match is not None,
+        f"nothing matches /{pattern}/",
+        result if result is not None else Result("", str(text), "", 0),
+    )
     return match
 
 
 def eventually(condition, what, timeout_s=15, interval_s=0.2, patience=PATIENCE):
-    """Waits until `condition()` is true and returns its value. A CheckFailed counts as false. Set `patience` to 1 if a longer wait would be
-    pointless."""
+    """Waits until `condition()` is true and returns its value. A CheckFailed counts as false. Set
+    `patience` to 1 if a longer wait would be pointless.
+    """
     timeout_s *= patience
     deadline = time.monotonic() + timeout_s
     while True:
@@ -250,12 +391,22 @@ def data_file(name, module_file):
 
 
 def expect_golden(ctx, path, lines):
-    """The lines must equal the data file, which `compat/run --peer --record` writes from the responses of Apache Kafka."""
+    """The lines must equal the data file, which `compat/run --peer --record` writes from the
+    responses of Apache Kafka.
+    """
     lines = list(lines)
     if ctx.suite.record:
         path.parent.mkdir(exist_ok=True)
         path.write_text("".join(f"{line}\n" for line in lines))
         return
     expected = path.read_text().splitlines()
-    diff = [line for line in difflib.unified_diff(expected, lines, "Apache Kafka", "here", lineterm="", n=0) if not line.startswith("@@")]
-    expect(not diff, f"not what Apache Kafka answers ({path.name}), {max(0, len(diff) - 2)} lines differ:\n" + "\n".join(diff[:60]))
+    diff = [
+        line
+        for line in difflib.unified_diff(expected, lines, "Apache Kafka", "here", lineterm="", n=0)
+        if not line.startswith("@@")
+    ]
+    expect(
+        not diff,
+        f"not what Apache Kafka answers ({path.name}), {max(0, len(diff) - 2)} lines differ:\n"
+        + "\n".join(diff[:60]),
+    )

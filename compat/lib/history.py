@@ -11,9 +11,13 @@ from pathlib import Path
 from compat.lib import build
 from compat.lib.paths import ROOT
 
-# Roll and clean segments every few seconds, so that restarts find several segments and their indexes, and groups and
-# transactional ids must survive compaction.
-SETTINGS = {"log.roll.ms": "3000", "log.cleaner.backoff.ms": "300", "log.cleaner.min.cleanable.ratio": "0.001"}
+# Roll and clean segments every few seconds, so that restarts find several segments and their
+# indexes, and groups and transactional ids must survive compaction.
+SETTINGS = {
+    "log.roll.ms": "3000",
+    "log.cleaner.backoff.ms": "300",
+    "log.cleaner.min.cleanable.ratio": "0.001",
+}
 # One of this many restarts is a clean shutdown.
 CLEAN_ONE_IN = 4
 
@@ -21,22 +25,54 @@ Run = namedtuple("Run", "is_clean rules counts kills text")
 
 
 def run(broker, directory, seconds, seed, life_s, patience_s=60):
-    """Runs them on a single broker that is killed repeatedly. `life_s` contains the minimum and maximum time between two kills."""
-    return judged([broker], directory, seconds, seed, lambda *chance: kill_at_random(broker, *chance, life_s), patience_s)
+    """Runs them on a single broker that is killed repeatedly. `life_s` contains the minimum and
+    maximum time between two kills.
+    """
+    return judged(
+        [broker],
+        directory,
+        seconds,
+        seed,
+        lambda *chance: kill_at_random(broker, *chance, life_s),
+        patience_s,
+    )
 
 
 def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1, options=()):
-    """Calls `trouble` with the process of the clients, the random generator and the end time. It injects failures until then and returns
-    their number."""
+    """Calls `trouble` with the process of the clients, the random generator and the end time. It
+    injects failures until then and returns their number.
+    """
     directory.mkdir(parents=True, exist_ok=True)
     output = directory / "findings"
     bootstrap = ",".join(broker.bootstrap for broker in brokers)
-    command = [checker(), "run", "--bootstrap", bootstrap, "--replicas", replicas, "--seconds", seconds, "--patience", patience_s, "--seed", seed, "--history", directory / "history", *options]
+    command = [
+        checker(),
+        "run",
+        "--bootstrap",
+        bootstrap,
+        "--replicas",
+        replicas,
+        "--seconds",
+        seconds,
+        "--patience",
+        patience_s,
+        "--seed",
+        seed,
+        "--history",
+        directory / "history",
+        *options,
+    ]
     with open(output, "wb") as out:
-        clients = subprocess.Popen([str(word) for word in command], stdout=out, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL)
+        clients = subprocess.Popen(
+            [str(word) for word in command],
+            stdout=out,
+            stderr=subprocess.STDOUT,
+            stdin=subprocess.DEVNULL,
+        )
         try:
             kills = trouble(clients, random.Random(seed), time.monotonic() + seconds)
-            # Allow time for the last restart on a busy machine, and for the final reads and the check, which grow with the run.
+            # Allow time for the last restart on a busy machine, and for the final reads and the
+            # check, which grow with the run.
             code = clients.wait(2 * patience_s + 60 + seconds / 8)
         finally:
             clients.kill()
@@ -49,7 +85,9 @@ def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1
 
 
 def kill_at_random(broker, clients, chance, until, life_s):
-    """Kills the broker at random times, possibly right after it has started, until the clients do their final reads."""
+    """Kills the broker at random times, possibly right after it has started, until the clients do
+    their final reads.
+    """
     kills = 0
     while True:
         time.sleep(chance.uniform(*life_s))
@@ -64,7 +102,9 @@ def kill_at_random(broker, clients, chance, until, life_s):
 
 
 def checker():
-    """Returns the path of the checker, which is next to the Ottla binary if both were built together."""
+    """Returns the path of the checker, which is next to the Ottla binary if both were built
+    together.
+    """
     beside = Path(os.environ.get("OTTLA_BIN", "")).parent / "ottla-checker"
     if "OTTLA_BIN" in os.environ and beside.exists():
         return beside

@@ -1,5 +1,7 @@
-"""Calls Kafka's console tools from Python, in a warm JVM (ToolRunner.java) or in a separate process. If $OTTLA_TOOLS names a
-program, such as `ottla`, its tools run instead, which have to behave like the originals."""
+"""Calls Kafka's console tools from Python, in a warm JVM (ToolRunner.java) or in a separate
+process. If $OTTLA_TOOLS names a program, such as `ottla`, its tools run instead, which have to
+behave like the originals.
+"""
 
 import base64
 import json
@@ -17,11 +19,18 @@ from compat.lib.paths import KAFKA_HOME, LIB, TARGET
 
 TOOL_HEAP = "-Xmx512m"
 KEYTOOL_PACKAGE = "sun.security.tools.keytool"
-# The JVMs of the checks run for seconds or minutes. These options reduce their CPU time, at the cost of peak throughput. The lower
-# compile threshold requires a larger code cache.
-LOW_CPU_OPTIONS = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmn32m", "-XX:-UsePerfData",
-                   "-XX:CompileThresholdScaling=0.3", "-XX:ReservedCodeCacheSize=128m",
-                   "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote")
+# The JVMs of the checks run for seconds or minutes. These options reduce their CPU time, at the
+# cost of peak throughput. The lower compile threshold requires a larger code cache.
+LOW_CPU_OPTIONS = (
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-Xmn32m",
+    "-XX:-UsePerfData",
+    "-XX:CompileThresholdScaling=0.3",
+    "-XX:ReservedCodeCacheSize=128m",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+)
 
 
 @dataclass
@@ -44,7 +53,10 @@ class Result:
         return self.out + self.err
 
     def __str__(self):
-        return f"$ {self.command}\nrc={self.rc}\n--- stdout\n{clip(self.out)}\n--- stderr\n{clip(self.err)}"
+        return (
+            f"$ {self.command}\nrc={self.rc}\n--- stdout\n{clip(self.out)}\n---"
+            f" stderr\n{clip(self.err)}"
+        )
 
 
 class ToolTimeout(AssertionError):
@@ -52,12 +64,27 @@ class ToolTimeout(AssertionError):
 
 
 def clip(text, limit=6000):
-    return text if len(text) <= limit else f"{text[:limit // 2]}\n[... {len(text) - limit} characters ...]\n{text[-limit // 2:]}"
+    return (
+        text
+        if len(text) <= limit
+        else (
+            f"{text[: limit // 2]}\n[... {len(text) - limit} characters ...]\n{text[-limit // 2 :]}"
+        )
+    )
 
 
 def tool_classes():
-    rows = (line.split() for line in (LIB / "kafka-tools.txt").read_text().splitlines() if not line.startswith("#"))
-    return {"together": "Together", "topic-data": "TopicData", "keytool": f"{KEYTOOL_PACKAGE}.Main", **dict(row for row in rows if row)}
+    rows = (
+        line.split()
+        for line in (LIB / "kafka-tools.txt").read_text().splitlines()
+        if not line.startswith("#")
+    )
+    return {
+        "together": "Together",
+        "topic-data": "TopicData",
+        "keytool": f"{KEYTOOL_PACKAGE}.Main",
+        **dict(row for row in rows if row),
+    }
 
 
 @cache
@@ -66,7 +93,9 @@ def own_tools():
     program = os.environ.get("OTTLA_TOOLS")
     if not program:
         return frozenset()
-    listed = subprocess.run([program, "install-tools", "--list"], capture_output=True, text=True, check=True)
+    listed = subprocess.run(
+        [program, "install-tools", "--list"], capture_output=True, text=True, check=True
+    )
     return frozenset(listed.stdout.split())
 
 
@@ -76,15 +105,31 @@ def own_command(name, args):
 
 def java_command(heap, *rest):
     log4j = KAFKA_HOME / "config" / "log4j2.properties"
-    # Kafka's tools print times and numbers in the locale and time zone of the machine, so set them explicitly.
-    # The archive applies if the class path starts with Kafka's jars. Otherwise, or without the file, the JVM ignores it.
-    archive = [f"-XX:SharedArchiveFile={KAFKA_HOME}/classes.jsa", "-Xlog:disable", "-Xlog:all=error:stderr"]
-    return ["java", heap, *LOW_CPU_OPTIONS, *archive, "-Duser.language=en",
-            "-Duser.country=US", "-Duser.timezone=UTC", f"-Dlog4j2.configurationFile={log4j}", *rest]
+    # Kafka's tools print times and numbers in the locale and time zone of the machine, so set them
+    # explicitly. The archive applies if the class path starts with Kafka's jars. Otherwise, or
+    # without the file, the JVM ignores it.
+    archive = [
+        f"-XX:SharedArchiveFile={KAFKA_HOME}/classes.jsa",
+        "-Xlog:disable",
+        "-Xlog:all=error:stderr",
+    ]
+    return [
+        "java",
+        heap,
+        *LOW_CPU_OPTIONS,
+        *archive,
+        "-Duser.language=en",
+        "-Duser.country=US",
+        "-Duser.timezone=UTC",
+        f"-Dlog4j2.configurationFile={log4j}",
+        *rest,
+    ]
 
 
 class ToolJvm:
-    """A JVM that runs one tool after another. Files and native libraries that the tools create are in `work_dir`."""
+    """A JVM that runs one tool after another. Files and native libraries that the tools create are
+    in `work_dir`.
+    """
 
     def __init__(self, work_dir):
         self.temporary = Path(work_dir) / "tmp"
@@ -99,7 +144,11 @@ class ToolJvm:
         command = shlex.join([name, *args])
         if name in own_tools() and not original:
             return self._call_own(name, args, input_bytes, timeout_s)
-        request = {"class": self.classes[name], "args": args, "input": base64.b64encode(input_bytes).decode()}
+        request = {
+            "class": self.classes[name],
+            "args": args,
+            "input": base64.b64encode(input_bytes).decode(),
+        }
         with self.lock:
             if self.process is None or self.process.poll() is not None:
                 self.process = self._start()
@@ -109,35 +158,55 @@ class ToolJvm:
                 answer = json.loads(self._exchange(json.dumps(request).encode()))
             except EOFError:
                 self.process.wait()
-                raise ToolTimeout(f"no end after {PATIENCE * timeout_s} s (or the JVM died): {command}") from None
+                raise ToolTimeout(
+                    f"no end after {PATIENCE * timeout_s} s (or the JVM died): {command}"
+                ) from None
             except BaseException:
-                # The call was interrupted because the check timed out. Stop the JVM, so that late output is not taken
-                # for the response to the next call.
+                # The call was interrupted because the check timed out. Stop the JVM, so that late
+                # output is not taken for the response to the next call.
                 self.process.kill()
                 self.process.wait()
                 raise
             finally:
                 watchdog.cancel()
         out, err = base64.b64decode(answer["out"]), base64.b64decode(answer["err"])
-        return Result(command, out.decode(errors="replace"), err.decode(errors="replace"), answer["rc"], out)
+        return Result(
+            command, out.decode(errors="replace"), err.decode(errors="replace"), answer["rc"], out
+        )
 
     def _call_own(self, name, args, input_bytes, timeout_s):
         command = shlex.join([name, *args])
         try:
-            done = subprocess.run(own_command(name, args), input=input_bytes, capture_output=True, timeout=PATIENCE * timeout_s, cwd=self.temporary, check=False)
+            done = subprocess.run(
+                own_command(name, args),
+                input=input_bytes,
+                capture_output=True,
+                timeout=PATIENCE * timeout_s,
+                cwd=self.temporary,
+                check=False,
+            )
         except subprocess.TimeoutExpired:
             raise ToolTimeout(f"no end after {PATIENCE * timeout_s} s: {command}") from None
-        result = Result(command, done.stdout.decode(errors="replace"), done.stderr.decode(errors="replace"), done.returncode, done.stdout)
+        result = Result(
+            command,
+            done.stdout.decode(errors="replace"),
+            done.stderr.decode(errors="replace"),
+            done.returncode,
+            done.stdout,
+        )
         # Most checks ignore the error messages of these tools.
         if "panicked at" in result.err or (result.rc and not result.all.strip()):
             raise AssertionError(f"a tool panicked, or failed without a message\n{result}")
         return result
 
     def close_if_clients_remain(self):
-        """Stops the JVM if threads of Kafka clients remain. Some tools do not close their clients, which then reconnect continuously.
-        The next call starts a new JVM."""
+        """Stops the JVM if threads of Kafka clients remain. Some tools do not close their clients,
+        which then reconnect continuously. The next call starts a new JVM.
+        """
         # For example, kafka-admin-client-thread and kafka-producer-network-thread.
-        if self.process is not None and any(name.startswith("kafka-") for name in _thread_names(self.process.pid)):
+        if self.process is not None and any(
+            name.startswith("kafka-") for name in _thread_names(self.process.pid)
+        ):
             self.close()
 
     def close(self):
@@ -152,8 +221,16 @@ class ToolJvm:
     def _start(self):
         class_path = f"{KAFKA_HOME}/libs/*:{KAFKA_HOME}/classes"
         log = open(TARGET / "tool-jvm.log", "ab")  # noqa: SIM115
-        options = [f"-Djava.io.tmpdir={self.temporary}", f"--add-exports=java.base/{KEYTOOL_PACKAGE}=ALL-UNNAMED"]
-        return subprocess.Popen(java_command(TOOL_HEAP, *options, "-cp", class_path, "ToolRunner"), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)
+        options = [
+            f"-Djava.io.tmpdir={self.temporary}",
+            f"--add-exports=java.base/{KEYTOOL_PACKAGE}=ALL-UNNAMED",
+        ]
+        return subprocess.Popen(
+            java_command(TOOL_HEAP, *options, "-cp", class_path, "ToolRunner"),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=log,
+        )
 
     def _exchange(self, request):
         try:
@@ -178,18 +255,32 @@ def _thread_names(pid):
 
 
 class ToolProcess(Beside):
-    """A tool that runs in parallel with the check, such as a waiting consumer. Its output goes to files."""
+    """A tool that runs in parallel with the check, such as a waiting consumer. Its output goes to
+    files.
+    """
 
-    def __init__(self, name, args, work_dir, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None):
+    def __init__(
+        self, name, args, work_dir, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None
+    ):
         self.command = shlex.join([name, *map(str, args)])
         self.out_path, self.err_path = work_dir / f"{name}.out", work_dir / f"{name}.err"
         if name in own_tools():
             command = own_command(name, args)
         else:
-            command = java_command(heap, f"-Dkafka.loglevel={log_level}", "-cp", class_path or f"{KAFKA_HOME}/libs/*", tool_classes()[name], *map(str, args))
+            command = java_command(
+                heap,
+                f"-Dkafka.loglevel={log_level}",
+                "-cp",
+                class_path or f"{KAFKA_HOME}/libs/*",
+                tool_classes()[name],
+                *map(str, args),
+            )
         self.process = subprocess.Popen(
-            command, stdin=subprocess.PIPE if stdin else subprocess.DEVNULL,
-            stdout=open(self.out_path, "wb"), stderr=open(self.err_path, "wb"))  # noqa: SIM115
+            command,
+            stdin=subprocess.PIPE if stdin else subprocess.DEVNULL,
+            stdout=open(self.out_path, "wb"),
+            stderr=open(self.err_path, "wb"),
+        )  # noqa: SIM115
 
     @property
     def out(self):
@@ -204,16 +295,22 @@ class ToolProcess(Beside):
             rc = self.process.wait(PATIENCE * timeout_s)
         except subprocess.TimeoutExpired:
             self.stop()
-            raise ToolTimeout(f"no end after {PATIENCE * timeout_s} s: {self.command}\n{clip(self.out)}") from None
+            raise ToolTimeout(
+                f"no end after {PATIENCE * timeout_s} s: {self.command}\n{clip(self.out)}"
+            ) from None
         return Result(self.command, self.out, self.err, rc, self.out_path.read_bytes())
 
     def stop(self):
         super().stop()
-        return Result(self.command, self.out, self.err, self.process.returncode, self.out_path.read_bytes())
+        return Result(
+            self.command, self.out, self.err, self.process.returncode, self.out_path.read_bytes()
+        )
 
 
 def table(text, first_column):
-    """Parses the table whose heading starts with `first_column`, with one dict per row. Cells must not contain spaces."""
+    """Parses the table whose heading starts with `first_column`, with one dict per row. Cells must
+    not contain spaces.
+    """
     rows, heading = [], None
     for cells in map(str.split, text.splitlines()):
         if cells and cells[0] == first_column:

@@ -1,6 +1,7 @@
 """Codec for the Kafka protocol, based on the JSON message schemas in Kafka's clients jar.
 
-Messages are dicts by field name. Missing fields have their default, or null if the schema has no default but allows null.
+Messages are dicts by field name. Missing fields have their default, or null if the schema has no
+default but allows null.
 """
 
 import json
@@ -10,7 +11,15 @@ import struct
 import zipfile
 from functools import cache
 
-NUMBERS = {"int8": "b", "int16": "h", "int32": "i", "int64": "q", "uint16": "H", "uint32": "I", "float64": "d"}
+NUMBERS = {
+    "int8": "b",
+    "int16": "h",
+    "int32": "i",
+    "int64": "q",
+    "uint16": "H",
+    "uint32": "I",
+    "float64": "d",
+}
 NIL = bytes(16)
 PATIENCE_S = 30
 
@@ -18,7 +27,9 @@ PATIENCE_S = 30
 class Schemas:
     """The schemas of all requests and responses, or other schemas in Kafka's jars."""
 
-    def __init__(self, libs, jar="kafka-clients", files=r"common/message/\w+(Request|Response)\.json"):
+    def __init__(
+        self, libs, jar="kafka-clients", files=r"common/message/\w+(Request|Response)\.json"
+    ):
         self._by_name = _read_schemas(next(libs.glob(f"{jar}-[0-9]*.jar")), files)
 
     def __getitem__(self, name):
@@ -26,7 +37,11 @@ class Schemas:
 
     def api(self, key):
         """Returns the name of the API with this key."""
-        return next(name for name, schema in self._by_name.items() if schema.get("apiKey") == key).removesuffix("Request").removesuffix("Response")
+        return (
+            next(name for name, schema in self._by_name.items() if schema.get("apiKey") == key)
+            .removesuffix("Request")
+            .removesuffix("Response")
+        )
 
     def versions(self, api):
         """Returns the first and last version of a request."""
@@ -49,10 +64,14 @@ class Connection:
     def __init__(self, schemas, address, client_id="compat", source=None):
         self.schemas, self.client_id, self.correlation_id = schemas, client_id.encode(), 0
         host, port = address.rsplit(":", 1)
-        self.socket = socket.create_connection((host, int(port)), PATIENCE_S, source and (source, 0))
+        self.socket = socket.create_connection(
+            (host, int(port)), PATIENCE_S, source and (source, 0)
+        )
 
     def call(self, api, version, message):
-        """Sends a request and returns the response as a dict, or None if the broker closed the connection."""
+        """Sends a request and returns the response as a dict, or None if the broker closed the
+        connection.
+        """
         self.socket.sendall(self.frame(api, version, message))
         return self.receive(api, version)
 
@@ -76,7 +95,12 @@ class Connection:
         """Returns the bytes of a new request."""
         request = self.schemas[api + "Request"]
         self.correlation_id += 1
-        header = struct.pack(">hhih", request["apiKey"], version, self.correlation_id, len(self.client_id)) + self.client_id
+        header = (
+            struct.pack(
+                ">hhih", request["apiKey"], version, self.correlation_id, len(self.client_id)
+            )
+            + self.client_id
+        )
         tags = b"\0" if Layout(request, version).flexible else b""
         frame = header + tags + self.schemas.encode(api + "Request", version, message)
         return struct.pack(">i", len(frame)) + frame
@@ -98,12 +122,16 @@ class Connection:
 
 
 class Layout:
-    """Encoding of one version of a message: the version, whether it is flexible, and its common structs."""
+    """Encoding of one version of a message: the version, whether it is flexible, and its common
+    structs.
+    """
 
     def __init__(self, schema, version):
         self.version = version
         self.flexible = _has(schema["flexibleVersions"], version)
-        self.structs = {struct["name"]: struct["fields"] for struct in schema.get("commonStructs", [])}
+        self.structs = {
+            struct["name"]: struct["fields"] for struct in schema.get("commonStructs", [])
+        }
 
     def includes(self, versions):
         return _has(versions, self.version)
@@ -137,7 +165,11 @@ class Reader:
 @cache
 def _read_schemas(jar_path, files):
     with zipfile.ZipFile(jar_path) as archive:
-        schemas = [parse_schema(archive.read(name).decode()) for name in archive.namelist() if re.fullmatch(files, name)]
+        schemas = [
+            parse_schema(archive.read(name).decode())
+            for name in archive.namelist()
+            if re.fullmatch(files, name)
+        ]
     return {schema["name"]: schema for schema in schemas}
 
 
@@ -177,7 +209,9 @@ def _default(field, layout):
 
 
 def _may_be_null(field, type_name, layout):
-    """Returns whether this struct may be null. For an array of structs, nullability refers to the array."""
+    """Returns whether this struct may be null. For an array of structs, nullability refers to the
+    array.
+    """
     return type_name == field["type"] and _has(field.get("nullableVersions"), layout.version)
 
 
@@ -232,7 +266,9 @@ def _encode(field, type_name, value, layout):
         return _length(size, "h" if type_name == "string" else "i", layout) + (data or b"")
     if type_name.startswith("[]"):
         size = None if value is None else len(value)
-        return _length(size, "i", layout) + b"".join(_encode(field, type_name[2:], item, layout) for item in value or [])
+        return _length(size, "i", layout) + b"".join(
+            _encode(field, type_name[2:], item, layout) for item in value or []
+        )
     if _may_be_null(field, type_name, layout):
         if value is None:
             return b"\xff"
@@ -245,7 +281,9 @@ def _decode_fields(fields, reader, layout):
     for field in fields:
         if _has(field["versions"], layout.version):
             tagged = _is_tagged(field, layout)
-            message[field["name"]] = _default(field, layout) if tagged else _decode(field, field["type"], reader, layout)
+            message[field["name"]] = (
+                _default(field, layout) if tagged else _decode(field, field["type"], reader, layout)
+            )
     if layout.flexible:
         for _ in range(reader.uvarint()):
             tag, part = reader.uvarint(), Reader(reader.take(reader.uvarint()))
@@ -263,7 +301,11 @@ def _decode(field, type_name, reader, layout):
     if type_name == "uuid":
         return reader.take(16)
     if type_name in ("string", "bytes", "records") or type_name.startswith("[]"):
-        size = reader.uvarint() - 1 if layout.flexible else reader.number("h" if type_name == "string" else "i")
+        size = (
+            reader.uvarint() - 1
+            if layout.flexible
+            else reader.number("h" if type_name == "string" else "i")
+        )
         if size < 0:
             return None
         if type_name.startswith("[]"):

@@ -21,12 +21,17 @@ def install():
     with locked("apt"):
         if not all(map(shutil.which, PROGRAMS)) and os.geteuid() == 0 and shutil.which("apt-get"):
             run(["apt-get", "update", "-qq"])
-            run(["apt-get", "install", "-y", "-qq", *PACKAGES], env={"DEBIAN_FRONTEND": "noninteractive"})
+            run(
+                ["apt-get", "install", "-y", "-qq", *PACKAGES],
+                env={"DEBIAN_FRONTEND": "noninteractive"},
+            )
     need(*PROGRAMS)
 
 
 class Kdc(Beside):
-    """The process of the key distribution center. Clients need the environment in `env`, Java clients only the options in `java`."""
+    """The process of the key distribution center. Clients need the environment in `env`, Java
+    clients only the options in `java`.
+    """
 
     def __init__(self, ctx):
         install()
@@ -60,10 +65,15 @@ kdc = FILE:{self.dir}/kdc.log
         self.env = {"KRB5_CONFIG": str(self.config), "KRB5_KDC_PROFILE": str(profile)}
         ctx.sh("kdb5_util", "create", "-s", "-r", REALM, "-P", "master", env=self.env)
         log = open(self.dir / "out.log", "wb")  # noqa: SIM115
-        self.process = subprocess.Popen(["krb5kdc", "-n"], env={**os.environ, **self.env}, stdout=log, stderr=subprocess.STDOUT)
+        self.process = subprocess.Popen(
+            ["krb5kdc", "-n"], env={**os.environ, **self.env}, stdout=log, stderr=subprocess.STDOUT
+        )
         ctx.processes.append(self)
         log_file = self.dir / "kdc.log"
-        eventually(lambda: log_file.exists() and "commencing operation" in log_file.read_text(), "the key distribution center runs")
+        eventually(
+            lambda: log_file.exists() and "commencing operation" in log_file.read_text(),
+            "the key distribution center runs",
+        )
 
     @property
     def java(self):
@@ -77,7 +87,9 @@ kdc = FILE:{self.dir}/kdc.log
             self.admin(f"addprinc -randkey {name}")
 
     def keytab(self, name, kind=None):
-        """Writes a keytab with new keys, optionally of one encryption type. The previous keys become invalid."""
+        """Writes a keytab with new keys, optionally of one encryption type. The previous keys
+        become invalid.
+        """
         path = self.dir / f"{self.ctx.unique('keys')}.keytab"
         types = f"-e {kind}:normal" if kind else ""
         self.admin(f"ktadd {types} -k {path} {name}")
@@ -86,4 +98,7 @@ kdc = FILE:{self.dir}/kdc.log
     def login(self, name, keytab, **options):
         """Returns the login module configuration for this keytab."""
         more = "".join(f' {key}="{value}"' for key, value in options.items())
-        return f'{MODULE} required useKeyTab=true storeKey=true keyTab="{keytab}" principal="{name}@{REALM}"{more};'
+        return (
+            f'{MODULE} required useKeyTab=true storeKey=true keyTab="{keytab}"'
+            f' principal="{name}@{REALM}"{more};'
+        )

@@ -1,4 +1,6 @@
-"""MinIO from conda-forge, with one bucket. It verifies the signatures of requests, and also accepts anonymous ones."""
+"""MinIO from conda-forge, with one bucket. It verifies the signatures of requests, and also accepts
+anonymous ones.
+"""
 
 import json
 import os
@@ -10,17 +12,48 @@ from compat.lib.paths import TARGET
 from compat.lib.ports import free_ports
 
 BUCKET, USER, PASSWORD = "bucket", "ottla", "secret-of-the-checks"
-POLICY = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": f"arn:aws:s3:::{BUCKET}*"}]}
+POLICY = {
+    "Version": "2012-10-17",
+    "Statement": [
+        {
+            "Effect": "Allow",
+            "Principal": "*",
+            "Action": "s3:*",
+            "Resource": f"arn:aws:s3:::{BUCKET}*",
+        }
+    ],
+}
 
 
 class Minio:
     def __init__(self, directory):
         build.need("micromamba", "curl")
         prefix, (port,) = TARGET / "minio", free_ports(1)
-        build.once(prefix.name, [Path(__file__)], lambda: build.run(["micromamba", "create", "-y", "-p", prefix, "-c", "conda-forge", "minio-server"]))
+        build.once(
+            prefix.name,
+            [Path(__file__)],
+            lambda: build.run(
+                ["micromamba", "create", "-y", "-p", prefix, "-c", "conda-forge", "minio-server"]
+            ),
+        )
         self.address = f"127.0.0.1:{port}"
-        env = {**os.environ, "MINIO_ROOT_USER": USER, "MINIO_ROOT_PASSWORD": PASSWORD, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
-        command = [prefix / "bin/minio", "server", "--quiet", "--address", self.address, "--certs-dir", f"{directory}-certificates", directory]
+        env = {
+            **os.environ,
+            "MINIO_ROOT_USER": USER,
+            "MINIO_ROOT_PASSWORD": PASSWORD,
+            "MINIO_BROWSER": "off",
+            "MINIO_UPDATE": "off",
+        }
+        command = [
+            prefix / "bin/minio",
+            "server",
+            "--quiet",
+            "--address",
+            self.address,
+            "--certs-dir",
+            f"{directory}-certificates",
+            directory,
+        ]
         self.process = subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL)
         try:
             self._put(BUCKET, "")
@@ -30,8 +63,31 @@ class Minio:
             raise
 
     def _put(self, path, body):
-        build.run(["curl", "-sS", "--fail-with-body", "--retry", "60", "--retry-delay", "1", "--retry-connrefused", "-X", "PUT", "-d", body, "-H", "Content-Type: text/plain",
-                   "--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"{USER}:{PASSWORD}", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", f"http://{self.address}/{path}"])
+        build.run(
+            [
+                "curl",
+                "-sS",
+                "--fail-with-body",
+                "--retry",
+                "60",
+                "--retry-delay",
+                "1",
+                "--retry-connrefused",
+                "-X",
+                "PUT",
+                "-d",
+                body,
+                "-H",
+                "Content-Type: text/plain",
+                "--aws-sigv4",
+                "aws:amz:us-east-1:s3",
+                "-u",
+                f"{USER}:{PASSWORD}",
+                "-H",
+                "x-amz-content-sha256: UNSIGNED-PAYLOAD",
+                f"http://{self.address}/{path}",
+            ]
+        )
 
     def stop(self):
         self.process.kill()
@@ -40,5 +96,9 @@ class Minio:
 
 def settings(address):
     """Returns the settings of a broker for this or another S3 server."""
-    return {"ottla.tiered.url": f"s3://{BUCKET}/prefix", "rsm.config.storage.s3.endpoint.url": f"http://{address}",
-            "rsm.config.storage.aws.access.key.id": USER, "rsm.config.storage.aws.secret.access.key": PASSWORD}
+    return {
+        "ottla.tiered.url": f"s3://{BUCKET}/prefix",
+        "rsm.config.storage.s3.endpoint.url": f"http://{address}",
+        "rsm.config.storage.aws.access.key.id": USER,
+        "rsm.config.storage.aws.secret.access.key": PASSWORD,
+    }

@@ -24,8 +24,10 @@ _given = set()
 
 
 def free_ports(count):
-    """Free ports that this run has not used yet and that the system does not assign to outgoing connections. Otherwise, while a broker
-    is down, a client's connection could occupy the broker's port."""
+    """Free ports that this run has not used yet and that the system does not assign to outgoing
+    connections. Otherwise, while a broker is down, a client's connection could occupy the broker's
+    port.
+    """
     ports = []
     while len(ports) < count:
         port = random.choice(_mine)

@@ -1,4 +1,6 @@
-"""The previous version of Ottla: the latest tag `v*` before this commit. Requires the history of the repository."""
+"""The previous version of Ottla: the latest tag `v*` before this commit. Requires the history of
+the repository.
+"""
 
 import os
 import shutil
@@ -8,21 +10,39 @@ from functools import cache
 from compat.lib import build
 from compat.lib.paths import COMPAT, ROOT, TARGET
 
-# Stands for the previous version until there is a tag: the first commit with the Helm chart and its checks.
+# Stands for the previous version until there is a tag: the first commit with the Helm chart and its
+# checks.
 BEFORE_FIRST_TAG = "6c811d04"
 
 
 @cache
 def source():
     """Returns the directory with the source."""
-    described = subprocess.run(["git", "describe", "--tags", "--abbrev=0", "--match=v*", "HEAD^"], cwd=COMPAT, capture_output=True, text=True, check=False)
+    described = subprocess.run(
+        ["git", "describe", "--tags", "--abbrev=0", "--match=v*", "HEAD^"],
+        cwd=COMPAT,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     revision = described.stdout.strip() or BEFORE_FIRST_TAG
     directory = TARGET / f"ottla-{revision}"
 
     def extract():
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir()
-        build.run(["bash", "-o", "pipefail", "-c", 'git archive "$0" | tar -x -C "$1"', revision, directory], cwd=ROOT)
+        build.run(
+            [
+                "bash",
+                "-o",
+                "pipefail",
+                "-c",
+                'git archive "$0" | tar -x -C "$1"',
+                revision,
+                directory,
+            ],
+            cwd=ROOT,
+        )
 
     build.once(directory.name, [], extract)
     return directory
@@ -35,5 +55,13 @@ def binary():
         return os.path.abspath(os.environ["OTTLA_PREVIOUS_BIN"])
     target = source() / "target"
     with build.locked("previous"):
-        build.run(["cargo", "build", "--locked", "--bin", "ottla"], cwd=source(), env={"CARGO_TARGET_DIR": str(target), "CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "0"})
+        build.run(
+            ["cargo", "build", "--locked", "--bin", "ottla"],
+            cwd=source(),
+            env={
+                "CARGO_TARGET_DIR": str(target),
+                "CARGO_PROFILE_DEV_DEBUG": "0",
+                "CARGO_INCREMENTAL": "0",
+            },
+        )
     return str(target / "debug/ottla")

@@ -14,13 +14,32 @@ NAMES = "subjectAltName=DNS:localhost,IP:127.0.0.1"
 
 
 class Provider:
-    """`/keys` returns the public keys. `/token/NAME` calls the function that the check has stored in `tokens` under this name."""
+    """`/keys` returns the public keys. `/token/NAME` calls the function that the check has stored
+    in `tokens` under this name.
+    """
 
     def __init__(self, ctx):
         self.ctx, self.dir = ctx, ctx.work_dir / ctx.unique("provider")
         self.dir.mkdir()
         self.certificate, key = self.dir / "certificate.pem", self.dir / "certificate.key"
-        ctx.sh("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", 10, "-subj", "/CN=localhost", "-addext", NAMES, "-keyout", key, "-out", self.certificate)
+        ctx.sh(
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-days",
+            10,
+            "-subj",
+            "/CN=localhost",
+            "-addext",
+            NAMES,
+            "-keyout",
+            key,
+            "-out",
+            self.certificate,
+        )
         self.tokens, self.lifetime_s = {}, 600
         self.credentials = None  # b"ID:SECRET" if the keys need a login
         self.use_key("first")
@@ -38,7 +57,9 @@ class Provider:
         return f"https://127.0.0.1:{self.server.server_port}/{path}"
 
     def allow(self, *paths):
-        """Returns the Java option that Apache Kafka's brokers and clients require for connecting to these URLs."""
+        """Returns the Java option that Apache Kafka's brokers and clients require for connecting to
+        these URLs.
+        """
         return f"-D{ALLOWED_URLS}={','.join(map(self.url, paths))}"
 
     @property
@@ -52,12 +73,23 @@ class Provider:
         self.keys = json.dumps({"keys": [self._public(name)]})
 
     def token(self, subject, lifetime_s=None, key=None, **claims):
-        """A token with the key id of the current key. It is signed with that key, or with the key named `key`."""
+        """A token with the key id of the current key. It is signed with that key, or with the key
+        named `key`.
+        """
         now = int(time.time())
         header = {"alg": "RS256", "kid": self.key_name}
-        claims = {"sub": subject, "iss": "https://provider", "aud": "kafka", "iat": now - 100, "exp": now + (lifetime_s or self.lifetime_s), "scope": "all"} | claims
+        claims = {
+            "sub": subject,
+            "iss": "https://provider",
+            "aud": "kafka",
+            "iat": now - 100,
+            "exp": now + (lifetime_s or self.lifetime_s),
+            "scope": "all",
+        } | claims
         signed = f"{encoded(header)}.{encoded(claims)}"
-        signature = self.ctx.sh("openssl", "dgst", "-sha256", "-sign", self._key(key or self.key_name), input=signed).raw
+        signature = self.ctx.sh(
+            "openssl", "dgst", "-sha256", "-sign", self._key(key or self.key_name), input=signed
+        ).raw
         return f"{signed}.{url64(signature)}"
 
     def _key(self, name):
@@ -67,19 +99,42 @@ class Provider:
         return path
 
     def _public(self, name):
-        modulus = self.ctx.sh("openssl", "rsa", "-in", self._key(name), "-noout", "-modulus").out.strip().removeprefix("Modulus=")
-        return {"kty": "RSA", "kid": name, "use": "sig", "n": url64(bytes.fromhex(modulus)), "e": "AQAB"}
+        modulus = (
+            self.ctx.sh("openssl", "rsa", "-in", self._key(name), "-noout", "-modulus")
+            .out.strip()
+            .removeprefix("Modulus=")
+        )
+        return {
+            "kty": "RSA",
+            "kid": name,
+            "use": "sig",
+            "n": url64(bytes.fromhex(modulus)),
+            "e": "AQAB",
+        }
 
     def _handler(provider):
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self):
-                is_authorized = provider.credentials is None or self.headers["Authorization"] == f"Basic {base64.b64encode(provider.credentials).decode()}"
+                is_authorized = (
+                    provider.credentials is None
+                    or self.headers["Authorization"]
+                    == f"Basic {base64.b64encode(provider.credentials).decode()}"
+                )
                 self.answer(provider.keys if self.path == "/keys" and is_authorized else None)
 
             def do_POST(self):
                 self.rfile.read(int(self.headers["Content-Length"]))
                 make = provider.tokens.get(self.path.removeprefix("/token/"))
-                self.answer(make and json.dumps({"access_token": make(), "token_type": "Bearer", "expires_in": provider.lifetime_s}))
+                self.answer(
+                    make
+                    and json.dumps(
+                        {
+                            "access_token": make(),
+                            "token_type": "Bearer",
+                            "expires_in": provider.lifetime_s,
+                        }
+                    )
+                )
 
             def answer(self, body):
                 self.send_response(200 if body else 404)
@@ -90,6 +145,7 @@ class Provider:
 
             def log_message(self, *_):
                 pass
+
         return Handler
 
 

@@ -13,15 +13,25 @@ BROKERS = (1, 2, 3)
 # Partition 0 is led by broker 1, partition 1 by broker 2, and partition 2 by broker 3.
 ASSIGNMENT = "1:2:3,2:3:1,3:1:2"
 PER_ROUND = 300
-# A broker may reject the first request of a new producer because it is not the leader yet, and accept the second. The first one then fails
-# with OUT_OF_ORDER_SEQUENCE_NUMBER.
+# A broker may reject the first request of a new producer because it is not the leader yet, and
+# accept the second. The first one then fails with OUT_OF_ORDER_SEQUENCE_NUMBER.
 ONE_IN_FLIGHT = ("--producer-property", "max.in.flight.requests.per.connection=1")
 
 
 def replicated(ctx, broker):
     """Creates a topic with `min.insync.replicas=2` and returns its name."""
     topic = ctx.unique("replicated")
-    result = ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", ASSIGNMENT, "--config", "min.insync.replicas=2", broker=broker)
+    result = ctx.tool(
+        "kafka-topics",
+        "--create",
+        "--topic",
+        topic,
+        "--replica-assignment",
+        ASSIGNMENT,
+        "--config",
+        "min.insync.replicas=2",
+        broker=broker,
+    )
     expect_in(f"Created topic {topic}.", result.out, result)
     return topic
 
@@ -30,12 +40,20 @@ def states(ctx, topic, broker):
     """Returns the leader and the ISR of each partition."""
     result = ctx.tool("kafka-topics", "--describe", "--topic", topic, broker=broker)
     rows = re.findall(r"Leader: (-?\d+|none)\s.*?Isr: ([\d,]*)", result.out)
-    return [(leader, sorted(int(member) for member in isr.split(",") if member)) for leader, isr in rows]
+    return [
+        (leader, sorted(int(member) for member in isr.split(",") if member)) for leader, isr in rows
+    ]
 
 
 def wait_in_sync(ctx, topic, broker, members=BROKERS):
     wanted = sorted(members)
-    eventually(lambda: len(found := states(ctx, topic, broker)) == 3 and all(isr == wanted for _, isr in found), f"the ISR {wanted}", timeout_s=60)
+    eventually(
+        lambda: (
+            len(found := states(ctx, topic, broker)) == 3 and all(isr == wanted for _, isr in found)
+        ),
+        f"the ISR {wanted}",
+        timeout_s=60,
+    )
 
 
 def batches(broker, topic, partition):
@@ -47,8 +65,16 @@ def batches(broker, topic, partition):
 def send(ctx, topic, broker, sent):
     """Writes lines with acks=all. Fails if the producer fails."""
     lines = [f"line {number}" for number in range(len(sent), len(sent) + PER_ROUND)]
-    # By default, the tool gives up after three attempts, which take less time than some leaders need for a new topic.
-    options = ("--message-send-max-retries", "100", "--producer-property", "acks=all", "--producer-property", "batch.size=500")
+    # By default, the tool gives up after three attempts, which take less time than some leaders
+    # need for a new topic.
+    options = (
+        "--message-send-max-retries",
+        "100",
+        "--producer-property",
+        "acks=all",
+        "--producer-property",
+        "batch.size=500",
+    )
     result = ctx.produce(topic, lines, *options, *ONE_IN_FLIGHT, broker=broker)
     expect("ERROR" not in result.out + result.err, "not everything was acknowledged", result)
     sent += lines
@@ -56,24 +82,41 @@ def send(ctx, topic, broker, sent):
 
 def expect_same_bytes(brokers, topic):
     for partition in range(len(BROKERS)):
-        eventually(lambda: len({batches(broker, topic, partition) for broker in brokers}) == 1, f"the replicas of partition {partition} are the same bytes")
+        eventually(
+            lambda: len({batches(broker, topic, partition) for broker in brokers}) == 1,
+            f"the replicas of partition {partition} are the same bytes",
+        )
         expect(all(batches(broker, topic, partition) for broker in brokers), "there are records")
 
 
 def power_cut(node):
-    """Kills the node, and removes some of the last batches after the recovery point of each log, as a power failure may do."""
+    """Kills the node, and removes some of the last batches after the recovery point of each log, as
+    a power failure may do.
+    """
     node.kill9()
     for log_dir in node.log_dirs:
         recovered = _offsets(log_dir / "recovery-point-offset-checkpoint")
-        for partition in filter(lambda path: re.fullmatch(r".+-\d+", path.name) and not path.name.startswith("__cluster_metadata"), log_dir.iterdir()):
+        for partition in filter(
+            lambda path: (
+                re.fullmatch(r".+-\d+", path.name)
+                and not path.name.startswith("__cluster_metadata")
+            ),
+            log_dir.iterdir(),
+        ):
             # There may be no segment if the cleaner was interrupted before renaming its result.
             if last := max(partition.glob("*.log"), default=None):
-                os.truncate(last, random.choice(_batch_ends(last, recovered.get(partition.name, 0))))
+                os.truncate(
+                    last, random.choice(_batch_ends(last, recovered.get(partition.name, 0)))
+                )
 
 
 def _offsets(checkpoint):
     """Returns the offsets of a checkpoint by partition."""
-    rows = (line.rsplit(" ", 2) for line in checkpoint.read_text().splitlines()[2:]) if checkpoint.exists() else ()
+    rows = (
+        (line.rsplit(" ", 2) for line in checkpoint.read_text().splitlines()[2:])
+        if checkpoint.exists()
+        else ()
+    )
     return {f"{topic}-{partition}": int(offset) for topic, partition, offset in rows}
 
 

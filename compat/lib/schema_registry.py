@@ -1,4 +1,6 @@
-"""A stand-in for a schema registry, for checks that control its responses, credentials and TLS. The console's checks use Apicurio Registry."""
+"""A stand-in for a schema registry, for checks that control its responses, credentials and TLS. The
+console's checks use Apicurio Registry.
+"""
 
 import base64
 import json
@@ -10,15 +12,34 @@ from urllib.parse import unquote, urlsplit
 
 
 class Registry:
-    """The part of the registry's API that serializers, consumers and the console use. With `texts`, Protobuf schemas are returned as text, like Confluent's
-    registry does, and not as the serialized descriptors that the serializer registers."""
+    """The part of the registry's API that serializers, consumers and the console use. With `texts`,
+    Protobuf schemas are returned as text, like Confluent's registry does, and not as the serialized
+    descriptors that the serializer registers.
+    """
 
     def __init__(self, ctx, texts=None):
         self.texts, self.schemas, self.subjects, self.lock = texts, [], {}, threading.Lock()
         self.authorization = None
         self.port = self.serve(None)
         self.certificate, key = ctx.work_dir / "registry.pem", ctx.work_dir / "registry.key"
-        ctx.sh("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", 10, "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost", "-keyout", key, "-out", self.certificate)
+        ctx.sh(
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-days",
+            10,
+            "-subj",
+            "/CN=localhost",
+            "-addext",
+            "subjectAltName=DNS:localhost",
+            "-keyout",
+            key,
+            "-out",
+            self.certificate,
+        )
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(self.certificate, key)
         self.tls_port = self.serve(context)
@@ -33,11 +54,21 @@ class Registry:
     def answer(self, method, path, body):
         match [unquote(part) for part in path.strip("/").split("/")]:
             case ["schemas", "ids" | "guids", wanted]:
-                return next((schema for schema in self.schemas if wanted in (str(schema["id"]), schema["guid"])), None)
+                return next(
+                    (
+                        schema
+                        for schema in self.schemas
+                        if wanted in (str(schema["id"]), schema["guid"])
+                    ),
+                    None,
+                )
             case ["subjects", subject, "versions"] if method == "POST":
                 return self.register(subject, body)
             case ["subjects", subject] if method == "POST":
-                return next((schema for schema in self.subjects.get(subject, []) if schema["sent"] == body), None)
+                return next(
+                    (schema for schema in self.subjects.get(subject, []) if schema["sent"] == body),
+                    None,
+                )
             case ["subjects"]:
                 return list(self.subjects)
             case ["config"]:
@@ -47,7 +78,14 @@ class Registry:
             case ["subjects", subject, "versions", "latest"] if subject in self.subjects:
                 return self.subjects[subject][-1]
             case ["subjects", subject, "versions", version]:
-                return next((schema for schema in self.subjects.get(subject, []) if schema["version"] == int(version)), None)
+                return next(
+                    (
+                        schema
+                        for schema in self.subjects.get(subject, [])
+                        if schema["version"] == int(version)
+                    ),
+                    None,
+                )
 
     def register(self, subject, body):
         versions = self.subjects.setdefault(subject, [])
@@ -55,8 +93,15 @@ class Registry:
         if self.texts and body.get("schemaType") == "PROTOBUF":
             # The descriptor begins with the name of the file.
             descriptor = base64.b64decode(text)
-            text = (self.texts / descriptor[2:2 + descriptor[1]].decode()).read_text()
-        schema = body | {"schema": text, "sent": body, "subject": subject, "version": len(versions) + 1, "id": len(self.schemas) + 1, "guid": str(uuid.uuid4())}
+            text = (self.texts / descriptor[2 : 2 + descriptor[1]].decode()).read_text()
+        schema = body | {
+            "schema": text,
+            "sent": body,
+            "subject": subject,
+            "version": len(versions) + 1,
+            "id": len(self.schemas) + 1,
+            "guid": str(uuid.uuid4()),
+        }
         versions.append(schema)
         self.schemas.append(schema)
         return schema
@@ -64,13 +109,17 @@ class Registry:
     def _handler(registry):
         class Handler(BaseHTTPRequestHandler):
             def respond(self):
-                body = json.loads(self.rfile.read(int(self.headers.get("Content-Length") or 0)) or "null")
+                body = json.loads(
+                    self.rfile.read(int(self.headers.get("Content-Length") or 0)) or "null"
+                )
                 status, found = 401, None
                 if registry.authorization in (None, self.headers.get("Authorization")):
                     with registry.lock:
                         found = registry.answer(self.command, urlsplit(self.path).path, body)
                     status = 404 if found is None else 200
-                found = json.dumps({"error_code": 40403, "message": "not found"} if found is None else found).encode()
+                found = json.dumps(
+                    {"error_code": 40403, "message": "not found"} if found is None else found
+                ).encode()
                 self.send_response(status)
                 self.send_header("Content-Type", "application/vnd.schemaregistry.v1+json")
                 self.send_header("Content-Length", str(len(found)))
@@ -81,4 +130,5 @@ class Registry:
 
             def log_message(self, *_):
                 pass
+
         return Handler

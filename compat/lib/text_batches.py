@@ -25,27 +25,51 @@ def encode(records, producer=(-1, -1), sequence=-1, is_transactional=False, time
         key, value = record if isinstance(record, tuple) else (None, record)
         fields = b"\0\0" + varint(delta) + sized(key) + sized(value) + b"\0"
         body += varint(len(fields)) + fields
-    return with_header(body, len(records), TRANSACTIONAL if is_transactional else 0, now_ms, now_ms, *producer, sequence)
+    return with_header(
+        body,
+        len(records),
+        TRANSACTIONAL if is_transactional else 0,
+        now_ms,
+        now_ms,
+        *producer,
+        sequence,
+    )
 
 
 def decode(data):
-    """Yields the complete, uncompressed batches of a response or a segment. Damaged batches have no records."""
+    """Yields the complete, uncompressed batches of a response or a segment. Damaged batches have no
+    records.
+    """
     position = 0
     while position + HEADER.size <= len(data):
-        first, length, _, _, crc, attributes, delta, _, _, producer_id, _, _, count = HEADER.unpack_from(data, position)
+        first, length, _, _, crc, attributes, delta, _, _, producer_id, _, _, count = (
+            HEADER.unpack_from(data, position)
+        )
         end = position + 12 + length
         if length <= 0 or end > len(data):
             return
         is_intact = crc == crc32c(data[position + CRC_START : end])
         reader = Reader(data[position + HEADER.size : end])
         records = [_record(reader, first) for _ in range(count if is_intact else 0)]
-        yield Batch(position, end - position, first, first + delta, attributes, producer_id, is_intact, records)
+        yield Batch(
+            position,
+            end - position,
+            first,
+            first + delta,
+            attributes,
+            producer_id,
+            is_intact,
+            records,
+        )
         position = end
 
 
 def visible(batches, aborted_transactions):
     """Yields the records that a consumer returns."""
-    upcoming = sorted((transaction["FirstOffset"], transaction["ProducerId"]) for transaction in aborted_transactions)
+    upcoming = sorted(
+        (transaction["FirstOffset"], transaction["ProducerId"])
+        for transaction in aborted_transactions
+    )
     aborted = set()
     for batch in batches:
         while upcoming and upcoming[0][0] <= batch.last:

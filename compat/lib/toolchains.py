@@ -1,6 +1,8 @@
-"""Installs the pinned client libraries below compat/target/ and builds the client programs, each once per change of its files.
+"""Installs the pinned client libraries below compat/target/ and builds the client programs, each
+once per change of its files.
 
-Every function returns the command that runs its client, and raises an AssertionError that names what the machine lacks.
+Every function returns the command that runs its client, and raises an AssertionError that names
+what the machine lacks.
 """
 
 import importlib
@@ -10,11 +12,33 @@ import sys
 from functools import cache
 from pathlib import Path
 
-from compat.lib.build import copy_dependencies, java_classes, locked, maven_jars, need, once, run, rust_program
+from compat.lib.build import (
+    copy_dependencies,
+    java_classes,
+    locked,
+    maven_jars,
+    need,
+    once,
+    run,
+    rust_program,
+)
 from compat.lib.jvm import java_command
 from compat.lib.paths import COMPARISONS, COMPAT, KAFKA_HOME, ROOT, TARGET
 
-OLDER_VERSIONS = ("2.4.1", "2.8.2", "3.3.2", "3.4.1", "3.5.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1", "4.0.1", "4.1.1", "4.2.0")
+OLDER_VERSIONS = (
+    "2.4.1",
+    "2.8.2",
+    "3.3.2",
+    "3.4.1",
+    "3.5.2",
+    "3.6.2",
+    "3.7.2",
+    "3.8.1",
+    "3.9.1",
+    "4.0.1",
+    "4.1.1",
+    "4.2.0",
+)
 CLIENTS = COMPARISONS / "clients"
 KARAPACE = "3.16.0"
 
@@ -24,7 +48,15 @@ def rust():
     need("cmake or make", "gcc")
     # Optimizing librdkafka takes longer than all checks that use it.
     environment = {"CFLAGS": "-O0 -g0", "CXXFLAGS": "-O0 -g0"}
-    return [rust_program("rdkafka-client", "ottla-compat-rdkafka", CLIENTS / "rust", environment, not_resumable=["rdkafka-sys"])]
+    return [
+        rust_program(
+            "rdkafka-client",
+            "ottla-compat-rdkafka",
+            CLIENTS / "rust",
+            environment,
+            not_resumable=["rdkafka-sys"],
+        )
+    ]
 
 
 @cache
@@ -33,13 +65,19 @@ def go(package="."):
     program = TARGET / ("go-client" if package == "." else f"{package}-client")
     with locked(program.name):
         # With cgo, gcc would compile parts of Go's standard library.
-        run(["go", "build", "-o", program, f"./{package}"], cwd=CLIENTS / "go", env={"CGO_ENABLED": "0"})
+        run(
+            ["go", "build", "-o", program, f"./{package}"],
+            cwd=CLIENTS / "go",
+            env={"CGO_ENABLED": "0"},
+        )
     return [str(program)]
 
 
 @cache
 def java(release=None):
-    """Builds the program for the Java clients. It also runs with the clients of the previous `release`."""
+    """Builds the program for the Java clients. It also runs with the clients of the previous
+    `release`.
+    """
     class_path = java_classes("java-client", CLIENTS / "java")
     if release:
         class_path = f"{older_kafka(release)}/*:{TARGET / 'java-client'}"
@@ -48,10 +86,14 @@ def java(release=None):
 
 @cache
 def java_oldest(release=None):
-    """Builds the program for the Java clients of Kafka 2.1. It also runs with the clients of a `release` before 4.0."""
+    """Builds the program for the Java clients of Kafka 2.1. It also runs with the clients of a
+    `release` before 4.0.
+    """
     here = CLIENTS / "java-oldest"
     shared = [CLIENTS / "java" / f"{name}.java" for name in ("Check", "Steps")]
-    class_path = java_classes("java-oldest-client", here, maven_jars("kafka-2.1", here / "pom.xml"), shared)
+    class_path = java_classes(
+        "java-oldest-client", here, maven_jars("kafka-2.1", here / "pom.xml"), shared
+    )
     if release:
         class_path = f"{older_kafka(release)}/*:{TARGET / 'java-oldest-client'}"
     return java_command("-Xmx128m", "-cp", class_path, "Oldest")
@@ -59,11 +101,17 @@ def java_oldest(release=None):
 
 @cache
 def older_kafka(release):
-    """Returns the directory with the jars of the broker and the clients of a release such as "3.9". Those of 4.3 include Kafka Connect."""
+    """Returns the directory with the jars of the broker and the clients of a release such as "3.9".
+    Those of 4.3 include Kafka Connect.
+    """
     if release == "4.3":
         return maven_jars("kafka-4.3", COMPARISONS / "tools" / "kafka-4.3.pom.xml")
     version = next(version for version in OLDER_VERSIONS if version.startswith(f"{release}."))
-    return maven_jars(f"kafka-{version}", COMPARISONS / "tools" / "older-kafka.pom.xml", f"-Dkafka.version={version}")
+    return maven_jars(
+        f"kafka-{version}",
+        COMPARISONS / "tools" / "older-kafka.pom.xml",
+        f"-Dkafka.version={version}",
+    )
 
 
 @cache
@@ -75,12 +123,22 @@ def java_consumer():
 
 @cache
 def java_transactions(version=None):
-    """Builds the program for the clients of Apache Kafka 4.4.0, or of 3.5, which do not support KIP-890."""
+    """Builds the program for the clients of Apache Kafka 4.4.0, or of 3.5, which do not support
+    KIP-890.
+    """
     shared = [CLIENTS / "java" / f"{name}.java" for name in ("Check", "Steps")]
     name, jars = ("java-transactions-client", KAFKA_HOME / "libs")
     if version == "3.5":
-        name, jars = f"{name}-3.5", maven_jars("kafka-3.5", COMPARISONS / "streams" / "kafka-3.5.pom.xml")
-    return java_command("-Xmx128m", "-cp", java_classes(name, CLIENTS / "java-transactions", jars, shared), "Transactions")
+        name, jars = (
+            f"{name}-3.5",
+            maven_jars("kafka-3.5", COMPARISONS / "streams" / "kafka-3.5.pom.xml"),
+        )
+    return java_command(
+        "-Xmx128m",
+        "-cp",
+        java_classes(name, CLIENTS / "java-transactions", jars, shared),
+        "Transactions",
+    )
 
 
 def python(program):
@@ -102,7 +160,18 @@ def python_interpreter():
     def install():
         shutil.rmtree(venv, ignore_errors=True)
         run([sys.executable, "-m", "venv", venv])
-        run([venv / "bin" / "pip", "install", "--quiet", "--no-compile", "--only-binary", ":all:", "-r", requirements])
+        run(
+            [
+                venv / "bin" / "pip",
+                "install",
+                "--quiet",
+                "--no-compile",
+                "--only-binary",
+                ":all:",
+                "-r",
+                requirements,
+            ]
+        )
 
     once(venv.name, [requirements], install)
     return str(venv / "bin" / "python")
@@ -110,15 +179,23 @@ def python_interpreter():
 
 @cache
 def karapace():
-    """Installs Karapace, which is only in its own repository. $KARAPACE_SRC can name a copy of its release; otherwise pip downloads it."""
+    """Installs Karapace, which is only in its own repository. $KARAPACE_SRC can name a copy of its
+    release; otherwise pip downloads it.
+    """
     venv, here = TARGET / "karapace", CLIENTS / "karapace"
-    source = os.environ.get("KARAPACE_SRC", f"https://github.com/Aiven-Open/karapace/archive/refs/tags/{KARAPACE}.tar.gz")
+    source = os.environ.get(
+        "KARAPACE_SRC",
+        f"https://github.com/Aiven-Open/karapace/archive/refs/tags/{KARAPACE}.tar.gz",
+    )
 
     def install():
         shutil.rmtree(venv, ignore_errors=True)
         run([sys.executable, "-m", "venv", venv])
         run([venv / "bin" / "pip", "install", "--quiet", "-r", here / "requirements.txt"])
-        run([venv / "bin" / "pip", "install", "--quiet", "--no-deps", source], env={"KARAPACE_VERSION": KARAPACE})
+        run(
+            [venv / "bin" / "pip", "install", "--quiet", "--no-deps", source],
+            env={"KARAPACE_VERSION": KARAPACE},
+        )
 
     once("karapace", [here / "requirements.txt"], install)
     return [str(venv / "bin" / "python"), "-m", "karapace.karapace_all"]
@@ -126,7 +203,9 @@ def karapace():
 
 @cache
 def apicurio(*properties):
-    """Returns the command for Apicurio Registry with in-memory storage, and with these system properties."""
+    """Returns the command for Apicurio Registry with in-memory storage, and with these system
+    properties.
+    """
     home, pom = TARGET / "apicurio", COMPAT / "system" / "console" / "apicurio.pom.xml"
 
     def install():
@@ -137,7 +216,9 @@ def apicurio(*properties):
         archive.unlink()
 
     once(home.name, [pom], install)
-    return java_command("-Xmx256m", *(f"-D{setting}" for setting in properties), "-jar", *home.glob("*-runner.jar"))
+    return java_command(
+        "-Xmx256m", *(f"-D{setting}" for setting in properties), "-jar", *home.glob("*-runner.jar")
+    )
 
 
 @cache
@@ -167,12 +248,28 @@ def node_modules(name, directory):
 
 @cache
 def playwright():
-    """Returns the module playwright.sync_api. It is not in ../requirements.txt, because it is large and only the browser scenarios use it."""
+    """Returns the module playwright.sync_api. It is not in ../requirements.txt, because it is large
+    and only the browser scenarios use it.
+    """
     home, requirements = TARGET / "playwright", COMPAT / "system" / "console" / "requirements.txt"
 
     def install():
         shutil.rmtree(home, ignore_errors=True)
-        run([sys.executable, "-m", "pip", "install", "--quiet", "--only-binary", ":all:", "--target", home, "-r", requirements])
+        run(
+            [
+                sys.executable,
+                "-m",
+                "pip",
+                "install",
+                "--quiet",
+                "--only-binary",
+                ":all:",
+                "--target",
+                home,
+                "-r",
+                requirements,
+            ]
+        )
 
     once(home.name, [requirements], install)
     sys.path.append(str(home))
@@ -181,7 +278,9 @@ def playwright():
 
 @cache
 def chromium():
-    """Installs Chromium from the system's packages, because Playwright's own browsers are in no package registry."""
+    """Installs Chromium from the system's packages, because Playwright's own browsers are in no
+    package registry.
+    """
     install_if_missing("chromium", lambda: shutil.which("chromium"))
     need("chromium")
     return shutil.which("chromium")
@@ -206,7 +305,9 @@ def nginx():
 
 @cache
 def _server_program(package, path):
-    """Returns the system's program, or extracts it from the package, whose installation would start a server."""
+    """Returns the system's program, or extracts it from the package, whose installation would start
+    a server.
+    """
     if installed := shutil.which(Path(path).name):
         return [installed]
     home = TARGET / package
@@ -244,7 +345,10 @@ def install_if_missing(package, find):
     with locked("apt"):
         if not find():
             _update_package_lists()
-            run(["apt-get", "install", "-y", "-qq", package], env={"DEBIAN_FRONTEND": "noninteractive"})
+            run(
+                ["apt-get", "install", "-y", "-qq", package],
+                env={"DEBIAN_FRONTEND": "noninteractive"},
+            )
 
 
 @cache

@@ -6,13 +6,18 @@ from compat.lib.ports import free_ports
 
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 MODULES = "org.apache.kafka.common.security"
-PLAIN_MODULE, SCRAM_MODULE = f"{MODULES}.plain.PlainLoginModule", f"{MODULES}.scram.ScramLoginModule"
+PLAIN_MODULE, SCRAM_MODULE = (
+    f"{MODULES}.plain.PlainLoginModule",
+    f"{MODULES}.scram.ScramLoginModule",
+)
 REFUSED = "org.apache.kafka.common.errors.SaslAuthenticationException: "
 BY_FORMAT = "SCRAM-SHA-256=[name=carol,password=by format]"
 
 
 class Safe:
-    """A broker with two listeners: one without authentication for the administrator, and one with SASL."""
+    """A broker with two listeners: one without authentication for the administrator, and one with
+    SASL.
+    """
 
     def __init__(self, ctx, **settings):
         self.ctx = ctx
@@ -20,26 +25,40 @@ class Safe:
         self.broker = ctx.new_broker(start=False)
         self.broker.format_options = ["--standalone", "--add-scram", BY_FORMAT]
         own = "listener.name.sasl_plaintext"
-        self.broker.start({
-            "listeners": f"PLAINTEXT://{self.broker.bootstrap},SASL_PLAINTEXT://{self.bootstrap},CONTROLLER://{self.broker.controller}",
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
-            "sasl.enabled.mechanisms": ",".join(MECHANISMS),
-            f"{own}.plain.sasl.jaas.config": f'{PLAIN_MODULE} required user_alice="open sesame" user_bob="b";',
-            f"{own}.scram-sha-256.sasl.jaas.config": f"{SCRAM_MODULE} required;",
-            f"{own}.scram-sha-512.sasl.jaas.config": f"{SCRAM_MODULE} required;",
-            **{key.replace("_", "."): value for key, value in settings.items()},
-        })
+        self.broker.start(
+            {
+                "listeners": f"PLAINTEXT://{self.broker.bootstrap},SASL_PLAINTEXT://{self.bootstrap},CONTROLLER://{self.broker.controller}",
+                "listener.security.protocol.map": (
+                    "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"
+                ),
+                "sasl.enabled.mechanisms": ",".join(MECHANISMS),
+                f"{own}.plain.sasl.jaas.config": (
+                    f'{PLAIN_MODULE} required user_alice="open sesame" user_bob="b";'
+                ),
+                f"{own}.scram-sha-256.sasl.jaas.config": f"{SCRAM_MODULE} required;",
+                f"{own}.scram-sha-512.sasl.jaas.config": f"{SCRAM_MODULE} required;",
+                **{key.replace("_", "."): value for key, value in settings.items()},
+            }
+        )
 
     @property
     def bootstrap(self):
         return f"127.0.0.1:{self.port}"
 
     def configs(self, *args, rc=0):
-        return self.ctx.tool("kafka-configs", *args, "--entity-type", "users", broker=self.broker, rc=rc)
+        return self.ctx.tool(
+            "kafka-configs", *args, "--entity-type", "users", broker=self.broker, rc=rc
+        )
 
     def add_user(self, name, password):
         for mechanism in MECHANISMS[1:]:
-            self.configs("--alter", "--entity-name", name, "--add-config", f"{mechanism}=[iterations=8192,password={password}]")
+            self.configs(
+                "--alter",
+                "--entity-name",
+                name,
+                "--add-config",
+                f"{mechanism}=[iterations=8192,password={password}]",
+            )
 
     def client(self, mechanism, user, password):
         """Writes the client configuration of a user, and returns its path."""
@@ -47,22 +66,43 @@ class Safe:
         path = self.ctx.work_dir / f"{self.ctx.unique(user)}.properties"
         path.write_text(
             f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\n"
-            f'sasl.jaas.config={module} required username="{user}" password="{password}";\n')
+            f'sasl.jaas.config={module} required username="{user}" password="{password}";\n'
+        )
         return path
 
     def tool(self, name, config, *args, **options):
-        return self.ctx.tool(name, "--bootstrap-server", self.bootstrap, "--command-config", config, *args, **options)
+        return self.ctx.tool(
+            name, "--bootstrap-server", self.bootstrap, "--command-config", config, *args, **options
+        )
 
     def round_trip(self, mechanism, user, password):
         """Creates a topic, writes and reads records, all as this user."""
         config, topic = self.client(mechanism, user, password), self.ctx.unique("safe")
         self.tool("kafka-topics", config, "--create", "--topic", topic)
         lines = [f"{mechanism} {n}" for n in range(20)]
-        self.tool("kafka-console-producer", config, "--topic", topic, input="".join(f"{line}\n" for line in lines))
-        read = self.tool("kafka-console-consumer", config, "--topic", topic, "--from-beginning", "--max-messages", 20, "--timeout-ms", 15000)
+        self.tool(
+            "kafka-console-producer",
+            config,
+            "--topic",
+            topic,
+            input="".join(f"{line}\n" for line in lines),
+        )
+        read = self.tool(
+            "kafka-console-consumer",
+            config,
+            "--topic",
+            topic,
+            "--from-beginning",
+            "--max-messages",
+            20,
+            "--timeout-ms",
+            15000,
+        )
         expect_eq(read.out.splitlines(), lines, f"records by {mechanism}", read)
         return config
 
     def confluent(self, topic, mechanism, user, password, count=20, seconds=0):
         program = toolchains.python("confluent_sasl.py")
-        return self.ctx.sh(*program, self.bootstrap, topic, mechanism, user, password, count, seconds, timeout=120).out.strip()
+        return self.ctx.sh(
+            *program, self.bootstrap, topic, mechanism, user, password, count, seconds, timeout=120
+        ).out.strip()

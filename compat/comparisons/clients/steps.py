@@ -7,7 +7,11 @@ def report(result, steps):
     """Fails unless every step was reported as passed. Missing steps count as failed."""
     reports = {line.split()[1] for line in result.lines if line.startswith("ok ")}
     failed = [line for line in result.lines if line.startswith("FAIL ")]
-    silent = [step for step in steps if step not in reports and not any(line.startswith(f"FAIL {step} ") for line in failed)]
+    silent = [
+        step
+        for step in steps
+        if step not in reports and not any(line.startswith(f"FAIL {step} ") for line in failed)
+    ]
     expect(not failed, "\n".join(failed), result)
     expect(not silent, f"no word of the steps {silent}", result)
     expect_eq(result.rc, 0, "exit code", result)

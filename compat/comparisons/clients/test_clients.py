@@ -1,4 +1,6 @@
-"""Runs the scenario in README.md with each client library, and all of them across a restart of the broker."""
+"""Runs the scenario in README.md with each client library, and all of them across a restart of the
+broker.
+"""
 
 import struct
 from pathlib import Path
@@ -12,11 +14,35 @@ from compat.lib.harness import expect_eq
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 BASIC = ("group", "resume", "rebalance", "timestamps")
 COMMON = ("create", *BASIC, "groups", "delete")
-JAVA = (*BASIC, "idempotence", "acks", "seek", "pause", "rebalance-cooperative", "static-membership", "commit-metadata")
+JAVA = (
+    *BASIC,
+    "idempotence",
+    "acks",
+    "seek",
+    "pause",
+    "rebalance-cooperative",
+    "static-membership",
+    "commit-metadata",
+)
 JAVA_ADMIN = (
-    "create-topics", "topic-configs", "create-partitions", "delete-records", "list-offsets", "log-dirs", "elect-leaders",
-    "reassignments", "delete-topics", "list-and-describe-groups", "group-offsets", "remove-members", "delete-groups",
-    "describe-cluster", "features", "quorum", "broker-configs")
+    "create-topics",
+    "topic-configs",
+    "create-partitions",
+    "delete-records",
+    "list-offsets",
+    "log-dirs",
+    "elect-leaders",
+    "reassignments",
+    "delete-topics",
+    "list-and-describe-groups",
+    "group-offsets",
+    "remove-members",
+    "delete-groups",
+    "describe-cluster",
+    "features",
+    "quorum",
+    "broker-configs",
+)
 
 CLIENTS = {
     "rdkafka": toolchains.rust,
@@ -34,7 +60,11 @@ CLIENTS = {
 def test_install(ctx):
     """Install."""
     failures = []
-    for name, command in {**CLIENTS, "java of 2.1": toolchains.java_oldest, "kcat": toolchains.kcat}.items():
+    for name, command in {
+        **CLIENTS,
+        "java of 2.1": toolchains.java_oldest,
+        "kcat": toolchains.kcat,
+    }.items():
         try:
             command()
         except AssertionError as error:
@@ -79,15 +109,21 @@ def test_kafkajs(ctx):
 @pytest.mark.ci
 @pytest.mark.timeout(1800)
 def test_kafkajs_subscribes_to_a_new_topic(ctx):
-    """KafkaJS does not retry the error of a KRaft broker for a topic that is being created, so it needs Ottla's wait."""
+    """KafkaJS does not retry the error of a KRaft broker for a topic that is being created, so it
+    needs Ottla's wait.
+    """
     node, client = toolchains.kafkajs()
 
     def subscribe(broker):
-        return ctx.sh(node, Path(client).with_name("subscribe.js"), broker.bootstrap, ctx.unique("new")).lines
+        return ctx.sh(
+            node, Path(client).with_name("subscribe.js"), broker.bootstrap, ctx.unique("new")
+        ).lines
 
     assert subscribe(ctx.broker) == ["UNKNOWN_TOPIC_OR_PARTITION"]
     if not ctx.peer:
-        assert subscribe(ctx.new_broker({"ottla.auto.create.topics.wait.enable": "true"})) == ["subscribed"]
+        assert subscribe(ctx.new_broker({"ottla.auto.create.topics.wait.enable": "true"})) == [
+            "subscribed"
+        ]
 
 
 @pytest.mark.ci
@@ -126,13 +162,31 @@ def test_java_3_9(ctx):
 @pytest.mark.timeout(1800)
 def test_java_4_3(ctx):
     """Java 4.3."""
-    report(ctx.sh(*toolchains.java("4.3"), ctx.broker.bootstrap, ctx.unique("java-previous"), "scenario", timeout=300, rc=None),
-           (*JAVA, *(f"codec-{codec}" for codec in CODECS)))
+    report(
+        ctx.sh(
+            *toolchains.java("4.3"),
+            ctx.broker.bootstrap,
+            ctx.unique("java-previous"),
+            "scenario",
+            timeout=300,
+            rc=None,
+        ),
+        (*JAVA, *(f"codec-{codec}" for codec in CODECS)),
+    )
 
 
 def older_java(ctx, release=None):
     steps = (*(f"codec-{codec}" for codec in CODECS), "group", "transactions", "fenced", "admin")
-    report(ctx.sh(*toolchains.java_oldest(release), ctx.broker.bootstrap, ctx.unique("java-oldest"), timeout=120, rc=None), steps)
+    report(
+        ctx.sh(
+            *toolchains.java_oldest(release),
+            ctx.broker.bootstrap,
+            ctx.unique("java-oldest"),
+            timeout=120,
+            rc=None,
+        ),
+        steps,
+    )
 
 
 @pytest.mark.ci
@@ -161,10 +215,20 @@ def test_restart(ctx):
 
 def life(ctx, client, steps, codecs):
     prefix = ctx.unique(client)
-    run_steps(ctx, client, ctx.broker, prefix, "scenario", (*steps, *(f"codec-{codec}" for codec in codecs)))
+    run_steps(
+        ctx,
+        client,
+        ctx.broker,
+        prefix,
+        "scenario",
+        (*steps, *(f"codec-{codec}" for codec in codecs)),
+    )
     for codec in codecs:
         for partition in (0, 1):
-            log = ctx.broker.partition_dir(f"{prefix}-{codec}", partition) / "00000000000000000000.log"
+            log = (
+                ctx.broker.partition_dir(f"{prefix}-{codec}", partition)
+                / "00000000000000000000.log"
+            )
             expect_eq(stored_codecs(log.read_bytes()), {codec}, f"codec of the batches in {log}")
 
 
@@ -173,10 +237,16 @@ def run_steps(ctx, client, broker, prefix, part, steps):
 
 
 def stored_codecs(log):
-    """Returns the codecs in the batch attributes of a segment, which contains the batches as the producer sent them."""
+    """Returns the codecs in the batch attributes of a segment, which contains the batches as the
+    producer sent them.
+    """
     found, at = set(), 0
     while at < len(log):
-        size, magic, attributes = *struct.unpack_from(">i", log, at + 8), log[at + 16], *struct.unpack_from(">h", log, at + 21)
+        size, magic, attributes = (
+            *struct.unpack_from(">i", log, at + 8),
+            log[at + 16],
+            *struct.unpack_from(">h", log, at + 21),
+        )
         expect_eq(magic, 2, f"magic of the batch at {at}")
         found.add(CODECS[attributes & 7])
         at += 12 + size

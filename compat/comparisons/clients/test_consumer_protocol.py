@@ -18,7 +18,12 @@ def broker(module_ctx):
 @pytest.mark.timeout(1200)
 def test_java(ctx, broker):
     """Java in consumer groups: every record once despite rebalances and failures."""
-    report(ctx.sh(*toolchains.java_consumer(), broker.bootstrap, ctx.unique("java"), timeout=390, rc=None), JAVA)
+    report(
+        ctx.sh(
+            *toolchains.java_consumer(), broker.bootstrap, ctx.unique("java"), timeout=390, rc=None
+        ),
+        JAVA,
+    )
 
 
 @pytest.mark.ci
@@ -26,4 +31,6 @@ def test_java(ctx, broker):
 def test_confluent(ctx, broker):
     """confluent-kafka in consumer groups: every record once despite rebalances and failures."""
     program = toolchains.python("confluent_consumer_protocol.py")
-    report(ctx.sh(*program, broker.bootstrap, ctx.unique("confluent"), timeout=290, rc=None), CONFLUENT)
+    report(
+        ctx.sh(*program, broker.bootstrap, ctx.unique("confluent"), timeout=290, rc=None), CONFLUENT
+    )

@@ -1,5 +1,6 @@
-"""Checks that Prometheus' own parser can read the metrics while Kafka's tools use the broker, and that Apache Kafka starts with the same
-configuration file, which contains the keys of the console."""
+"""Checks that Prometheus' own parser can read the metrics while Kafka's tools use the broker, and
+that Apache Kafka starts with the same configuration file, which contains the keys of the console.
+"""
 
 import json
 
@@ -35,25 +36,68 @@ def test_metrics(ctx):
         expect(key in samples, f"there is no {name} {labels}")
         return samples[key]
 
-    consumer = ctx.tool_start("kafka-console-consumer", "--topic", topic, "--group", "readers", "--from-beginning", "--max-messages", LINES, broker=broker)
+    consumer = ctx.tool_start(
+        "kafka-console-consumer",
+        "--topic",
+        topic,
+        "--group",
+        "readers",
+        "--from-beginning",
+        "--max-messages",
+        LINES,
+        broker=broker,
+    )
     ctx.produce(topic, [f"line {number}" for number in range(LINES)], broker=broker)
     during = scrape(ctx, port)
     consumer.wait(60)
-    ctx.tool("kafka-configs", "--describe", "--entity-type", "topics", "--entity-name", topic, broker=broker)
+    ctx.tool(
+        "kafka-configs",
+        "--describe",
+        "--entity-type",
+        "topics",
+        "--entity-name",
+        topic,
+        broker=broker,
+    )
 
     after = scrape(ctx, port)
-    assert value(after, "kafka_server_brokertopicmetrics_messagesin_total", topic=topic) == LINES, "records in"
-    ends = [value(after, "kafka_log_log_logendoffset", topic=topic, partition=partition) for partition in range(3)]
+    assert value(after, "kafka_server_brokertopicmetrics_messagesin_total", topic=topic) == LINES, (
+        "records in"
+    )
+    ends = [
+        value(after, "kafka_log_log_logendoffset", topic=topic, partition=partition)
+        for partition in range(3)
+    ]
     assert sum(ends) == LINES, "the ends of the logs"
-    assert value(after, "kafka_server_brokertopicmetrics_bytesout_total", topic=topic) > 0, "bytes went out"
-    assert value(after, "kafka_network_requestmetrics_totaltimems", request="Produce", quantile="0.99") > 0, "requests take time"
+    assert value(after, "kafka_server_brokertopicmetrics_bytesout_total", topic=topic) > 0, (
+        "bytes went out"
+    )
+    assert (
+        value(after, "kafka_network_requestmetrics_totaltimems", request="Produce", quantile="0.99")
+        > 0
+    ), "requests take time"
     # The parser appends _total to the names of counters.
     for counter in ("rchar", "wchar", "syscr", "syscw"):
-        assert value(after, f"kafka_server_kafkaserver_linux_disk_{counter}_total") > 0, f"{counter} is counted"
-    eventually(lambda: value(scrape(ctx, port), "kafka_consumergroup_lag_sum", consumergroup="readers", topic=topic) == 0, "the group has read everything")
+        assert value(after, f"kafka_server_kafkaserver_linux_disk_{counter}_total") > 0, (
+            f"{counter} is counted"
+        )
+    eventually(
+        lambda: (
+            value(
+                scrape(ctx, port),
+                "kafka_consumergroup_lag_sum",
+                consumergroup="readers",
+                topic=topic,
+            )
+            == 0
+        ),
+        "the group has read everything",
+    )
     for (name, labels), before in during.items():
         if name.endswith("_total") and (name, labels) in after:
-            assert after[name, labels] >= before, f"{name} {dict(labels)} went back from {before} to {after[name, labels]}"
+            assert after[name, labels] >= before, (
+                f"{name} {dict(labels)} went back from {before} to {after[name, labels]}"
+            )
 
     broker.stop()
     broker.hand_over("kafka").start()

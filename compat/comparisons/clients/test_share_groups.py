@@ -1,15 +1,21 @@
-"""Share groups (KIP-932) with Java's share consumers: each record is delivered once, released records are delivered again, and the
-group survives broker restarts."""
+"""Share groups (KIP-932) with Java's share consumers: each record is delivered once, released
+records are delivered again, and the group survives broker restarts.
+"""
 
 import pytest
 
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.jvm import table
 
-# Group members follow changes within a second, and records that are not acknowledged are soon delivered again.
+# Group members follow changes within a second, and records that are not acknowledged are soon
+# delivered again.
 PROMPT = {
-    "group.share.min.heartbeat.interval.ms": 100, "group.share.heartbeat.interval.ms": 200, "group.share.min.session.timeout.ms": 1000,
-    "group.share.session.timeout.ms": 6000, "group.share.assignment.interval.ms": 100, "group.share.min.record.lock.duration.ms": 1000,
+    "group.share.min.heartbeat.interval.ms": 100,
+    "group.share.heartbeat.interval.ms": 200,
+    "group.share.min.session.timeout.ms": 1000,
+    "group.share.session.timeout.ms": 6000,
+    "group.share.assignment.interval.ms": 100,
+    "group.share.min.record.lock.duration.ms": 1000,
 }
 EARLIEST = "share.auto.offset.reset=earliest"
 
@@ -24,7 +30,17 @@ class Shared:
         self.configure(EARLIEST)
 
     def configure(self, settings, **options):
-        return self.tool("kafka-configs", "--alter", "--entity-type", "groups", "--entity-name", self.group, "--add-config", settings, **options)
+        return self.tool(
+            "kafka-configs",
+            "--alter",
+            "--entity-type",
+            "groups",
+            "--entity-name",
+            self.group,
+            "--add-config",
+            settings,
+            **options,
+        )
 
     def tool(self, *args, **options):
         return self.ctx.tool(*args, broker=self.broker, **options)
@@ -36,21 +52,45 @@ class Shared:
         return lines
 
     def read(self, count, *args):
-        """Reads `count` records with one consumer, which acknowledges them unless `args` contain other instructions."""
-        done = self.tool("kafka-console-share-consumer", "--topic", self.topic, "--group", self.group, "--max-messages", count, "--timeout-ms", 15_000, *args)
+        """Reads `count` records with one consumer, which acknowledges them unless `args` contain
+        other instructions.
+        """
+        done = self.tool(
+            "kafka-console-share-consumer",
+            "--topic",
+            self.topic,
+            "--group",
+            self.group,
+            "--max-messages",
+            count,
+            "--timeout-ms",
+            15_000,
+            *args,
+        )
         return done.out.split()
 
     def member(self):
-        return self.ctx.tool_start("kafka-console-share-consumer", "--topic", self.topic, "--group", self.group, broker=self.broker)
+        return self.ctx.tool_start(
+            "kafka-console-share-consumer",
+            "--topic",
+            self.topic,
+            "--group",
+            self.group,
+            broker=self.broker,
+        )
 
     def offsets(self):
-        rows = table(self.tool("kafka-share-groups", "--describe", "--offsets", "--group", self.group).out, "GROUP")
+        rows = table(
+            self.tool("kafka-share-groups", "--describe", "--offsets", "--group", self.group).out,
+            "GROUP",
+        )
         return {int(row["PARTITION"]): (row["START-OFFSET"], row["LAG"]) for row in rows}
 
     def all_read(self):
         def nothing_is_left():
             offsets = self.offsets()
             return offsets and all(lag == "0" for _, lag in offsets.values())
+
         eventually(nothing_is_left, "all records are acknowledged", timeout_s=30)
 
 
@@ -79,8 +119,14 @@ def test_together(ctx):
     members = [shared.member() for _ in range(3)]
 
     def all_are_there():
-        rows = table(shared.tool("kafka-share-groups", "--describe", "--members", "--group", shared.group).out, "GROUP")
+        rows = table(
+            shared.tool(
+                "kafka-share-groups", "--describe", "--members", "--group", shared.group
+            ).out,
+            "GROUP",
+        )
         return len(rows) == 3
+
     eventually(all_are_there, "three members", timeout_s=60)
     for _ in range(10):
         shared.send(20)
@@ -99,6 +145,7 @@ def test_administered(ctx):
 
     def groups(*args, rc=0):
         return shared.tool("kafka-share-groups", *args, "--group", shared.group, rc=rc)
+
     eventually(lambda: "Empty" in groups("--describe", "--state").out, "the last member is gone")
     groups("--reset-offsets", "--to-earliest", "--topic", shared.topic, "--execute")
     assert shared.offsets() == {0: ("0", "6")}, "back at the beginning"
@@ -113,10 +160,23 @@ def test_administered(ctx):
 
 
 def dead_letters(ctx, shared, queue):
-    """Rejects three records and releases two until their delivery limit. Returns the records that this adds to the queue."""
+    """Rejects three records and releases two until their delivery limit. Returns the records that
+    this adds to the queue.
+    """
+
     def send(*lines, codec):
-        ctx.produce(shared.topic, [f"source:header\t{line}" for line in lines], "--compression-codec", codec,
-                    "--reader-property", "parse.key=true", "--reader-property", "parse.headers=true", broker=shared.broker)
+        ctx.produce(
+            shared.topic,
+            [f"source:header\t{line}" for line in lines],
+            "--compression-codec",
+            codec,
+            "--reader-property",
+            "parse.key=true",
+            "--reader-property",
+            "parse.headers=true",
+            broker=shared.broker,
+        )
+
     shared.configure("errors.deadletterqueue.copy.record.enable=false")
     send("k0\tv0", codec="none")
     shared.read(1, "--reject")
@@ -129,12 +189,20 @@ def dead_letters(ctx, shared, queue):
         send(line, codec="none")
         shared.read(2, "--release")
         shared.all_read()
-    shown = [arg for field in ("headers", "key", "partition") for arg in ("--formatter-property", f"print.{field}=true")]
+    shown = [
+        arg
+        for field in ("headers", "key", "partition")
+        for arg in ("--formatter-property", f"print.{field}=true")
+    ]
     expect_eq(len(ctx.read(queue, broker=shared.broker)), 5, "records in the queue")
     lines = ctx.consume(queue, 5, *shown, broker=shared.broker)
-    configs = shared.tool("kafka-configs", "--describe", "--entity-type", "topics", "--entity-name", queue).out
+    configs = shared.tool(
+        "kafka-configs", "--describe", "--entity-type", "topics", "--entity-name", queue
+    ).out
     # Apache Kafka writes the records of one acknowledgement in any order.
-    return sorted(line.replace(shared.topic, "TOPIC").replace(shared.group, "GROUP") for line in lines), sorted(configs.splitlines())
+    return sorted(
+        line.replace(shared.topic, "TOPIC").replace(shared.group, "GROUP") for line in lines
+    ), sorted(configs.splitlines())
 
 
 @pytest.mark.timeout(900)
@@ -142,7 +210,12 @@ def test_dead_letter_queue(ctx):
     """Rejected and undeliverable records reach the dead-letter queue as with Apache Kafka."""
     found = []
     for kind in ("kafka", ctx.suite.kind):
-        shared = Shared(ctx, kind=kind, settings={"errors.deadletterqueue.auto.create.topics.enable": "true"}, name=f"broker{len(found)}")
+        shared = Shared(
+            ctx,
+            kind=kind,
+            settings={"errors.deadletterqueue.auto.create.topics.enable": "true"},
+            name=f"broker{len(found)}",
+        )
         refused = shared.configure("errors.deadletterqueue.topic.name=__queue", rc=1)
         assert "DLQ topic name must not start with '__'" in refused.all
         shared.configure("errors.deadletterqueue.topic.name=dlq.queue,share.delivery.count.limit=2")

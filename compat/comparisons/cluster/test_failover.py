@@ -1,4 +1,6 @@
-"""Ottla's controllers detect that a process has ended without waiting for a timeout. The timeouts are longer than these checks."""
+"""Ottla's controllers detect that a process has ended without waiting for a timeout. The timeouts
+are longer than these checks.
+"""
 
 import pytest
 
@@ -14,13 +16,23 @@ SETTINGS = {"broker.session.timeout.ms": NEVER_MS, "controller.quorum.fetch.time
 
 
 def test_brokers(ctx):
-    """A killed broker of either kind leaves its ISRs before its session expires, also if it has a single replica."""
+    """A killed broker of either kind leaves its ISRs before its session expires, also if it has a
+    single replica.
+    """
     cluster = MixedCluster(ctx, kind="ottla", role=COMBINED, settings=SETTINGS)
     first, java, ottla = cluster.brokers[0], cluster.broker("kafka", 2), cluster.broker("ottla", 3)
     cluster.wait_for_broker_count(3)
     topic, sent = replicated(ctx, first), []
     # Broker 3 stays the leader of this partition, so it is not fenced.
-    ctx.tool("kafka-topics", "--create", "--topic", ctx.unique("single"), "--replica-assignment", "3", broker=first)
+    ctx.tool(
+        "kafka-topics",
+        "--create",
+        "--topic",
+        ctx.unique("single"),
+        "--replica-assignment",
+        "3",
+        broker=first,
+    )
     wait_in_sync(ctx, topic, first)
     for victim in (java, ottla):
         victim.kill9()
@@ -51,6 +63,10 @@ def test_controllers(ctx):
 
 def active(ctx, cluster):
     """Returns the node with the active controller."""
-    status = ctx.tool("kafka-metadata-quorum", "describe", "--status", broker=cluster.brokers[0]).out
-    leader_id = next(line.split()[-1] for line in status.splitlines() if line.startswith("LeaderId"))
+    status = ctx.tool(
+        "kafka-metadata-quorum", "describe", "--status", broker=cluster.brokers[0]
+    ).out
+    leader_id = next(
+        line.split()[-1] for line in status.splitlines() if line.startswith("LeaderId")
+    )
     return next(node for node in cluster.brokers if node.id == int(leader_id))

@@ -1,5 +1,6 @@
-"""Quorums of several controllers, all of Ottla or with one of Apache Kafka. Each is killed in turn while topics are created and records
-written."""
+"""Quorums of several controllers, all of Ottla or with one of Apache Kafka. Each is killed in turn
+while topics are created and records written.
+"""
 
 import re
 
@@ -25,13 +26,18 @@ def leader(ctx, broker):
 def lags(ctx, broker):
     """Returns the lag of each replica of the metadata log, and whether it is a voter."""
     result = ctx.tool("kafka-metadata-quorum", "describe", "--replication", broker=broker)
-    return {int(row["NodeId"]): (row["Status"], int(row["Lag"])) for row in table(result.out, "NodeId")}
+    return {
+        int(row["NodeId"]): (row["Status"], int(row["Lag"])) for row in table(result.out, "NodeId")
+    }
 
 
 def wait_for_voters(ctx, broker):
     def have_caught_up():
         rows = lags(ctx, broker)
-        return sorted(rows)[-3:] == VOTERS and all(rows[voter][0] != "Observer" and rows[voter][1] < 10 for voter in VOTERS)
+        return sorted(rows)[-3:] == VOTERS and all(
+            rows[voter][0] != "Observer" and rows[voter][1] < 10 for voter in VOTERS
+        )
+
     eventually(have_caught_up, "all voters have the log", timeout_s=60)
 
 
@@ -41,10 +47,15 @@ def metadata(node):
 
 
 def expect_same_metadata(nodes, last_topic):
-    """Compares the metadata logs up to the end of the shortest one, because they are still being written."""
+    """Compares the metadata logs up to the end of the shortest one, because they are still being
+    written.
+    """
     logs = [metadata(node) for node in nodes]
     shared = min(map(len, logs))
-    expect(len({log[:shared] for log in logs}) == 1, f"the metadata logs differ: {[len(log) for log in logs]} bytes")
+    expect(
+        len({log[:shared] for log in logs}) == 1,
+        f"the metadata logs differ: {[len(log) for log in logs]} bytes",
+    )
     expect(last_topic.encode() in logs[0][:shared], "the last topic is in all of them")
 
 
@@ -54,21 +65,41 @@ def outlives_each(ctx, kinds):
     cluster.wait_for_broker_count(2)
     wait_for_voters(ctx, one)
     topic, sent, made = ctx.unique("t"), [], []
-    ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", "1:2,2:1", "--config", "min.insync.replicas=2", broker=one)
+    ctx.tool(
+        "kafka-topics",
+        "--create",
+        "--topic",
+        topic,
+        "--replica-assignment",
+        "1:2,2:1",
+        "--config",
+        "min.insync.replicas=2",
+        broker=one,
+    )
 
     def work(broker):
         lines = [f"line {number}" for number in range(len(sent), len(sent) + PER_ROUND)]
         ctx.produce(topic, lines, "--producer-property", "acks=all", broker=broker)
         sent.extend(lines)
         made.append(ctx.unique("made"))
-        ctx.tool("kafka-topics", "--create", "--topic", made[-1], "--partitions", 3, "--replication-factor", 2, broker=broker)
+        ctx.tool(
+            "kafka-topics",
+            "--create",
+            "--topic",
+            made[-1],
+            "--partitions",
+            3,
+            "--replication-factor",
+            2,
+            broker=broker,
+        )
 
     work(one)
     epochs = [leader(ctx, one)[1]]
     left = set(VOTERS)
     while left:
-        # Kill the current leader, which forces an election, unless that controller was already killed in an earlier
-        # round.
+        # Kill the current leader, which forces an election, unless that controller was already
+        # killed in an earlier round.
         leading, _ = leader(ctx, two)
         victim = leading if leading in left else min(left)
         left.discard(victim)
@@ -83,8 +114,15 @@ def outlives_each(ctx, kinds):
         wait_for_voters(ctx, two)
     expect(epochs == sorted(epochs) and epochs[-1] > epochs[0], f"leader epochs {epochs}")
 
-    eventually(lambda: [isr for _, isr in states(ctx, topic, one)] == [[1, 2], [1, 2]], "the replicas are in sync")
-    expect_eq(sorted(ctx.consume(topic, len(sent), broker=two)), sorted(sent), "everything that was acknowledged")
+    eventually(
+        lambda: [isr for _, isr in states(ctx, topic, one)] == [[1, 2], [1, 2]],
+        "the replicas are in sync",
+    )
+    expect_eq(
+        sorted(ctx.consume(topic, len(sent), broker=two)),
+        sorted(sent),
+        "everything that was acknowledged",
+    )
     listed = ctx.tool("kafka-topics", "--list", broker=one).out.split()
     expect_eq(sorted(set(made) - set(listed)), [], "created topics that are missing")
     exited = [node.id for node in (*cluster.brokers, *cluster.controllers) if not node.running()]
@@ -119,16 +157,34 @@ def test_wrote_alone(ctx):
     for node in others:
         node.kill9()
     size = len(metadata(alone))
-    # The leader appends a no-op record every half second, until it detects that it has lost its followers.
-    eventually(lambda: len(metadata(alone)) > size, "the isolated leader appends a record", timeout_s=3, patience=1)
+    # The leader appends a no-op record every half second, until it detects that it has lost its
+    # followers.
+    eventually(
+        lambda: len(metadata(alone)) > size,
+        "the isolated leader appends a record",
+        timeout_s=3,
+        patience=1,
+    )
     alone.kill9()
     for node in others:
         node.start()
     topic = ctx.unique("t")
-    ctx.tool("kafka-topics", "--create", "--topic", topic, "--partitions", 1, "--replication-factor", 1, broker=broker)
+    ctx.tool(
+        "kafka-topics",
+        "--create",
+        "--topic",
+        topic,
+        "--partitions",
+        1,
+        "--replication-factor",
+        1,
+        broker=broker,
+    )
     alone.start()
     wait_for_voters(ctx, broker)
-    assert "truncated uncommitted metadata" in alone.log_text(), "the isolated leader did not truncate its log"
+    assert "truncated uncommitted metadata" in alone.log_text(), (
+        "the isolated leader did not truncate its log"
+    )
     for node in (broker, *cluster.controllers):
         node.stop()
     expect_same_metadata([*cluster.controllers, broker], topic)

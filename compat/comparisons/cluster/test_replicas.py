@@ -1,4 +1,6 @@
-"""Partitions with three replicas on two brokers of Apache Kafka and one of Ottla. Each broker leads, follows, is killed and restarted."""
+"""Partitions with three replicas on two brokers of Apache Kafka and one of Ottla. Each broker
+leads, follows, is killed and restarted.
+"""
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023
 
@@ -35,13 +37,27 @@ def test_killed_in_turn(ctx):
         victim.start()
         wait_in_sync(ctx, topic, others[1])
         send(ctx, topic, victim, sent)
-        assert sorted(ctx.consume(topic, len(sent), broker=victim)) == sorted(sent), f"read through broker {victim.id}"
+        assert sorted(ctx.consume(topic, len(sent), broker=victim)) == sorted(sent), (
+            f"read through broker {victim.id}"
+        )
     wait_in_sync(ctx, topic, ottla)
 
-    result = ctx.tool("kafka-leader-election", "--election-type", "preferred", "--all-topic-partitions", broker=ottla)
-    eventually(lambda: [leader for leader, _ in states(ctx, topic, ottla)] == ["1", "2", "3"], "preferred leaders", timeout_s=30)
+    result = ctx.tool(
+        "kafka-leader-election",
+        "--election-type",
+        "preferred",
+        "--all-topic-partitions",
+        broker=ottla,
+    )
+    eventually(
+        lambda: [leader for leader, _ in states(ctx, topic, ottla)] == ["1", "2", "3"],
+        "preferred leaders",
+        timeout_s=30,
+    )
     send(ctx, topic, ottla, sent)
-    expect_eq(sorted(ctx.consume(topic, len(sent), broker=ottla)), sorted(sent), "at the end", result)
+    expect_eq(
+        sorted(ctx.consume(topic, len(sent), broker=ottla)), sorted(sent), "at the end", result
+    )
     expect_same_bytes(brokers.values(), topic)
 
 
@@ -50,13 +66,29 @@ def test_reassigned(ctx):
     """Replicas move from a broker of Apache Kafka to Ottla and back."""
     brokers, _ = start(ctx)
     topic = ctx.unique("moving")
-    ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", "1", broker=brokers[1])
+    ctx.tool(
+        "kafka-topics", "--create", "--topic", topic, "--replica-assignment", "1", broker=brokers[1]
+    )
     sent = []
     send(ctx, topic, brokers[1], sent)
     plan = ctx.work_dir / "plan.json"
     for to in (OTTLA, 3):
-        plan.write_text(f'{{"version":1,"partitions":[{{"topic":"{topic}","partition":0,"replicas":[{to}]}}]}}')
-        ctx.tool("kafka-reassign-partitions", "--execute", "--reassignment-json-file", plan, broker=brokers[1])
-        eventually(lambda: states(ctx, topic, brokers[1]) == [(str(to), [to])], f"broker {to} has it alone", timeout_s=60)
+        plan.write_text(
+            f'{{"version":1,"partitions":[{{"topic":"{topic}","partition":0,"replicas":[{to}]}}]}}'
+        )
+        ctx.tool(
+            "kafka-reassign-partitions",
+            "--execute",
+            "--reassignment-json-file",
+            plan,
+            broker=brokers[1],
+        )
+        eventually(
+            lambda: states(ctx, topic, brokers[1]) == [(str(to), [to])],
+            f"broker {to} has it alone",
+            timeout_s=60,
+        )
         send(ctx, topic, brokers[OTTLA], sent)
-        assert sorted(ctx.consume(topic, len(sent), broker=brokers[OTTLA])) == sorted(sent), f"on broker {to}"
+        assert sorted(ctx.consume(topic, len(sent), broker=brokers[OTTLA])) == sorted(sent), (
+            f"on broker {to}"
+        )

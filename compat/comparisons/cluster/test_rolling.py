@@ -1,8 +1,10 @@
-"""Replaces the nodes of an Apache Kafka cluster by Ottla one by one, and back, and restarts the nodes of an Ottla cluster. The applications must
-not see errors.
+"""Replaces the nodes of an Apache Kafka cluster by Ottla one by one, and back, and restarts the
+nodes of an Ottla cluster. The applications must not see errors.
 
-The clients in `java/Load.java` record every response. Each step prints the longest interruption of a partition for each kind of client.
-`compat/run --peer -s compat/comparisons/cluster/test_rolling.py` shows the same for Apache Kafka. $ROLLING_ROUNDS sets the number of rounds.
+The clients in `java/Load.java` record every response. Each step prints the longest interruption of
+a partition for each kind of client. `compat/run --peer -s
+compat/comparisons/cluster/test_rolling.py` shows the same for Apache Kafka. $ROLLING_ROUNDS sets
+the number of rounds.
 """
 
 import itertools
@@ -29,16 +31,24 @@ from compat.lib.replicas import ASSIGNMENT, BROKERS, expect_same_bytes, power_cu
 ROUNDS = int(os.environ.get("ROLLING_ROUNDS", "1"))
 pytestmark = pytest.mark.timeout(1800 * ROUNDS)
 SETTINGS = {
-    "offsets.topic.replication.factor": "3", "transaction.state.log.replication.factor": "3", "transaction.state.log.min.isr": "2",
+    "offsets.topic.replication.factor": "3",
+    "transaction.state.log.replication.factor": "3",
+    "transaction.state.log.min.isr": "2",
     "min.insync.replicas": "2",
-    # Return leadership to the preferred leader soon after a node restarts. By default, this takes minutes.
+    # Return leadership to the preferred leader soon after a node restarts. By default, this takes
+    # minutes.
     "leader.imbalance.check.interval.seconds": "2",
     **{key: str(value) for key, value in PROMPT.items()},
 }
 # The clients have started when none of them has a longer gap than this.
 STEADY_PAUSE_MS = 1500
 # Configs of a topic that is compacted all the time.
-KEPT = {"cleanup.policy": "compact", "segment.ms": 2000, "min.cleanable.dirty.ratio": 0.01, "max.compaction.lag.ms": 2000}
+KEPT = {
+    "cleanup.policy": "compact",
+    "segment.ms": 2000,
+    "min.cleanable.dirty.ratio": 0.01,
+    "max.compaction.lag.ms": 2000,
+}
 
 
 def stop_and_clean_up(node):
@@ -52,7 +62,12 @@ def stop_and_clean_up(node):
         path.write_text(re.sub("directory.id=.*\n", "", path.read_text()))
 
 
-ENDS = {"stop": Node.stop, "kill9": Node.kill9, "power cut": power_cut, "stop and clean up": stop_and_clean_up}
+ENDS = {
+    "stop": Node.stop,
+    "kill9": Node.kill9,
+    "power cut": power_cut,
+    "stop and clean up": stop_and_clean_up,
+}
 
 
 class Load(Beside):
@@ -60,8 +75,21 @@ class Load(Beside):
 
     def __init__(self, ctx, nodes, topics, protocol="consumer"):
         self.out_path = ctx.work_dir / "load.out"
-        command = java_command("-Xmx256m", "-cp", java_classes("rolling", COMPARISONS / "cluster" / "java"), "Load", ",".join(node.bootstrap for node in nodes), *topics, protocol)
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=open(self.out_path, "wb"), stderr=open(ctx.work_dir / "load.err", "wb"))  # noqa: SIM115
+        command = java_command(
+            "-Xmx256m",
+            "-cp",
+            java_classes("rolling", COMPARISONS / "cluster" / "java"),
+            "Load",
+            ",".join(node.bootstrap for node in nodes),
+            *topics,
+            protocol,
+        )
+        self.process = subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=open(self.out_path, "wb"),
+            stderr=open(ctx.work_dir / "load.err", "wb"),
+        )  # noqa: SIM115
         ctx.processes.append(self)
         self.steps = 0
         self.recreated = 0
@@ -70,37 +98,61 @@ class Load(Beside):
         return re.findall(pattern, self.out_path.read_text(), re.MULTILINE)
 
     def faults(self):
-        """Returns the errors of the clients, followed by the reasons for aborted transactions, which may explain them."""
+        """Returns the errors of the clients, followed by the reasons for aborted transactions,
+        which may explain them.
+        """
         faults = self.output_matches("^fault .*$")[:20]
-        return "\n".join(faults + self.output_matches("^aborted because .*$")[-20:]) if faults else ""
+        return (
+            "\n".join(faults + self.output_matches("^aborted because .*$")[-20:]) if faults else ""
+        )
 
     def step(self, name, kinds):
-        """Ends a step and reports the longest interruption of each kind of client. `kinds` are the kinds of the brokers during the
-        step."""
+        """Ends a step and reports the longest interruption of each kind of client. `kinds` are the
+        kinds of the brokers during the step.
+        """
         pauses = self.pauses_ms()
-        print(f"{name}: " + ", ".join(f"{client} {ms} ms" for client, ms in sorted(pauses.items())), flush=True)
+        print(
+            f"{name}: " + ", ".join(f"{client} {ms} ms" for client, ms in sorted(pauses.items())),
+            flush=True,
+        )
         expect(not self.faults(), f"{name}: {self.faults()}")
-        recreated = self.output_matches("^recreated producer .*$")[self.recreated:]
+        recreated = self.output_matches("^recreated producer .*$")[self.recreated :]
         self.recreated += len(recreated)
         expect("kafka" in kinds or not recreated, f"{name}: {recreated}")
 
     def wait_until_steady(self):
-        eventually(lambda: max(self.pauses_ms().values()) < STEADY_PAUSE_MS, "all clients make progress", timeout_s=60, interval_s=2)
+        eventually(
+            lambda: max(self.pauses_ms().values()) < STEADY_PAUSE_MS,
+            "all clients make progress",
+            timeout_s=60,
+            interval_s=2,
+        )
 
     def pauses_ms(self):
         """Returns the longest interruption since the last call, by kind of client."""
         self._send_line("step")
         self.steps += 1
-        eventually(lambda: len(self.output_matches("^step.*\n")) == self.steps, "the clients report the step")
-        return {client: int(ms) for client, ms in re.findall(r"(\w+)=(\d+)", self.output_matches("^step.*$")[-1])}
+        eventually(
+            lambda: len(self.output_matches("^step.*\n")) == self.steps,
+            "the clients report the step",
+        )
+        return {
+            client: int(ms)
+            for client, ms in re.findall(r"(\w+)=(\d+)", self.output_matches("^step.*$")[-1])
+        }
 
     def end(self):
         self._send_line("end")
         try:
             self.process.wait(PATIENCE * 60)
         except subprocess.TimeoutExpired:
-            raise ToolTimeout(f"the clients do not stop\n{self.out_path.read_text()[-3000:]}") from None
-        expect(self.process.returncode == 0 and not self.faults(), self.faults() or self.out_path.read_text()[-3000:])
+            raise ToolTimeout(
+                f"the clients do not stop\n{self.out_path.read_text()[-3000:]}"
+            ) from None
+        expect(
+            self.process.returncode == 0 and not self.faults(),
+            self.faults() or self.out_path.read_text()[-3000:],
+        )
         print(f"{self.output_matches('^ended .*$')[0]}", flush=True)
 
     def _send_line(self, line):
@@ -113,19 +165,25 @@ class Rolling:
 
     def __init__(self, ctx, kind="kafka", role=COMBINED, release=None):
         self.ctx = ctx
-        cluster = MixedCluster(ctx, controllers=[kind] * len(BROKERS), role=role, settings=SETTINGS, release=release)
+        cluster = MixedCluster(
+            ctx, controllers=[kind] * len(BROKERS), role=role, settings=SETTINGS, release=release
+        )
         if role != COMBINED:
             for node_id in BROKERS:
                 cluster.broker(kind, node_id, settings=SETTINGS)
         cluster.wait_for_broker_count(len(BROKERS))
         self.brokers, self.controllers = cluster.brokers, cluster.controllers
         self.topics = [self._topic("written"), self._topic("copied"), self._topic("kept", KEPT)]
-        self.load = Load(ctx, self.brokers, self.topics, "classic" if release and release < "4.0" else "consumer")
+        self.load = Load(
+            ctx, self.brokers, self.topics, "classic" if release and release < "4.0" else "consumer"
+        )
         self.wait_in_sync(self.brokers[0])
         self.load.wait_until_steady()
 
     def change(self, nodes, kind=None, ends=("stop",), hurry=False):
-        """Replaces the nodes one by one with this kind. `ends` lists the ways in which they are stopped, in turn."""
+        """Replaces the nodes one by one with this kind. `ends` lists the ways in which they are
+        stopped, in turn.
+        """
         for node, end in zip(nodes, itertools.cycle(ends)):
             self._change(node, kind or node.kind, end, hurry)
 
@@ -135,15 +193,31 @@ class Rolling:
             expect_same_bytes(self.brokers, topic)
 
     def wait_in_sync(self, through, hurry=False):
-        """Waits until all replicas are in sync and, unless `hurry` is set, all preferred leaders are elected."""
+        """Waits until all replicas are in sync and, unless `hurry` is set, all preferred leaders
+        are elected.
+        """
+
         def is_in_sync():
             result = self.ctx.tool("kafka-topics", "--describe", broker=through)
-            rows = re.findall(r"Partition: \d+\s+Leader: (\S+)\s+Replicas: ([\d,]+)\s+Isr: ([\d,]*)", result.out)
+            rows = re.findall(
+                r"Partition: \d+\s+Leader: (\S+)\s+Replicas: ([\d,]+)\s+Isr: ([\d,]*)", result.out
+            )
             expect(len(rows) > 3 * len(BROKERS), "partitions", result)
-            pending = [row for row in rows if sorted(row[1].split(",")) != sorted(row[2].split(",")) or not (hurry or row[1].startswith(row[0]))]
+            pending = [
+                row
+                for row in rows
+                if sorted(row[1].split(",")) != sorted(row[2].split(","))
+                or not (hurry or row[1].startswith(row[0]))
+            ]
             expect(not pending, f"leader, replicas, ISR: {pending}")
             return True
-        eventually(is_in_sync, "all replicas are in sync and the preferred leaders are elected", timeout_s=60, interval_s=0.5)
+
+        eventually(
+            is_in_sync,
+            "all replicas are in sync and the preferred leaders are elected",
+            timeout_s=60,
+            interval_s=0.5,
+        )
 
     def _change(self, node, kind, end, hurry):
         was, began = node.kind, time.monotonic()
@@ -152,13 +226,32 @@ class Rolling:
         node.hand_over(kind).start()
         started = time.monotonic()
         self.wait_in_sync(next(broker for broker in self.brokers if broker is not node), hurry)
-        times = f"{ended - began:.1f} s to {end}, {started - ended:.1f} s to start, {time.monotonic() - started:.1f} s until all replicas are in sync"
-        self.load.step(f"{node.role} {node.id}, {was} -> {kind}, {times}", {was, *(broker.kind for broker in self.brokers)})
+        times = (
+            f"{ended - began:.1f} s to {end}, {started - ended:.1f} s to start,"
+            f" {time.monotonic() - started:.1f} s until all replicas are in sync"
+        )
+        self.load.step(
+            f"{node.role} {node.id}, {was} -> {kind}, {times}",
+            {was, *(broker.kind for broker in self.brokers)},
+        )
 
     def _topic(self, name, settings=None):
         topic = self.ctx.unique(name)
-        words = [word for key, value in (settings or {}).items() for word in ("--config", f"{key}={value}")]
-        self.ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", ASSIGNMENT, *words, broker=self.brokers[0])
+        words = [
+            word
+            for key, value in (settings or {}).items()
+            for word in ("--config", f"{key}={value}")
+        ]
+        self.ctx.tool(
+            "kafka-topics",
+            "--create",
+            "--topic",
+            topic,
+            "--replica-assignment",
+            ASSIGNMENT,
+            *words,
+            broker=self.brokers[0],
+        )
         return topic
 
 
@@ -177,7 +270,9 @@ def test_there_and_back(ctx):
 
 @pytest.mark.slow
 @pytest.mark.ottla
-@pytest.mark.parametrize("release", ["3.3", "3.4", "3.5", "3.6", "3.7", "3.8", "3.9", "4.0", "4.1", "4.2", "4.3"])
+@pytest.mark.parametrize(
+    "release", ["3.3", "3.4", "3.5", "3.6", "3.7", "3.8", "3.9", "4.0", "4.1", "4.2", "4.3"]
+)
 def test_older_release(ctx, release):
     """Three nodes of an older release are replaced by Ottla under load, and return to that release."""
     rolling = Rolling(ctx, release=release)
@@ -187,7 +282,9 @@ def test_older_release(ctx, release):
     for node in rolling.brokers:
         node.overrides["metadata.log.max.record.bytes.between.snapshots"] = "5000"
     rolling.change(rolling.brokers, "ottla")
-    rolling.change(rolling.brokers, "kafka", ends=["stop and clean up" if release < "3.6" else "stop"])
+    rolling.change(
+        rolling.brokers, "kafka", ends=["stop and clean up" if release < "3.6" else "stop"]
+    )
     rolling.end()
 
 
@@ -207,7 +304,9 @@ def test_apart(ctx):
 @pytest.mark.slow
 @pytest.mark.parametrize("role", [COMBINED, "controller"])
 def test_previous_version(ctx, monkeypatch, role):
-    """A cluster that the previous version of Ottla has created is upgraded and downgraded under load, also after crashes."""
+    """A cluster that the previous version of Ottla has created is upgraded and downgraded under
+    load, also after crashes.
+    """
     with monkeypatch.context() as patched:
         patched.setenv("OTTLA_BIN", previous.binary())
         rolling = Rolling(ctx, "ottla", role)
@@ -215,7 +314,10 @@ def test_previous_version(ctx, monkeypatch, role):
     for program in (os.environ["OTTLA_BIN"], previous.binary()):
         monkeypatch.setenv("OTTLA_BIN", program)
         rolling.change(nodes, ends=("stop", "kill9"))
-        expect(all(os.path.samefile(f"/proc/{node.pid}/exe", program) for node in nodes), f"a node does not run {program}")
+        expect(
+            all(os.path.samefile(f"/proc/{node.pid}/exe", program) for node in nodes),
+            f"a node does not run {program}",
+        )
     rolling.end()
 
 
@@ -226,5 +328,9 @@ def test_again_and_again(ctx):
     random.seed(seed)
     rolling = Rolling(ctx, ctx.suite.kind)
     for _ in range(6 * ROUNDS):
-        rolling.change([random.choice(rolling.brokers)], ends=[random.choice(["stop", *ENDS])], hurry=random.random() < 0.7)
+        rolling.change(
+            [random.choice(rolling.brokers)],
+            ends=[random.choice(["stop", *ENDS])],
+            hurry=random.random() < 0.7,
+        )
     rolling.end()

@@ -18,12 +18,14 @@ def ottla(ctx, broker, *arguments, rc=0):
 
 
 def remove_second_batch(broker, topic):
-    """Leaves the gap of a follower that has skipped a damaged batch of its leader. Returns the first missing offset."""
+    """Leaves the gap of a follower that has skipped a damaged batch of its leader. Returns the
+    first missing offset.
+    """
     segment = broker.partition_dir(topic) / f"{0:020}.log"
     data = segment.read_bytes()
     start = 12 + struct.unpack_from(">i", data, 8)[0]
     offset, length = struct.unpack_from(">qi", data, start)
-    segment.write_bytes(data[:start] + data[start + 12 + length:])
+    segment.write_bytes(data[:start] + data[start + 12 + length :])
     segment.with_suffix(".index").unlink()
     return offset
 
@@ -31,9 +33,14 @@ def remove_second_batch(broker, topic):
 @pytest.mark.ottla
 @pytest.mark.timeout(1800)
 def test_inherited_gap(ctx):
-    """A comparison finds a gap on a broker of Apache Kafka. After Ottla has taken over that broker, a scrub fills it."""
+    """A comparison finds a gap on a broker of Apache Kafka. After Ottla has taken over that broker,
+    a scrub fills it.
+    """
     cluster = MixedCluster(ctx, kind="ottla")
-    brokers = {node_id: cluster.broker("ottla" if node_id == OTTLA else "kafka", node_id) for node_id in BROKERS}
+    brokers = {
+        node_id: cluster.broker("ottla" if node_id == OTTLA else "kafka", node_id)
+        for node_id in BROKERS
+    }
     cluster.wait_for_broker_count(len(BROKERS))
     topic, damaged = replicated(ctx, brokers[OTTLA]), brokers[3]
     wait_in_sync(ctx, topic, damaged)
@@ -48,13 +55,26 @@ def test_inherited_gap(ctx):
     offset = remove_second_batch(damaged, topic)
     damaged.start()
     wait_in_sync(ctx, topic, damaged)
-    differences = json.loads(ottla(ctx, damaged, "scrub", topic, "--compare", "-o", "json", rc=1).out)["differences"]
-    expect_eq([(row["partition"], row["first_offset"], row["kind"], row["brokers"]) for row in differences], [(0, offset, "missing", [3])])
+    differences = json.loads(
+        ottla(ctx, damaged, "scrub", topic, "--compare", "-o", "json", rc=1).out
+    )["differences"]
+    expect_eq(
+        [
+            (row["partition"], row["first_offset"], row["kind"], row["brokers"])
+            for row in differences
+        ],
+        [(0, offset, "missing", [3])],
+    )
 
     damaged.stop()
     damaged.hand_over("ottla").start()
     wait_in_sync(ctx, topic, damaged)
     findings = json.loads(ottla(ctx, damaged, "scrub", "--broker", 3, "-o", "json").out)["findings"]
-    expect_eq([(row["partition"], row["first_offset"], row["kind"]) for row in findings], [(0, offset, "offset_gap")])
-    eventually(lambda: batches(damaged, topic, 0) == batches(brokers[1], topic, 0), "the gap is filled")
+    expect_eq(
+        [(row["partition"], row["first_offset"], row["kind"]) for row in findings],
+        [(0, offset, "offset_gap")],
+    )
+    eventually(
+        lambda: batches(damaged, topic, 0) == batches(brokers[1], topic, 0), "the gap is filled"
+    )
     ottla(ctx, damaged, "scrub", topic, "--compare")

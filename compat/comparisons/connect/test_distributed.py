@@ -1,7 +1,9 @@
-"""Kafka Connect in distributed mode: two workers copy lines from files through topics into files, with all operations of the REST API.
+"""Kafka Connect in distributed mode: two workers copy lines from files through topics into files,
+with all operations of the REST API.
 
 No line may be lost. Lines are repeated only after a kill, and only if they were not committed.
 """
+
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023
 
@@ -38,7 +40,9 @@ class Flow:
         return self.ctx.work_dir / name
 
     def start_sink(self, **config):
-        """Starts the sink after the first records, because its consumer would otherwise create the topic with other settings."""
+        """Starts the sink after the first records, because its consumer would otherwise create the
+        topic with other settings.
+        """
         for name in self.names:
             eventually(lambda: self.connect.topic_lines(name), f"records in {name}", timeout_s=40)
         self.connect.sink(self.sink, self.out, self.names, tasks=len(self.names), **config)
@@ -64,7 +68,11 @@ class Flow:
     def wait_until_arrived(self, timeout_s=30):
         """Waits until every written line is in the sink's file."""
         for name in self.names:
-            eventually(lambda: set(self.arrived(name)) >= set(self.lines(name)), f"{self.written[name]} lines of {name}", timeout_s)
+            eventually(
+                lambda: set(self.arrived(name)) >= set(self.lines(name)),
+                f"{self.written[name]} lines of {name}",
+                timeout_s,
+            )
 
     def get_into_the_middle(self):
         """Waits until some of the lines have arrived, but not all."""
@@ -72,12 +80,20 @@ class Flow:
         self.start_sink()
         self.wait_until_arrived()
         self.write(20000)
-        eventually(lambda: len(self.arrived(self.names[0])) > 1000, "the sink is in the middle", interval_s=0.02)
+        eventually(
+            lambda: len(self.arrived(self.names[0])) > 1000,
+            "the sink is in the middle",
+            interval_s=0.02,
+        )
 
     def expect_exact(self):
         self.wait_until_arrived()
         for name in self.names:
-            expect_eq(of_source(name, self.connect.topic_lines(name)), self.lines(name), f"lines in the topic {name}")
+            expect_eq(
+                of_source(name, self.connect.topic_lines(name)),
+                self.lines(name),
+                f"lines in the topic {name}",
+            )
             expect_eq(self.arrived(name), self.lines(name), f"lines of {name} in the sink's file")
 
     def expect_repeats_only(self, stops):
@@ -87,11 +103,20 @@ class Flow:
             in_topic = of_source(name, self.connect.topic_lines(name))
             expect_resumed(in_topic, self.written[name], stops, f"the topic {name}")
             eventually(lambda: set(self.arrived(name)) >= set(in_topic), "the sink is at the end")
-            expect_resumed(self.arrived(name), self.written[name], 2 * stops, f"the sink's file, lines of {name}")
+            expect_resumed(
+                self.arrived(name),
+                self.written[name],
+                2 * stops,
+                f"the sink's file, lines of {name}",
+            )
 
     def tasks_of_workers(self):
         """Returns the number of running tasks of each worker."""
-        tasks = [task for connector in self.connectors for task in self.connect.status(connector)["tasks"]]
+        tasks = [
+            task
+            for connector in self.connectors
+            for task in self.connect.status(connector)["tasks"]
+        ]
         return Counter(task["worker_id"] for task in tasks if task["state"] == "RUNNING")
 
     def close(self):
@@ -103,8 +128,18 @@ class Flow:
 def test_meeting(ctx, connect):
     """Two workers join one group and create compacted topics."""
     for kind, partitions in (("config", 1), ("offset", 5), ("status", 3)):
-        out = ctx.tool("kafka-topics", "--describe", "--topic", f"{connect.group}-{kind}", broker=connect.broker).out
-        expect_match(rf"PartitionCount: {partitions}\s+ReplicationFactor: 1\s+Configs: (.*,)?cleanup.policy=compact", out)
+        out = ctx.tool(
+            "kafka-topics",
+            "--describe",
+            "--topic",
+            f"{connect.group}-{kind}",
+            broker=connect.broker,
+        ).out
+        expect_match(
+            rf"PartitionCount: {partitions}\s+ReplicationFactor: 1\s+Configs:"
+            r" (.*,)?cleanup.policy=compact",
+            out,
+        )
     out = ctx.tool("kafka-groups", "--list", "--protocol", "connect", broker=connect.broker).out
     expect_match(rf"^{connect.group} +Classic +connect *$", out)
     for worker in connect.workers:
@@ -114,27 +149,48 @@ def test_meeting(ctx, connect):
         answer = worker.rest("GET", "/")[1]
         assert answer["version"] == "4.4.0", "version"
         assert answer["kafka_cluster_id"], "the cluster's id"
-    leaders = {re.findall(r"leaderUrl='([^']*)'", worker.process.err)[-1] for worker in connect.workers}
+    leaders = {
+        re.findall(r"leaderUrl='([^']*)'", worker.process.err)[-1] for worker in connect.workers
+    }
     assert len(leaders) == 1, f"one leader: {leaders}"
 
 
 @pytest.mark.ci
 def test_exact(ctx, connect):
     """Lines from files arrive unchanged in a file."""
-    flow = Flow(ctx, connect, sources=3, **{"topic.creation.default.retention.ms": "7200000", "topic.creation.default.compression.type": "lz4"})
+    flow = Flow(
+        ctx,
+        connect,
+        sources=3,
+        **{
+            "topic.creation.default.retention.ms": "7200000",
+            "topic.creation.default.compression.type": "lz4",
+        },
+    )
     flow.write(5000)
     flow.start_sink()
     flow.write(5000)
     flow.expect_exact()
-    assert flow.tasks_of_workers() == {worker.id: 3 for worker in flow.connect.workers}, "tasks of each worker"
-    out = ctx.tool("kafka-topics", "--describe", "--topic", flow.names[0], broker=flow.connect.broker).out
+    assert flow.tasks_of_workers() == {worker.id: 3 for worker in flow.connect.workers}, (
+        "tasks of each worker"
+    )
+    out = ctx.tool(
+        "kafka-topics", "--describe", "--topic", flow.names[0], broker=flow.connect.broker
+    ).out
     for config in ("retention.ms=7200000", "compression.type=lz4"):
         expect_match(rf"Configs: (.*,)?{config}(,|$)", out)
-    assert sorted(flow.connect.rest("GET", f"/connectors/{flow.sink}/topics")[flow.sink]["topics"]) == sorted(flow.names), "the sink's active topics"
+    assert sorted(
+        flow.connect.rest("GET", f"/connectors/{flow.sink}/topics")[flow.sink]["topics"]
+    ) == sorted(flow.names), "the sink's active topics"
     flow.close()
     for connector in (flow.sink, f"{flow.names[0]}-source"):
         answer = flow.connect.workers[1].rest("GET", f"/connectors/{connector}/status")
-        eventually(lambda: flow.connect.workers[1].rest("GET", f"/connectors/{connector}/status")[0] == 404, f"{connector} is gone: {answer}")
+        eventually(
+            lambda: (
+                flow.connect.workers[1].rest("GET", f"/connectors/{connector}/status")[0] == 404
+            ),
+            f"{connector} is gone: {answer}",
+        )
 
 
 def test_operations(ctx, connect):
@@ -192,7 +248,12 @@ def test_offsets(ctx, connect):
     of_topic = {"kafka_topic": topic, "kafka_partition": 0}
 
     def expect_offsets(connector, expected):
-        eventually(lambda: connect.rest("GET", f"/connectors/{connector}/offsets") == {"offsets": expected}, f"{connector} is at {expected}")
+        eventually(
+            lambda: (
+                connect.rest("GET", f"/connectors/{connector}/offsets") == {"offsets": expected}
+            ),
+            f"{connector} is at {expected}",
+        )
 
     def stop(connector):
         connect.rest("PUT", f"/connectors/{connector}/stop")
@@ -202,7 +263,11 @@ def test_offsets(ctx, connect):
     expect_offsets(sink, [{"partition": of_topic, "offset": {"kafka_offset": 1000}}])
 
     stop(source)
-    connect.rest("PATCH", f"/connectors/{source}/offsets", {"offsets": [{"partition": of_file, "offset": {"position": 990 * width}}]})
+    connect.rest(
+        "PATCH",
+        f"/connectors/{source}/offsets",
+        {"offsets": [{"partition": of_file, "offset": {"position": 990 * width}}]},
+    )
     expect_offsets(source, [{"partition": of_file, "offset": {"position": 990 * width}}])
     connect.rest("PUT", f"/connectors/{source}/resume")
     again = list(range(1000)) + list(range(990, 1000))
@@ -216,7 +281,11 @@ def test_offsets(ctx, connect):
 
     stop(sink)
     flow.out.unlink()
-    connect.rest("PATCH", f"/connectors/{sink}/offsets", {"offsets": [{"partition": of_topic, "offset": {"kafka_offset": 2000}}]})
+    connect.rest(
+        "PATCH",
+        f"/connectors/{sink}/offsets",
+        {"offsets": [{"partition": of_topic, "offset": {"kafka_offset": 2000}}]},
+    )
     expect_offsets(sink, [{"partition": of_topic, "offset": {"kafka_offset": 2000}}])
     connect.rest("PUT", f"/connectors/{sink}/resume")
     eventually(lambda: flow.arrived(topic) == again[2000:], "the records from 2000 on")
@@ -237,17 +306,26 @@ def test_consumer_protocol(ctx, connect):
     flow.start_sink(consumers={"consumer.override.group.protocol": "consumer"})
     flow.write(1000)
     flow.expect_exact()
-    expect_match(rf"^connect-{sink} +Consumer +consumer *$", ctx.tool("kafka-groups", "--list", broker=connect.broker).out)
+    expect_match(
+        rf"^connect-{sink} +Consumer +consumer *$",
+        ctx.tool("kafka-groups", "--list", broker=connect.broker).out,
+    )
     connect.rest("POST", f"/connectors/{sink}/restart?includeTasks=true&onlyFailed=false")
     flow.write(1000)
     flow.expect_exact()
     connect.rest("PUT", f"/connectors/{sink}/stop")
     connect.wait_for(sink, "STOPPED", tasks=0)
     of_topic = {"kafka_topic": flow.names[0], "kafka_partition": 0}
-    connect.rest("PATCH", f"/connectors/{sink}/offsets", {"offsets": [{"partition": of_topic, "offset": {"kafka_offset": 2990}}]})
+    connect.rest(
+        "PATCH",
+        f"/connectors/{sink}/offsets",
+        {"offsets": [{"partition": of_topic, "offset": {"kafka_offset": 2990}}]},
+    )
     connect.rest("PUT", f"/connectors/{sink}/resume")
     again = flow.lines(flow.names[0]) + list(range(2990, 3000))
-    eventually(lambda: flow.arrived(flow.names[0]) == again, "the last ten lines of one topic once more")
+    eventually(
+        lambda: flow.arrived(flow.names[0]) == again, "the last ten lines of one topic once more"
+    )
     assert flow.arrived(flow.names[1]) == flow.lines(flow.names[1]), "lines of the other topic"
     flow.close()
 
@@ -257,18 +335,45 @@ def test_dead_letters(ctx, connect):
     flow = Flow(ctx, connect)
     connect, topic, letters = flow.connect, flow.names[0], ctx.unique("letters")
     flow.write(10)
-    good = [f'{{"schema":{{"type":"string","optional":false}},"payload":"{line(topic, n)}"}}' for n in range(10, 20)]
+    good = [
+        f'{{"schema":{{"type":"string","optional":false}},"payload":"{line(topic, n)}"}}'
+        for n in range(10, 20)
+    ]
     with flow.file(topic).open("a") as file:
         file.writelines(f"{text}\n" for text in good)
-    queue = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": letters, "errors.deadletterqueue.topic.replication.factor": "1",
-             "errors.deadletterqueue.context.headers.enable": "true"}
-    connect.sink(flow.sink, flow.out, flow.names, **queue, **{"value.converter": "org.apache.kafka.connect.json.JsonConverter"})
+    queue = {
+        "errors.tolerance": "all",
+        "errors.deadletterqueue.topic.name": letters,
+        "errors.deadletterqueue.topic.replication.factor": "1",
+        "errors.deadletterqueue.context.headers.enable": "true",
+    }
+    connect.sink(
+        flow.sink,
+        flow.out,
+        flow.names,
+        **queue,
+        **{"value.converter": "org.apache.kafka.connect.json.JsonConverter"},
+    )
     eventually(lambda: len(flow.arrived(topic)) == 10, "the good lines")
     assert flow.arrived(topic) == list(range(10, 20)), "lines that are JSON"
-    assert ctx.consume(letters, 10, broker=connect.broker) == [line(topic, n) for n in range(10)], "lines that are not"
-    headers = ctx.tool("kafka-console-consumer", "--topic", letters, "--from-beginning", "--max-messages", 10, "--formatter-property", "print.headers=true", broker=connect.broker).out
+    assert ctx.consume(letters, 10, broker=connect.broker) == [line(topic, n) for n in range(10)], (
+        "lines that are not"
+    )
+    headers = ctx.tool(
+        "kafka-console-consumer",
+        "--topic",
+        letters,
+        "--from-beginning",
+        "--max-messages",
+        10,
+        "--formatter-property",
+        "print.headers=true",
+        broker=connect.broker,
+    ).out
     origin = rf"__connect\.errors\.topic:{topic},__connect\.errors\.partition:0,__connect\.errors\.offset:(\d+),__connect\.errors\.connector\.name:{flow.sink},"
-    assert re.findall(origin, headers) == [str(n) for n in range(10)], "where the letters say that they come from"
+    assert re.findall(origin, headers) == [str(n) for n in range(10)], (
+        "where the letters say that they come from"
+    )
     flow.close()
 
 
@@ -279,13 +384,21 @@ def test_worker_killed(ctx, connect):
     flow.get_into_the_middle()
     connect.kill_worker(connect.workers[-1])
     flow.write(1000)
-    survivor, = connect.workers
-    eventually(lambda: flow.tasks_of_workers() == {survivor.id: 6}, "all tasks are on the worker that is left", timeout_s=40)
+    (survivor,) = connect.workers
+    eventually(
+        lambda: flow.tasks_of_workers() == {survivor.id: 6},
+        "all tasks are on the worker that is left",
+        timeout_s=40,
+    )
     flow.expect_repeats_only(stops=1)
 
     newcomer = connect.add_worker()
     connect.wait_until_ready()
-    eventually(lambda: flow.tasks_of_workers() == {survivor.id: 3, newcomer.id: 3}, "the new worker has half of the tasks", timeout_s=40)
+    eventually(
+        lambda: flow.tasks_of_workers() == {survivor.id: 3, newcomer.id: 3},
+        "the new worker has half of the tasks",
+        timeout_s=40,
+    )
     flow.write(1000)
     # Tasks that are moved in a normal rebalance commit their offsets before they stop.
     flow.expect_repeats_only(stops=1)
@@ -301,7 +414,8 @@ def test_broker_killed(ctx, connect):
     flow.write(1000)
     connect.broker.start()
     flow.write(1000)
-    # The tasks stop twice: when the workers lose the coordinator, and when they form the group again.
+    # The tasks stop twice: when the workers lose the coordinator, and when they form the group
+    # again.
     flow.expect_repeats_only(stops=2)
     flow.write(1000)
     connect.broker.restart()

@@ -1,4 +1,6 @@
-"""Kafka Connect workers in distributed mode, each in its own process and controlled through the REST API."""
+"""Kafka Connect workers in distributed mode, each in its own process and controlled through the
+REST API.
+"""
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023
 
@@ -11,8 +13,8 @@ from compat.lib.paths import KAFKA_HOME
 from compat.lib.ports import free_ports
 from compat.lib.toolchains import older_kafka
 
-# Reduce the time for a rebalance, for detecting a lost worker or broker, and for committing offsets from minutes,
-# Connect's default, to seconds.
+# Reduce the time for a rebalance, for detecting a lost worker or broker, and for committing offsets
+# from minutes, Connect's default, to seconds.
 WORKER = {
     "key.converter": "org.apache.kafka.connect.storage.StringConverter",
     "value.converter": "org.apache.kafka.connect.storage.StringConverter",
@@ -32,33 +34,54 @@ WORKER = {
     "producer.reconnect.backoff.max.ms": 200,
     "consumer.reconnect.backoff.max.ms": 200,
 }
-# Timeouts of a sink's consumers. With the consumer protocol they are set in the broker, with the classic protocol in
-# each consumer.
-BROKER = {"group.consumer.heartbeat.interval.ms": 500, "group.consumer.min.heartbeat.interval.ms": 500,
-          "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500}
-CLASSIC = {"consumer.override.session.timeout.ms": "6000", "consumer.override.heartbeat.interval.ms": "500"}
+# Timeouts of a sink's consumers. With the consumer protocol they are set in the broker, with the
+# classic protocol in each consumer.
+BROKER = {
+    "group.consumer.heartbeat.interval.ms": 500,
+    "group.consumer.min.heartbeat.interval.ms": 500,
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500,
+}
+CLASSIC = {
+    "consumer.override.session.timeout.ms": "6000",
+    "consumer.override.heartbeat.interval.ms": "500",
+}
 
 
 class Worker:
     """A worker process with its REST API."""
 
     def __init__(self, ctx, name, tool, arguments, settings):
-        self.port, = free_ports(1)
+        (self.port,) = free_ports(1)
         self.id = f"127.0.0.1:{self.port}"
         path = ctx.work_dir / f"{name}.properties"
-        path.write_text("".join(f"{key}={value}\n" for key, value in {**settings, "listeners": f"http://{self.id}"}.items()))
-        # The file connectors are those of Apache Kafka 4.3. They use a class of that release's clients, which 4.4 has moved.
-        connectors = [jar for name in ("connect-file", "kafka-clients") for jar in older_kafka("4.3").glob(f"{name}-*.jar")]
+        path.write_text(
+            "".join(
+                f"{key}={value}\n"
+                for key, value in {**settings, "listeners": f"http://{self.id}"}.items()
+            )
+        )
+        # The file connectors are those of Apache Kafka 4.3. They use a class of that release's
+        # clients, which 4.4 has moved.
+        connectors = [
+            jar
+            for name in ("connect-file", "kafka-clients")
+            for jar in older_kafka("4.3").glob(f"{name}-*.jar")
+        ]
         class_path = ":".join(map(str, [f"{KAFKA_HOME}/libs/*", *connectors]))
-        self.process = ctx.tool_start(tool, path, *arguments, heap="-Xmx192m", log_level="INFO", class_path=class_path)
+        self.process = ctx.tool_start(
+            tool, path, *arguments, heap="-Xmx192m", log_level="INFO", class_path=class_path
+        )
 
     def rest(self, method, path, body=None):
-        """Returns the HTTP status and the response. Raises CheckFailed if the worker is temporarily unavailable, for example during a
-        rebalance."""
+        """Returns the HTTP status and the response. Raises CheckFailed if the worker is temporarily
+        unavailable, for example during a rebalance.
+        """
         if self.process.process.poll() is not None:
             raise RuntimeError(f"the worker {self.id} has ended; see {self.process.err_path}")
         data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(f"http://{self.id}{path}", data, {"Content-Type": "application/json"}, method=method)
+        request = urllib.request.Request(
+            f"http://{self.id}{path}", data, {"Content-Type": "application/json"}, method=method
+        )
         try:
             with urllib.request.urlopen(request, timeout=20) as answer:
                 return answer.status, _parsed(answer.read())
@@ -84,9 +107,20 @@ class Connect:
         self.wait_until_ready()
 
     def add_worker(self):
-        topics = {f"{kind}.storage.topic": f"{self.group}-{kind}" for kind in ("config", "offset", "status")}
-        settings = {"bootstrap.servers": self.broker.bootstrap, "group.id": self.group, **topics, **WORKER, **self.settings}
-        worker = Worker(self.ctx, f"worker-{len(self.ctx.processes)}", "connect-distributed", (), settings)
+        topics = {
+            f"{kind}.storage.topic": f"{self.group}-{kind}"
+            for kind in ("config", "offset", "status")
+        }
+        settings = {
+            "bootstrap.servers": self.broker.bootstrap,
+            "group.id": self.group,
+            **topics,
+            **WORKER,
+            **self.settings,
+        }
+        worker = Worker(
+            self.ctx, f"worker-{len(self.ctx.processes)}", "connect-distributed", (), settings
+        )
         self.workers.append(worker)
         return worker
 
@@ -96,11 +130,17 @@ class Connect:
 
     def wait_until_ready(self):
         for worker in self.workers:
-            eventually(lambda: worker.rest("GET", "/connectors")[0] == 200, f"the worker {worker.id} answers; its log: {worker.process.err_path}", timeout_s=60)
+            eventually(
+                lambda: worker.rest("GET", "/connectors")[0] == 200,
+                f"the worker {worker.id} answers; its log: {worker.process.err_path}",
+                timeout_s=60,
+            )
 
     def rest(self, method, path, body=None, expected=(200, 201, 202, 204)):
         """Returns the response. Repeats the request during rebalances."""
-        status, answer = eventually(lambda: self.workers[0].rest(method, path, body), f"{method} {path}", timeout_s=30)
+        status, answer = eventually(
+            lambda: self.workers[0].rest(method, path, body), f"{method} {path}", timeout_s=30
+        )
         expect(status in expected, f"{method} {path}: {status} {answer}")
         return answer
 
@@ -109,19 +149,39 @@ class Connect:
 
     def wait_for(self, connector, state="RUNNING", tasks=1):
         """Waits until the connector and its tasks are in this state."""
+
         def there():
             status = self.status(connector)
-            expect_eq([status["connector"]["state"], *(task["state"] for task in status["tasks"])], [state] * (1 + tasks), f"states: {status}")
+            expect_eq(
+                [status["connector"]["state"], *(task["state"] for task in status["tasks"])],
+                [state] * (1 + tasks),
+                f"states: {status}",
+            )
             return status
+
         return eventually(there, f"{connector} is {state}", timeout_s=40)
 
     def source(self, name, file, topic, **more):
-        config = {"connector.class": "FileStreamSource", "tasks.max": "1", "file": str(file), "topic": topic,
-                  "topic.creation.default.replication.factor": "1", "topic.creation.default.partitions": "1", **more}
+        config = {
+            "connector.class": "FileStreamSource",
+            "tasks.max": "1",
+            "file": str(file),
+            "topic": topic,
+            "topic.creation.default.replication.factor": "1",
+            "topic.creation.default.partitions": "1",
+            **more,
+        }
         return self.configure(name, config)
 
     def sink(self, name, file, topics, tasks=1, consumers=CLASSIC, **more):
-        config = {"connector.class": "FileStreamSink", "tasks.max": str(tasks), "file": str(file), "topics": ",".join(topics), **consumers, **more}
+        config = {
+            "connector.class": "FileStreamSink",
+            "tasks.max": str(tasks),
+            "file": str(file),
+            "topics": ",".join(topics),
+            **consumers,
+            **more,
+        }
         return self.configure(name, config)
 
     def configure(self, name, config):
@@ -132,7 +192,9 @@ class Connect:
 
     def topic_lines(self, topic):
         """Returns all records of the topic, which has one partition."""
-        end = self.ctx.tool("kafka-get-offsets", "--topic", topic, broker=self.broker, rc=None).lines
+        end = self.ctx.tool(
+            "kafka-get-offsets", "--topic", topic, broker=self.broker, rc=None
+        ).lines
         expect(len(end) == 1, f"{topic} has one partition: {end}")
         count = int(end[0].split(":")[2])
         return self.ctx.consume(topic, count, broker=self.broker) if count else []

@@ -1,6 +1,8 @@
-"""Tries good and bad credentials on Apache Kafka and on $OTTLA_BIN, with generated security settings.
+"""Tries good and bad credentials on Apache Kafka and on $OTTLA_BIN, with generated security
+settings.
 
-Ottla must admit no client that Apache Kafka refuses, give it the same permissions, and log each denial that Kafka's authorizer logs.
+Ottla must admit no client that Apache Kafka refuses, give it the same permissions, and log each
+denial that Kafka's authorizer logs.
 """
 
 import argparse
@@ -16,7 +18,13 @@ from pathlib import Path
 from random import Random
 
 from compat.comparisons.differential.cluster import schemas
-from compat.comparisons.differential.credentials import PRINCIPALS, SECRET, TOPICS, Credentials, clients
+from compat.comparisons.differential.credentials import (
+    PRINCIPALS,
+    SECRET,
+    TOPICS,
+    Credentials,
+    clients,
+)
 from compat.comparisons.differential.security_settings import JVM_VARIABLES, Generator
 from compat.lib.cluster.broker import Broker, BrokerError
 from compat.lib.denials import Denials
@@ -28,8 +36,13 @@ from compat.lib.ports import free_ports
 TOPIC, BROKER = 2, 4
 LITERAL, ALLOW, DESCRIBE_CONFIGS = 3, 3, 10
 BASE = {
-    "controller.listener.names": "CONTROLLER,CONTROLLER2", "inter.broker.listener.name": "PLAINTEXT", "num.network.threads": "1", "num.io.threads": "2",
-    "connection.failed.authentication.delay.ms": "0", "log.cleaner.enable": "false", "controlled.shutdown.enable": "false",
+    "controller.listener.names": "CONTROLLER,CONTROLLER2",
+    "inter.broker.listener.name": "PLAINTEXT",
+    "num.network.threads": "1",
+    "num.io.threads": "2",
+    "connection.failed.authentication.delay.ms": "0",
+    "log.cleaner.enable": "false",
+    "controlled.shutdown.enable": "false",
     "controller.quorum.append.linger.ms": "0",
 }
 
@@ -47,26 +60,63 @@ class Node(Broker):
 
     def write_properties(self, path=None):
         own = super().properties()
-        own["listeners"] += "".join(f",{name}://127.0.0.1:{port}" for name, port in self.ports.items())
-        own["listener.security.protocol.map"] += "".join(f" , {name} : {protocol.lower()}" for name, protocol in self.settings.protocols.items())
+        own["listeners"] += "".join(
+            f",{name}://127.0.0.1:{port}" for name, port in self.ports.items()
+        )
+        own["listener.security.protocol.map"] += "".join(
+            f" , {name} : {protocol.lower()}" for name, protocol in self.settings.protocols.items()
+        )
 
         def escape(value):
-            return "".join(char if " " < char <= "~" and char != "\\" else f"\\u{ord(char):04x}" for char in value)
+            return "".join(
+                char if " " < char <= "~" and char != "\\" else f"\\u{ord(char):04x}"
+                for char in value
+            )
 
-        self.properties_path.write_text("".join(f"{key}={escape(value)}\n" for key, value in (own | BASE | self.settings.properties).items()))
+        self.properties_path.write_text(
+            "".join(
+                f"{key}={escape(value)}\n"
+                for key, value in (own | BASE | self.settings.properties).items()
+            )
+        )
 
     def format(self):
-        """Formats with Ottla for both kinds, which saves a JVM, and without the generated settings, which may be invalid."""
+        """Formats with Ottla for both kinds, which saves a JVM, and without the generated settings,
+        which may be invalid.
+        """
         path = self.work_dir / "format.properties"
         super().write_properties(path)
         user = f"SCRAM-SHA-256=[name=alice,password={SECRET}]"
-        subprocess.run([os.environ["OTTLA_BIN"], "format", "-t", self.cluster_id, "--standalone", "--add-scram", user, "-c", path], capture_output=True, check=True)
+        subprocess.run(
+            [
+                os.environ["OTTLA_BIN"],
+                "format",
+                "-t",
+                self.cluster_id,
+                "--standalone",
+                "--add-scram",
+                user,
+                "-c",
+                path,
+            ],
+            capture_output=True,
+            check=True,
+        )
 
     def _command(self):
         if self.kind == "ottla":
             return super()._command()
         options = " ".join(self.env.get(name, "") for name in JVM_VARIABLES[2:-1]).split()
-        return java_command(self.heap, *options, "-cp", f"{self.jars}/*", "-Dfile.encoding=UTF-8", "-Dkafka.loglevel=INFO", "kafka.Kafka", self.properties_path)
+        return java_command(
+            self.heap,
+            *options,
+            "-cp",
+            f"{self.jars}/*",
+            "-Dfile.encoding=UTF-8",
+            "-Dkafka.loglevel=INFO",
+            "kafka.Kafka",
+            self.properties_path,
+        )
 
     def refusal(self):
         """Starts the node. Returns the end of its log if it exits instead."""
@@ -83,23 +133,54 @@ class Node(Broker):
             return connection.call(api, version, message)
 
     def allow(self, grants):
-        creations = [{"ResourceType": TOPIC, "ResourceName": topic, "ResourcePatternType": LITERAL, "Principal": f"User:{user}", "Host": "*",
-                      "Operation": DESCRIBE_CONFIGS, "PermissionType": ALLOW} for topic, user in grants]
+        creations = [
+            {
+                "ResourceType": TOPIC,
+                "ResourceName": topic,
+                "ResourcePatternType": LITERAL,
+                "Principal": f"User:{user}",
+                "Host": "*",
+                "Operation": DESCRIBE_CONFIGS,
+                "PermissionType": ALLOW,
+            }
+            for topic, user in grants
+        ]
         results = self.call("CreateAcls", 3, {"Creations": creations})["Results"]
         assert not any(result["ErrorCode"] for result in results), results
 
     def alter(self, key, value):
         """Returns whether the node accepts the dynamic value."""
-        resource = {"ResourceType": BROKER, "ResourceName": "1", "Configs": [{"Name": key, "ConfigOperation": 0, "Value": value}]}
-        return self.call("IncrementalAlterConfigs", 1, {"Resources": [resource]})["Responses"][0]["ErrorCode"] == 0
+        resource = {
+            "ResourceType": BROKER,
+            "ResourceName": "1",
+            "Configs": [{"Name": key, "ConfigOperation": 0, "Value": value}],
+        }
+        return (
+            self.call("IncrementalAlterConfigs", 1, {"Resources": [resource]})["Responses"][0][
+                "ErrorCode"
+            ]
+            == 0
+        )
 
     def settle(self):
-        """Waits until the node has applied all earlier changes, which precede a new ACL in the metadata log."""
+        """Waits until the node has applied all earlier changes, which precede a new ACL in the
+        metadata log.
+        """
         self.markers += 1
         topic = f"marker-{self.markers}"
         self.allow([(topic, "marker")])
-        query = {"ResourceTypeFilter": TOPIC, "ResourceNameFilter": topic, "PatternTypeFilter": LITERAL, "Operation": 1, "PermissionType": 1}
-        eventually(lambda: self.call("DescribeAcls", 3, query)["Resources"], "the node applies the ACL", interval_s=0.03)
+        query = {
+            "ResourceTypeFilter": TOPIC,
+            "ResourceNameFilter": topic,
+            "PatternTypeFilter": LITERAL,
+            "Operation": 1,
+            "PermissionType": 1,
+        }
+        eventually(
+            lambda: self.call("DescribeAcls", 3, query)["Resources"],
+            "the node applies the ACL",
+            interval_s=0.03,
+        )
 
     def restart_from_snapshot(self):
         def snapshots():
@@ -121,11 +202,15 @@ class Comparison:
         self.counts, self.differences = Counter(), []
 
     def test(self, seed, listeners, is_doubtful=False, restarts=False):
-        """Compares one configuration: after the start, after the dynamic changes, and optionally after a restart."""
+        """Compares one configuration: after the start, after the dynamic changes, and optionally
+        after a restart.
+        """
         random = Random(seed)
         directory = self.directory / f"seed-{seed}"
         directory.mkdir()
-        settings = Generator(random, self.credentials.dir, directory / "jaas.conf").generate(listeners, is_doubtful)
+        settings = Generator(random, self.credentials.dir, directory / "jaas.conf").generate(
+            listeners, is_doubtful
+        )
         (directory / "jaas.conf").write_text(settings.jaas_file, encoding="utf-8")
         if restarts:
             # At a start, Apache Kafka reads the dynamic settings from a snapshot.
@@ -133,7 +218,12 @@ class Comparison:
 
         attempts = []
         for name, protocol in settings.protocols.items():
-            attempts += clients(name, protocol, self.credentials.tokens if name in settings.token_listeners else [], random)
+            attempts += clients(
+                name,
+                protocol,
+                self.credentials.tokens if name in settings.token_listeners else [],
+                random,
+            )
 
         nodes = [Node(kind, directory, settings) for kind in ("kafka", "ottla")]
         self.counts["configurations"] += 1
@@ -142,12 +232,15 @@ class Comparison:
                 return
             self._compare(f"seed {seed}", nodes, attempts)
 
-            # Only values that Apache Kafka has stored can be in the metadata log of a cluster that moves to Ottla.
+            # Only values that Apache Kafka has stored can be in the metadata log of a cluster that
+            # moves to Ottla.
             for key, value in settings.dynamic:
                 if nodes[0].alter(key, value):
                     self.counts["dynamic values"] += 1
                     if not nodes[1].alter(key, value):
-                        self._report("refused dynamic values", f"seed {seed}: Ottla refuses {key}={value!a}")
+                        self._report(
+                            "refused dynamic values", f"seed {seed}: Ottla refuses {key}={value!a}"
+                        )
             for node in nodes:
                 node.settle()
             self._compare(f"seed {seed} with dynamic values", nodes, attempts)
@@ -173,7 +266,10 @@ class Comparison:
                 self._report("wrongly refused starts", f"seed {seed}: {refusal}")
             return False
         if refusal := kafka.refusal():
-            self._report("starts only with Ottla", f"seed {seed}: Ottla starts with {settings.doubtful}, but {refusal}")
+            self._report(
+                "starts only with Ottla",
+                f"seed {seed}: Ottla starts with {settings.doubtful}, but {refusal}",
+            )
             return False
 
         for node in nodes:
@@ -187,10 +283,19 @@ class Comparison:
             log.new()
 
         for client in attempts:
-            expected, actual = (client.attempt(node.ports[client.listener], node.schemas, self.credentials) for node in nodes)
+            expected, actual = (
+                client.attempt(node.ports[client.listener], node.schemas, self.credentials)
+                for node in nodes
+            )
             self.counts["admitted" if expected else "refused"] += 1
             if actual != expected:
-                kind = "admitted only by Ottla" if not expected else "other permissions" if actual else "admitted only by Apache Kafka"
+                kind = (
+                    "admitted only by Ottla"
+                    if not expected
+                    else "other permissions"
+                    if actual
+                    else "admitted only by Apache Kafka"
+                )
                 self._report(kind, f"{phase}: {client!a}: Apache Kafka {expected}, Ottla {actual}")
 
         # Ottla escapes control characters in its log.
@@ -206,10 +311,24 @@ class Comparison:
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="just admission", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    parser.add_argument("--seed", type=int, default=1, help="seed of the first configuration; the others use the following numbers")
+    parser = argparse.ArgumentParser(
+        prog="just admission",
+        description=__doc__,
+        formatter_class=argparse.ArgumentDefaultsHelpFormatter,
+    )
+    parser.add_argument(
+        "--seed",
+        type=int,
+        default=1,
+        help="seed of the first configuration; the others use the following numbers",
+    )
     parser.add_argument("--configs", type=int, default=40, help="number of configurations")
-    parser.add_argument("--doubtful", type=int, default=200, help="number of further configurations, each with a setting that may prevent the start")
+    parser.add_argument(
+        "--doubtful",
+        type=int,
+        default=200,
+        help="number of further configurations, each with a setting that may prevent the start",
+    )
     parser.add_argument("--listeners", type=int, default=16, help="listeners of each configuration")
     options = parser.parse_args()
     if not os.access(binary := os.environ.get("OTTLA_BIN", ""), os.X_OK):
@@ -223,8 +342,16 @@ def main():
         for index in range(options.configs + options.doubtful):
             seed = options.seed + index
             known = len(comparison.differences)
-            comparison.test(seed, options.listeners, is_doubtful=index >= options.configs, restarts=index < options.configs)
-            print(f"seed {seed}: " + ", ".join(f"{count} {name}" for name, count in comparison.counts.items()))
+            comparison.test(
+                seed,
+                options.listeners,
+                is_doubtful=index >= options.configs,
+                restarts=index < options.configs,
+            )
+            print(
+                f"seed {seed}: "
+                + ", ".join(f"{count} {name}" for name, count in comparison.counts.items())
+            )
             if len(comparison.differences) == known:
                 shutil.rmtree(directory / f"seed-{seed}")
 

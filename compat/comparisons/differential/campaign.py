@@ -1,4 +1,6 @@
-"""Sends generated configurations and requests to Apache Kafka and to $OTTLA_BIN, and saves each new kind of difference as a short case."""
+"""Sends generated configurations and requests to Apache Kafka and to $OTTLA_BIN, and saves each new
+kind of difference as a short case.
+"""
 
 import argparse
 import os
@@ -57,19 +59,30 @@ class Campaign:
         self.counts.update(["configurations", "configurations since the last difference"])
         kafka, shrunk, end = self.clusters[0], {}, self.counts["requests"] + requests
         with closing(kafka.connect()) as connection:
-            apis = {kafka.schemas.api(api["ApiKey"]): api["MaxVersion"] for api in connection.call("ApiVersions", 0, {})["ApiKeys"]}
-        versions = {api: range(kafka.schemas.versions(api)[0], last + 1) for api, last in apis.items()}
+            apis = {
+                kafka.schemas.api(api["ApiKey"]): api["MaxVersion"]
+                for api in connection.call("ApiVersions", 0, {})["ApiKeys"]
+            }
+        versions = {
+            api: range(kafka.schemas.versions(api)[0], last + 1) for api, last in apis.items()
+        }
         for sequence in range(requests):
             generator = Generator(Random(f"{seed}-{sequence}"), config, kafka.schemas, versions)
             run = self.run(generator.steps(STEPS), generator.learn)
-            self.counts.update(dict.fromkeys(["requests", "requests since the last difference"], len(run.steps)))
+            self.counts.update(
+                dict.fromkeys(["requests", "requests since the last difference"], len(run.steps))
+            )
             self.accepted.update(run.accepted)
             shrunk |= self.examine(config, run)
             if self.counts["requests"] >= end:
                 break
         for simpler in simpler_configs(config):
             if shrunk and simpler != config and not any(self.start(simpler)):
-                shrunk = {name: steps for name, steps in shrunk.items() if not self.save_if_differs(name, simpler, steps)}
+                shrunk = {
+                    name: steps
+                    for name, steps in shrunk.items()
+                    if not self.save_if_differs(name, simpler, steps)
+                }
 
     def start(self, config):
         for cluster in self.clusters:
@@ -80,18 +93,29 @@ class Campaign:
         """Sends the steps to both clusters, until their states may differ."""
         run, prefix = Run(), new_prefix()
         self.sent = run.steps
-        with closing(Session(self.clusters[0], prefix)) as kafka, closing(Session(self.clusters[1], prefix)) as ottla:
+        with (
+            closing(Session(self.clusters[0], prefix)) as kafka,
+            closing(Session(self.clusters[1], prefix)) as ottla,
+        ):
             for step in steps:
                 run.steps.append(step)
                 run.answers.append(answers := kafka.run(step))
                 learn(answers)
-                found = differences(self.clusters[0].config, run.steps, answers, ottla.run(step, answers))
+                found = differences(
+                    self.clusters[0].config, run.steps, answers, ottla.run(step, answers)
+                )
                 # Another placement explains other epochs and assignments, but no other error code.
-                if any(map(is_placement, found)) and not any(difference.path.endswith("ErrorCode") for difference in found):
+                if any(map(is_placement, found)) and not any(
+                    difference.path.endswith("ErrorCode") for difference in found
+                ):
                     run.accepted.append("placement")
                     break
                 run.accepted += {difference.entry for difference in found} - {None}
-                if first := min((difference for difference in found if not difference.entry), key=lambda other: other.is_message, default=None):
+                if first := min(
+                    (difference for difference in found if not difference.entry),
+                    key=lambda other: other.is_message,
+                    default=None,
+                ):
                     run.found.setdefault(first.name, (first, len(run.steps)))
                 if any(difference.may_change_state for difference in found):
                     break
@@ -108,23 +132,34 @@ class Campaign:
                 self.report(name, difference)
             else:
                 self.counts["differences that did not repeat"] += 1
-                write_case(self.out / "unrepeated" / f"{name}.jsonl", config, run.steps[:length], run.answers[:length])
+                write_case(
+                    self.out / "unrepeated" / f"{name}.jsonl",
+                    config,
+                    run.steps[:length],
+                    run.answers[:length],
+                )
                 print(f"did not repeat: {difference}")
         return shrunk
 
     def shrink(self, name, config, steps):
-        """Removes ever smaller ranges of steps while the difference remains. Returns None if it does not occur again."""
+        """Removes ever smaller ranges of steps while the difference remains. Returns None if it
+        does not occur again.
+        """
         *before, last = steps
         writes = [step for step in before if not READ_ONLY.fullmatch(step["api"])]
         guesses = [], before[:1], before[:2], before[:1] + writes[1:][-3:], writes, before
-        before = next((guess for guess in guesses if self.save_if_differs(name, config, [*guess, last])), None)
+        before = next(
+            (guess for guess in guesses if self.save_if_differs(name, config, [*guess, last])), None
+        )
         if before is None:
             return None
         size, deadline = len(before), time.monotonic() + SHRINK_S
         while size := size // 2:
             for start in reversed(range(0, len(before), size)):
-                shorter = before[:start] + before[start + size:]
-                if time.monotonic() < deadline and self.save_if_differs(name, config, [*shorter, last]):
+                shorter = before[:start] + before[start + size :]
+                if time.monotonic() < deadline and self.save_if_differs(
+                    name, config, [*shorter, last]
+                ):
                     before = shorter
         return [*before, last]
 
@@ -143,16 +178,39 @@ class Campaign:
 
     def count_difference(self, name):
         self.found[name] += 1
-        self.counts["requests since the last difference"] = self.counts["configurations since the last difference"] = 0
+        self.counts["requests since the last difference"] = self.counts[
+            "configurations since the last difference"
+        ] = 0
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="just differential", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    parser.add_argument("--seed", type=int, default=1, help="seed of the first configuration; the others use the following numbers")
+    parser = argparse.ArgumentParser(
+        prog="just differential",
+        description=__doc__,
+        formatter_class=argparse.ArgumentDefaultsHelpFormatter,
+    )
+    parser.add_argument(
+        "--seed",
+        type=int,
+        default=1,
+        help="seed of the first configuration; the others use the following numbers",
+    )
     parser.add_argument("--configs", type=int, default=200, help="number of configurations")
-    parser.add_argument("--requests", type=int, default=500, help="requests for each configuration, divided by its nodes; sequences always finish")
-    parser.add_argument("--plain", action="store_true", help="use the base configuration for all seeds")
-    parser.add_argument("--out", type=Path, default=TARGET / "differential", help="directory of the cases; those in it are not shrunk again")
+    parser.add_argument(
+        "--requests",
+        type=int,
+        default=500,
+        help="requests for each configuration, divided by its nodes; sequences always finish",
+    )
+    parser.add_argument(
+        "--plain", action="store_true", help="use the base configuration for all seeds"
+    )
+    parser.add_argument(
+        "--out",
+        type=Path,
+        default=TARGET / "differential",
+        help="directory of the cases; those in it are not shrunk again",
+    )
     options = parser.parse_args()
     if min(options.configs, options.requests) < 1:
         parser.error("--configs and --requests must be at least 1")
@@ -164,23 +222,42 @@ def main():
     # Apache Kafka never answers some invalid requests.
     kafka_codec.PATIENCE_S = 5
     with tempfile.TemporaryDirectory(prefix="differential-", dir="/dev/shm") as directory:
-        campaign = Campaign([ComparedCluster(kind, Path(directory)) for kind in ("kafka", "ottla")], options.out)
+        campaign = Campaign(
+            [ComparedCluster(kind, Path(directory)) for kind in ("kafka", "ottla")], options.out
+        )
         try:
             for seed in range(options.seed, options.seed + options.configs):
                 try:
                     campaign.test(seed, options.requests, options.plain)
                 except (AssertionError, OSError) as error:
                     campaign.report(f"failure_{seed}", repr(error))
-                    write_case(options.out / "unrepeated" / f"failure_{seed}.jsonl", campaign.clusters[0].config, campaign.sent, [{}] * len(campaign.sent))
-                    shutil.copytree(directory, options.out / f"failure_{seed}", ignore=shutil.ignore_patterns("data-*"), dirs_exist_ok=True)
+                    write_case(
+                        options.out / "unrepeated" / f"failure_{seed}.jsonl",
+                        campaign.clusters[0].config,
+                        campaign.sent,
+                        [{}] * len(campaign.sent),
+                    )
+                    shutil.copytree(
+                        directory,
+                        options.out / f"failure_{seed}",
+                        ignore=shutil.ignore_patterns("data-*"),
+                        dirs_exist_ok=True,
+                    )
                     for cluster in campaign.clusters:
                         cluster.close()
-                print(f"seed {seed}: " + ", ".join(f"{count} {name}" for name, count in campaign.counts.items()))
+                print(
+                    f"seed {seed}: "
+                    + ", ".join(f"{count} {name}" for name, count in campaign.counts.items())
+                )
         finally:
             for cluster in campaign.clusters:
                 cluster.close()
             for title, counts in ("accepted", campaign.accepted), ("not accepted", campaign.found):
-                print(f"{title}: {len(counts)} kinds of differences", *(f"{count:7} {name}" for name, count in counts.most_common()), sep="\n")
+                print(
+                    f"{title}: {len(counts)} kinds of differences",
+                    *(f"{count:7} {name}" for name, count in counts.most_common()),
+                    sep="\n",
+                )
     return bool(campaign.found)
 
 

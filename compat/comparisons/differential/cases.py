@@ -1,4 +1,6 @@
-"""Case files: a line with the configuration, then two lines for each step, with the request and the answers of Apache Kafka."""
+"""Case files: a line with the configuration, then two lines for each step, with the request and the
+answers of Apache Kafka.
+"""
 
 import json
 

@@ -35,7 +35,9 @@ class ComparedNode(Node):
 
 
 class ComparedCluster(Cluster):
-    """One cluster at a time of the kind "ottla" or "kafka". Node 1 is also the controller. All nodes of Apache Kafka share one JVM."""
+    """One cluster at a time of the kind "ottla" or "kafka". Node 1 is also the controller. All
+    nodes of Apache Kafka share one JVM.
+    """
 
     node_class = ComparedNode
 
@@ -54,7 +56,9 @@ class ComparedCluster(Cluster):
         return self.directory / f"{self.kind}-{self.starts}" / f"node-{node_id}"
 
     def start_with(self, config):
-        """Replaces the cluster unless it has this configuration. If a node does not start, `refusal` has the reason."""
+        """Replaces the cluster unless it has this configuration. If a node does not start,
+        `refusal` has the reason.
+        """
         if config == self.config:
             return
 
@@ -71,7 +75,11 @@ class ComparedCluster(Cluster):
         finally:
             shutil.rmtree(self.directory / f"{self.kind}-{self.starts - 1}", ignore_errors=True)
 
-        eventually(lambda: all(serves(node.port, len(self.nodes)) for node in self.brokers), "all brokers are unfenced", interval_s=0.02)
+        eventually(
+            lambda: all(serves(node.port, len(self.nodes)) for node in self.brokers),
+            "all brokers are unfenced",
+            interval_s=0.02,
+        )
         self._start_coordinators()
 
     def connect(self, node_id=1, user=None):
@@ -83,7 +91,9 @@ class ComparedCluster(Cluster):
         return connection
 
     def wait_until_idle(self):
-        """Waits for a moment in which no thread can run. A request then has all effects that need no timer, also on a busy machine."""
+        """Waits for a moment in which no thread can run. A request then has all effects that need
+        no timer, also on a busy machine.
+        """
         pids = [self.jvm.pid] if self.jvm else [node.pid for node in self.brokers]
 
         def cpu_times():
@@ -94,7 +104,14 @@ class ComparedCluster(Cluster):
         while time.monotonic() < deadline:
             before = cpu_times()
             with suppress(FileNotFoundError, ProcessLookupError):  # A thread has ended.
-                if all(self._sleeps(pid, thread) for pid in pids for thread in os.listdir(f"/proc/{pid}/task")) and cpu_times() == before:
+                if (
+                    all(
+                        self._sleeps(pid, thread)
+                        for pid in pids
+                        for thread in os.listdir(f"/proc/{pid}/task")
+                    )
+                    and cpu_times() == before
+                ):
                     return
             time.sleep(0.002)
         raise BrokerError(f"{self.kind} does not become idle")
@@ -136,24 +153,61 @@ class ComparedCluster(Cluster):
                 node.start_as_configured()
             return
         if not self.jvm or self.jvm.poll() is not None:
-            command = java_command("-Xmx2g", "-Dkafka.loglevel=ERROR", "-cp", f"{KAFKA_HOME}/libs/*", Path(__file__).with_name("KafkaNodes.java"))
+            command = java_command(
+                "-Xmx2g",
+                "-Dkafka.loglevel=ERROR",
+                "-cp",
+                f"{KAFKA_HOME}/libs/*",
+                Path(__file__).with_name("KafkaNodes.java"),
+            )
             with open(self.directory / "kafka.log", "ab") as log:
-                self.jvm = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
-        commands = (["format", "-t", CLUSTER_ID, *node.format_options, "-c", str(node.properties_path)] for node in self.brokers)
+                self.jvm = subprocess.Popen(
+                    command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True
+                )
+        commands = (
+            ["format", "-t", CLUSTER_ID, *node.format_options, "-c", str(node.properties_path)]
+            for node in self.brokers
+        )
         print(";".join(map("\t".join, commands)), file=self.jvm.stdin, flush=True)
         if (answer := self.jvm.stdout.readline().strip()) != "started":
             raise BrokerError(answer or "the JVM has ended")
 
     def _start_coordinators(self):
-        """Creates the internal topics with node 1 as their leader, and lets each broker fetch its first block of producer ids."""
+        """Creates the internal topics with node 1 as their leader, and lets each broker fetch its
+        first block of producer ids.
+        """
         settings, node_ids = self[1].properties(), [node.id for node in self.brokers]
         with closing(self.connect()) as connection:
             for key_type, (name, prefix) in enumerate(INTERNAL_TOPICS.items()):
                 if len(node_ids) > 1:
-                    replicas = [{"PartitionIndex": index, "BrokerIds": node_ids} for index in range(int(settings.get(f"{prefix}.num.partitions", 50)))]
-                    connection.call("CreateTopics", 4, {"Topics": [{"Name": name, "NumPartitions": -1, "ReplicationFactor": -1, "Assignments": replicas}]})
-                connection.call("FindCoordinator", 6, {"KeyType": key_type, "CoordinatorKeys": [f"group:{CLUSTER_ID}:0"]})
+                    replicas = [
+                        {"PartitionIndex": index, "BrokerIds": node_ids}
+                        for index in range(int(settings.get(f"{prefix}.num.partitions", 50)))
+                    ]
+                    connection.call(
+                        "CreateTopics",
+                        4,
+                        {
+                            "Topics": [
+                                {
+                                    "Name": name,
+                                    "NumPartitions": -1,
+                                    "ReplicationFactor": -1,
+                                    "Assignments": replicas,
+                                }
+                            ]
+                        },
+                    )
+                connection.call(
+                    "FindCoordinator",
+                    6,
+                    {"KeyType": key_type, "CoordinatorKeys": [f"group:{CLUSTER_ID}:0"]},
+                )
         for node_id in node_ids:
             with closing(self.connect(node_id)) as connection:
-                eventually(lambda: connection.call("InitProducerId", 0, {})["ErrorCode"] == 0, "the broker has producer ids", interval_s=0.05)
+                eventually(
+                    lambda: connection.call("InitProducerId", 0, {})["ErrorCode"] == 0,
+                    "the broker has producer ids",
+                    interval_s=0.05,
+                )
         self.wait_until_idle()

@@ -1,8 +1,10 @@
 """The values of request fields.
 
-A key lists patterns for the end of a field's path, such as `Fetch.Topics.Partitions.FetchOffset`, and the first match applies. The value
-is a pair: the usual values, and the unusual ones. Each is a list, or a function of the Generator that returns one. For a struct or a list of
-structs, a value is their number. Without an entry, a bool is random, a list has one or two structs, and other fields have their default.
+A key lists patterns for the end of a field's path, such as `Fetch.Topics.Partitions.FetchOffset`,
+and the first match applies. The value is a pair: the usual values, and the unusual ones. Each is a
+list, or a function of the Generator that returns one. For a struct or a list of structs, a value is
+their number. Without an entry, a bool is random, a list has one or two structs, and other fields
+have their default.
 """
 
 from compat.comparisons.differential.cluster import CLUSTER_ID
@@ -42,14 +44,27 @@ ADMIN = {
     "Dirs": ([1], []),
     "Path": (["<dir 1>"], ["/missing", "", "relative"]),
     r"\w+Configs.Resources.ResourceType": (lambda g: [g.next_resource()], [0, 1, 64]),
-    r"\w+Configs.Resources.ResourceName": (lambda g: {2: TOPICS, 4: ["", "1"], 16: ["$metrics"], 32: GROUPS}[g.resource], ["", "$missing", "$no spaces"]),
+    r"\w+Configs.Resources.ResourceName": (
+        lambda g: {2: TOPICS, 4: ["", "1"], 16: ["$metrics"], 32: GROUPS}[g.resource],
+        ["", "$missing", "$no spaces"],
+    ),
     "ConfigurationKeys": (lambda g: [[g.next_setting(), g.next_setting()]], [["unknown"]]),
     "Configs.Name": (lambda g: [g.next_setting()], ["unknown", ""]),
     "Configs.Value": (lambda g: g.setting_values, ["", "x", "-2", "1.5", " TRUE ", "9" * 20]),
     "ConfigOperation": ([0, 0, 0, 1], [2, 3, 4]),
     "IncludeDocumentation": ([False], [True]),
     "ResourceTypes": ([[], [2], [4, 8], [16, 32]], [[0], [64]]),
-    "Feature": (lambda g: ["unknown"] if g.version == 0 else [f"{name}.version" for name in ["metadata", "kraft", "group", "transaction", "share", "streams"]], [""]),
+    "Feature": (
+        lambda g: (
+            ["unknown"]
+            if g.version == 0
+            else [
+                f"{name}.version"
+                for name in ["metadata", "kraft", "group", "transaction", "share", "streams"]
+            ]
+        ),
+        [""],
+    ),
     "MaxVersionLevel": ([0, 1, 2, 27], [-1, 99]),
     "UpgradeType": ([1, 2, 3], [0, 4]),
     "EndpointType": ([1], [0, 2, 3]),
@@ -87,7 +102,15 @@ SECURITY = {
     "EntityType": (["user", "client-id"], ["ip", "", "other"]),
     "EntityName Match": (["$u", "$v", None], ["", "192.0.2.1"]),
     "MatchType": ([0, 1, 2], [3]),
-    "Ops.Key": (["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"], ["connection_creation_rate", "other"]),
+    "Ops.Key": (
+        [
+            "producer_byte_rate",
+            "consumer_byte_rate",
+            "request_percentage",
+            "controller_mutation_rate",
+        ],
+        ["connection_creation_rate", "other"],
+    ),
     "Ops.Value": ([1e9, 2e9], [0.0, -1.0, 1e9 + 0.5, 1e30]),
     "(Users|Deletions|Upsertions).Name": (["$u", "$v", "$w"], [""]),
     "Deletions Renewers": ([0, 1], []),
@@ -102,7 +125,10 @@ SECURITY = {
 }
 SHARE_GROUPS = {
     "ShareSessionEpoch": (lambda g: [g.member.session], lambda g: near(g.member.session)),
-    "AcknowledgementBatches": (lambda g: [0, 1] if g.member.session else [0], [[{"FirstOffset": 0, "LastOffset": 0, "AcknowledgeTypes": [1]}]]),
+    "AcknowledgementBatches": (
+        lambda g: [0, 1] if g.member.session else [0],
+        [[{"FirstOffset": 0, "LastOffset": 0, "AcknowledgeTypes": [1]}]],
+    ),
     "FirstOffset": ([0, 0, 1], [-1, 100]),
     "LastOffset": ([1, 1, 2], [-1, 0, 100]),
     "AcknowledgeTypes": ([[1], [2], [2], [3], [1, 2]], [[0], [4], [5], [-1]]),
@@ -121,12 +147,21 @@ STREAMS_GROUPS = {
     "Topology.Epoch TopologyEpoch EndpointInformationEpoch": ([0], [1, -1]),
     "Subtopologies": ([1], []),
     "SubtopologyId": (["0"], ["1", ""]),
-    "Subtopologies.SourceTopics": ([["$a"]], [["$a", "$b"], ["$missing"], ["__consumer_offsets"], ["$no spaces"]]),
+    "Subtopologies.SourceTopics": (
+        [["$a"]],
+        [["$a", "$b"], ["$missing"], ["__consumer_offsets"], ["$no spaces"]],
+    ),
     "Subtopologies.SourceTopicRegex RepartitionSinkTopics": ([[]], [["$b"]]),
-    "StateChangelogTopics": (lambda g: [g.changelogs], [[{"Name": "$c", "Partitions": 1}], [{"Name": "$no spaces"}]]),
+    "StateChangelogTopics": (
+        lambda g: [g.changelogs],
+        [[{"Name": "$c", "Partitions": 1}], [{"Name": "$no spaces"}]],
+    ),
     "RepartitionSourceTopics": ([0], [[{"Name": "$b"}], [{"Name": "$b", "Partitions": 5}]]),
     "CopartitionGroups": ([0], [[{"SourceTopics": [0]}], [{"SourceTopics": [5]}]]),
-    "ActiveTasks": (lambda g: [g.member.owned], [[{"SubtopologyId": "0", "Partitions": [9]}], [{"SubtopologyId": "9", "Partitions": [0]}]]),
+    "ActiveTasks": (
+        lambda g: [g.member.owned],
+        [[{"SubtopologyId": "0", "Partitions": [9]}], [{"SubtopologyId": "9", "Partitions": [0]}]],
+    ),
     "StandbyTasks WarmupTasks": ([0], [[{"SubtopologyId": "0", "Partitions": [0]}]]),
     "ProcessId ClientTags.Key ClientTags.Value": (lambda g: [g.member.name], [""]),
     "UserEndpoint ClientTags TaskOffsets TaskEndOffsets": (on_join(None, 1), []),
@@ -134,15 +169,27 @@ STREAMS_GROUPS = {
 }
 GROUP_MEMBERS = {
     "GroupId Key": (lambda g: [g.group], ["", "$missing", *GROUPS]),
-    "DescribeGroups.Groups GroupIds GroupsNames CoordinatorKeys": ([["$g"], GROUPS], [[""], ["$missing", "$g"]]),
+    "DescribeGroups.Groups GroupIds GroupsNames CoordinatorKeys": (
+        [["$g"], GROUPS],
+        [[""], ["$missing", "$g"]],
+    ),
     "Groups Members Transactions Markers": ([1], []),
     "KeyType": ([0, 1], [2, 3]),
     "OffsetFetch.Groups.MemberId": (lambda g: [None, g.member.id], ["unknown"]),
     "Assignments.MemberId": (lambda g: [member.id for member in g.members[g.group]], ["unknown"]),
-    r"\w+GroupHeartbeat.MemberId Share\w+.MemberId": (lambda g: [g.member.id or g.member.name], ["", "unknown"]),
+    r"\w+GroupHeartbeat.MemberId Share\w+.MemberId": (
+        lambda g: [g.member.id or g.member.name],
+        ["", "unknown"],
+    ),
     "MemberId": (lambda g: [g.member.id], ["", "unknown"]),
-    r"\w+Heartbeat.MemberEpoch": (lambda g: [g.member.epoch] * 12 + [-1], lambda g: [*near(g.member.epoch), -2, -3]),
-    r"GenerationId\w* MemberEpoch": (lambda g: [g.member.epoch or -1], lambda g: near(g.member.epoch)),
+    r"\w+Heartbeat.MemberEpoch": (
+        lambda g: [g.member.epoch] * 12 + [-1],
+        lambda g: [*near(g.member.epoch), -2, -3],
+    ),
+    r"GenerationId\w* MemberEpoch": (
+        lambda g: [g.member.epoch or -1],
+        lambda g: near(g.member.epoch),
+    ),
     "GroupInstanceId InstanceId": (lambda g: [g.member.instance], ["static", "other", ""]),
     "SessionTimeoutMs": ([600_000], [0, 1000, 2 * HOUR]),
     "JoinGroup.RebalanceTimeoutMs": ([600_000], []),
@@ -152,20 +199,32 @@ GROUP_MEMBERS = {
     "Protocols.Name ProtocolName": (["range"], ["other", ""]),
     "Protocols.Metadata": ([SUBSCRIPTION], ["0x", "0x000000000000ffffffff"]),
     "Assignment": ([ASSIGNMENT], ["0x", "0x01"]),
-    "SubscribedTopicNames": (on_join(["$a"], ["$a"], ["$a", "$b"], ["$c"]), [[], [""], ["$missing"]]),
+    "SubscribedTopicNames": (
+        on_join(["$a"], ["$a"], ["$a", "$b"], ["$c"]),
+        [[], [""], ["$missing"]],
+    ),
     "SubscribedTopicRegex": ([None], ["$.*", "", "("]),
     "ServerAssignor": (on_join(None, "range", "range"), ["uniform", "other", ""]),
-    "ConsumerGroupHeartbeat.TopicPartitions": (lambda g: [g.member.owned], [[{"TopicId": "<id $a>", "Partitions": [0, 9]}]]),
+    "ConsumerGroupHeartbeat.TopicPartitions": (
+        lambda g: [g.member.owned],
+        [[{"TopicId": "<id $a>", "Partitions": [0, 9]}]],
+    ),
     "Fetch.RackId": ([""], ["a"]),
     "RackId Reason": ([None], ["a", ""]),
-    "StatesFilter StateFilters": ([[], [], ["Empty"], ["Stable", "Ongoing"]], [["empty"], [" Empty"], ["other"], ["Dead"]]),
+    "StatesFilter StateFilters": (
+        [[], [], ["Empty"], ["Stable", "Ongoing"]],
+        [["empty"], [" Empty"], ["other"], ["Dead"]],
+    ),
     "TypesFilter": ([[], [], ["classic"], ["Consumer", "share"]], [["other"], [""]]),
     "CommittedMetadata": (["", "text"], ["m" * 4097]),
     "RetentionTimeMs": ([-1, HOUR], []),
 }
 PRODUCERS = {
     "InitProducerId.TransactionalId": (lambda g: [g.producer.name], [""]),
-    "Produce.TransactionalId": (lambda g: [g.producer.name if g.producer.id != -1 else None], ["", "$missing"]),
+    "Produce.TransactionalId": (
+        lambda g: [g.producer.name if g.producer.id != -1 else None],
+        ["", "$missing"],
+    ),
     r"\w*TransactionalId": (lambda g: [g.producer.name or "$x"], ["", "$missing"]),
     "TransactionalIds": ([["$x"], TRANSACTIONS], [[""]]),
     r"\w*ProducerId": (lambda g: [g.producer.id], [-1, 999_999]),

@@ -1,4 +1,6 @@
-"""Replays the differences that campaign.py has found, and compares the answers with the recorded ones of Apache Kafka."""
+"""Replays the differences that campaign.py has found, and compares the answers with the recorded
+ones of Apache Kafka.
+"""
 
 from contextlib import closing
 from pathlib import Path
@@ -12,7 +14,10 @@ from compat.comparisons.differential.session import Session, new_prefix
 from compat.lib.paths import ROOT
 
 # Cases with the same configuration share a cluster.
-CASES = sorted((Path(__file__).parent / "cases").glob("*.jsonl"), key=lambda path: (str(read_case(path)[0]), path))
+CASES = sorted(
+    (Path(__file__).parent / "cases").glob("*.jsonl"),
+    key=lambda path: (str(read_case(path)[0]), path),
+)
 
 
 @pytest.fixture(scope="module")
@@ -22,7 +27,15 @@ def cluster(module_ctx):
 
 
 # The answers of several nodes depend on the timers of replication, so CI leaves these cases out.
-@pytest.mark.parametrize("path", [pytest.param(path, id=path.stem, marks=[] if "nodes" in read_case(path)[0] else pytest.mark.ci) for path in CASES])
+@pytest.mark.parametrize(
+    "path",
+    [
+        pytest.param(
+            path, id=path.stem, marks=[] if "nodes" in read_case(path)[0] else pytest.mark.ci
+        )
+        for path in CASES
+    ],
+)
 def test_case(suite, cluster, path):
     config, steps, recorded = read_case(path)
     cluster.start_with(config)
@@ -32,7 +45,12 @@ def test_case(suite, cluster, path):
     if suite.record:
         write_case(path, config, steps, answers)
         return
-    found = [str(difference) for pair in zip(recorded, answers, strict=True) for difference in differences(config, steps, *pair) if not difference.entry]
+    found = [
+        str(difference)
+        for pair in zip(recorded, answers, strict=True)
+        for difference in differences(config, steps, *pair)
+        if not difference.entry
+    ]
     assert not found, "\n".join(found)
 
 

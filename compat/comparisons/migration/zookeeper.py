@@ -1,4 +1,6 @@
-"""Clusters of older releases with ZooKeeper. All have a chroot, an authorizer, SASL between the brokers, and two log directories."""
+"""Clusters of older releases with ZooKeeper. All have a chroot, an authorizer, SASL between the
+brokers, and two log directories.
+"""
 
 import os
 import re
@@ -31,23 +33,41 @@ def program(name, *arguments, options=()):
 
 
 class ZooKeeper(Beside):
-    """The server that comes with a release. `security` may contain "tls", and "digest" or "kerberos". Brokers need `settings` and `options`."""
+    """The server that comes with a release. `security` may contain "tls", and "digest" or
+    "kerberos". Brokers need `settings` and `options`.
+    """
 
     def __init__(self, ctx, release, security=()):
         (port,) = free_ports(1)
         self.address = f"localhost:{port}"
         self.settings, self.options = {"zookeeper.connect": f"{self.address}/kafka/main"}, []
-        own = {"dataDir": ctx.work_dir / "zookeeper", "admin.enableServer": "false", "forceSync": "no", "tickTime": 1000}
+        own = {
+            "dataDir": ctx.work_dir / "zookeeper",
+            "admin.enableServer": "false",
+            "forceSync": "no",
+            "tickTime": 1000,
+        }
         if "tls" in security:
             authority = Authority(ctx.work_dir, "zookeeper")
-            own |= {"secureClientPort": port, "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
-                    "ssl.keyStore.location": authority.key_store, "ssl.trustStore.location": authority.trust_store}
-            self.settings |= {"zookeeper.ssl.client.enable": "true", "zookeeper.clientCnxnSocket": "org.apache.zookeeper.ClientCnxnSocketNetty",
-                              "zookeeper.ssl.keystore.location": authority.key_store, "zookeeper.ssl.truststore.location": authority.trust_store}
+            own |= {
+                "secureClientPort": port,
+                "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
+                "ssl.keyStore.location": authority.key_store,
+                "ssl.trustStore.location": authority.trust_store,
+            }
+            self.settings |= {
+                "zookeeper.ssl.client.enable": "true",
+                "zookeeper.clientCnxnSocket": "org.apache.zookeeper.ClientCnxnSocketNetty",
+                "zookeeper.ssl.keystore.location": authority.key_store,
+                "zookeeper.ssl.truststore.location": authority.trust_store,
+            }
         else:
             own |= {"clientPort": port, "clientPortAddress": "127.0.0.1"}
         if {"digest", "kerberos"} & set(security):
-            server, client = f'{DIGEST} user_kafka="zk-secret";', f'{DIGEST} username="kafka" password="zk-secret";'
+            server, client = (
+                f'{DIGEST} user_kafka="zk-secret";',
+                f'{DIGEST} username="kafka" password="zk-secret";',
+            )
             if "kerberos" in security:
                 kdc, names = Kdc(ctx), ("zookeeper/localhost", "kafka")
                 kdc.add(*names)
@@ -59,8 +79,19 @@ class ZooKeeper(Beside):
             self.settings["zookeeper.set.acl"] = "true"
             own["authProvider.1"] = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
         main = "org.apache.zookeeper.server.ZooKeeperServerMain"
-        self.command = java_command("-Xmx256m", *self.options, "-cp", f"{older_kafka(release)}/*", main, write(ctx.work_dir / "zoo.cfg", own))
-        self.port, self.data_dir, self.log_path = port, own["dataDir"], ctx.work_dir / "zookeeper.log"
+        self.command = java_command(
+            "-Xmx256m",
+            *self.options,
+            "-cp",
+            f"{older_kafka(release)}/*",
+            main,
+            write(ctx.work_dir / "zoo.cfg", own),
+        )
+        self.port, self.data_dir, self.log_path = (
+            port,
+            own["dataDir"],
+            ctx.work_dir / "zookeeper.log",
+        )
         ctx.processes.append(self)
         self.start()
 
@@ -74,22 +105,38 @@ class Node(Broker):
     """A broker that starts with `config`, at first its configuration for ZooKeeper."""
 
     def __init__(self, ctx, release, zookeeper, node_id, settings):
-        super().__init__("kafka", ctx.work_dir / f"node-{node_id}", ctx.tools, log_dirs=2, heap="-Xmx256m")
+        super().__init__(
+            "kafka", ctx.work_dir / f"node-{node_id}", ctx.tools, log_dirs=2, heap="-Xmx256m"
+        )
         self.ctx, self.id, self.jars = ctx, node_id, older_kafka(release)
         self.internal = f"localhost:{free_ports(1)[0]}"
         self.env = {"KAFKA_OPTS": " ".join(zookeeper.options)}
         self.settings = {
-            "broker.id": node_id, "log.dirs": ",".join(map(str, self.log_dirs)), **zookeeper.settings,
-            "zookeeper.session.timeout.ms": 8000, "zookeeper.connection.timeout.ms": 60000,
-            "listeners": f"PLAINTEXT://{self.bootstrap},INTERNAL://{self.internal}", "inter.broker.listener.name": "INTERNAL",
+            "broker.id": node_id,
+            "log.dirs": ",".join(map(str, self.log_dirs)),
+            **zookeeper.settings,
+            "zookeeper.session.timeout.ms": 8000,
+            "zookeeper.connection.timeout.ms": 60000,
+            "listeners": f"PLAINTEXT://{self.bootstrap},INTERNAL://{self.internal}",
+            "inter.broker.listener.name": "INTERNAL",
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INTERNAL:SASL_PLAINTEXT",
-            "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256", "sasl.mechanism.inter.broker.protocol": "PLAIN",
-            "listener.name.internal.plain.sasl.jaas.config": f"{NODE_LOGIN};", "listener.name.internal.scram-sha-256.sasl.jaas.config": f"{SCRAM};",
-            "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer", "super.users": "User:node;User:ANONYMOUS",
-            "password.encoder.secret": "encoder-secret", "delegation.token.master.key": "token-secret",
-            "offsets.topic.num.partitions": 3, "offsets.topic.replication.factor": 2,
-            "transaction.state.log.num.partitions": 3, "transaction.state.log.replication.factor": 2, "transaction.state.log.min.isr": 1,
-            "log.cleaner.backoff.ms": 500, "log.cleaner.dedupe.buffer.size": 8 << 20, **settings}
+            "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256",
+            "sasl.mechanism.inter.broker.protocol": "PLAIN",
+            "listener.name.internal.plain.sasl.jaas.config": f"{NODE_LOGIN};",
+            "listener.name.internal.scram-sha-256.sasl.jaas.config": f"{SCRAM};",
+            "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
+            "super.users": "User:node;User:ANONYMOUS",
+            "password.encoder.secret": "encoder-secret",
+            "delegation.token.master.key": "token-secret",
+            "offsets.topic.num.partitions": 3,
+            "offsets.topic.replication.factor": 2,
+            "transaction.state.log.num.partitions": 3,
+            "transaction.state.log.replication.factor": 2,
+            "transaction.state.log.min.isr": 1,
+            "log.cleaner.backoff.ms": 500,
+            "log.cleaner.dedupe.buffer.size": 8 << 20,
+            **settings,
+        }
         self.config = self.old_config = write(self.work_dir / "server.properties", self.settings)
         self.new_config = self.work_dir / "kraft.properties"
         ctx.register_broker(self)
@@ -100,7 +147,9 @@ class Node(Broker):
 
     def zookeeper(self, *arguments, rc=0, env=None):
         """Runs `ottla zookeeper` as on the machine of this node."""
-        return self.ctx.sh(os.environ["OTTLA_BIN"], "zookeeper", *arguments, rc=rc, env=env or self.env)
+        return self.ctx.sh(
+            os.environ["OTTLA_BIN"], "zookeeper", *arguments, rc=rc, env=env or self.env
+        )
 
 
 def start(brokers, controllers=()):
@@ -109,13 +158,23 @@ def start(brokers, controllers=()):
             node.launch()
     for node in brokers:
         node.wait_until_serving()
-    eventually(lambda: all(serves(node.port, len(brokers)) for node in brokers), "all brokers are registered", timeout_s=60)
+    eventually(
+        lambda: all(serves(node.port, len(brokers)) for node in brokers),
+        "all brokers are registered",
+        timeout_s=60,
+    )
 
 
 def wait_in_sync(ctx, node):
     def is_in_sync():
-        rows = re.findall(r"Leader: (\S+)\s+Replicas: ([\d,]+)\s+Isr: ([\d,]*)", ctx.tool("kafka-topics", "--describe", broker=node).out)
-        return rows and all(leader != "none" and sorted(replicas) == sorted(isr) for leader, replicas, isr in rows)
+        rows = re.findall(
+            r"Leader: (\S+)\s+Replicas: ([\d,]+)\s+Isr: ([\d,]*)",
+            ctx.tool("kafka-topics", "--describe", broker=node).out,
+        )
+        return rows and all(
+            leader != "none" and sorted(replicas) == sorted(isr) for leader, replicas, isr in rows
+        )
+
     eventually(is_in_sync, "all replicas are in sync", timeout_s=60, interval_s=1)
 
 
@@ -123,12 +182,27 @@ class Application(Beside):
     """The process of java/Application.java."""
 
     def __init__(self, ctx, brokers):
-        config = write(ctx.work_dir / "application.properties", {
-            "bootstrap.servers": ",".join(node.internal for node in brokers), "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN",
-            "sasl.jaas.config": f"{NODE_LOGIN};", "transactional.id": "application", "transaction.timeout.ms": 900_000,
-            "isolation.level": "read_committed", "compression.type": "lz4"})
+        config = write(
+            ctx.work_dir / "application.properties",
+            {
+                "bootstrap.servers": ",".join(node.internal for node in brokers),
+                "security.protocol": "SASL_PLAINTEXT",
+                "sasl.mechanism": "PLAIN",
+                "sasl.jaas.config": f"{NODE_LOGIN};",
+                "transactional.id": "application",
+                "transaction.timeout.ms": 900_000,
+                "isolation.level": "read_committed",
+                "compression.type": "lz4",
+            },
+        )
         with open(ctx.work_dir / "application.log", "wb") as log:
-            self.process = subprocess.Popen(program("Application", config), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+            self.process = subprocess.Popen(
+                program("Application", config),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
+            )
         ctx.processes.append(self)
         self.commits = 0
         self.run("create")
@@ -145,7 +219,13 @@ class Application(Beside):
 
     def read(self):
         """Returns the records and offsets once each committed transaction is visible."""
+
         def complete():
             lines = self.run("read")
-            return sum(line.startswith(("events ", "moving ")) for line in lines) == 20 * self.commits and lines == self.run("read") and lines
+            return (
+                sum(line.startswith(("events ", "moving ")) for line in lines) == 20 * self.commits
+                and lines == self.run("read")
+                and lines
+            )
+
         return eventually(complete, "exactly the committed records are visible", timeout_s=30)

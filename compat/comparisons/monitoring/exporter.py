@@ -18,24 +18,75 @@ TOPIC = "orders.eu-1"
 
 
 def start(ctx, kind, options):
-    """Returns a cluster of a combined node, which has these KAFKA_OPTS, and a broker. The combined node leads all internal topics."""
+    """Returns a cluster of a combined node, which has these KAFKA_OPTS, and a broker. The combined
+    node leads all internal topics.
+    """
     cluster = MixedCluster(ctx, controllers=0)
     node = cluster.add_voter(COMBINED, 1, kind)
     node.env["KAFKA_OPTS"] = options
     # Ottla reports the quota of a client only while its windows have samples.
     node.start({"quota.window.size.seconds": 3600})
     ctx.tool("kafka-topics", "--create", "--topic", "first", broker=node)
-    ctx.tool("kafka-producer-perf-test", "--topic", "first", "--num-records", 10, "--record-size", 10, "--throughput", -1,
-             "--transaction-duration-ms", 100, broker=node)
+    ctx.tool(
+        "kafka-producer-perf-test",
+        "--topic",
+        "first",
+        "--num-records",
+        10,
+        "--record-size",
+        10,
+        "--throughput",
+        -1,
+        "--transaction-duration-ms",
+        100,
+        broker=node,
+    )
     ctx.consume("first", 10, "--group", "classic", broker=node)
     cluster.broker(kind, 2)
     cluster.wait_for_broker_count(2)
-    ctx.tool("kafka-topics", "--create", "--topic", TOPIC, "--replica-assignment", "1:2,2:1", broker=node)
-    for entity, quota in (("users", "producer_byte_rate"), ("clients", "consumer_byte_rate"), ("clients", "request_percentage")):
-        ctx.tool("kafka-configs", "--alter", "--entity-type", entity, "--entity-default", "--add-config", f"{quota}=10000000", broker=node)
-    ctx.tool("kafka-configs", "--alter", "--entity-type", "topics", "--entity-name", TOPIC, "--add-config", "follower.replication.throttled.replicas=*", broker=node)
-    ctx.produce(TOPIC, [f"{key}\tv" for key in range(20)], "--property", "parse.key=true", broker=node)
-    ctx.consume(TOPIC, 20, "--group", "modern", "--command-property", "group.protocol=consumer", "--command-property", "client.id=app:1", broker=node)
+    ctx.tool(
+        "kafka-topics", "--create", "--topic", TOPIC, "--replica-assignment", "1:2,2:1", broker=node
+    )
+    for entity, quota in (
+        ("users", "producer_byte_rate"),
+        ("clients", "consumer_byte_rate"),
+        ("clients", "request_percentage"),
+    ):
+        ctx.tool(
+            "kafka-configs",
+            "--alter",
+            "--entity-type",
+            entity,
+            "--entity-default",
+            "--add-config",
+            f"{quota}=10000000",
+            broker=node,
+        )
+    ctx.tool(
+        "kafka-configs",
+        "--alter",
+        "--entity-type",
+        "topics",
+        "--entity-name",
+        TOPIC,
+        "--add-config",
+        "follower.replication.throttled.replicas=*",
+        broker=node,
+    )
+    ctx.produce(
+        TOPIC, [f"{key}\tv" for key in range(20)], "--property", "parse.key=true", broker=node
+    )
+    ctx.consume(
+        TOPIC,
+        20,
+        "--group",
+        "modern",
+        "--command-property",
+        "group.protocol=consumer",
+        "--command-property",
+        "client.id=app:1",
+        broker=node,
+    )
     return node
 
 
@@ -45,16 +96,31 @@ class Judge:
     def __init__(self, ctx):
         self.ctx, (self.port,) = ctx, free_ports(1)
         remote = {"port": self.port, "host": "127.0.0.1", "authenticate": "false", "ssl": "false"}
-        options = " ".join(f"-Dcom.sun.management.jmxremote.{key}={value}" for key, value in remote.items())
+        options = " ".join(
+            f"-Dcom.sun.management.jmxremote.{key}={value}" for key, value in remote.items()
+        )
         self.node = start(ctx, "kafka", f"{options} -Djava.rmi.server.hostname=127.0.0.1")
 
     def scrape(self, version, files, attributes=None):
-        """Returns the series for each configuration file. `attributes` restricts them to these attributes of each object name."""
-        jars = maven_jars(f"jmx-exporter-{version}", HERE / "exporter.pom.xml", f"-Dexporter.version={version}", f"-Dclient.version={VERSIONS[version]}")
+        """Returns the series for each configuration file. `attributes` restricts them to these
+        attributes of each object name.
+        """
+        jars = maven_jars(
+            f"jmx-exporter-{version}",
+            HERE / "exporter.pom.xml",
+            f"-Dexporter.version={version}",
+            f"-Dclient.version={VERSIONS[version]}",
+        )
         copies = [shutil.copy(file, self.ctx.work_dir / f"{version}-{file.name}") for file in files]
         selection = self.ctx.work_dir / "attributes.json"
         selection.write_text(json.dumps(attributes))
-        self.ctx.sh(*java_command("-Xmx512m", "-cp", f"{jars}/*", str(HERE / "Scrape.java")), f"127.0.0.1:{self.port}", selection, *copies, timeout=600)
+        self.ctx.sh(
+            *java_command("-Xmx512m", "-cp", f"{jars}/*", str(HERE / "Scrape.java")),
+            f"127.0.0.1:{self.port}",
+            selection,
+            *copies,
+            timeout=600,
+        )
         return [series(Path(f"{copy}.txt").read_text()) for copy in copies]
 
 
@@ -63,5 +129,9 @@ def series(page):
     types, found = dict(re.findall(r"^# TYPE (\S+) (\w+)", page, re.MULTILINE)), {}
     for name, labels, value in re.findall(r"^([\w:]+)(\{.*\})? (\S+)$", page, re.MULTILINE):
         if not name.startswith(("jmx_", "ottla_", "process_")):
-            found[name, types.get(name), tuple(sorted(re.findall(r'(\w+)="((?:[^"\\]|\\.)*)"', labels)))] = float(value)
+            found[
+                name,
+                types.get(name),
+                tuple(sorted(re.findall(r'(\w+)="((?:[^"\\]|\\.)*)"', labels))),
+            ] = float(value)
     return found

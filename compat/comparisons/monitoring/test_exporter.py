@@ -1,4 +1,6 @@
-"""Ottla with a file of the JMX exporter serves the same series as Apache Kafka with the real exporter."""
+"""Ottla with a file of the JMX exporter serves the same series as Apache Kafka with the real
+exporter.
+"""
 
 import os
 import re
@@ -18,19 +20,32 @@ from compat.lib.ports import free_ports
 
 pytestmark = [pytest.mark.ottla, pytest.mark.slow, pytest.mark.timeout(1200)]
 
-# The values of these keys depend on the directory, on the threads, on retries, and on the requests between nodes.
-VARIABLE = re.compile(r"\b(logDirectory|version|client-id|networkProcessor)=[^,]+|request=\w+(?=,)|error=\w+")
+# The values of these keys depend on the directory, on the threads, on retries, and on the requests
+# between nodes.
+VARIABLE = re.compile(
+    r"\b(logDirectory|version|client-id|networkProcessor)=[^,]+|request=\w+(?=,)|error=\w+"
+)
 # Some rules make these values a part of the name. Kafka does not count the three requests.
-VARIABLE_IN_NAME = re.compile(r"logdirectory_.*|(adminclient|networkprocessor)_\d+|(?<=request_)(envelope|sasl\w+|metadata)$")
+VARIABLE_IN_NAME = re.compile(
+    r"logdirectory_.*|(adminclient|networkprocessor)_\d+|(?<=request_)(envelope|sasl\w+|metadata)$"
+)
 
 
 class Ottla:
     """A node that has only the -javaagent option of the exporter."""
 
     def __init__(self, ctx, version):
-        self.version, self.file, (self.port,) = version, ctx.work_dir / f"rules-{version}.yml", free_ports(1)
+        self.version, self.file, (self.port,) = (
+            version,
+            ctx.work_dir / f"rules-{version}.yml",
+            free_ports(1),
+        )
         self.file.touch()
-        self.node = start(ctx, "ottla", f"-javaagent:/missing/jmx_prometheus_javaagent-{version}.jar=127.0.0.1:{self.port}:{self.file}")
+        self.node = start(
+            ctx,
+            "ottla",
+            f"-javaagent:/missing/jmx_prometheus_javaagent-{version}.jar=127.0.0.1:{self.port}:{self.file}",
+        )
 
     def scrape(self, file):
         shutil.copy(file, self.file)
@@ -54,32 +69,62 @@ def ottla(suite, request):
 def attributes(found):
     """Returns the object names and attributes in the series of attributes.yml."""
     labels = (dict(labels) for _, _, labels in found)
-    return {(f"{of['domain']}:{of['properties']}".replace(", ", ",").replace('\\"', '"'), of["attribute"]) for of in labels}
+    return {
+        (
+            f"{of['domain']}:{of['properties']}".replace(", ", ",").replace('\\"', '"'),
+            of["attribute"],
+        )
+        for of in labels
+    }
 
 
 def compare(judge, ottla, files):
     listing = HERE / "rules/attributes.yml"
-    ours, theirs = attributes(ottla.scrape(listing)), attributes(judge.scrape(ottla.version, [listing])[0])
+    ours, theirs = (
+        attributes(ottla.scrape(listing)),
+        attributes(judge.scrape(ottla.version, [listing])[0]),
+    )
     assert len(ours & theirs) > 1500
-    masked = [{(VARIABLE.sub(r"\1", name), attribute) for name, attribute in side} for side in (ours, theirs)]
+    masked = [
+        {(VARIABLE.sub(r"\1", name), attribute) for name, attribute in side}
+        for side in (ours, theirs)
+    ]
     problems = {"unknown attributes": masked[0] - masked[1]}
     shared = defaultdict(list)
     for name, attribute in ours & theirs:
         shared[name].append(attribute)
-    for file, *pages in zip(files, judge.scrape(ottla.version, files), judge.scrape(ottla.version, files, shared), strict=True):
+    for file, *pages in zip(
+        files,
+        judge.scrape(ottla.version, files),
+        judge.scrape(ottla.version, files, shared),
+        strict=True,
+    ):
         served, complete, restricted = ottla.scrape(file), *pages
         if (ottla.version[0], file.stem) == ("0", "example-0.8"):
-            # The file gives one name two types. This version takes the first one in the order of a hash map.
-            served, complete, restricted = ({(name, None, labels): 0 for name, _, labels in found} for found in (served, complete, restricted))
+            # The file gives one name two types. This version takes the first one in the order of a
+            # hash map.
+            served, complete, restricted = (
+                {(name, None, labels): 0 for name, _, labels in found}
+                for found in (served, complete, restricted)
+            )
         assert len(restricted) > 50, file
-        print(f"{ottla.version} {file.name}: {len(served)} series, {len(restricted.keys() & served.keys())} of {len(restricted)} equal")
+        print(
+            f"{ottla.version} {file.name}: {len(served)} series,"
+            f" {len(restricted.keys() & served.keys())} of {len(restricted)} equal"
+        )
         problems[f"{file.name}: missing"] = restricted.keys() - served.keys()
         problems[f"{file.name}: unknown"] = shapes(served) - shapes(complete)
-    assert not any(problems.values()), "\n".join(f"{what}: {len(found)} {sorted(found, key=str)[:12]}" for what, found in problems.items() if found)
+    assert not any(problems.values()), "\n".join(
+        f"{what}: {len(found)} {sorted(found, key=str)[:12]}"
+        for what, found in problems.items()
+        if found
+    )
 
 
 def shapes(found):
-    return {(VARIABLE_IN_NAME.sub("", name), kind, tuple(dict(labels))) for name, kind, labels in found}
+    return {
+        (VARIABLE_IN_NAME.sub("", name), kind, tuple(dict(labels))) for name, kind, labels in found
+    }
 
 
 def test_own_rules(judge, ottla):
@@ -93,7 +138,11 @@ def test_public_rules(ctx, judge, ottla):
     for line in (HERE / "public_rules.txt").read_text().splitlines()[1:]:
         name, *location = line.split()
         local = os.environ.get("JMX_RULES_DIR")
-        url = Path(local, f"{name}.yml").resolve().as_uri() if local else "/".join(["https://raw.githubusercontent.com", *location])
+        url = (
+            Path(local, f"{name}.yml").resolve().as_uri()
+            if local
+            else "/".join(["https://raw.githubusercontent.com", *location])
+        )
         files.append(ctx.work_dir / f"{name}.yml")
         with urllib.request.urlopen(url) as response:
             files[-1].write_text(textwrap.dedent(response.read().decode().split(".yml: |\n")[-1]))
@@ -103,7 +152,9 @@ def test_public_rules(ctx, judge, ottla):
 def test_values(judge, ottla):
     """The values that depend only on the load are equal."""
     file = HERE / "rules/default-format.yml"
-    exact = re.compile(rf"(Leader|Partition|Topic|Broker|Controller)Count|NumGroups|NumOffsets|group_count|number_of_voters|MaxLag|(LogEndOffset|ConsumerLag|_Count.*MessagesIn).*{TOPIC}")
+    exact = re.compile(
+        rf"(Leader|Partition|Topic|Broker|Controller)Count|NumGroups|NumOffsets|group_count|number_of_voters|MaxLag|(LogEndOffset|ConsumerLag|_Count.*MessagesIn).*{TOPIC}"
+    )
 
     def is_equal():
         ours = {key: value for key, value in ottla.scrape(file).items() if exact.search(str(key))}
@@ -119,15 +170,33 @@ def test_follower_lag(ctx):
     ottla = Ottla(ctx, "1.0.1")
     node = ottla.node.restart({"replica.fetch.max.bytes": 1})
     command = partial(ctx.sh, os.environ["OTTLA_BIN"], env={"OTTLA_BROKERS": node.bootstrap})
-    ctx.tool("kafka-topics", "--create", "--topic", "t", "--replica-assignment", 2, "--config", "follower.replication.throttled.replicas=*", broker=node)
+    ctx.tool(
+        "kafka-topics",
+        "--create",
+        "--topic",
+        "t",
+        "--replica-assignment",
+        2,
+        "--config",
+        "follower.replication.throttled.replicas=*",
+        broker=node,
+    )
     ctx.produce("t", ["v" * 50_000] * 100, broker=node)
     plan = ctx.work_dir / "plan.json"
-    plan.write_text('{"version": 1, "partitions": [{"topic": "t", "partition": 0, "replicas": [2, 1]}]}')
+    plan.write_text(
+        '{"version": 1, "partitions": [{"topic": "t", "partition": 0, "replicas": [2, 1]}]}'
+    )
     command("config", "set", "broker/1", "follower.replication.throttled.rate=10000")
-    ctx.tool("kafka-reassign-partitions", "--execute", "--reassignment-json-file", plan, broker=node)
+    ctx.tool(
+        "kafka-reassign-partitions", "--execute", "--reassignment-json-file", plan, broker=node
+    )
 
     def lag():
-        return next(value for key, value in ottla.scrape(HERE / "rules/default-format.yml").items() if ("name", "MaxLag") in key[2])
+        return next(
+            value
+            for key, value in ottla.scrape(HERE / "rules/default-format.yml").items()
+            if ("name", "MaxLag") in key[2]
+        )
 
     eventually(lambda: 0 < lag() < 100, "the follower lags")
     command("config", "set", "broker/1", "follower.replication.throttled.rate=1000000000")

@@ -1,6 +1,8 @@
 """Memory and latency of the broker while thousands of connections attack it.
 
-docs/operating/request-limits.md lists the limits. $OVERLOAD_FACTOR multiplies the number of malformed requests and of short connections."""
+docs/operating/request-limits.md lists the limits. $OVERLOAD_FACTOR multiplies the number of
+malformed requests and of short connections.
+"""
 
 import os
 import random
@@ -41,7 +43,9 @@ API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 
 
 def _connect(port, number=0):
-    """Opens a connection. The source address depends on `number`, because one address has too few ports for all connections."""
+    """Opens a connection. The source address depends on `number`, because one address has too few
+    ports for all connections.
+    """
     return socket.create_connection(("127.0.0.1", port), 60, (f"127.0.0.{2 + number % 200}", 0))
 
 
@@ -68,7 +72,10 @@ def _malformed(dice):
     body = dice.randbytes(dice.randrange(200))
     kind = dice.randrange(4)
     if kind == 0:
-        return struct.pack(">i", dice.choice([-1, -(1 << 31), (1 << 31) - 1, ANNOUNCED_BYTES + 1])) + body
+        return (
+            struct.pack(">i", dice.choice([-1, -(1 << 31), (1 << 31) - 1, ANNOUNCED_BYTES + 1]))
+            + body
+        )
     if kind > 1:
         body = struct.pack(">hhih", dice.randrange(93), dice.randrange(14), 1, -1) + body
     return struct.pack(">i", len(body)) + body
@@ -87,8 +94,9 @@ def _send_malformed(port, count):
 
 
 def _send_incomplete(port, count):
-    """Announces large requests and sends 1 KiB of each, half of them after a complete request. Waits until the broker has closed all
-    connections."""
+    """Announces large requests and sends 1 KiB of each, half of them after a complete request.
+    Waits until the broker has closed all connections.
+    """
     sockets = [_connect(port, number) for number in range(count)]
     for number, sock in enumerate(sockets):
         complete = API_VERSIONS if number % 2 else b""
@@ -98,12 +106,14 @@ def _send_incomplete(port, count):
 
 def _open_idle(port, count, tls=None):
     """Opens connections that send one request each. Returns them when the broker has answered."""
+
     def open_one(number):
         sock = _connect(port, number)
         sock = tls.wrap_socket(sock) if tls else sock
         sock.sendall(API_VERSIONS)
         assert sock.recv(1 << 16), "the broker closed an idle connection"
         return sock
+
     with ThreadPoolExecutor(THREADS) as pool:
         return [*pool.map(open_one, range(count))]
 
@@ -118,11 +128,15 @@ def _tls_canary(ctx):
     """Returns a canary, and the port of the TLS listener of its broker."""
     (port,) = free_ports(1)
     broker = ctx.new_broker(start=False)
-    broker.start({
-        "listeners": f"PLAINTEXT://{broker.bootstrap},SSL://127.0.0.1:{port},CONTROLLER://{broker.controller}",
-        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT",
-        "ssl.keystore.type": "PKCS12", "ssl.keystore.location": KEY_STORE, "ssl.keystore.password": "secret",
-    })
+    broker.start(
+        {
+            "listeners": f"PLAINTEXT://{broker.bootstrap},SSL://127.0.0.1:{port},CONTROLLER://{broker.controller}",
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT",
+            "ssl.keystore.type": "PKCS12",
+            "ssl.keystore.location": KEY_STORE,
+            "ssl.keystore.password": "secret",
+        }
+    )
     return Canary(ctx, broker), port
 
 
@@ -137,7 +151,11 @@ def _raise_open_files():
 def test_malformed_requests(ctx):
     """Malformed requests on many connections do not harm the broker."""
     canary = Canary(ctx)
-    canary.attack(f"{MALFORMED:,} malformed requests", lambda: _send_malformed(canary.broker.port, MALFORMED), growth_max_mb=16)
+    canary.attack(
+        f"{MALFORMED:,} malformed requests",
+        lambda: _send_malformed(canary.broker.port, MALFORMED),
+        growth_max_mb=16,
+    )
 
 
 @pytest.mark.timeout(900)
@@ -147,7 +165,11 @@ def test_incomplete_requests(ctx):
     broker = ctx.new_broker(start=False)
     broker.start({"connections.max.idle.ms": 30_000})
     canary = Canary(ctx, broker)
-    canary.attack(f"{INCOMPLETE:,} incomplete requests", lambda: _send_incomplete(canary.broker.port, INCOMPLETE), growth_max_mb=40)
+    canary.attack(
+        f"{INCOMPLETE:,} incomplete requests",
+        lambda: _send_incomplete(canary.broker.port, INCOMPLETE),
+        growth_max_mb=40,
+    )
 
 
 @pytest.mark.timeout(900)
@@ -155,8 +177,16 @@ def test_idle_connections(ctx):
     """Idle connections take little memory."""
     count = min(IDLE, _raise_open_files() // OPEN_FILES_PART - CONNECTIONS)
     canary, tls_port = _tls_canary(ctx)
-    canary.attack(f"{IDLE_TLS:,} idle TLS connections", lambda: _open_idle(tls_port, IDLE_TLS, _tls()), growth_max_mb=IDLE_TLS * IDLE_TLS_KIB / 1024)
-    canary.attack(f"{count:,} idle connections", lambda: _open_idle(canary.broker.port, count), growth_max_mb=count * IDLE_KIB / 1024)
+    canary.attack(
+        f"{IDLE_TLS:,} idle TLS connections",
+        lambda: _open_idle(tls_port, IDLE_TLS, _tls()),
+        growth_max_mb=IDLE_TLS * IDLE_TLS_KIB / 1024,
+    )
+    canary.attack(
+        f"{count:,} idle connections",
+        lambda: _open_idle(canary.broker.port, count),
+        growth_max_mb=count * IDLE_KIB / 1024,
+    )
 
 
 @pytest.mark.timeout(900 * FACTOR)
@@ -177,7 +207,10 @@ def test_short_connections(ctx):
             unfinished[-1].sendall(hello)
         for number in _paced(SHORT):
             _connect(canary.broker.port, number).close()
-    canary.attack(f"{SHORT:,} short connections and {HANDSHAKES:,} unfinished TLS handshakes", attack)
+
+    canary.attack(
+        f"{SHORT:,} short connections and {HANDSHAKES:,} unfinished TLS handshakes", attack
+    )
 
 
 def test_exhausted_file_descriptors(ctx):
@@ -185,9 +218,14 @@ def test_exhausted_file_descriptors(ctx):
     seconds, part_of_core = 3, 0.2
     broker = ctx.new_broker()
     soft, hard = resource.prlimit(broker.pid, resource.RLIMIT_NOFILE)
-    resource.prlimit(broker.pid, resource.RLIMIT_NOFILE, (len(os.listdir(f"/proc/{broker.pid}/fd")) + 20, hard))
+    resource.prlimit(
+        broker.pid, resource.RLIMIT_NOFILE, (len(os.listdir(f"/proc/{broker.pid}/fd")) + 20, hard)
+    )
     sockets = [_connect(broker.port, number) for number in range(CONNECTIONS)]
-    eventually(lambda: "failed to accept connection" in broker.log_text(), "the broker has no free file descriptor")
+    eventually(
+        lambda: "failed to accept connection" in broker.log_text(),
+        "the broker has no free file descriptor",
+    )
     before_s = broker_cpu_s(broker)
     time.sleep(seconds)
     used_s = broker_cpu_s(broker) - before_s
@@ -210,5 +248,11 @@ def test_decompression_bombs(ctx):
     for bomb in (make() for make in BOMBS):
         memory = Memory(canary.broker.pid)
         _send_bomb(canary, bomb)
-        print(f"{bomb.codec}: {len(bomb.batch) >> 10:,} KiB with {bomb.megabytes:,} MiB of records take {memory.growth_mb():.1f} MB", flush=True)
-        assert memory.growth_mb() < bomb.growth_max_mb, f"{bomb.codec}: {memory.growth_mb():.1f} MB, more than {bomb.growth_max_mb} MB"
+        print(
+            f"{bomb.codec}: {len(bomb.batch) >> 10:,} KiB with {bomb.megabytes:,} MiB of records"
+            f" take {memory.growth_mb():.1f} MB",
+            flush=True,
+        )
+        assert memory.growth_mb() < bomb.growth_max_mb, (
+            f"{bomb.codec}: {memory.growth_mb():.1f} MB, more than {bomb.growth_max_mb} MB"
+        )

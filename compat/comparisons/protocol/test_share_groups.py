@@ -1,5 +1,6 @@
-"""Share groups (KIP-932) with scripted members and partition leaders. Responses, records and the output of the console tools equal
-those of Apache Kafka."""
+"""Share groups (KIP-932) with scripted members and partition leaders. Responses, records and the
+output of the console tools equal those of Apache Kafka.
+"""
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023
 
@@ -15,9 +16,14 @@ from compat.lib.jvm import own_tools
 pytestmark = pytest.mark.timeout(900)
 
 OPTIONS = {
-    "group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1,
-    "group.share.assignment.interval.ms": 0, "group.share.session.timeout.ms": 600_000, "group.share.max.session.timeout.ms": 600_000,
-    # By default, Apache Kafka may put the records of two operations into one batch, and `records` would sort them together.
+    "group.initial.rebalance.delay.ms": 0,
+    "offsets.topic.num.partitions": 1,
+    "share.coordinator.state.topic.num.partitions": 1,
+    "group.share.assignment.interval.ms": 0,
+    "group.share.session.timeout.ms": 600_000,
+    "group.share.max.session.timeout.ms": 600_000,
+    # By default, Apache Kafka may put the records of two operations into one batch, and `records`
+    # would sort them together.
     "group.coordinator.append.linger.ms": 0,
 }
 
@@ -29,27 +35,49 @@ class Members:
         self.pair = pair
 
     def join(self, member, *topics, note="", group="app", **says):
-        self.beat(member, f"{member} joins {note}", group=group, **{"SubscribedTopicNames": list(topics or ["in"]), **says})
+        self.beat(
+            member,
+            f"{member} joins {note}",
+            group=group,
+            **{"SubscribedTopicNames": list(topics or ["in"]), **says},
+        )
 
     def beat(self, member, note="", epoch=0, group="app", **says):
-        self.pair.ask("ShareGroupHeartbeat", {"GroupId": group, "MemberId": member, "MemberEpoch": epoch, **says}, note=note)
+        self.pair.ask(
+            "ShareGroupHeartbeat",
+            {"GroupId": group, "MemberId": member, "MemberEpoch": epoch, **says},
+            note=note,
+        )
 
     def describe(self, note, *groups):
-        self.pair.ask("ShareGroupDescribe", {"GroupIds": list(groups or ["app"]), "IncludeAuthorizedOperations": True}, note=note)
+        self.pair.ask(
+            "ShareGroupDescribe",
+            {"GroupIds": list(groups or ["app"]), "IncludeAuthorizedOperations": True},
+            note=note,
+        )
 
     def ready(self, member, epoch, group="app"):
-        """Sends heartbeats until the states of the group's partitions are initialized and the member has received them in the next
-        epoch."""
+        """Sends heartbeats until the states of the group's partitions are initialized and the
+        member has received them in the next epoch.
+        """
         for side in (0, 1):
+
             def is_given():
                 message = {"GroupId": group, "MemberId": member, "MemberEpoch": epoch}
-                return self.pair.settled(side, "ShareGroupHeartbeat", 1, message)["MemberEpoch"] > epoch
+                return (
+                    self.pair.settled(side, "ShareGroupHeartbeat", 1, message)["MemberEpoch"]
+                    > epoch
+                )
+
             eventually(is_given, f"partitions of {member} on broker {side}")
         self.describe("ready", group)
 
 
 def scene(ctx, partitions=2, **options):
-    brokers = [ctx.new_broker({**OPTIONS, **options}, kind="kafka", name="kafka"), ctx.new_broker({**OPTIONS, **options}, name="tested")]
+    brokers = [
+        ctx.new_broker({**OPTIONS, **options}, kind="kafka", name="kafka"),
+        ctx.new_broker({**OPTIONS, **options}, name="tested"),
+    ]
     # Which partitions a member gives up depends on the topic id, so only their number is compared.
     pair = Pair([broker.bootstrap for broker in brokers], counted=("Partitions",))
     pair.create("in", partitions)
@@ -69,7 +97,9 @@ def test_answers(ctx):
         members.beat("a", f"in epoch {epoch}", epoch=epoch)
     members.beat("b", "takes the rest", epoch=4)
     members.beat("x", "unknown", epoch=4)
-    members.beat("b", "reads something else", epoch=4, SubscribedTopicNames=["other"], RackId="rack")
+    members.beat(
+        "b", "reads something else", epoch=4, SubscribedTopicNames=["other"], RackId="rack"
+    )
     members.describe("two members")
     others(pair)
     offsets(pair, "live")
@@ -86,13 +116,22 @@ def test_answers(ctx):
     members.describe("without share.version")
     offsets(pair, "without share.version")
     # Missing error messages are accepted, because clients then use their own.
-    pair.differences = [found for found in pair.differences if not found.endswith(".ErrorMessage is None, with Apache Kafka words")]
+    pair.differences = [
+        found
+        for found in pair.differences
+        if not found.endswith(".ErrorMessage is None, with Apache Kafka words")
+    ]
     pair.expect_no_differences()
 
 
 def refused(members):
     """Invalid requests for a group that does not exist."""
-    for wrong in ({"RackId": ""}, {"SubscribedTopicNames": None}, {"SubscribedTopicNames": []}, {"MemberEpoch": -2}):
+    for wrong in (
+        {"RackId": ""},
+        {"SubscribedTopicNames": None},
+        {"SubscribedTopicNames": []},
+        {"MemberEpoch": -2},
+    ):
         members.join("a", note=str(wrong)[:60], group="wrong", **wrong)
     members.join("", note="nameless", group="wrong")
     members.join("a" * 37, note="with a long name", group="wrong")
@@ -106,35 +145,96 @@ def others(pair):
     """Sends requests of other APIs for such a group."""
     pair.ask("DescribeGroups", {"Groups": ["app"]})
     pair.ask("ConsumerGroupDescribe", {"GroupIds": ["app"], "IncludeAuthorizedOperations": True})
-    for filters in ({}, {"TypesFilter": ["share"]}, {"TypesFilter": ["classic"]}, {"StatesFilter": ["Stable"]}, {"StatesFilter": ["empty"]}):
+    for filters in (
+        {},
+        {"TypesFilter": ["share"]},
+        {"TypesFilter": ["classic"]},
+        {"StatesFilter": ["Stable"]},
+        {"StatesFilter": ["empty"]},
+    ):
         pair.ask("ListGroups", filters, [5], str(filters))
     pair.ask("DeleteGroups", {"GroupsNames": ["app"]})
-    pair.ask("OffsetDelete", {"GroupId": "app", "Topics": [{"Name": "in", "Partitions": [{"PartitionIndex": 0}]}]})
+    pair.ask(
+        "OffsetDelete",
+        {"GroupId": "app", "Topics": [{"Name": "in", "Partitions": [{"PartitionIndex": 0}]}]},
+    )
     pair.ask("LeaveGroup", {"GroupId": "app", "Members": [{"MemberId": "a"}]}, [5])
     commit = [{"PartitionIndex": 0, "CommittedOffset": 5, "CommittedMetadata": ""}]
     of_member = {"GroupId": "app", "MemberId": "a", "GenerationIdOrMemberEpoch": 4}
-    pair.ask("OffsetCommit", {**of_member, "Topics": [{"Name": "in", "Partitions": commit}]}, [8, 9])
-    pair.ask("OffsetFetch", {"Groups": [{"GroupId": "app", "MemberId": "a", "MemberEpoch": 4, "Topics": [{"Name": "in", "PartitionIndexes": [0]}]}]}, [9])
-    join = {"GroupId": "app", "SessionTimeoutMs": 10_000, "RebalanceTimeoutMs": 10_000, "MemberId": "", "ProtocolType": "consumer",
-            "Protocols": [{"Name": "range", "Metadata": b""}]}
+    pair.ask(
+        "OffsetCommit", {**of_member, "Topics": [{"Name": "in", "Partitions": commit}]}, [8, 9]
+    )
+    pair.ask(
+        "OffsetFetch",
+        {
+            "Groups": [
+                {
+                    "GroupId": "app",
+                    "MemberId": "a",
+                    "MemberEpoch": 4,
+                    "Topics": [{"Name": "in", "PartitionIndexes": [0]}],
+                }
+            ]
+        },
+        [9],
+    )
+    join = {
+        "GroupId": "app",
+        "SessionTimeoutMs": 10_000,
+        "RebalanceTimeoutMs": 10_000,
+        "MemberId": "",
+        "ProtocolType": "consumer",
+        "Protocols": [{"Name": "range", "Metadata": b""}],
+    }
     pair.ask("JoinGroup", join, [9])
-    joins = {"GroupId": "app", "MemberId": "c", "MemberEpoch": 0, "RebalanceTimeoutMs": 30_000, "SubscribedTopicNames": ["in"], "TopicPartitions": []}
+    joins = {
+        "GroupId": "app",
+        "MemberId": "c",
+        "MemberEpoch": 0,
+        "RebalanceTimeoutMs": 30_000,
+        "SubscribedTopicNames": ["in"],
+        "TopicPartitions": [],
+    }
     pair.ask("ConsumerGroupHeartbeat", joins, [1])
 
 
 def offsets(pair, note):
     """Describes and alters the offsets of the group."""
+
     def look(then):
-        for topics in (None, [], [{"TopicName": "in", "Partitions": [1, 0]}, {"TopicName": "nosuch", "Partitions": [0]}]):
-            pair.ask("DescribeShareGroupOffsets", {"Groups": [{"GroupId": "app", "Topics": topics}]}, note=f"{note}, {then}: {topics}")
+        for topics in (
+            None,
+            [],
+            [{"TopicName": "in", "Partitions": [1, 0]}, {"TopicName": "nosuch", "Partitions": [0]}],
+        ):
+            pair.ask(
+                "DescribeShareGroupOffsets",
+                {"Groups": [{"GroupId": "app", "Topics": topics}]},
+                note=f"{note}, {then}: {topics}",
+            )
+
     look("first")
-    elsewhere = [{"TopicName": "in", "Partitions": [{"PartitionIndex": 1, "StartOffset": 0}, {"PartitionIndex": 7, "StartOffset": 0}]},
-                 {"TopicName": "nosuch", "Partitions": [{"PartitionIndex": 0, "StartOffset": 0}]}]
+    elsewhere = [
+        {
+            "TopicName": "in",
+            "Partitions": [
+                {"PartitionIndex": 1, "StartOffset": 0},
+                {"PartitionIndex": 7, "StartOffset": 0},
+            ],
+        },
+        {"TopicName": "nosuch", "Partitions": [{"PartitionIndex": 0, "StartOffset": 0}]},
+    ]
     pair.ask("AlterShareGroupOffsets", {"GroupId": "app", "Topics": elsewhere}, note=note)
     look("altered")
-    pair.ask("DeleteShareGroupOffsets", {"GroupId": "app", "Topics": [{"TopicName": name} for name in ("in", "other", "nosuch")]}, note=note)
+    pair.ask(
+        "DeleteShareGroupOffsets",
+        {"GroupId": "app", "Topics": [{"TopicName": name} for name in ("in", "other", "nosuch")]},
+        note=note,
+    )
     look("forgotten")
-    pair.ask("AlterShareGroupOffsets", {"GroupId": "", "Topics": elsewhere}, note=f"{note}, nowhere")
+    pair.ask(
+        "AlterShareGroupOffsets", {"GroupId": "", "Topics": elsewhere}, note=f"{note}, nowhere"
+    )
     pair.ask("DeleteShareGroupOffsets", {"GroupId": "", "Topics": []}, note=f"{note}, nowhere")
 
 
@@ -143,16 +243,47 @@ def test_states(ctx):
     brokers, pair, _ = scene(ctx, **{"share.coordinator.snapshot.update.records.per.snapshot": 3})
 
     def ask(api, note="", versions=None, group="g", topic="in", **partition):
-        pair.ask(api, lambda ids: {"GroupId": group, "Topics": [{"TopicId": ids.get(topic, bytes(15) + b"\x11"), "Partitions": [partition]}]}, versions, note)
+        pair.ask(
+            api,
+            lambda ids: {
+                "GroupId": group,
+                "Topics": [
+                    {"TopicId": ids.get(topic, bytes(15) + b"\x11"), "Partitions": [partition]}
+                ],
+            },
+            versions,
+            note,
+        )
 
     def write(leader, state, start, *batches, done=0, **where):
-        told = [dict(zip(("FirstOffset", "LastOffset", "DeliveryState", "DeliveryCount"), batch, strict=False)) for batch in batches]
-        ask("WriteShareGroupState", f"{leader} {state} {start} {batches}", [1], Partition=0, StateEpoch=state, LeaderEpoch=leader, StartOffset=start,
-            DeliveryCompleteCount=done, StateBatches=told, **where)
+        told = [
+            dict(
+                zip(
+                    ("FirstOffset", "LastOffset", "DeliveryState", "DeliveryCount"),
+                    batch,
+                    strict=False,
+                )
+            )
+            for batch in batches
+        ]
+        ask(
+            "WriteShareGroupState",
+            f"{leader} {state} {start} {batches}",
+            [1],
+            Partition=0,
+            StateEpoch=state,
+            LeaderEpoch=leader,
+            StartOffset=start,
+            DeliveryCompleteCount=done,
+            StateBatches=told,
+            **where,
+        )
 
     for side in (0, 1):
         topic_id = urlsafe_b64encode(pair.ids[side]["in"]).decode().rstrip("=")
-        pair.settled(side, "FindCoordinator", 6, {"CoordinatorKeys": [f"g:{topic_id}:0"], "KeyType": 2})
+        pair.settled(
+            side, "FindCoordinator", 6, {"CoordinatorKeys": [f"g:{topic_id}:0"], "KeyType": 2}
+        )
     ask("ReadShareGroupState", "unknown", Partition=0, LeaderEpoch=0)
     ask("ReadShareGroupStateSummary", "unknown", Partition=0, LeaderEpoch=0)
     ask("DeleteShareGroupState", "unknown", Partition=0)
@@ -172,7 +303,12 @@ def test_states(ctx):
     write(4, 2, 21, (22, 23, 2, 1), (24, 24, 3, 1), done=2)
     for start, done in ((21, 1), (19, 5)):
         write(4, 2, start, (19, 21, 0, 1), done=done)
-        ask("ReadShareGroupStateSummary", f"after a late write at {start}", Partition=0, LeaderEpoch=4)
+        ask(
+            "ReadShareGroupStateSummary",
+            f"after a late write at {start}",
+            Partition=0,
+            LeaderEpoch=4,
+        )
     write(-1, 2, 22)
     write(4, -1, 22)
     ask("ReadShareGroupState", "negative epoch", Partition=0, LeaderEpoch=-1)
@@ -186,11 +322,20 @@ def test_states(ctx):
         ask("ReadShareGroupStateSummary", str(wrong), **{"LeaderEpoch": 0, **wrong})
     ask("DeleteShareGroupState", Partition=0)
     ask("ReadShareGroupStateSummary", "deleted", Partition=0, LeaderEpoch=3)
-    for api in ("InitializeShareGroupState", "ReadShareGroupState", "WriteShareGroupState", "DeleteShareGroupState", "ReadShareGroupStateSummary"):
+    for api in (
+        "InitializeShareGroupState",
+        "ReadShareGroupState",
+        "WriteShareGroupState",
+        "DeleteShareGroupState",
+        "ReadShareGroupStateSummary",
+    ):
         pair.ask(api, {"GroupId": "g", "Topics": []}, note="of nothing")
     for broker in brokers:
         broker.stop()
-    kafka, tested = (records(ctx, broker, "__share_group_state", "--share-group-state-decoder") for broker in brokers)
+    kafka, tested = (
+        records(ctx, broker, "__share_group_state", "--share-group-state-decoder")
+        for broker in brokers
+    )
     assert len(kafka) >= 8, "states were written"
     assert tested == kafka, "records of the states"
     pair.expect_no_differences()
@@ -211,29 +356,54 @@ def test_tools(ctx):
     compare(ctx, brokers, EMPTY)
     for broker in brokers:
         broker.stop()
-    kafka, tested = (records(ctx, broker, "__consumer_offsets", "--offsets-decoder") for broker in brokers)
+    kafka, tested = (
+        records(ctx, broker, "__consumer_offsets", "--offsets-decoder") for broker in brokers
+    )
     assert len(kafka) > 20, "the groups have written something"
     # A reset of offsets writes a new group epoch in Apache Kafka only after 4.4.0 (KAFKA-20910).
-    new_epochs = [record for record in tested if record.startswith(' {"type":"11"') and record not in kafka]
+    new_epochs = [
+        record for record in tested if record.startswith(' {"type":"11"') and record not in kafka
+    ]
     assert len(new_epochs) == (0 if ctx.peer else 2), f"epochs of the resets: {new_epochs}"
-    assert [record for record in tested if record not in new_epochs] == kafka, "records of the groups"
+    assert [record for record in tested if record not in new_epochs] == kafka, (
+        "records of the groups"
+    )
     pair.expect_no_differences()
 
 
 LIVE = [
-    "kafka-groups --list", "kafka-groups --list --share", "kafka-share-groups --list", "kafka-share-groups --list --state", "kafka-share-groups --list --state Stable",
-    "kafka-share-groups --list --state Empty", "kafka-share-groups --describe --group app", "kafka-share-groups --describe --group app --verbose",
-    "kafka-share-groups --describe --group app --members", "kafka-share-groups --describe --group app --members --verbose",
-    "kafka-share-groups --describe --group app --state", "kafka-share-groups --describe --group app --state --verbose",
-    "kafka-share-groups --describe --all-groups --offsets", "kafka-share-groups --describe --group nosuch", "kafka-share-groups --delete --group app",
-    "kafka-share-groups --reset-offsets --group app --topic in --to-earliest --execute", "kafka-share-groups --delete-offsets --group app --topic in",
+    "kafka-groups --list",
+    "kafka-groups --list --share",
+    "kafka-share-groups --list",
+    "kafka-share-groups --list --state",
+    "kafka-share-groups --list --state Stable",
+    "kafka-share-groups --list --state Empty",
+    "kafka-share-groups --describe --group app",
+    "kafka-share-groups --describe --group app --verbose",
+    "kafka-share-groups --describe --group app --members",
+    "kafka-share-groups --describe --group app --members --verbose",
+    "kafka-share-groups --describe --group app --state",
+    "kafka-share-groups --describe --group app --state --verbose",
+    "kafka-share-groups --describe --all-groups --offsets",
+    "kafka-share-groups --describe --group nosuch",
+    "kafka-share-groups --delete --group app",
+    "kafka-share-groups --reset-offsets --group app --topic in --to-earliest --execute",
+    "kafka-share-groups --delete-offsets --group app --topic in",
 ]
 EMPTY = [
-    "kafka-share-groups --describe --group app", "kafka-share-groups --describe --group app --members", "kafka-share-groups --describe --group app --state",
-    "kafka-share-groups --reset-offsets --group app --all-topics --to-earliest --dry-run", "kafka-share-groups --reset-offsets --group app --all-topics --to-earliest --execute",
-    "kafka-share-groups --describe --group app --offsets", "kafka-share-groups --reset-offsets --group app --topic in:0 --to-latest --execute",
-    "kafka-share-groups --describe --group app --offsets", "kafka-share-groups --delete-offsets --group app --topic in", "kafka-share-groups --describe --group app",
-    "kafka-share-groups --delete --group app", "kafka-share-groups --delete --group app", "kafka-share-groups --list",
+    "kafka-share-groups --describe --group app",
+    "kafka-share-groups --describe --group app --members",
+    "kafka-share-groups --describe --group app --state",
+    "kafka-share-groups --reset-offsets --group app --all-topics --to-earliest --dry-run",
+    "kafka-share-groups --reset-offsets --group app --all-topics --to-earliest --execute",
+    "kafka-share-groups --describe --group app --offsets",
+    "kafka-share-groups --reset-offsets --group app --topic in:0 --to-latest --execute",
+    "kafka-share-groups --describe --group app --offsets",
+    "kafka-share-groups --delete-offsets --group app --topic in",
+    "kafka-share-groups --describe --group app",
+    "kafka-share-groups --delete --group app",
+    "kafka-share-groups --delete --group app",
+    "kafka-share-groups --list",
     "kafka-topics --list",
 ]
 
@@ -242,14 +412,23 @@ def compare(ctx, brokers, commands):
     for command in commands:
         name, *args = command.split()
         # Ottla's tools are compared with the originals.
-        kafka, tested = (said(ctx.tool(name, *args, broker=broker, rc=None, original=broker is brokers[0]), broker) for broker in brokers)
+        kafka, tested = (
+            said(
+                ctx.tool(name, *args, broker=broker, rc=None, original=broker is brokers[0]), broker
+            )
+            for broker in brokers
+        )
         expect_eq(tested, kafka, command)
 
 
 def said(result, broker):
     """Returns sorted lines with single spaces, because order and widths depend on a hash map."""
     text = (result.out if own_tools() else result.all).replace(broker.bootstrap, "BROKER")
-    return result.rc, sorted(" ".join(line.split()) for line in text.splitlines() if line.strip() and not line.startswith("\tat "))
+    return result.rc, sorted(
+        " ".join(line.split())
+        for line in text.splitlines()
+        if line.strip() and not line.startswith("\tat ")
+    )
 
 
 def records(ctx, broker, topic, decoder):
@@ -262,5 +441,11 @@ def records(ctx, broker, topic, decoder):
             found += sorted(batch)
             batch = []
         elif "payload:" in line:
-            batch.append(re.sub(r'("(?:\w+Timestamp|topicId|metadataHash)":)("[^"]*"|-?\d+)', r"\1OWN", line.partition("key:")[2]))
+            batch.append(
+                re.sub(
+                    r'("(?:\w+Timestamp|topicId|metadataHash)":)("[^"]*"|-?\d+)',
+                    r"\1OWN",
+                    line.partition("key:")[2],
+                )
+            )
     return found + sorted(batch)

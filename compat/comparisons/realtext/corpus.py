@@ -1,8 +1,10 @@
-"""The real text: at least 200 MB of source code that every machine with the suite has, in five shares of whole lines.
+"""The real text: at least 200 MB of source code that every machine with the suite has, in five
+shares of whole lines.
 
-It comes from the source jars of Apache Kafka and what Kafka depends on (by Maven, with the same poms as the jars), from Go's
-and from Python's standard library. The list is sorted and files of the same content are taken once, so one machine always makes
-the same text. Each share is written once to compat/target/realtext/, beside its sha256.
+It comes from the source jars of Apache Kafka and what Kafka depends on (by Maven, with the same
+poms as the jars), from Go's and from Python's standard library. The list is sorted and files of the
+same content are taken once, so one machine always makes the same text. Each share is written once
+to compat/target/realtext/, beside its sha256.
 """
 
 import hashlib
@@ -20,14 +22,31 @@ SHARES = 5
 SHARE_BYTES = 40_500_000
 # Below the smallest default limit for a record (1 MB).
 LINE_BYTES_MAX = 500_000
-SUFFIXES = (".java", ".scala", ".go", ".py", ".s", ".c", ".h", ".md", ".txt", ".json", ".xml", ".properties", ".html", ".js", ".css")
+SUFFIXES = (
+    ".java",
+    ".scala",
+    ".go",
+    ".py",
+    ".s",
+    ".c",
+    ".h",
+    ".md",
+    ".txt",
+    ".json",
+    ".xml",
+    ".properties",
+    ".html",
+    ".js",
+    ".css",
+)
 CORPUS = TARGET / "realtext"
 
 
 def shares():
     """The shares as {"path", "bytes", "sha256", "lines", ...}, made when they are not there yet.
 
-    "filled_sha256" and "filled_lines" are of the share without its empty lines, which kcat does not send.
+    "filled_sha256" and "filled_lines" are of the share without its empty lines, which kcat does not
+    send.
     """
     with locked("corpus"):
         return _shares()
@@ -53,7 +72,10 @@ def write_share(path, texts):
         while size < SHARE_BYTES:
             text = texts.next()
             if text is None:
-                raise AssertionError(f"only {size} of {SHARE_BYTES} bytes are left for {path.name}: the machine has too few of the sources named in corpus.py")
+                raise AssertionError(
+                    f"only {size} of {SHARE_BYTES} bytes are left for {path.name}: the machine has"
+                    " too few of the sources named in corpus.py"
+                )
             out.write(text)
             digest.update(text)
             size += len(text)
@@ -61,8 +83,14 @@ def write_share(path, texts):
             filled = b"".join(line for line in io.BytesIO(text) if line != b"\n")
             filled_digest.update(filled)
             filled_lines += filled.count(b"\n")
-    return {"path": path, "bytes": size, "sha256": digest.hexdigest(), "lines": lines,
-            "filled_sha256": filled_digest.hexdigest(), "filled_lines": filled_lines}
+    return {
+        "path": path,
+        "bytes": size,
+        "sha256": digest.hexdigest(),
+        "lines": lines,
+        "filled_sha256": filled_digest.hexdigest(),
+        "filled_lines": filled_lines,
+    }
 
 
 class Texts:
@@ -83,7 +111,9 @@ class Texts:
 
 
 def as_lines(raw):
-    """Returns the text, or None for binary content. Line endings are unified, because console producers end a line at CR, LF and CR LF."""
+    """Returns the text, or None for binary content. Line endings are unified, because console
+    producers end a line at CR, LF and CR LF.
+    """
     try:
         raw.decode("utf-8")
     except UnicodeDecodeError:
@@ -96,7 +126,11 @@ def as_lines(raw):
 
 def all_files():
     # Take files from the libraries in turn, so that each part of the text contains some of each.
-    sources = [jar_files(), folder_files(go_root() / "src"), folder_files(Path(sysconfig.get_path("stdlib")))]
+    sources = [
+        jar_files(),
+        folder_files(go_root() / "src"),
+        folder_files(Path(sysconfig.get_path("stdlib"))),
+    ]
     while sources:
         for source in list(sources):
             for _ in range(100):
@@ -121,16 +155,27 @@ def source_jars():
         part = TARGET / "source-jars.part"
         # Source jars are optional, and those of a new release may be missing.
         for pom in (LIB / "kafka-home.pom.xml", COMPARISONS / "tools" / "kafka-4.3.pom.xml"):
-            copy_dependencies(pom, part, "-Dclassifier=sources", "-Dmdep.failOnMissingClassifierArtifact=false")
+            copy_dependencies(
+                pom, part, "-Dclassifier=sources", "-Dmdep.failOnMissingClassifierArtifact=false"
+            )
         part.rename(folder)
     return folder
 
 
 def folder_files(folder):
     for path in sorted(folder.rglob("*")):
-        if path.name.endswith(SUFFIXES) and "site-packages" not in path.parts and path.is_file() and not path.is_symlink():
+        if (
+            path.name.endswith(SUFFIXES)
+            and "site-packages" not in path.parts
+            and path.is_file()
+            and not path.is_symlink()
+        ):
             yield path.read_bytes()
 
 
 def go_root():
-    return Path(subprocess.run(["go", "env", "GOROOT"], check=True, capture_output=True, text=True).stdout.strip())
+    return Path(
+        subprocess.run(
+            ["go", "env", "GOROOT"], check=True, capture_output=True, text=True
+        ).stdout.strip()
+    )

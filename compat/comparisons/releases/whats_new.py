@@ -1,5 +1,6 @@
-"""Prints what a release of Apache Kafka changes in comparison with the reference release, which Ottla implements: APIs, fields, records,
-error codes, configuration keys and features. Changes of behaviour are not visible here; `compat/run` finds those.
+"""Prints what a release of Apache Kafka changes in comparison with the reference release, which
+Ottla implements: APIs, fields, records, error codes, configuration keys and features. Changes of
+behaviour are not visible here; `compat/run` finds those.
 
 Needs Maven and a JDK. The jars are stored in compat/target/releases/.
 """
@@ -20,17 +21,31 @@ POM = """<project><modelVersion>4.0.0</modelVersion><groupId>ottla.compat</group
 <dependencies><dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>{}</version></dependency></dependencies>
 </project>
 """
-SECTIONS = ("APIs", "Fields of requests and responses", "Error codes", "Features", "Records", "Configuration")
+SECTIONS = (
+    "APIs",
+    "Fields of requests and responses",
+    "Error codes",
+    "Features",
+    "Records",
+    "Configuration",
+)
 APIS, FIELDS, ERRORS, FEATURES, RECORDS, CONFIGURATION = SECTIONS
-# Sections of the rows of Definitions.java, and the names of their columns. All other rows define configuration keys.
-ROWS = {"error": (ERRORS, ("name", "retry", "message")), "metadata.version": (FEATURES, ("name", "state", "metadata")),
-        "feature": (FEATURES, ("state", "default from", "requires")),
-        "topic-synonym": (CONFIGURATION, ("broker key",)), "group-synonym": (CONFIGURATION, ("broker key",))}
+# Sections of the rows of Definitions.java, and the names of their columns. All other rows define
+# configuration keys.
+ROWS = {
+    "error": (ERRORS, ("name", "retry", "message")),
+    "metadata.version": (FEATURES, ("name", "state", "metadata")),
+    "feature": (FEATURES, ("state", "default from", "requires")),
+    "topic-synonym": (CONFIGURATION, ("broker key",)),
+    "group-synonym": (CONFIGURATION, ("broker key",)),
+}
 KEY_ROW = (CONFIGURATION, ("type", "default", "valid", "importance", "internal", "update mode"))
 
 
 def reference():
-    return re.search(r"<kafka.version>(.+)</kafka.version>", (LIB / "kafka-home.pom.xml").read_text())[1]
+    return re.search(
+        r"<kafka.version>(.+)</kafka.version>", (LIB / "kafka-home.pom.xml").read_text()
+    )[1]
 
 
 def run(what, *command):
@@ -44,28 +59,47 @@ def run(what, *command):
 
 
 def fetch(version):
-    """Returns the directory with the jars of a broker of this release, and downloads them if it does not exist."""
+    """Returns the directory with the jars of a broker of this release, and downloads them if it
+    does not exist.
+    """
     home = TARGET / "releases" / version
     if not (home / "libs").exists():
         home.mkdir(parents=True, exist_ok=True)
         (home / "pom.xml").write_text(POM.format(version))
-        run(f"download Apache Kafka {version}", "mvn", "-q", "-B", "-f", home / "pom.xml", "dependency:copy-dependencies",
-            f"-DoutputDirectory={home}/libs.part", "-DincludeScope=runtime")
+        run(
+            f"download Apache Kafka {version}",
+            "mvn",
+            "-q",
+            "-B",
+            "-f",
+            home / "pom.xml",
+            "dependency:copy-dependencies",
+            f"-DoutputDirectory={home}/libs.part",
+            "-DincludeScope=runtime",
+        )
         (home / "libs.part").rename(home / "libs")
     return home / "libs"
 
 
 class Release:
-    """The definitions of a release. `items` maps (section, name) to the attributes of an API, field, key and so on."""
+    """The definitions of a release. `items` maps (section, name) to the attributes of an API,
+    field, key and so on.
+    """
 
     def __init__(self, version):
         self.version, self.libs, self.items = version, fetch(version), {}
-        self.rows = run(f"list the definitions of Apache Kafka {version}", *describe_configs.JAVA, f"{self.libs}/*",
-                        Path(__file__).with_name("Definitions.java")).splitlines()
+        self.rows = run(
+            f"list the definitions of Apache Kafka {version}",
+            *describe_configs.JAVA,
+            f"{self.libs}/*",
+            Path(__file__).with_name("Definitions.java"),
+        ).splitlines()
         for row in self.rows:
             kind, name, *values = row.split("|")
             section, columns = ROWS.get(kind, KEY_ROW)
-            self.items[section, f"{kind} {name}"] = {column: value for column, value in zip(columns, values, strict=True) if value != "-"}
+            self.items[section, f"{kind} {name}"] = {
+                column: value for column, value in zip(columns, values, strict=True) if value != "-"
+            }
         for jar in sorted(self.libs.glob("kafka*.jar")):
             with zipfile.ZipFile(jar) as archive:
                 for name in archive.namelist():
@@ -85,9 +119,19 @@ class Release:
             self._add_fields(section, f"{path}.{field['name']}", field.get("fields", []))
 
     def write_testdata(self):
-        head = [f"# Every configuration key of Apache Kafka {self.version}, written by `compat/whats-new {self.version} --write`:",
-                "# scope|name|type|default (~ is null)|valid values (- is any)|importance|internal|update mode"]
-        keys = [row for row in self.rows if ROWS.get(row.split("|")[0], KEY_ROW)[0] == CONFIGURATION]
+        head = [
+            (
+                f"# Every configuration key of Apache Kafka {self.version}, written by"
+                f" `compat/whats-new {self.version} --write`:"
+            ),
+            (
+                "# scope|name|type|default (~ is null)|valid values (- is"
+                " any)|importance|internal|update mode"
+            ),
+        ]
+        keys = [
+            row for row in self.rows if ROWS.get(row.split("|")[0], KEY_ROW)[0] == CONFIGURATION
+        ]
         described = describe_configs.record(self.libs, TESTDATA / "kafka-describe.properties")
         for name, lines in (("kafka-configs.txt", head + keys), ("kafka-describe.txt", described)):
             (TESTDATA / name).write_text("".join(f"{line}\n" for line in lines))
@@ -97,8 +141,17 @@ class Release:
 def _attributes(definition):
     """Returns the attributes of a schema or field, without its documentation and its inner fields."""
     omitted = ("name", "about", "fields", "commonStructs", "entityType")
-    return {key: ",".join(value) if isinstance(value, list) else value if isinstance(value, str) else str(value).lower()
-            for key, value in definition.items() if key not in omitted}
+    return {
+        key: (
+            ",".join(value)
+            if isinstance(value, list)
+            else value
+            if isinstance(value, str)
+            else str(value).lower()
+        )
+        for key, value in definition.items()
+        if key not in omitted
+    }
 
 
 def changes(old, new, section):
@@ -109,12 +162,17 @@ def changes(old, new, section):
             continue
         before, after = old.items.get(key), new.items.get(key)
         if before is None:
-            yield f"+ {key[1]}: " + (", ".join(f"{name}={value}" for name, value in after.items()) or "(none)")
+            yield f"+ {key[1]}: " + (
+                ", ".join(f"{name}={value}" for name, value in after.items()) or "(none)"
+            )
         elif after is None:
             yield f"- {key[1]}"
         elif before != after:
             changed = [name for name in {**before, **after} if before.get(name) != after.get(name)]
-            yield f"~ {key[1]}: " + ", ".join(f"{name} {before.get(name, '(none)')} -> {after.get(name, '(none)')}" for name in changed)
+            yield f"~ {key[1]}: " + ", ".join(
+                f"{name} {before.get(name, '(none)')} -> {after.get(name, '(none)')}"
+                for name in changed
+            )
 
 
 def version(text):
@@ -124,16 +182,33 @@ def version(text):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="compat/whats-new", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="compat/whats-new",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("version", type=version, help="release on Maven Central")
-    parser.add_argument("--since", type=version, default=reference(), help="release to compare with (default: %(default)s)")
-    parser.add_argument("--write", action="store_true", help="also rewrite src/core/config/testdata for this release; starts a broker")
+    parser.add_argument(
+        "--since",
+        type=version,
+        default=reference(),
+        help="release to compare with (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--write",
+        action="store_true",
+        help="also rewrite src/core/config/testdata for this release; starts a broker",
+    )
     arguments = parser.parse_args()
     new = Release(arguments.version)
     old = new if arguments.since == arguments.version else Release(arguments.since)
     print(f"Apache Kafka {old.version} -> {new.version}: + added, ~ changed, - removed")
     for section in SECTIONS:
-        print(f"\n{section}", *(f"  {line}" for line in [*changes(old, new, section)] or ["no changes"]), sep="\n")
+        print(
+            f"\n{section}",
+            *(f"  {line}" for line in [*changes(old, new, section)] or ["no changes"]),
+            sep="\n",
+        )
     if arguments.write:
         new.write_testdata()
 

@@ -16,11 +16,16 @@ STEP_MS = 10
 # Partitions, cleanup policy and other configs of the most common internal topics.
 REPARTITION = f"{PARTITIONS} delete retention.ms=-1 segment.bytes=52428800"
 CHANGELOG = f"{PARTITIONS} compact"
-# Short enough to detect a killed instance soon. A session that expires on a busy machine makes the application repeat records.
+# Short enough to detect a killed instance soon. A session that expires on a busy machine makes the
+# application repeat records.
 SESSION_MS = 15_000
 CONFIG = {
-    "num.stream.threads": 2, "commit.interval.ms": 200, "poll.ms": 50,
-    "session.timeout.ms": SESSION_MS, "heartbeat.interval.ms": 300, "repartition.purge.interval.ms": 500,
+    "num.stream.threads": 2,
+    "commit.interval.ms": 200,
+    "poll.ms": 50,
+    "session.timeout.ms": SESSION_MS,
+    "heartbeat.interval.ms": 300,
+    "repartition.purge.interval.ms": 500,
 }
 
 
@@ -33,24 +38,36 @@ def current():
 
 
 def older():
-    """Returns the same application with an older Streams version, because applications are often older than their broker."""
-    return java_classes("streams-app-3.5", STREAMS / "java", maven_jars("kafka-3.5", STREAMS / "kafka-3.5.pom.xml"))
+    """Returns the same application with an older Streams version, because applications are often
+    older than their broker.
+    """
+    return java_classes(
+        "streams-app-3.5", STREAMS / "java", maven_jars("kafka-3.5", STREAMS / "kafka-3.5.pom.xml")
+    )
 
 
 class App(Beside):
-    """An instance of the application. Instances with the same prefix belong together. Each has a state directory that survives its
-    process."""
+    """An instance of the application. Instances with the same prefix belong together. Each has a
+    state directory that survives its process.
+    """
 
     def __init__(self, ctx, broker, prefix, instance="a", class_path=current, **config):
         self.state_dir = ctx.work_dir / f"state-{instance}"
         self.state_dir.mkdir(exist_ok=True)
         self.log = ctx.work_dir / f"app-{instance}-{len(ctx.processes)}.log"
         settings = [f"{key}={value}" for key, value in {**CONFIG, **config}.items()]
-        # RocksDB unpacks its native library into java.io.tmpdir, and a killed JVM does not delete it.
-        command = java_command("-Xmx256m", f"-Djava.io.tmpdir={ctx.tools.temporary}", "-cp", class_path(), "StreamsApp")
+        # RocksDB unpacks its native library into java.io.tmpdir, and a killed JVM does not delete
+        # it.
+        command = java_command(
+            "-Xmx256m", f"-Djava.io.tmpdir={ctx.tools.temporary}", "-cp", class_path(), "StreamsApp"
+        )
         with open(self.log, "wb") as log:
-            self.process = subprocess.Popen([*command, broker.bootstrap, prefix, prefix, self.state_dir, *settings],
-                                            stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT)
+            self.process = subprocess.Popen(
+                [*command, broker.bootstrap, prefix, prefix, self.state_dir, *settings],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+            )
         ctx.processes.append(self)
 
     def told(self, word):
@@ -75,15 +92,26 @@ class App(Beside):
     def reaches(self, what, condition, timeout_s=60):
         """Waits for the condition. Fails if the application ends."""
         try:
-            eventually(lambda: self.process.poll() is not None or condition(self), what, timeout_s, interval_s=0.05)
+            eventually(
+                lambda: self.process.poll() is not None or condition(self),
+                what,
+                timeout_s,
+                interval_s=0.05,
+            )
         except CheckFailed as failed:
             raise CheckFailed(f"{failed}\n{self}") from None
-        expect(self.process.poll() is None, f"the application ended with {self.process.returncode}\n{self}")
+        expect(
+            self.process.poll() is None,
+            f"the application ended with {self.process.returncode}\n{self}",
+        )
 
     def leave(self):
         """Stops the application cleanly. Fails if it has logged errors."""
         self.stop()
-        expect("\nclosed\n" in self.log.read_text(errors="replace"), f"the application did not close\n{self}")
+        expect(
+            "\nclosed\n" in self.log.read_text(errors="replace"),
+            f"the application did not close\n{self}",
+        )
         expect_eq(self.told("failed"), [], "failures")
 
     def __str__(self):
@@ -106,7 +134,9 @@ class Topics:
         return f"{self.prefix}-{name}"
 
     def call(self, command, *args, input=b"", timeout_s=120):
-        result = self.ctx.tools.call("topic-data", [command, self.broker.bootstrap, *args], input, timeout_s)
+        result = self.ctx.tools.call(
+            "topic-data", [command, self.broker.bootstrap, *args], input, timeout_s
+        )
         expect(result.rc == 0, f"{command} failed", result)
         return result
 
@@ -114,15 +144,26 @@ class Topics:
         self.call("create", *(f"{self.topic(name)}:{PARTITIONS}" for name in names))
 
     def put(self, rows):
-        """Writes rows of (topic, partition or None, time step, key, value). Without a partition, the key determines it."""
+        """Writes rows of (topic, partition or None, time step, key, value). Without a partition,
+        the key determines it.
+        """
         text = "".join(
             f"{self.topic(name)}\t{'' if spread is None else spread % PARTITIONS}\t{self.first_ms + step * STEP_MS}\t{key}\t{value}\n"
-            for name, spread, step, key, value in rows)
+            for name, spread, step, key, value in rows
+        )
         self.call("send", input=text.encode())
 
     def settled(self, timeout_s=120):
-        """Waits until the application has processed and committed all records, including its internal topics."""
-        self.call("settled", self.prefix, str(PATIENCE * timeout_s), *map(self.topic, self.sources), timeout_s=timeout_s + 30)
+        """Waits until the application has processed and committed all records, including its
+        internal topics.
+        """
+        self.call(
+            "settled",
+            self.prefix,
+            str(PATIENCE * timeout_s),
+            *map(self.topic, self.sources),
+            timeout_s=timeout_s + 30,
+        )
 
     def results(self, name):
         """Returns the values of each key in order."""
@@ -135,35 +176,73 @@ class Topics:
         """Partitions, cleanup policy and other configs of each internal topic of the application."""
         seen = {}
         text = self.ctx.tool("kafka-topics", "--describe", broker=self.broker).out
-        for name, count, configs in re.findall(rf"^Topic: {self.prefix}-(\S+)\s.*PartitionCount: (\d+)\s.*Configs: (\S*)$", text, re.MULTILINE):
+        for name, count, configs in re.findall(
+            rf"^Topic: {self.prefix}-(\S+)\s.*PartitionCount: (\d+)\s.*Configs: (\S*)$",
+            text,
+            re.MULTILINE,
+        ):
             if name.endswith(("-repartition", "-changelog", "-topic")):
                 settings = dict(re.findall(r"([a-z.]+)=(\S+?)(?=,[a-z.]+=|$)", configs))
-                expect_eq(settings.pop("message.timestamp.type"), "CreateTime", f"timestamps of {name}")
+                expect_eq(
+                    settings.pop("message.timestamp.type"), "CreateTime", f"timestamps of {name}"
+                )
                 settings.pop("min.insync.replicas")
-                seen[name] = " ".join([count, settings.pop("cleanup.policy"), *(f"{key}={value}" for key, value in sorted(settings.items()))])
+                seen[name] = " ".join(
+                    [
+                        count,
+                        settings.pop("cleanup.policy"),
+                        *(f"{key}={value}" for key, value in sorted(settings.items())),
+                    ]
+                )
         return seen
 
     def last(self, name):
         """Returns the last value of each key as a number, without deleted keys."""
-        return {key: int(values[-1]) for key, values in self.results(name).items() if values[-1] != "null"}
+        return {
+            key: int(values[-1])
+            for key, values in self.results(name).items()
+            if values[-1] != "null"
+        }
 
     def exact(self, times=1):
-        """Every count must be exact. Every join result occurs once, or at most once per restart of the application."""
+        """Every count must be exact. Every join result occurs once, or at most once per restart of
+        the application.
+        """
         for name, wanted in self.counts.items():
             expect_eq(difference(self.last(name), wanted), [], f"{name} (key, got, expected)")
         for name, wanted in self.joins.items():
-            expect_eq(difference(self.results(name), {key: [value] * times for key, value in wanted.items()}), [], f"{name} (key, got, expected)")
+            expect_eq(
+                difference(
+                    self.results(name), {key: [value] * times for key, value in wanted.items()}
+                ),
+                [],
+                f"{name} (key, got, expected)",
+            )
 
     def none_lost(self):
-        """At-least-once results: counts may be up to twice as high, and join results may be repeated."""
+        """At-least-once results: counts may be up to twice as high, and join results may be
+        repeated.
+        """
         for name, wanted in self.counts.items():
             got = self.last(name)
-            wrong = [(key, got.get(key), count) for key, count in wanted.items() if not count <= got.get(key, 0) <= 2 * count]
+            wrong = [
+                (key, got.get(key), count)
+                for key, count in wanted.items()
+                if not count <= got.get(key, 0) <= 2 * count
+            ]
             expect_eq(wrong[:20], [], f"{name} (key, got, expected)")
         for name, wanted in self.joins.items():
             got = {key: sorted(set(values)) for key, values in self.results(name).items()}
-            expect_eq(difference(got, {key: [value] for key, value in wanted.items()}), [], f"{name} (key, got, expected)")
+            expect_eq(
+                difference(got, {key: [value] for key, value in wanted.items()}),
+                [],
+                f"{name} (key, got, expected)",
+            )
 
 
 def difference(got, wanted):
-    return [(key, got.get(key), wanted.get(key)) for key in sorted(got.keys() | wanted.keys()) if got.get(key) != wanted.get(key)][:20]
+    return [
+        (key, got.get(key), wanted.get(key))
+        for key in sorted(got.keys() | wanted.keys())
+        if got.get(key) != wanted.get(key)
+    ][:20]

@@ -1,4 +1,6 @@
-"""Further features of Kafka Streams: static members, topic patterns, global, foreign-key and versioned tables."""
+"""Further features of Kafka Streams: static members, topic patterns, global, foreign-key and
+versioned tables.
+"""
 
 import pytest
 
@@ -8,12 +10,23 @@ BILLS = 3000
 CUSTOMERS = 200
 MORE = 3000
 GAP = 60  # Number of steps without a record that end a session.
-# A killed static member rejoins with the same id. Otherwise, its session timeout would be longer than the check.
-CONFIG = {"wide": "yes", "group.instance.id": "a", "session.timeout.ms": 600000, "topology.optimization": "all", "metadata.max.age.ms": 500}
-# The tables bills, customers and prices use their source topics as changelogs (topology.optimization).
+# A killed static member rejoins with the same id. Otherwise, its session timeout would be longer
+# than the check.
+CONFIG = {
+    "wide": "yes",
+    "group.instance.id": "a",
+    "session.timeout.ms": 600000,
+    "topology.optimization": "all",
+    "metadata.max.age.ms": 500,
+}
+# The tables bills, customers and prices use their source topics as changelogs
+# (topology.optimization).
 INTERNAL = {
     **dict.fromkeys(("priced-repartition", "values-repartition"), REPARTITION),
-    **dict.fromkeys(("foreign-subscription-registration-topic", "foreign-subscription-response-topic"), REPARTITION),
+    **dict.fromkeys(
+        ("foreign-subscription-registration-topic", "foreign-subscription-response-topic"),
+        REPARTITION,
+    ),
     "foreign-subscription-store-changelog": CHANGELOG,
     "spread-repartition": "3 delete retention.ms=-1 segment.bytes=52428800",
     "spread-changelog": "3 compact",
@@ -25,16 +38,29 @@ class Data(Topics):
     """Input and expected results for java/WideTopology.java."""
 
     def __init__(self, ctx, broker):
-        super().__init__(ctx, broker, ["bills", "customers", "prices", "names", "more-a"], ("spread", "sessions"), ("named", "foreign", "priced"))
+        super().__init__(
+            ctx,
+            broker,
+            ["bills", "customers", "prices", "names", "more-a"],
+            ("spread", "sessions"),
+            ("named", "foreign", "priced"),
+        )
 
     def send(self):
         rows = []
         for n in range(CUSTOMERS):
-            rows += [(table, None, -1, f"customer-{n}", f"{table}-{n}") for table in ("customers", "prices", "names")]
+            rows += [
+                (table, None, -1, f"customer-{n}", f"{table}-{n}")
+                for table in ("customers", "prices", "names")
+            ]
         for n in range(BILLS):
             customer = n * 7 % CUSTOMERS
             rows.append(("bills", None, n, f"order-{n}", f"customer-{customer}"))
-            for result, table in (("named", "names"), ("foreign", "customers"), ("priced", "prices")):
+            for result, table in (
+                ("named", "names"),
+                ("foreign", "customers"),
+                ("priced", "prices"),
+            ):
                 self.joins[result][f"order-{n}"] = f"{table}-{customer}"
         self.put(rows)
         self.send_more("more-a")

@@ -11,7 +11,8 @@ from compat.lib.harness import expect, expect_in
 
 pytestmark = [pytest.mark.ci, pytest.mark.ottla]
 
-# Commands with their exit code and a part of standard error. Their standard input is a plan that moves a partition to an unknown broker.
+# Commands with their exit code and a part of standard error. Their standard input is a plan that
+# moves a partition to an unknown broker.
 MISTAKES = [
     ("bench produce --topic {topic}x", 1, "topic {topic}x does not exist"),
     ("topic list -X bootstrap.server=example:9092", 0, "did you mean bootstrap.servers?"),
@@ -28,16 +29,43 @@ MISTAKES = [
 # Commands that change something, with the document that they print.
 CHANGES = [
     ("topic create {topic}-new --partitions 2", [{"topic": "{topic}-new", "created": True}]),
-    ("topic alter {topic}-new --partitions 3", {"topic": "{topic}-new", "partitions": 3, "configs": {}}),
-    ("config set topic/{topic}-new retention.ms=5 --yes", [{"key": "retention.ms", "value": "5", "source": "topic"}]),
-    ("config unset topic/{topic}-new retention.ms", [{"key": "retention.ms", "value": None, "source": "default"}]),
+    (
+        "topic alter {topic}-new --partitions 3",
+        {"topic": "{topic}-new", "partitions": 3, "configs": {}},
+    ),
+    (
+        "config set topic/{topic}-new retention.ms=5 --yes",
+        [{"key": "retention.ms", "value": "5", "source": "topic"}],
+    ),
+    (
+        "config unset topic/{topic}-new retention.ms",
+        [{"key": "retention.ms", "value": None, "source": "default"}],
+    ),
     ("topic elect-leaders {topic}-new", []),
-    ("group seek {topic} --to 0 --topic {topic}-new:1 --yes", [{"topic": "{topic}-new", "partition": 1, "old_offset": None, "new_offset": 0,
-                                                               "skipped": None, "read_again": None, "note": None}]),
+    (
+        "group seek {topic} --to 0 --topic {topic}-new:1 --yes",
+        [
+            {
+                "topic": "{topic}-new",
+                "partition": 1,
+                "old_offset": None,
+                "new_offset": 0,
+                "skipped": None,
+                "read_again": None,
+                "note": None,
+            }
+        ],
+    ),
     ("topic trim {topic}-new --before end --yes", []),
     ("group delete {topic} --yes", [{"group": "{topic}"}]),
-    ("topic delete --regex {topic}-n.* --dry-run", [{"topic": "{topic}-new", "partitions": 3, "records_max": 0}]),
-    ("topic delete --regex {topic}-n.* --yes", [{"topic": "{topic}-new", "partitions": 3, "records_max": 0}]),
+    (
+        "topic delete --regex {topic}-n.* --dry-run",
+        [{"topic": "{topic}-new", "partitions": 3, "records_max": 0}],
+    ),
+    (
+        "topic delete --regex {topic}-n.* --yes",
+        [{"topic": "{topic}-new", "partitions": 3, "records_max": 0}],
+    ),
 ]
 
 
@@ -55,22 +83,32 @@ def test_mistakes(ctx):
         expect_in(message.format(topic=topic), result.err, result)
         expect(message or not result.err, f"{command} prints an unexpected message", result)
     listed = run(ctx, "topic list").lines
-    assert not any(f"{topic}x" in line for line in listed), f"a command has created a misspelled topic: {listed}"
+    assert not any(f"{topic}x" in line for line in listed), (
+        f"a command has created a misspelled topic: {listed}"
+    )
     # An empty variable counts as unset.
     run(ctx, f"topic list -X bootstrap.servers={ctx.broker.bootstrap}", brokers="")
 
 
 def test_rejected(ctx):
     """Produce names the error with which the broker rejects its attempts."""
-    program, pipes = os.environ["OTTLA_BIN"], {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    program, pipes = (
+        os.environ["OTTLA_BIN"],
+        {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True},
+    )
     with subprocess.Popen([program, "test-cluster"], **pipes) as cluster:
         started = json.loads(cluster.stdout.readline())
 
         def control(**command):
             urlopen(started["control_url"], json.dumps(command).encode()).close()
+
         run(ctx, "topic create orders", brokers=started["bootstrap_servers"])
         control(command="inject", api="Produce", error="KAFKA_STORAGE_ERROR", always=True)
-        with subprocess.Popen([program, "produce", "orders", "tea", "-b", started["bootstrap_servers"]], stderr=subprocess.PIPE, **pipes) as producer:
+        with subprocess.Popen(
+            [program, "produce", "orders", "tea", "-b", started["bootstrap_servers"]],
+            stderr=subprocess.PIPE,
+            **pipes,
+        ) as producer:
             warning = producer.stderr.readline()
             control(command="clear_faults")
             assert producer.wait() == 0, "exit code after the fault"
@@ -82,4 +120,6 @@ def test_changes(ctx):
     topic = ctx.topic()
     for command, document in CHANGES:
         result = run(ctx, command.replace("{topic}", topic) + " --output json")
-        assert json.loads(result.out) == json.loads(json.dumps(document).replace("{topic}", topic)), command
+        assert json.loads(result.out) == json.loads(
+            json.dumps(document).replace("{topic}", topic)
+        ), command

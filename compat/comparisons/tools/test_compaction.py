@@ -1,4 +1,6 @@
-"""Compaction: a topic written with Kafka's tools shrinks on disk, remains readable with kafka-dump-log, and is loaded by Apache Kafka."""
+"""Compaction: a topic written with Kafka's tools shrinks on disk, remains readable with
+kafka-dump-log, and is loaded by Apache Kafka.
+"""
 
 import re
 
@@ -6,8 +8,18 @@ import pytest
 
 from compat.lib.harness import eventually, expect, expect_eq, expect_in
 
-FAST_CLEANER = {"log.cleaner.backoff.ms": 200, "log.retention.check.interval.ms": 500, "log.initial.task.delay.ms": 500, "log.segment.delete.delay.ms": 1000}
-COMPACTED = {"cleanup_policy": "compact", "segment_bytes": 1048576, "min_cleanable_dirty_ratio": 0.01, "delete_retention_ms": 0}
+FAST_CLEANER = {
+    "log.cleaner.backoff.ms": 200,
+    "log.retention.check.interval.ms": 500,
+    "log.initial.task.delay.ms": 500,
+    "log.segment.delete.delay.ms": 1000,
+}
+COMPACTED = {
+    "cleanup_policy": "compact",
+    "segment_bytes": 1048576,
+    "min_cleanable_dirty_ratio": 0.01,
+    "delete_retention_ms": 0,
+}
 KEYS = 200
 ROUNDS = 40
 CODECS = ("none", "lz4", "zstd", "gzip", "snappy")
@@ -23,7 +35,18 @@ def size(folder):
 
 
 def keyed(ctx, broker, topic, lines, *args):
-    ctx.produce(topic, lines, "--reader-property", "parse.key=true", "--reader-property", "key.separator=|", "--reader-property", "null.marker=NULL", *args, broker=broker)
+    ctx.produce(
+        topic,
+        lines,
+        "--reader-property",
+        "parse.key=true",
+        "--reader-property",
+        "key.separator=|",
+        "--reader-property",
+        "null.marker=NULL",
+        *args,
+        broker=broker,
+    )
 
 
 def table(ctx, broker, topic):
@@ -33,7 +56,9 @@ def table(ctx, broker, topic):
 
 
 def fill(ctx, broker, topic):
-    """Writes every key repeatedly and deletes some, then writes enough to roll the last segment. Returns the last values."""
+    """Writes every key repeatedly and deletes some, then writes enough to roll the last segment.
+    Returns the last values.
+    """
     padding = "x" * 200
     expected = {}
     for codec in CODECS:
@@ -59,10 +84,17 @@ def roll(ctx, broker, topic, expected):
 def deep_dump_is_clean(ctx, folder):
     for log in sorted(folder.glob("*.log")):
         result = ctx.tool("kafka-dump-log", "--deep-iteration", "--files", log)
-        expect("isvalid: false" not in result.out.replace("isValid", "isvalid"), f"{log.name} has batches that are not valid", result)
+        expect(
+            "isvalid: false" not in result.out.replace("isValid", "isvalid"),
+            f"{log.name} has batches that are not valid",
+            result,
+        )
         index = log.with_suffix(".index")
         if index.exists() and index.stat().st_size and index.stat().st_size < 1 << 20:
-            expect_in("passed sanity check", ctx.tool("kafka-dump-log", "--index-sanity-check", "--files", index).out)
+            expect_in(
+                "passed sanity check",
+                ctx.tool("kafka-dump-log", "--index-sanity-check", "--files", index).out,
+            )
 
 
 @pytest.mark.ci
@@ -78,15 +110,26 @@ def test_compaction(ctx):
     written = 5 * ROUNDS * KEYS
     # Small segments are merged into one; the last records remain unchanged.
     eventually(lambda: len(segments(folder)) <= 4, "the old segments are merged", timeout_s=60)
-    eventually(lambda: table(ctx, broker, topic)[1] < written // 10, f"most of {written} records are gone", timeout_s=60)
+    eventually(
+        lambda: table(ctx, broker, topic)[1] < written // 10,
+        f"most of {written} records are gone",
+        timeout_s=60,
+    )
     assert table(ctx, broker, topic)[0] == expected, "the last values"
     assert ctx.tool("kafka-get-offsets", "--topic", topic, broker=broker).lines == end, "end offset"
     checkpoint = (broker.data_dir / "cleaner-offset-checkpoint").read_text()
-    assert re.search(rf"^{re.escape(topic)} 0 [1-9]\d*$", checkpoint, re.MULTILINE), f"cleaner-offset-checkpoint names the topic: {checkpoint}"
+    assert re.search(rf"^{re.escape(topic)} 0 [1-9]\d*$", checkpoint, re.MULTILINE), (
+        f"cleaner-offset-checkpoint names the topic: {checkpoint}"
+    )
 
     # Tombstones older than delete.retention.ms are removed by the next cleaning.
     roll(ctx, broker, topic, expected)
-    eventually(lambda: all(value != "null" for _, value in ctx.read(topic, broker)), "tombstones are gone", timeout_s=60, interval_s=0.5)
+    eventually(
+        lambda: all(value != "null" for _, value in ctx.read(topic, broker)),
+        "tombstones are gone",
+        timeout_s=60,
+        interval_s=0.5,
+    )
     broker.kill9()
     broker.start()
     assert table(ctx, broker, topic)[0] == expected, "the last values after kill -9"
@@ -104,7 +147,11 @@ def test_compaction(ctx):
 def test_compact_and_delete(ctx):
     """compact,delete also removes old segments."""
     broker = ctx.new_broker(FAST_CLEANER)
-    topic = ctx.topic("both", broker=broker, **{**COMPACTED, "cleanup_policy": "compact,delete", "retention_ms": 5000})
+    topic = ctx.topic(
+        "both",
+        broker=broker,
+        **{**COMPACTED, "cleanup_policy": "compact,delete", "retention_ms": 5000},
+    )
     folder = broker.partition_dir(topic)
     keyed(ctx, broker, topic, [f"k{n}|{'x' * 2000}" for n in range(1500)])
     assert len(segments(folder)) >= 3, f"segments of 1 MiB: {segments(folder)}"
@@ -114,12 +161,50 @@ def test_compact_and_delete(ctx):
 
 def test_log_compaction_tester(ctx):
     """Kafka's LogCompactionTester, every codec."""
-    # Use very short segments, which are rolled only by an append, and clean them while the tester still writes.
-    # Tombstones are removed as soon as possible.
-    broker = ctx.new_broker({**FAST_CLEANER, "log.roll.ms": 20, "log.cleaner.min.cleanable.ratio": 0.01, "log.cleaner.delete.retention.ms": 0})
-    options = ("--messages", TESTER_MESSAGES, "--duplicates", 20, "--percent-deletes", 30, "--sleep", 3)
-    result = ctx.together("kafka-log-compaction-tester", *((*options, "--compression-type", codec) for codec in CODECS), broker=broker, timeout=150)
-    expect_eq(result.lines.count("Data verification is completed"), len(CODECS), "testers that are content", result)
-    reductions = [float(share) for share in re.findall(rf"^{TESTER_MESSAGES} rows of data produced, \d+ rows of data consumed \(([\d.]+)% reduction\)", result.out, re.MULTILINE)]
+    # Use very short segments, which are rolled only by an append, and clean them while the tester
+    # still writes. Tombstones are removed as soon as possible.
+    broker = ctx.new_broker(
+        {
+            **FAST_CLEANER,
+            "log.roll.ms": 20,
+            "log.cleaner.min.cleanable.ratio": 0.01,
+            "log.cleaner.delete.retention.ms": 0,
+        }
+    )
+    options = (
+        "--messages",
+        TESTER_MESSAGES,
+        "--duplicates",
+        20,
+        "--percent-deletes",
+        30,
+        "--sleep",
+        3,
+    )
+    result = ctx.together(
+        "kafka-log-compaction-tester",
+        *((*options, "--compression-type", codec) for codec in CODECS),
+        broker=broker,
+        timeout=150,
+    )
+    expect_eq(
+        result.lines.count("Data verification is completed"),
+        len(CODECS),
+        "testers that are content",
+        result,
+    )
+    reductions = [
+        float(share)
+        for share in re.findall(
+            rf"^{TESTER_MESSAGES} rows of data produced, \d+ rows of data consumed \(([\d.]+)%"
+            r" reduction\)",
+            result.out,
+            re.MULTILINE,
+        )
+    ]
     # How much of each log is cleaned before the tester reads it depends on the machine.
-    expect(len(reductions) == len(CODECS) and max(reductions) > 30, f"what the cleaner took away: {reductions}", result)
+    expect(
+        len(reductions) == len(CODECS) and max(reductions) > 30,
+        f"what the cleaner took away: {reductions}",
+        result,
+    )

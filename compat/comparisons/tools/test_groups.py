@@ -13,7 +13,9 @@ def groups(ctx, *args, rc=0):
 
 
 def idle_group(ctx, records=10, consumed=4, partitions=1):
-    """Creates a topic with records, and an empty group that has committed offset `consumed` of partition 0."""
+    """Creates a topic with records, and an empty group that has committed offset `consumed` of
+    partition 0.
+    """
     topic, group = ctx.topic(partitions=partitions), ctx.unique("group")
     ctx.produce(topic, [f"r{n}" for n in range(records)])
     ctx.consume(topic, consumed, "--group", group)
@@ -24,12 +26,21 @@ def live_group(ctx, topic, members=1, partitions_each=1):
     """Creates a group whose members keep running, and returns its name once it is stable."""
     group = ctx.unique("live")
     for _ in range(members):
-        ctx.tool_start("kafka-console-consumer", "--topic", topic, "--group", group, "--from-beginning")
+        ctx.tool_start(
+            "kafka-console-consumer", "--topic", topic, "--group", group, "--from-beginning"
+        )
 
     def settled():
         rows = table(groups(ctx, "--describe", "--group", group, "--members").out, "GROUP")
-        return len(rows) == members and all(row["#PARTITIONS"] == str(partitions_each) for row in rows)
-    eventually(settled, f"{group} has {members} members with {partitions_each} partitions each", timeout_s=40)
+        return len(rows) == members and all(
+            row["#PARTITIONS"] == str(partitions_each) for row in rows
+        )
+
+    eventually(
+        settled,
+        f"{group} has {members} members with {partitions_each} partitions each",
+        timeout_s=40,
+    )
     return group
 
 
@@ -48,7 +59,12 @@ def test_list_groups(ctx):
     result = ctx.tool("kafka-groups", "--list")
     expect_match(rf"^{group} +Classic +consumer *$", result.out, result)
     assert group in ctx.tool("kafka-groups", "--list", "--consumer").out
-    assert group in ctx.tool("kafka-groups", "--list", "--group-type", "classic", "--protocol", "consumer").out
+    assert (
+        group
+        in ctx.tool(
+            "kafka-groups", "--list", "--group-type", "classic", "--protocol", "consumer"
+        ).out
+    )
     assert group not in ctx.tool("kafka-groups", "--list", "--protocol", "connect", rc=None).out
 
 
@@ -58,8 +74,24 @@ def test_describe_idle(ctx):
     topic, group = idle_group(ctx, records=10, consumed=4)
     result = groups(ctx, "--describe", "--group", group)
     expect_in(f"Consumer group '{group}' has no active members.", result.err, result)
-    expect_eq(table(result.out, "GROUP"), [{"GROUP": group, "TOPIC": topic, "PARTITION": "0", "CURRENT-OFFSET": "4", "LOG-END-OFFSET": "10",
-                                            "LAG": "6", "CONSUMER-ID": "-", "HOST": "-", "CLIENT-ID": "-"}], "offsets", result)
+    expect_eq(
+        table(result.out, "GROUP"),
+        [
+            {
+                "GROUP": group,
+                "TOPIC": topic,
+                "PARTITION": "0",
+                "CURRENT-OFFSET": "4",
+                "LOG-END-OFFSET": "10",
+                "LAG": "6",
+                "CONSUMER-ID": "-",
+                "HOST": "-",
+                "CLIENT-ID": "-",
+            }
+        ],
+        "offsets",
+        result,
+    )
     result = groups(ctx, "--describe", "--group", group, "--state")
     row = expect_match(rf"^{group} +(\S+) +\((\d)\) +(\S+) +(\S+) +(\d)$", result.out, result)
     expect_eq(row.groups(), (ctx.broker.bootstrap, "1", "-", "Empty", "0"), "state", result)
@@ -69,7 +101,11 @@ def test_describe_idle(ctx):
     expect_eq(table(result.out, "GROUP"), [], "members", result)
     absent = ctx.unique("absent")
     result = groups(ctx, "--describe", "--group", absent, rc=None)
-    expect_in(f"org.apache.kafka.common.errors.GroupIdNotFoundException: Group {absent} not found.", result.out, result)
+    expect_in(
+        f"org.apache.kafka.common.errors.GroupIdNotFoundException: Group {absent} not found.",
+        result.out,
+        result,
+    )
 
 
 @pytest.mark.ci
@@ -82,25 +118,64 @@ def test_describe_live(ctx):
     def caught_up():
         result = groups(ctx, "--describe", "--group", group)
         rows = table(result.out, "GROUP")
-        expect(len(rows) == 2 and sum(int(row["LAG"]) for row in rows if row["LAG"] != "-") == 0
-               and sum(int(row["CURRENT-OFFSET"]) for row in rows if row["CURRENT-OFFSET"] != "-") == 3, "not all committed yet", result)
+        expect(
+            len(rows) == 2
+            and sum(int(row["LAG"]) for row in rows if row["LAG"] != "-") == 0
+            and sum(int(row["CURRENT-OFFSET"]) for row in rows if row["CURRENT-OFFSET"] != "-")
+            == 3,
+            "not all committed yet",
+            result,
+        )
         return rows
+
     for row in eventually(caught_up, "three records are committed"):
         expect_match(r"^console-consumer-[0-9a-f-]{36}$", row["CONSUMER-ID"])
-        assert (row["HOST"], row["CLIENT-ID"]) == ("/127.0.0.1", "console-consumer"), "host and client id"
+        assert (row["HOST"], row["CLIENT-ID"]) == ("/127.0.0.1", "console-consumer"), (
+            "host and client id"
+        )
 
     result = groups(ctx, "--describe", "--group", group, "--state")
     row = expect_match(rf"^{group} +(\S+) +\((\d)\) +(\S+) +(\S+) +(\d)$", result.out, result)
     expect_eq(row.groups()[1:], ("1", "range", "Stable", "1"), "state", result)
     result = groups(ctx, "--describe", "--group", group, "--members", "--verbose")
-    expect_match(rf"^{group} +console-consumer-[0-9a-f-]{{36}} +/127.0.0.1 +console-consumer +2 +.*{topic}:0,1", result.out, result)
+    expect_match(
+        rf"^{group} +console-consumer-[0-9a-f-]{{36}} +/127.0.0.1 +console-consumer +2"
+        rf" +.*{topic}:0,1",
+        result.out,
+        result,
+    )
     # Operations that fail for a group with members.
     result = groups(ctx, "--delete", "--group", group, rc=None)
-    expect_in(f"* Group '{group}' could not be deleted due to: org.apache.kafka.common.errors.GroupNotEmptyException: The group is not empty.", result.out, result)
-    result = groups(ctx, "--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute", rc=None)
-    expect_in(f"Assignments can only be reset if the group '{group}' is inactive, but the current state is Stable.", result.all, result)
+    expect_in(
+        f"* Group '{group}' could not be deleted due to:"
+        " org.apache.kafka.common.errors.GroupNotEmptyException: The group is not empty.",
+        result.out,
+        result,
+    )
+    result = groups(
+        ctx,
+        "--reset-offsets",
+        "--group",
+        group,
+        "--topic",
+        topic,
+        "--to-earliest",
+        "--execute",
+        rc=None,
+    )
+    expect_in(
+        f"Assignments can only be reset if the group '{group}' is inactive, but the current state"
+        " is Stable.",
+        result.all,
+        result,
+    )
     result = groups(ctx, "--delete-offsets", "--group", group, "--topic", topic, rc=None)
-    expect_in("GroupSubscribedToTopicException: Deleting offsets of a topic is forbidden while the consumer group is actively subscribed to it.", result.all, result)
+    expect_in(
+        "GroupSubscribedToTopicException: Deleting offsets of a topic is forbidden while the"
+        " consumer group is actively subscribed to it.",
+        result.all,
+        result,
+    )
 
 
 def test_rebalance(ctx):
@@ -110,12 +185,15 @@ def test_rebalance(ctx):
     rows = table(groups(ctx, "--describe", "--group", group).out, "GROUP")
     # Nothing is committed yet, so only the assignment is shown.
     owners = {row["PARTITION"]: row["CONSUMER-ID"] for row in rows}
-    assert len(owners) == 4 and len(set(owners.values())) == 2, f"four partitions, two owners: {owners}"
+    assert len(owners) == 4 and len(set(owners.values())) == 2, (
+        f"four partitions, two owners: {owners}"
+    )
     ctx.processes[0].stop()
 
     def one_member():
         members = table(groups(ctx, "--describe", "--group", group, "--members").out, "GROUP")
         return [row["#PARTITIONS"] for row in members] == ["4"]
+
     eventually(one_member, "the other member has all four partitions", timeout_s=20)
 
 
@@ -126,7 +204,10 @@ def test_reset_offsets(ctx):
 
     def reset(*rule):
         result = groups(ctx, "--reset-offsets", "--group", group, "--topic", topic, *rule)
-        return [(row["TOPIC"], row["PARTITION"], row["NEW-OFFSET"]) for row in table(result.out, "GROUP")]
+        return [
+            (row["TOPIC"], row["PARTITION"], row["NEW-OFFSET"])
+            for row in table(result.out, "GROUP")
+        ]
 
     def to(offset):
         return [(topic, "0", str(offset))]
@@ -146,7 +227,18 @@ def test_reset_offsets(ctx):
     assert reset("--to-datetime", "2099-01-01T00:00:00.000", dry) == to(10), "--to-datetime to come"
     assert reset("--by-duration", "PT1H", dry) == to(0), "--by-duration an hour"
     assert committed() == "4", "a dry run changes nothing"
-    result = groups(ctx, "--reset-offsets", "--group", group, "--topic", f"{topic}:0", "--to-offset", 2, "--export", dry)
+    result = groups(
+        ctx,
+        "--reset-offsets",
+        "--group",
+        group,
+        "--topic",
+        f"{topic}:0",
+        "--to-offset",
+        2,
+        "--export",
+        dry,
+    )
     expect_eq(result.lines, [f"{topic},0,2"], "--export", result)
 
     assert reset("--to-offset", 8, "--execute") == to(8), "executed"
@@ -158,7 +250,9 @@ def test_reset_offsets(ctx):
     expect_eq(committed(), "5", "--from-file", result)
     # The group does not exist; the commit creates it.
     fresh = ctx.unique("fresh")
-    groups(ctx, "--reset-offsets", "--group", fresh, "--topic", topic, "--to-offset", 9, "--execute")
+    groups(
+        ctx, "--reset-offsets", "--group", fresh, "--topic", topic, "--to-offset", 9, "--execute"
+    )
     assert ctx.consume(topic, 1, "--group", fresh) == ["r9"], "what the new group reads"
 
 
@@ -169,7 +263,9 @@ def test_delete(ctx):
     other = ctx.topic()
     ctx.produce(other, ["x"])
     ctx.consume(other, 1, "--group", group)
-    assert len(table(groups(ctx, "--describe", "--group", group).out, "GROUP")) == 2, "topics with commits"
+    assert len(table(groups(ctx, "--describe", "--group", group).out, "GROUP")) == 2, (
+        "topics with commits"
+    )
     result = groups(ctx, "--delete-offsets", "--group", group, "--topic", topic)
     expect_in(f"Request succeeded for deleting offsets from group {group}.", result.out, result)
     expect_match(rf"^{topic} +0 +Successful *$", result.out, result)
@@ -177,10 +273,17 @@ def test_delete(ctx):
     assert [row["TOPIC"] for row in rows] == [other], "topics left"
 
     result = groups(ctx, "--delete", "--group", group)
-    expect_in(f"Deletion of requested consumer groups ('{group}') was successful.", result.out, result)
+    expect_in(
+        f"Deletion of requested consumer groups ('{group}') was successful.", result.out, result
+    )
     assert group not in groups(ctx, "--list").out
     result = groups(ctx, "--delete", "--group", group)
-    expect_in(f"* Group '{group}' could not be deleted due to: org.apache.kafka.common.errors.GroupIdNotFoundException: The group id does not exist.", result.out, result)
+    expect_in(
+        f"* Group '{group}' could not be deleted due to:"
+        " org.apache.kafka.common.errors.GroupIdNotFoundException: The group id does not exist.",
+        result.out,
+        result,
+    )
     # The deleted offsets are gone, so the group starts from the beginning.
     assert ctx.consume(topic, 1, "--group", group) == ["r0"], "the first record again"
 
@@ -197,6 +300,7 @@ def test_deleted_topic(ctx):
     def only_the_kept_topic():
         rows = table(groups(ctx, "--describe", "--group", group).out, "GROUP")
         return [row["TOPIC"] for row in rows] == [kept]
+
     eventually(only_the_kept_topic, f"{group} has offsets of {kept} alone")
 
 
@@ -207,25 +311,42 @@ def test_lag(ctx):
     assert table(groups(ctx, "--describe", "--group", group).out, "GROUP")[0]["LAG"] == "0", "lag"
     ctx.produce(topic, ["x"] * 7)
     row = table(groups(ctx, "--describe", "--group", group).out, "GROUP")[0]
-    assert (row["CURRENT-OFFSET"], row["LOG-END-OFFSET"], row["LAG"]) == ("5", "12", "7"), "offset, end and lag"
+    assert (row["CURRENT-OFFSET"], row["LOG-END-OFFSET"], row["LAG"]) == ("5", "12", "7"), (
+        "offset, end and lag"
+    )
 
 
 def test_static_member(ctx):
     """A static member keeps its assignment across a restart."""
     topic, group = ctx.topic(partitions=2), ctx.unique("static")
-    options = ("--topic", topic, "--group", group, "--command-property", "group.instance.id=one", "--command-property", "session.timeout.ms=30000")
+    options = (
+        "--topic",
+        topic,
+        "--group",
+        group,
+        "--command-property",
+        "group.instance.id=one",
+        "--command-property",
+        "session.timeout.ms=30000",
+    )
 
     def member_id():
         result = groups(ctx, "--describe", "--group", group, "--members", "--verbose")
-        return expect_match(rf"^{group} +(one-[0-9a-f-]{{36}}) +one +/127.0.0.1 ", result.out, result).group(1)
+        return expect_match(
+            rf"^{group} +(one-[0-9a-f-]{{36}}) +one +/127.0.0.1 ", result.out, result
+        ).group(1)
+
     first = ctx.tool_start("kafka-console-consumer", *options)
     member = eventually(member_id, "the member is there", timeout_s=30)
     first.stop()
-    # A static member that stops does not leave the group, which remains unchanged until the session expires.
+    # A static member that stops does not leave the group, which remains unchanged until the session
+    # expires.
     assert member_id() == member, "the member after it went"
     result = groups(ctx, "--describe", "--group", group, "--state")
     expect_in("Stable", result.out, result)
     ctx.tool_start("kafka-console-consumer", *options)
-    eventually(lambda: member_id() != member, "the member came back under a new member id", timeout_s=30)
+    eventually(
+        lambda: member_id() != member, "the member came back under a new member id", timeout_s=30
+    )
     result = groups(ctx, "--describe", "--group", group, "--state")
     expect_match(rf"^{group} +\S+ +\(1\) +range +Stable +1$", result.out, result)

@@ -1,4 +1,6 @@
-"""Ottla's commands and tools with a broker of Apache Kafka 3.9, which lacks some of the APIs that they use."""
+"""Ottla's commands and tools with a broker of Apache Kafka 3.9, which lacks some of the APIs that
+they use.
+"""
 
 import os
 
@@ -8,7 +10,10 @@ from compat.lib.harness import expect, expect_in
 from compat.lib.toolchains import older_kafka
 
 RELEASE = "3.9"
-SETTINGS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
+SETTINGS = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+}
 # Commands with a part of their output.
 COMMANDS = [
     ("topic create orders --partitions 2", "created orders"),
@@ -28,7 +33,10 @@ COMMANDS = [
     ("cluster quorum", "leader"),
     ("cluster health", "healthy"),
     ("kafka-topics --describe --topic orders --bootstrap-server {server}", "PartitionCount: 2"),
-    ("kafka-consumer-groups --describe --group none --bootstrap-server {server}", "Consumer group 'none' does not exist."),
+    (
+        "kafka-consumer-groups --describe --group none --bootstrap-server {server}",
+        "Consumer group 'none' does not exist.",
+    ),
     ("topic create unused", "created unused"),
     ("topic delete unused --yes", "deleted unused"),
 ]
@@ -45,14 +53,30 @@ def test_older_broker(ctx):
     """Commands and tools: Apache Kafka 3.9."""
     broker = ctx.new_broker(SETTINGS, kind="kafka", start=False)
     broker.jars = older_kafka(RELEASE)
-    broker.overrides.update({"controller.quorum.voters": f"1@{broker.controller}", "controller.quorum.bootstrap.servers": ""})
+    broker.overrides.update(
+        {
+            "controller.quorum.voters": f"1@{broker.controller}",
+            "controller.quorum.bootstrap.servers": "",
+        }
+    )
     broker.write_properties()
-    ctx.product("format", "-t", broker.cluster_id, "--release-version", RELEASE, "-c", broker.properties_path)
+    ctx.product(
+        "format",
+        "-t",
+        broker.cluster_id,
+        "--release-version",
+        RELEASE,
+        "-c",
+        broker.properties_path,
+    )
     broker.start()
 
     def run(command, rc):
         words = command.format(server=broker.bootstrap).split()
-        return ctx.sh(os.environ["OTTLA_BIN"], *words, env={"OTTLA_BROKERS": broker.bootstrap}, rc=rc)
+        return ctx.sh(
+            os.environ["OTTLA_BIN"], *words, env={"OTTLA_BROKERS": broker.bootstrap}, rc=rc
+        )
+
     for command, output in COMMANDS:
         result = run(command, 0)
         expect_in(output, result.all, result)

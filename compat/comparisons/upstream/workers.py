@@ -15,7 +15,8 @@ from compat.comparisons.upstream.releases import HERE
 from compat.lib.jvm import LOW_CPU_OPTIONS
 from compat.lib.paths import TARGET
 
-# The tests of a batch share the setup of their class. Large classes are split, so that all JVMs have work until the end.
+# The tests of a batch share the setup of their class. Large classes are split, so that all JVMs
+# have work until the end.
 BATCH_TESTS = 12
 # A JVM is killed after this time without an event.
 SILENCE_MAX_S = 660
@@ -26,16 +27,54 @@ class Jvm:
 
     def __init__(self, release, peer, out):
         self.release = release
-        self.scratch = tempfile.mkdtemp(prefix="upstream-", dir=os.environ.get("TMPDIR", "/dev/shm"))
-        namespace = ["unshare", "--net", *(["--map-root-user"] if os.getuid() else []), "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
-        java = ["java", "-Xms512m", "-Xmx1g", *LOW_CPU_OPTIONS, "-Xmn192m", "-XX:+DisplayVMOutputToStderr", "-Xlog:disable",
-                "-Duser.language=en", "-Duser.country=US",
-                f"-Djava.io.tmpdir={self.scratch}", f"-Dlog4j2.configurationFile={HERE / 'log4j2.properties'}",
-                f"-Dupstream.keys={TARGET / 'upstream-keys'}", "--add-exports=java.security.jgss/sun.security.krb5=ALL-UNNAMED",
-                *(f"--add-opens=java.base/java.{package}=ALL-UNNAMED" for package in ("lang", "util", "time"))]
+        self.scratch = tempfile.mkdtemp(
+            prefix="upstream-", dir=os.environ.get("TMPDIR", "/dev/shm")
+        )
+        namespace = [
+            "unshare",
+            "--net",
+            *(["--map-root-user"] if os.getuid() else []),
+            "sh",
+            "-c",
+            'ip link set lo up && exec "$@"',
+            "-",
+        ]
+        java = [
+            "java",
+            "-Xms512m",
+            "-Xmx1g",
+            *LOW_CPU_OPTIONS,
+            "-Xmn192m",
+            "-XX:+DisplayVMOutputToStderr",
+            "-Xlog:disable",
+            "-Duser.language=en",
+            "-Duser.country=US",
+            f"-Djava.io.tmpdir={self.scratch}",
+            f"-Dlog4j2.configurationFile={HERE / 'log4j2.properties'}",
+            f"-Dupstream.keys={TARGET / 'upstream-keys'}",
+            "--add-exports=java.security.jgss/sun.security.krb5=ALL-UNNAMED",
+            *(
+                f"--add-opens=java.base/java.{package}=ALL-UNNAMED"
+                for package in ("lang", "util", "time")
+            ),
+        ]
         with open(out / "jvm.log", "a") as log:
-            self.process = subprocess.Popen([*namespace, *java, "-cp", release.class_path(peer), "upstream.Runner", out / "failures"], cwd=self.scratch,
-                                            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, start_new_session=True)
+            self.process = subprocess.Popen(
+                [
+                    *namespace,
+                    *java,
+                    "-cp",
+                    release.class_path(peer),
+                    "upstream.Runner",
+                    out / "failures",
+                ],
+                cwd=self.scratch,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
+                start_new_session=True,
+            )
 
     def events(self, batch):
         """Runs the tests, and yields the events of Runner.java until the JVM ends."""
@@ -60,7 +99,9 @@ class Jvm:
 
 
 class Worker(threading.Thread):
-    """Takes batches from a shared queue. Adds (name, runs) to `results` for each test, and None at its end."""
+    """Takes batches from a shared queue. Adds (name, runs) to `results` for each test, and None at
+    its end.
+    """
 
     def __init__(self, batches, results, start_jvm):
         super().__init__(daemon=True)
@@ -99,7 +140,20 @@ class Worker(threading.Thread):
         else:
             remaining.pop(running, None)
             message = f"The JVM has ended, or was silent for {SILENCE_MAX_S} s: see jvm.log"
-            self.results.put((running, [{"name": "JVM", "status": "failed", "message": message, "seconds": 0, "hasNodes": True}]))
+            self.results.put(
+                (
+                    running,
+                    [
+                        {
+                            "name": "JVM",
+                            "status": "failed",
+                            "message": message,
+                            "seconds": 0,
+                            "hasNodes": True,
+                        }
+                    ],
+                )
+            )
         self.kill_jvm()
         return list(remaining.values())
 
@@ -110,15 +164,24 @@ class Worker(threading.Thread):
 
 
 def run_tests(tests, jvm_count, peer, out):
-    """Yields (name, runs) for each test. A test is reported again if the teardown of its class fails."""
+    """Yields (name, runs) for each test. A test is reported again if the teardown of its class
+    fails.
+    """
     batches, results = queue.SimpleQueue(), queue.SimpleQueue()
     for class_name, group in groupby(tests, lambda test: test.class_name):
         of_class = list(group)
-        # ConnectorRestartApiIntegrationTest keeps its stopped clusters in a static field, so a second batch in the same JVM would fail.
-        size = len(of_class) if class_name.endswith(".ConnectorRestartApiIntegrationTest") else BATCH_TESTS
+        # ConnectorRestartApiIntegrationTest keeps its stopped clusters in a static field, so a
+        # second batch in the same JVM would fail.
+        size = (
+            len(of_class)
+            if class_name.endswith(".ConnectorRestartApiIntegrationTest")
+            else BATCH_TESTS
+        )
         for start in range(0, len(of_class), size):
-            batches.put(of_class[start:start + size])
-    workers = [Worker(batches, results, lambda release: Jvm(release, peer, out)) for _ in range(jvm_count)]
+            batches.put(of_class[start : start + size])
+    workers = [
+        Worker(batches, results, lambda release: Jvm(release, peer, out)) for _ in range(jvm_count)
+    ]
     try:
         for worker in workers:
             worker.start()

@@ -9,6 +9,6 @@ proxy.py          those proxies
 requests.py       the requests with which scenarios operate that cluster
 node_requests.py  the requests to one of its nodes, and the files of its replicas
 
-Special needs are subclasses next to their users: network namespaces in compat/system/chaos, one JVM for all nodes in
-compat/comparisons/differential, and measurements in benches/lib.
+Special needs are subclasses next to their users: network namespaces in compat/system/chaos, one JVM
+for all nodes in compat/comparisons/differential, and measurements in benches/lib.
 """

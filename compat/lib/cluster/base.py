@@ -1,4 +1,6 @@
-"""Nodes and clusters of Ottla or Apache Kafka. All clusters of the checks and the benchmarks are built on these classes."""
+"""Nodes and clusters of Ottla or Apache Kafka. All clusters of the checks and the benchmarks are
+built on these classes.
+"""
 
 import socket
 import time
@@ -17,13 +19,21 @@ FIRST_CONTROLLER = 101
 
 
 class Node(Broker):
-    """A member of a cluster. Its settings are its own, then those of the cluster, then its overrides.
+    """A member of a cluster. Its settings are its own, then those of the cluster, then its
+    overrides.
 
-    Clients use the listener PLAINTEXT. In a cluster with a certificate authority, brokers connect to each other's listener INTERNAL.
+    Clients use the listener PLAINTEXT. In a cluster with a certificate authority, brokers connect
+    to each other's listener INTERNAL.
     """
 
     def __init__(self, cluster, role, node_id, kind, log_dirs):
-        super().__init__(kind, cluster.node_directory(node_id), cluster.tools, log_dirs=log_dirs, heap=cluster.heap)
+        super().__init__(
+            kind,
+            cluster.node_directory(node_id),
+            cluster.tools,
+            log_dirs=log_dirs,
+            heap=cluster.heap,
+        )
         self.cluster = cluster
         self.cluster_id = cluster.id
         self.role = role
@@ -78,7 +88,9 @@ class Node(Broker):
         }
 
     def credential_options(self):
-        """Returns the options of `format` that store the SCRAM credential of the brokers in the first metadata."""
+        """Returns the options of `format` that store the SCRAM credential of the brokers in the
+        first metadata.
+        """
         if self.is_controller and self.cluster.authority:
             return list(inter_node.FORMAT_OPTIONS)
         return []
@@ -97,8 +109,9 @@ class Node(Broker):
 class Cluster:
     """A cluster that is empty at first: add the nodes, and call start(). `cluster[id]` is a node.
 
-    `settings` apply to all nodes, and `kind` is the default for new ones. `is_dynamic` stores the voters in the metadata log (KIP-853)
-    instead of a setting. With an `authority`, the nodes are prepared for the settings of inter_node.py.
+    `settings` apply to all nodes, and `kind` is the default for new ones. `is_dynamic` stores the
+    voters in the metadata log (KIP-853) instead of a setting. With an `authority`, the nodes are
+    prepared for the settings of inter_node.py.
     """
 
     node_class = Node
@@ -129,14 +142,18 @@ class Cluster:
         return [node for node in self.nodes.values() if node.is_controller]
 
     def add(self, role, node_id, kind=None, log_dirs=1):
-        """Returns a new node, which is neither formatted nor started. It replaces a node with the same id."""
+        """Returns a new node, which is neither formatted nor started. It replaces a node with the
+        same id.
+        """
         node = self.node_class(self, role, node_id, kind or self.kind, log_dirs)
         self.nodes[node_id] = node
         self.prepare(node)
         return node
 
     def add_voter(self, role, node_id, kind=None):
-        """Like add(), for a member of the initial quorum. A dynamic quorum is founded by a single voter."""
+        """Like add(), for a member of the initial quorum. A dynamic quorum is founded by a single
+        voter.
+        """
         node = self.add(role, node_id, kind)
         self.voters.append(node)
         if self.is_dynamic:
@@ -151,8 +168,16 @@ class Cluster:
 
     def quorum_settings(self):
         if self.is_dynamic:
-            return {"controller.quorum.bootstrap.servers": ",".join(node.controller for node in self.voters)}
-        return {"controller.quorum.voters": ",".join(f"{node.id}@{node.controller}" for node in self.voters)}
+            return {
+                "controller.quorum.bootstrap.servers": ",".join(
+                    node.controller for node in self.voters
+                )
+            }
+        return {
+            "controller.quorum.voters": ",".join(
+                f"{node.id}@{node.controller}" for node in self.voters
+            )
+        }
 
     def start(self, *format_options):
         """Formats all nodes, and starts them."""
@@ -165,7 +190,9 @@ class Cluster:
         node.format(*options)
 
     def launch(self):
-        """Starts all nodes at the same time, because none serves requests before a majority of the voters runs."""
+        """Starts all nodes at the same time, because none serves requests before a majority of the
+        voters runs.
+        """
         for node in self.nodes.values():
             node.write_properties()
             node.launch()
@@ -182,7 +209,10 @@ class Cluster:
 
         while not all(serves(node.port, count) for node in running):
             if time.monotonic() > deadline:
-                raise BrokerError(f"not {count} brokers; the end of the last one's log:\n{running[-1].log_text()[-3000:]}")
+                raise BrokerError(
+                    f"not {count} brokers; the end of the last one's"
+                    f" log:\n{running[-1].log_text()[-3000:]}"
+                )
             time.sleep(0.1)
 
     def kill(self):
@@ -191,7 +221,9 @@ class Cluster:
 
 
 class CheckCluster(Cluster):
-    """A cluster with TLS, SASL and an authorizer between its nodes, which are killed when the check of `ctx` ends."""
+    """A cluster with TLS, SASL and an authorizer between its nodes, which are killed when the check
+    of `ctx` ends.
+    """
 
     def __init__(self, ctx, kind, is_dynamic):
         self.ctx = ctx

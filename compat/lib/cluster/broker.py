@@ -1,4 +1,6 @@
-"""Starts, stops and kills the broker under test, Ottla or Apache Kafka, with the same server.properties."""
+"""Starts, stops and kills the broker under test, Ottla or Apache Kafka, with the same
+server.properties.
+"""
 
 import base64
 import os
@@ -32,11 +34,12 @@ BASE_PROPERTIES = {
     "share.coordinator.state.topic.min.isr": "1",
     "share.coordinator.state.topic.num.partitions": "4",
     "group.initial.rebalance.delay.ms": "0",
-    # A broker killed with SIGKILL can only register again after its old session has expired. The default of 9 s would
-    # slow down the checks.
+    # A broker killed with SIGKILL can only register again after its old session has expired. The
+    # default of 9 s would slow down the checks.
     "broker.session.timeout.ms": "4000",
     "broker.heartbeat.interval.ms": "500",
-    # Apache Kafka clears this buffer when it starts and before each cleaning. The default is 128 MiB.
+    # Apache Kafka clears this buffer when it starts and before each cleaning. The default is 128
+    # MiB.
     "log.cleaner.dedupe.buffer.size": str(8 << 20),
 }
 
@@ -105,7 +108,9 @@ class Broker:
         return {key: value for key, value in merged.items() if value is not None}
 
     def default_properties(self):
-        """Returns the settings without the overrides. They are those of a cluster with one combined node."""
+        """Returns the settings without the overrides. They are those of a cluster with one combined
+        node.
+        """
         return {
             "process.roles": "broker,controller",
             "node.id": "1",
@@ -116,7 +121,9 @@ class Broker:
         }
 
     def configure(self, overrides):
-        """Adds to the overrides of all later starts. The value None removes a key from server.properties."""
+        """Adds to the overrides of all later starts. The value None removes a key from
+        server.properties.
+        """
         for key, value in (overrides or {}).items():
             self.overrides.pop(key, None)
             self.overrides[key] = None if value is None else str(value)
@@ -137,17 +144,37 @@ class Broker:
 
     def format(self, *options):
         """Formats the log directories, with these options in addition to `format_options`."""
-        # A separate file, because settings that a check adds to server.properties may require the broker's environment.
+        # A separate file, because settings that a check adds to server.properties may require the
+        # broker's environment.
         path = self.work_dir / "format.properties"
         self.write_properties(path)
-        arguments = ["format", "-t", self.cluster_id, *self.format_options, *options, "-c", str(path)]
+        arguments = [
+            "format",
+            "-t",
+            self.cluster_id,
+            *self.format_options,
+            *options,
+            "-c",
+            str(path),
+        ]
 
         if self.kind == "ottla":
-            done = subprocess.run([os.environ["OTTLA_BIN"], *arguments], capture_output=True, text=True, timeout=60, env={**os.environ, **self.env}, check=False)
+            done = subprocess.run(
+                [os.environ["OTTLA_BIN"], *arguments],
+                capture_output=True,
+                text=True,
+                timeout=60,
+                env={**os.environ, **self.env},
+                check=False,
+            )
             if done.returncode != 0:
                 raise BrokerError(f"ottla format failed\n{done.stdout}{done.stderr}")
         elif self.jars != KAFKA_HOME / "libs":
-            build.run(java_command(self.heap, "-cp", f"{self.jars}/*", "kafka.tools.StorageTool", *arguments))
+            build.run(
+                java_command(
+                    self.heap, "-cp", f"{self.jars}/*", "kafka.tools.StorageTool", *arguments
+                )
+            )
         else:
             result = self.tools.call("kafka-storage", arguments, b"", 60)
             if result.rc != 0:
@@ -159,20 +186,32 @@ class Broker:
         self.starts += 1
         self.is_paused = False
         with open(self.log_path, "wb") as log:
-            self.process = subprocess.Popen(self._command(), stdout=log, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
-                                            cwd=self.work_dir, env={**os.environ, **self.env})
+            self.process = subprocess.Popen(
+                self._command(),
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                stdin=subprocess.DEVNULL,
+                cwd=self.work_dir,
+                env={**os.environ, **self.env},
+            )
         return self
 
     def wait_until_serving(self):
         deadline = time.monotonic() + START_TIMEOUT_S
         while time.monotonic() < deadline:
             if self.process.poll() is not None:
-                raise BrokerError(f"{self.kind} ended with {self.process.returncode} at start; the end of {self.log_path}:\n{self.log_text()[-3000:]}")
+                raise BrokerError(
+                    f"{self.kind} ended with {self.process.returncode} at start; the end of"
+                    f" {self.log_path}:\n{self.log_text()[-3000:]}"
+                )
             if self.is_serving():
                 return
             time.sleep(0.05)
         self.kill9()
-        raise BrokerError(f"{self.kind} does not serve after {START_TIMEOUT_S} s; the end of {self.log_path}:\n{self.log_text()[-3000:]}")
+        raise BrokerError(
+            f"{self.kind} does not serve after {START_TIMEOUT_S} s; the end of"
+            f" {self.log_path}:\n{self.log_text()[-3000:]}"
+        )
 
     def is_serving(self):
         return serves(self.port)
@@ -206,9 +245,15 @@ class Broker:
         return self
 
     def copy(self, kind, work_dir):
-        """Copies a stopped broker's directories for a broker of any kind with the same ports and settings. Does not start it."""
+        """Copies a stopped broker's directories for a broker of any kind with the same ports and
+        settings. Does not start it.
+        """
         twin = type(self)(kind, work_dir, self.tools, self.overrides, len(self.log_dirs), self.heap)
-        twin.port, twin.controller_port, twin.cluster_id = self.port, self.controller_port, self.cluster_id
+        twin.port, twin.controller_port, twin.cluster_id = (
+            self.port,
+            self.controller_port,
+            self.cluster_id,
+        )
         for mine, its in zip(self.log_dirs, twin.log_dirs, strict=False):
             shutil.copytree(mine, its)
         return twin
@@ -231,7 +276,9 @@ class Broker:
         return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
 
     def partition_dir(self, topic, partition=0):
-        """Returns the directory of the partition. Waits for it, because a running broker may respond before the directory exists."""
+        """Returns the directory of the partition. Waits for it, because a running broker may
+        respond before the directory exists.
+        """
         deadline = time.monotonic() + (5 * PATIENCE if self.running() else 0)
         while True:
             for log_dir in self.log_dirs:
@@ -244,7 +291,15 @@ class Broker:
 
     def _command(self):
         if self.kind == "kafka":
-            return java_command(self.heap, *self.env.get("KAFKA_OPTS", "").split(), "-cp", f"{self.jars}/*", "-Dkafka.loglevel=INFO", "kafka.Kafka", str(self.properties_path))
+            return java_command(
+                self.heap,
+                *self.env.get("KAFKA_OPTS", "").split(),
+                "-cp",
+                f"{self.jars}/*",
+                "-Dkafka.loglevel=INFO",
+                "kafka.Kafka",
+                str(self.properties_path),
+            )
         return [str(self.program or os.environ["OTTLA_BIN"]), "serve", str(self.properties_path)]
 
     def _signal(self, number):
@@ -256,11 +311,16 @@ class Broker:
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
-            raise BrokerError(f"{self.kind} did not stop within {STOP_TIMEOUT_S} s; the end of {self.log_path}:\n{self.log_text()[-3000:]}") from None
+            raise BrokerError(
+                f"{self.kind} did not stop within {STOP_TIMEOUT_S} s; the end of"
+                f" {self.log_path}:\n{self.log_text()[-3000:]}"
+            ) from None
 
 
 def serves(port, brokers=1):
-    """Returns whether a Metadata response contains at least this number of brokers, which are then registered and unfenced."""
+    """Returns whether a Metadata response contains at least this number of brokers, which are then
+    registered and unfenced.
+    """
     request = struct.pack(">hhih6si", 3, 1, 7, 6, b"compat", 0)
     try:
         with socket.create_connection(("127.0.0.1", port), timeout=1) as sock:

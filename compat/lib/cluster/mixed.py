@@ -7,13 +7,23 @@ from compat.lib.toolchains import older_kafka
 
 
 class MixedCluster(CheckCluster):
-    """Starts the controllers, with `settings` as their overrides. With the role COMBINED, they are also the first brokers.
+    """Starts the controllers, with `settings` as their overrides. With the role COMBINED, they are
+    also the first brokers.
 
-    `controllers` is their number, or a list with the kind of each. The quorum is static with several controllers or with `is_static`.
-    `release` is that of an older Apache Kafka.
+    `controllers` is their number, or a list with the kind of each. The quorum is static with
+    several controllers or with `is_static`. `release` is that of an older Apache Kafka.
     """
 
-    def __init__(self, ctx, controllers=1, kind="kafka", role=CONTROLLER, settings=None, is_static=False, release=None):
+    def __init__(
+        self,
+        ctx,
+        controllers=1,
+        kind="kafka",
+        role=CONTROLLER,
+        settings=None,
+        is_static=False,
+        release=None,
+    ):
         kinds = [kind] * controllers if isinstance(controllers, int) else controllers
         super().__init__(ctx, kind, is_dynamic=not is_static and len(kinds) <= 1)
         self.settings = {**BASE_PROPERTIES, **self.settings}
@@ -29,7 +39,9 @@ class MixedCluster(CheckCluster):
         return self.add(BROKER, node_id, kind, log_dirs).start(settings)
 
     def controller(self, kind, node_id, role=COMBINED, settings=None):
-        """Starts a controller that is not a voter yet, and returns it when it responds. Requires voters in the log."""
+        """Starts a controller that is not a voter yet, and returns it when it responds. Requires
+        voters in the log.
+        """
         self.is_dynamic = True
         node = self.add(role, node_id, kind)
         node.format_options = ["--no-initial-controllers"]
@@ -41,7 +53,12 @@ class MixedCluster(CheckCluster):
     def controller_options(self, node):
         """Returns the options with which a tool connects to this controller."""
         path = self.ctx.work_dir / "controller-client.properties"
-        path.write_text("".join(f"{key}={value}\n" for key, value in inter_node.controller_client(self.authority).items()))
+        path.write_text(
+            "".join(
+                f"{key}={value}\n"
+                for key, value in inter_node.controller_client(self.authority).items()
+            )
+        )
         return "--bootstrap-controller", node.controller, "--command-config", path
 
     def prepare(self, node):

@@ -12,35 +12,84 @@ from compat.lib.paths import KAFKA_HOME
 CORRUPT_MESSAGE = 2
 # The versions that the scenarios use. They identify topics by name.
 VERSIONS = {
-    "AlterShareGroupOffsets": 0, "ConsumerGroupHeartbeat": 1, "CreateDelegationToken": 3, "DescribeDelegationToken": 3, "DescribeProducers": 0,
-    "DescribeUserScramCredentials": 0, "ListGroups": 5, "ShareGroupHeartbeat": 1, "StreamsGroupHeartbeat": 0, "WriteTxnMarkers": 1,
-    "AddOffsetsToTxn": 3, "AddPartitionsToTxn": 3, "AddRaftVoter": 0, "AlterClientQuotas": 1, "AlterPartitionReassignments": 0, "AlterReplicaLogDirs": 2,
-    "CreateAcls": 3, "CreatePartitions": 3, "CreateTopics": 7, "DeleteAcls": 3, "DeleteRecords": 2, "DeleteTopics": 5, "DescribeAcls": 3,
-    "DescribeClientQuotas": 1, "DescribeConfigs": 4, "DescribeLogDirs": 4, "DescribeQuorum": 2, "DescribeTopicPartitions": 0, "ElectLeaders": 2,
-    "EndTxn": 3, "Fetch": 12, "FindCoordinator": 3, "Heartbeat": 4, "IncrementalAlterConfigs": 1, "InitProducerId": 4, "JoinGroup": 7, "ListOffsets": 7,
-    "ListPartitionReassignments": 0, "Metadata": 12, "OffsetCommit": 8, "OffsetFetch": 7, "Produce": 11, "RemoveRaftVoter": 0, "SyncGroup": 5,
-    "AlterConfigs": 2, "TxnOffsetCommit": 3, "UnregisterBroker": 0, "UpdateFeatures": 1,
+    "AlterShareGroupOffsets": 0,
+    "ConsumerGroupHeartbeat": 1,
+    "CreateDelegationToken": 3,
+    "DescribeDelegationToken": 3,
+    "DescribeProducers": 0,
+    "DescribeUserScramCredentials": 0,
+    "ListGroups": 5,
+    "ShareGroupHeartbeat": 1,
+    "StreamsGroupHeartbeat": 0,
+    "WriteTxnMarkers": 1,
+    "AddOffsetsToTxn": 3,
+    "AddPartitionsToTxn": 3,
+    "AddRaftVoter": 0,
+    "AlterClientQuotas": 1,
+    "AlterPartitionReassignments": 0,
+    "AlterReplicaLogDirs": 2,
+    "CreateAcls": 3,
+    "CreatePartitions": 3,
+    "CreateTopics": 7,
+    "DeleteAcls": 3,
+    "DeleteRecords": 2,
+    "DeleteTopics": 5,
+    "DescribeAcls": 3,
+    "DescribeClientQuotas": 1,
+    "DescribeConfigs": 4,
+    "DescribeLogDirs": 4,
+    "DescribeQuorum": 2,
+    "DescribeTopicPartitions": 0,
+    "ElectLeaders": 2,
+    "EndTxn": 3,
+    "Fetch": 12,
+    "FindCoordinator": 3,
+    "Heartbeat": 4,
+    "IncrementalAlterConfigs": 1,
+    "InitProducerId": 4,
+    "JoinGroup": 7,
+    "ListOffsets": 7,
+    "ListPartitionReassignments": 0,
+    "Metadata": 12,
+    "OffsetCommit": 8,
+    "OffsetFetch": 7,
+    "Produce": 11,
+    "RemoveRaftVoter": 0,
+    "SyncGroup": 5,
+    "AlterConfigs": 2,
+    "TxnOffsetCommit": 3,
+    "UnregisterBroker": 0,
+    "UpdateFeatures": 1,
 }
 
 
 class NodeRequests:
-    """The methods of ProductionNode that send requests, or that read and damage the files of replicas."""
+    """The methods of ProductionNode that send requests, or that read and damage the files of
+    replicas.
+    """
 
     def connect(self, user=None):
         """Connects to the listener PLAINTEXT, or to APPS as this user, whose password is its name."""
-        connection = Connection(Schemas(KAFKA_HOME / "libs"), f"127.0.0.1:{self.apps_port if user else self.port}")
+        connection = Connection(
+            Schemas(KAFKA_HOME / "libs"), f"127.0.0.1:{self.apps_port if user else self.port}"
+        )
         return _log_in(connection, user, user) if user else connection
 
     def call(self, api, user=None, wait_s=30, version=None, **fields):
-        """Sends a request on a new connection. A network error is a CheckFailed, which eventually() retries."""
+        """Sends a request on a new connection. A network error is a CheckFailed, which eventually()
+        retries.
+        """
         return self._call(lambda: self.connect(user), api, fields, wait_s, version)
 
     def call_controller(self, api, **fields):
         def connect():
-            connection = Connection(Schemas(KAFKA_HOME / "libs"), f"{self.address}:{self.controller_port}")
+            connection = Connection(
+                Schemas(KAFKA_HOME / "libs"), f"{self.address}:{self.controller_port}"
+            )
             tls = ssl.create_default_context(cafile=self.cluster.authority.trust_store)
             connection.socket = tls.wrap_socket(connection.socket, server_hostname=self.name)
             return _log_in(connection, inter_node.USER, inter_node.PASSWORD)
+
         return self._call(connect, api, fields)
 
     def live_brokers(self):
@@ -49,31 +98,59 @@ class NodeRequests:
     def produce(self, topic, batch, partition=0, acks=-1, timeout_s=20, **fields):
         """Returns the response for the partition."""
         data = [{"Name": topic, "PartitionData": [{"Index": partition, "Records": batch}]}]
-        return self.call("Produce", Acks=acks, TimeoutMs=timeout_s * 1000, TopicData=data, **fields)["Responses"][0]["PartitionResponses"][0]
+        return self.call(
+            "Produce", Acks=acks, TimeoutMs=timeout_s * 1000, TopicData=data, **fields
+        )["Responses"][0]["PartitionResponses"][0]
 
     def fetch(self, topic, offset, partition=0, **fields):
         """Returns the response for the partition."""
-        topics = [{"Topic": topic, "Partitions": [{"Partition": partition, "FetchOffset": offset, "PartitionMaxBytes": 1 << 20}]}]
+        topics = [
+            {
+                "Topic": topic,
+                "Partitions": [
+                    {"Partition": partition, "FetchOffset": offset, "PartitionMaxBytes": 1 << 20}
+                ],
+            }
+        ]
         return self.call("Fetch", Topics=topics, **fields)["Responses"][0]["Partitions"][0]
 
     def read(self, topic, partition=0, offset=0):
-        """Reads like a consumer of committed records. Returns the values, and the error code that ended the read."""
+        """Reads like a consumer of committed records. Returns the values, and the error code that
+        ended the read.
+        """
         values = []
         while True:
             response = self.fetch(topic, offset, partition, IsolationLevel=1)
-            batches = [batch for batch in text_batches.decode(response["Records"] or b"") if batch.last >= offset]
+            batches = [
+                batch
+                for batch in text_batches.decode(response["Records"] or b"")
+                if batch.last >= offset
+            ]
             if response["ErrorCode"] or not batches:
                 return values, response["ErrorCode"]
-            damage = next((index for index, batch in enumerate(batches) if not batch.is_intact), None)
+            damage = next(
+                (index for index, batch in enumerate(batches) if not batch.is_intact), None
+            )
             records = text_batches.visible(batches[:damage], response["AbortedTransactions"] or [])
-            values += [record.value and record.value.decode() for record in records if record.offset >= offset]
+            values += [
+                record.value and record.value.decode()
+                for record in records
+                if record.offset >= offset
+            ]
             if damage is not None:
                 return values, CORRUPT_MESSAGE
             offset = batches[-1].last + 1
 
     def replica_dir(self, topic, partition=0):
         """Returns the directory of the replica, or None."""
-        return next((path for log_dir in self.log_dirs if (path := log_dir / f"{topic}-{partition}").is_dir()), None)
+        return next(
+            (
+                path
+                for log_dir in self.log_dirs
+                if (path := log_dir / f"{topic}-{partition}").is_dir()
+            ),
+            None,
+        )
 
     def segments(self, topic, partition=0):
         directory = self.replica_dir(topic, partition)
@@ -82,10 +159,17 @@ class NodeRequests:
     def stored(self, topic, partition=0):
         """Returns the values of the intact data batches in the files of the replica."""
         try:
-            batches = [batch for segment in self.segments(topic, partition) for batch in text_batches.decode(segment.read_bytes())]
+            batches = [
+                batch
+                for segment in self.segments(topic, partition)
+                for batch in text_batches.decode(segment.read_bytes())
+            ]
         except FileNotFoundError as error:
             raise CheckFailed(f"a segment was deleted: {error}") from None
-        return [record.value and record.value.decode("latin-1") for record in text_batches.visible(batches, [])]
+        return [
+            record.value and record.value.decode("latin-1")
+            for record in text_batches.visible(batches, [])
+        ]
 
     def flip_bit(self, topic, offset):
         """Damages the records of the batch that contains this offset."""
@@ -101,7 +185,9 @@ class NodeRequests:
         try:
             with closing(connect()) as connection:
                 connection.socket.settimeout(wait_s)
-                response = connection.call(api, VERSIONS[api] if version is None else version, fields)
+                response = connection.call(
+                    api, VERSIONS[api] if version is None else version, fields
+                )
         except OSError as error:
             raise CheckFailed(f"{api} request to node {self.id} failed: {error}") from None
         expect(response, f"node {self.id} closed the connection after a {api} request")
@@ -110,6 +196,8 @@ class NodeRequests:
 
 def _log_in(connection, user, password):
     connection.call("SaslHandshake", 1, {"Mechanism": "PLAIN"})
-    response = connection.call("SaslAuthenticate", 2, {"AuthBytes": f"\0{user}\0{password}".encode()})
+    response = connection.call(
+        "SaslAuthenticate", 2, {"AuthBytes": f"\0{user}\0{password}".encode()}
+    )
     expect(response and not response["ErrorCode"], f"authentication of {user} failed: {response}")
     return connection

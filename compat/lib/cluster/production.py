@@ -1,10 +1,19 @@
-"""A cluster as operators run it. Each node has its own host name, address and /etc/hosts, which requires user namespaces.
+"""A cluster as operators run it. Each node has its own host name, address and /etc/hosts, which
+requires user namespaces.
 
-By default it has more brokers than replicas, a dedicated controller, TLS and SASL between the nodes, and an authorizer.
+By default it has more brokers than replicas, a dedicated controller, TLS and SASL between the
+nodes, and an authorizer.
 """
 
 from compat.lib.cluster import inter_node
-from compat.lib.cluster.base import BROKER, COMBINED, CONTROLLER, FIRST_CONTROLLER, CheckCluster, Node
+from compat.lib.cluster.base import (
+    BROKER,
+    COMBINED,
+    CONTROLLER,
+    FIRST_CONTROLLER,
+    CheckCluster,
+    Node,
+)
 from compat.lib.cluster.broker import new_id
 from compat.lib.cluster.node_requests import NodeRequests
 from compat.lib.cluster.proxy import Link
@@ -14,19 +23,34 @@ from compat.lib.ports import free_ports
 
 SESSION_TIMEOUT_S = 6
 SETTINGS = {
-    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,APPS:SASL_PLAINTEXT,INTERNAL:SASL_SSL,CONTROLLER:SASL_SSL",
-    "listener.name.apps.plain.sasl.jaas.config": f'{inter_node.PLAIN} user_alice="alice" user_bob="bob";',
-    "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1, "transaction.state.log.min.isr": 1,
-    "auto.create.topics.enable": "false", "auto.leader.rebalance.enable": "false",
+    "listener.security.protocol.map": (
+        "PLAINTEXT:PLAINTEXT,APPS:SASL_PLAINTEXT,INTERNAL:SASL_SSL,CONTROLLER:SASL_SSL"
+    ),
+    "listener.name.apps.plain.sasl.jaas.config": (
+        f'{inter_node.PLAIN} user_alice="alice" user_bob="bob";'
+    ),
+    "offsets.topic.num.partitions": 1,
+    "transaction.state.log.num.partitions": 1,
+    "transaction.state.log.min.isr": 1,
+    "auto.create.topics.enable": "false",
+    "auto.leader.rebalance.enable": "false",
     # The remaining settings shorten the scenarios.
-    "broker.session.timeout.ms": SESSION_TIMEOUT_S * 1000, "broker.heartbeat.interval.ms": 500, "replica.lag.time.max.ms": 5000,
-    "group.initial.rebalance.delay.ms": 0, "log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 500, "log.cleaner.backoff.ms": 500,
-    "log.segment.delete.delay.ms": 500, "log.cleaner.dedupe.buffer.size": 4 << 20,
+    "broker.session.timeout.ms": SESSION_TIMEOUT_S * 1000,
+    "broker.heartbeat.interval.ms": 500,
+    "replica.lag.time.max.ms": 5000,
+    "group.initial.rebalance.delay.ms": 0,
+    "log.initial.task.delay.ms": 0,
+    "log.retention.check.interval.ms": 500,
+    "log.cleaner.backoff.ms": 500,
+    "log.segment.delete.delay.ms": 500,
+    "log.cleaner.dedupe.buffer.size": 4 << 20,
 }
 
 
 class ProductionNode(Node, NodeRequests):
-    """Brokers have the listeners PLAINTEXT (for a super user), APPS (SASL/PLAIN) and INTERNAL (TLS and SCRAM)."""
+    """Brokers have the listeners PLAINTEXT (for a super user), APPS (SASL/PLAIN) and INTERNAL (TLS
+    and SCRAM).
+    """
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
@@ -50,12 +74,17 @@ class ProductionNode(Node, NodeRequests):
     def default_properties(self):
         properties = super().default_properties()
         if self.cluster.is_advertised:
-            properties |= {"listeners": self.listeners(self.address), "advertised.listeners": self.listeners(self.name), **self.cluster.settings}
+            properties |= {
+                "listeners": self.listeners(self.address),
+                "advertised.listeners": self.listeners(self.name),
+                **self.cluster.settings,
+            }
         return properties
 
     def format(self, *options):
         """Formats the directories that have no meta.properties yet."""
-        # Scenarios change the role of a node and the kind of quorum, so the options are chosen anew.
+        # Scenarios change the role of a node and the kind of quorum, so the options are chosen
+        # anew.
         self.format_options = ["--ignore-formatted", *self.credential_options()]
         if self.cluster.is_dynamic and not options:
             self.format_options.append("--no-initial-controllers")
@@ -76,30 +105,63 @@ class ProductionNode(Node, NodeRequests):
     def wait_until_serving(self):
         def serves():
             # Not a CheckFailed, which eventually() would retry.
-            assert self.running(), f"node {self.id} exited with {self.process.returncode}:\n{self.log_text()[-2000:]}"
-            return self.id in self.live_brokers() if self.is_broker else self.call_controller("DescribeQuorum", Topics=[])
+            assert self.running(), (
+                f"node {self.id} exited with {self.process.returncode}:\n{self.log_text()[-2000:]}"
+            )
+            return (
+                self.id in self.live_brokers()
+                if self.is_broker
+                else self.call_controller("DescribeQuorum", Topics=[])
+            )
 
         eventually(serves, f"node {self.id} serves requests; see {self.log_path}", timeout_s=40)
 
     def _command(self):
         # As with a pod, other nodes cannot resolve the name of the machine.
         prepare = f'mount --bind "$0" /etc/hosts && hostname pod-{self.id} && exec "$@"'
-        return ["unshare", "--map-root-user", "--mount", "--uts", "sh", "-c", prepare, str(self.hosts_path), *self.wrapper, *super()._command()]
+        return [
+            "unshare",
+            "--map-root-user",
+            "--mount",
+            "--uts",
+            "sh",
+            "-c",
+            prepare,
+            str(self.hosts_path),
+            *self.wrapper,
+            *super()._command(),
+        ]
 
 
 class ProductionCluster(CheckCluster, ClusterRequests):
-    """Brokers with ids from 1 and controllers with ids from 101. Without controllers, the brokers are combined nodes.
+    """Brokers with ids from 1 and controllers with ids from 101. Without controllers, the brokers
+    are combined nodes.
 
-    `is_proxied` puts a proxy between each pair of nodes: see links(). With that or with `is_advertised`, the nodes listen on IP addresses
-    and have `advertised.listeners`.
+    `is_proxied` puts a proxy between each pair of nodes: see links(). With that or with
+    `is_advertised`, the nodes listen on IP addresses and have `advertised.listeners`.
     """
 
     node_class = ProductionNode
 
-    def __init__(self, ctx, brokers=4, controllers=1, settings=None, log_dirs=1, is_dynamic=False, is_proxied=False, is_advertised=False, start=True):
+    def __init__(
+        self,
+        ctx,
+        brokers=4,
+        controllers=1,
+        settings=None,
+        log_dirs=1,
+        is_dynamic=False,
+        is_proxied=False,
+        is_advertised=False,
+        start=True,
+    ):
         super().__init__(ctx, ctx.suite.kind, is_dynamic)
         replicas = min(3, max(1, brokers - 1))
-        self.settings |= {**SETTINGS, "offsets.topic.replication.factor": replicas, "transaction.state.log.replication.factor": replicas}
+        self.settings |= {
+            **SETTINGS,
+            "offsets.topic.replication.factor": replicas,
+            "transaction.state.log.replication.factor": replicas,
+        }
         self.settings |= settings or {}
 
         self.is_proxied = is_proxied
@@ -119,7 +181,10 @@ class ProductionCluster(CheckCluster, ClusterRequests):
 
     def format_node(self, node, *options):
         if self.is_dynamic and node in self.voters:
-            initial = ",".join(f"{voter.id}@{voter.controller}:{voter.initial_directory_id}" for voter in self.voters)
+            initial = ",".join(
+                f"{voter.id}@{voter.controller}:{voter.initial_directory_id}"
+                for voter in self.voters
+            )
             options = (*options, "--initial-controllers", initial)
         node.format(*options)
 
@@ -133,15 +198,22 @@ class ProductionCluster(CheckCluster, ClusterRequests):
         """Writes the current addresses of the nodes to the /etc/hosts of each."""
         for source in self.nodes.values():
             lines = ["127.0.0.1 localhost", f"{source.address} pod-{source.id}", *self.more_hosts]
-            lines += [f"{self._address(source, target)} {target.name}" for target in self.nodes.values()]
-            # The file is a mount point and is read at any time, so it is neither replaced nor truncated.
+            lines += [
+                f"{self._address(source, target)} {target.name}" for target in self.nodes.values()
+            ]
+            # The file is a mount point and is read at any time, so it is neither replaced nor
+            # truncated.
             source.hosts_path.touch()
             with open(source.hosts_path, "r+") as file:
                 file.write("\n".join(lines).ljust(2000) + "\n")
 
     def links(self, source=None, target=None):
         """Returns the proxies from one node to another, by their ids. None selects all nodes."""
-        return [link for (from_id, to_id, _), link in self._links.items() if source in (None, from_id) and target in (None, to_id)]
+        return [
+            link
+            for (from_id, to_id, _), link in self._links.items()
+            if source in (None, from_id) and target in (None, to_id)
+        ]
 
     def _address(self, source, target):
         if not self.is_proxied:
@@ -149,7 +221,9 @@ class ProductionCluster(CheckCluster, ClusterRequests):
         address = f"127.1.{source.id}.{target.id}"
         for role, port in ((BROKER, target.internal_port), (CONTROLLER, target.controller_port)):
             if role in target.role and (source.id, target.id, port) not in self._links:
-                self._links[source.id, target.id, port] = Link((address, port), (target.address, port))
+                self._links[source.id, target.id, port] = Link(
+                    (address, port), (target.address, port)
+                )
         return address
 
 

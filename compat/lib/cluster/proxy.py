@@ -34,7 +34,9 @@ class Link:
             self._end(connection)
 
     def silence(self):
-        """Discards all further data of the open connections without closing them, like a firewall that has lost its state."""
+        """Discards all further data of the open connections without closing them, like a firewall
+        that has lost its state.
+        """
         for connection in list(self._connections):
             connection.is_silent = True
 
@@ -87,8 +89,15 @@ class _Connection:
 
 
 def unresponsive(address):
-    """Returns sockets that make connection attempts to this address time out: the kernel drops them when the backlog is full."""
-    sockets = [socket.create_server(address, backlog=0), socket.socket(), socket.socket(), socket.socket()]
+    """Returns sockets that make connection attempts to this address time out: the kernel drops them
+    when the backlog is full.
+    """
+    sockets = [
+        socket.create_server(address, backlog=0),
+        socket.socket(),
+        socket.socket(),
+        socket.socket(),
+    ]
     for client in sockets[1:]:
         client.setblocking(False)
         client.connect_ex(address)

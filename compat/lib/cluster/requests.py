@@ -10,7 +10,8 @@ from compat.lib.harness import eventually, expect, expect_eq
 
 TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS = 3, 6, 19
-# REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, CONCURRENT_TRANSACTIONS, UNSTABLE_OFFSET_COMMIT.
+# REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
+# CONCURRENT_TRANSACTIONS, UNSTABLE_OFFSET_COMMIT.
 RETRIED_AT_COORDINATOR = (7, 14, 15, 16, 51, 88)
 GROUP, TRANSACTION = 0, 1
 
@@ -29,36 +30,71 @@ class ClusterRequests:
         """Restarts the nodes one by one, and waits for full ISRs after each."""
         for node in nodes:
             node.restart(settings)
-            eventually(lambda: all(len(p["IsrNodes"]) == len(p["ReplicaNodes"]) for t in self.any.call("Metadata", Topics=None)["Topics"] for p in t["Partitions"]),
-                       f"all replicas are in sync after the restart of node {node.id}", 30)
+            eventually(
+                lambda: all(
+                    len(p["IsrNodes"]) == len(p["ReplicaNodes"])
+                    for t in self.any.call("Metadata", Topics=None)["Topics"]
+                    for p in t["Partitions"]
+                ),
+                f"all replicas are in sync after the restart of node {node.id}",
+                30,
+            )
 
     # Metadata
 
     def wait_for_brokers(self, ids, via=None):
-        eventually(lambda: expect_eq((via or self.any).live_brokers(), sorted(ids), "live brokers") or True, "the brokers are registered", 30)
+        eventually(
+            lambda: (
+                expect_eq((via or self.any).live_brokers(), sorted(ids), "live brokers") or True
+            ),
+            "the brokers are registered",
+            30,
+        )
 
     def state(self, topic, partition=0, via=None):
-        partitions = (via or self.any).call("DescribeTopicPartitions", Topics=[{"Name": topic}])["Topics"][0]["Partitions"]
+        partitions = (via or self.any).call("DescribeTopicPartitions", Topics=[{"Name": topic}])[
+            "Topics"
+        ][0]["Partitions"]
         found = next((state for state in partitions if state["PartitionIndex"] == partition), None)
         expect(found, f"{topic}-{partition} does not exist")
-        return State(found["LeaderId"], found["LeaderEpoch"], found["ReplicaNodes"], sorted(found["IsrNodes"]),
-                     sorted(found["EligibleLeaderReplicas"] or []), found["OfflineReplicas"])
+        return State(
+            found["LeaderId"],
+            found["LeaderEpoch"],
+            found["ReplicaNodes"],
+            sorted(found["IsrNodes"]),
+            sorted(found["EligibleLeaderReplicas"] or []),
+            found["OfflineReplicas"],
+        )
 
     def wait_for(self, topic, partition=0, via=None, **fields):
         """Waits until the State of the partition has these values."""
+
         def matches():
             state = self.state(topic, partition, via)
             expect(fields.items() <= state._asdict().items(), str(state))
             return state
+
         return eventually(matches, f"{topic}-{partition} has {fields}", 20)
 
     def leader(self, topic, partition=0):
-        return eventually(lambda: self.nodes.get(self.state(topic, partition).leader), f"{topic}-{partition} has a leader", 20)
+        return eventually(
+            lambda: self.nodes.get(self.state(topic, partition).leader),
+            f"{topic}-{partition} has a leader",
+            20,
+        )
 
     def quorum(self):
         def described():
-            response = self.any.call("DescribeQuorum", Topics=[{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}])
-            return not response["ErrorCode"] and not (partition := response["Topics"][0]["Partitions"][0])["ErrorCode"] and partition
+            response = self.any.call(
+                "DescribeQuorum",
+                Topics=[{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}],
+            )
+            return (
+                not response["ErrorCode"]
+                and not (partition := response["Topics"][0]["Partitions"][0])["ErrorCode"]
+                and partition
+            )
+
         return eventually(described, "the quorum has a leader", 30)
 
     def active_controller(self):
@@ -67,29 +103,70 @@ class ClusterRequests:
     # Administration
 
     def create(self, topic, *assignments, **configs):
-        """Creates a topic with one list of replicas per partition. Underscores in the names of settings stand for dots."""
-        request = {"Name": topic, "NumPartitions": -1, "ReplicationFactor": -1,
-                   "Assignments": [{"PartitionIndex": index, "BrokerIds": replicas} for index, replicas in enumerate(assignments)],
-                   "Configs": [{"Name": name.replace("_", "."), "Value": str(value)} for name, value in configs.items()]}
+        """Creates a topic with one list of replicas per partition. Underscores in the names of
+        settings stand for dots.
+        """
+        request = {
+            "Name": topic,
+            "NumPartitions": -1,
+            "ReplicationFactor": -1,
+            "Assignments": [
+                {"PartitionIndex": index, "BrokerIds": replicas}
+                for index, replicas in enumerate(assignments)
+            ],
+            "Configs": [
+                {"Name": name.replace("_", "."), "Value": str(value)}
+                for name, value in configs.items()
+            ],
+        }
         succeeded(self.any.call("CreateTopics", Topics=[request], timeoutMs=25000)["Topics"][0])
         for node in self.brokers:
-            if node.running() and not node.is_paused and node.id in assignments[-1] and node.id in self.any.live_brokers():
+            if (
+                node.running()
+                and not node.is_paused
+                and node.id in assignments[-1]
+                and node.id in self.any.live_brokers()
+            ):
                 self.wait_for(topic, len(assignments) - 1, node, replicas=assignments[-1])
 
     def delete(self, topic):
-        succeeded(self.any.call("DeleteTopics", TopicNames=[topic], TimeoutMs=25000)["Responses"][0])
+        succeeded(
+            self.any.call("DeleteTopics", TopicNames=[topic], TimeoutMs=25000)["Responses"][0]
+        )
 
     def alter(self, resource, **configs):
-        """Changes settings of a topic (a name), a broker (an id) or all brokers (None). The value None deletes a setting."""
-        changes = [{"Name": name.replace("_", "."), "ConfigOperation": int(value is None), "Value": None if value is None else str(value)}
-                   for name, value in configs.items()]
-        request = {"ResourceType": TOPIC_RESOURCE if isinstance(resource, str) else BROKER_RESOURCE, "ResourceName": str(resource or ""), "Configs": changes}
-        succeeded(self.nodes.get(resource, self.any).call("IncrementalAlterConfigs", Resources=[request])["Responses"][0])
+        """Changes settings of a topic (a name), a broker (an id) or all brokers (None). The value
+        None deletes a setting.
+        """
+        changes = [
+            {
+                "Name": name.replace("_", "."),
+                "ConfigOperation": int(value is None),
+                "Value": None if value is None else str(value),
+            }
+            for name, value in configs.items()
+        ]
+        request = {
+            "ResourceType": TOPIC_RESOURCE if isinstance(resource, str) else BROKER_RESOURCE,
+            "ResourceName": str(resource or ""),
+            "Configs": changes,
+        }
+        succeeded(
+            self.nodes.get(resource, self.any).call("IncrementalAlterConfigs", Resources=[request])[
+                "Responses"
+            ][0]
+        )
         self.wait_for_metadata()
 
     def wait_for_metadata(self):
-        """Waits until all live brokers have applied the earlier changes of the metadata, which precede a new topic."""
-        live = [node for node in self.brokers if node.running() and not node.is_paused and node.id in self.any.live_brokers()]
+        """Waits until all live brokers have applied the earlier changes of the metadata, which
+        precede a new topic.
+        """
+        live = [
+            node
+            for node in self.brokers
+            if node.running() and not node.is_paused and node.id in self.any.live_brokers()
+        ]
         expect(live, "no broker is live")
         topic = self.ctx.unique("barrier")
         self.create(topic, [live[0].id])
@@ -99,8 +176,14 @@ class ClusterRequests:
 
     def reassign(self, topic, replicas, partition=0):
         """Starts a reassignment. None cancels it."""
-        topics = [{"Name": topic, "Partitions": [{"PartitionIndex": partition, "Replicas": replicas}]}]
-        succeeded(succeeded(self.any.call("AlterPartitionReassignments", Topics=topics))["Responses"][0]["Partitions"][0])
+        topics = [
+            {"Name": topic, "Partitions": [{"PartitionIndex": partition, "Replicas": replicas}]}
+        ]
+        succeeded(
+            succeeded(self.any.call("AlterPartitionReassignments", Topics=topics))["Responses"][0][
+                "Partitions"
+            ][0]
+        )
 
     def move(self, topic, replicas, partition=0):
         """Reassigns a partition, and makes the first replica its leader."""
@@ -108,7 +191,8 @@ class ClusterRequests:
         self.wait_for(topic, partition, replicas=replicas, isr=sorted(replicas))
 
         def is_elected():
-            # The controller does not prefer a repaired replica before the next heartbeat of its broker.
+            # The controller does not prefer a repaired replica before the next heartbeat of its
+            # broker.
             self.elect(topic, partition)
             return self.state(topic, partition).leader == replicas[0]
 
@@ -118,72 +202,160 @@ class ClusterRequests:
 
     def elect(self, topic, partition=0, is_unclean=False):
         """Returns the error code of the election."""
-        response = self.any.call("ElectLeaders", ElectionType=int(is_unclean), TopicPartitions=[{"Topic": topic, "Partitions": [partition]}])
+        response = self.any.call(
+            "ElectLeaders",
+            ElectionType=int(is_unclean),
+            TopicPartitions=[{"Topic": topic, "Partitions": [partition]}],
+        )
         return succeeded(response)["ReplicaElectionResults"][0]["PartitionResult"][0]["ErrorCode"]
 
     # Records
 
     def write(self, topic, *batches, partition=0):
-        """Writes one batch per argument with acks=all. An argument is a record or a list of records."""
+        """Writes one batch per argument with acks=all. An argument is a record or a list of
+        records.
+        """
         for records in batches:
-            self.append(topic, text_batches.encode(records if isinstance(records, list) else [records]), partition)
+            self.append(
+                topic,
+                text_batches.encode(records if isinstance(records, list) else [records]),
+                partition,
+            )
 
     def append(self, topic, batch, partition=0, **fields):
         """Returns the offset of the batch. Only retries requests that the broker has not executed."""
+
         def executed():
             response = self.leader(topic, partition).produce(topic, batch, partition, **fields)
-            expect(response["ErrorCode"] not in (UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS), str(response))
+            expect(
+                response["ErrorCode"]
+                not in (UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS),
+                str(response),
+            )
             return response
-        return succeeded(eventually(executed, f"the leader of {topic}-{partition} accepts the batch", 20))["BaseOffset"]
+
+        return succeeded(
+            eventually(executed, f"the leader of {topic}-{partition} accepts the batch", 20)
+        )["BaseOffset"]
 
     def expect_values(self, topic, values, partition=0, offset=0):
         """Waits until a consumer of committed records reads exactly these values."""
-        eventually(lambda: expect_eq(self.leader(topic, partition).read(topic, partition, offset), (values, 0), "values and error code") or True,
-                   f"{topic}-{partition} has the expected records", 15)
+        eventually(
+            lambda: (
+                expect_eq(
+                    self.leader(topic, partition).read(topic, partition, offset),
+                    (values, 0),
+                    "values and error code",
+                )
+                or True
+            ),
+            f"{topic}-{partition} has the expected records",
+            15,
+        )
 
     def offsets(self, topic, partition=0):
         """Returns the log start offset and the high watermark."""
+
         def offset(timestamp):
-            topics = [{"Name": topic, "Partitions": [{"PartitionIndex": partition, "Timestamp": timestamp}]}]
-            return succeeded(self.leader(topic, partition).call("ListOffsets", ReplicaId=-1, Topics=topics)["Topics"][0]["Partitions"][0])["Offset"]
-        return eventually(lambda: (offset(-2), offset(-1)), f"the leader of {topic}-{partition} lists its offsets")
+            topics = [
+                {
+                    "Name": topic,
+                    "Partitions": [{"PartitionIndex": partition, "Timestamp": timestamp}],
+                }
+            ]
+            return succeeded(
+                self.leader(topic, partition).call("ListOffsets", ReplicaId=-1, Topics=topics)[
+                    "Topics"
+                ][0]["Partitions"][0]
+            )["Offset"]
+
+        return eventually(
+            lambda: (offset(-2), offset(-1)), f"the leader of {topic}-{partition} lists its offsets"
+        )
 
     # Coordinators
 
     def coordinate(self, key_type, key, api, result=lambda response: response, **fields):
-        """Sends a request to a coordinator. `result` selects the part of the response that has the error code, and which is returned."""
+        """Sends a request to a coordinator. `result` selects the part of the response that has the
+        error code, and which is returned.
+        """
+
         def executed():
-            coordinator = self[succeeded(self.any.call("FindCoordinator", Key=key, KeyType=key_type))["NodeId"]]
+            coordinator = self[
+                succeeded(self.any.call("FindCoordinator", Key=key, KeyType=key_type))["NodeId"]
+            ]
             response = coordinator.call(api, **fields)
             part = response if response.get("ErrorCode") else result(response)
             expect(part["ErrorCode"] not in RETRIED_AT_COORDINATOR, str(part))
             return part
+
         return eventually(executed, f"the coordinator executes {api}", 30)
 
     def commit(self, group, topic, offset):
         topics = [{"Name": topic, "Partitions": [{"CommittedOffset": offset}]}]
-        succeeded(self.coordinate(GROUP, group, "OffsetCommit", first_partition, GroupId=group, Topics=topics))
+        succeeded(
+            self.coordinate(
+                GROUP, group, "OffsetCommit", first_partition, GroupId=group, Topics=topics
+            )
+        )
 
     def committed(self, group, topic):
         topics = [{"Name": topic, "PartitionIndexes": [0]}]
-        return succeeded(self.coordinate(GROUP, group, "OffsetFetch", first_partition, GroupId=group, Topics=topics, RequireStable=True))["CommittedOffset"]
+        return succeeded(
+            self.coordinate(
+                GROUP,
+                group,
+                "OffsetFetch",
+                first_partition,
+                GroupId=group,
+                Topics=topics,
+                RequireStable=True,
+            )
+        )["CommittedOffset"]
 
 
 class TransactionalProducer:
-    """A producer that adds its partitions to the transaction explicitly, and writes to partition 0 of each topic."""
+    """A producer that adds its partitions to the transaction explicitly, and writes to partition 0
+    of each topic.
+    """
 
     def __init__(self, cluster, transactional_id="txn", timeout_s=600):
         self.cluster, self.id, self.sequences = cluster, transactional_id, {}
-        response = succeeded(cluster.coordinate(TRANSACTION, self.id, "InitProducerId", TransactionalId=self.id, TransactionTimeoutMs=timeout_s * 1000))
+        response = succeeded(
+            cluster.coordinate(
+                TRANSACTION,
+                self.id,
+                "InitProducerId",
+                TransactionalId=self.id,
+                TransactionTimeoutMs=timeout_s * 1000,
+            )
+        )
         self.producer = response["ProducerId"], response["ProducerEpoch"]
-        self.identity = {"TransactionalId": self.id, "ProducerId": self.producer[0], "ProducerEpoch": self.producer[1]}
+        self.identity = {
+            "TransactionalId": self.id,
+            "ProducerId": self.producer[0],
+            "ProducerEpoch": self.producer[1],
+        }
 
     def add(self, topic):
-        fields = {f"V3AndBelow{name}": value for name, value in {**self.identity, "Topics": [{"Name": topic, "Partitions": [0]}]}.items()}
+        fields = {
+            f"V3AndBelow{name}": value
+            for name, value in {
+                **self.identity,
+                "Topics": [{"Name": topic, "Partitions": [0]}],
+            }.items()
+        }
 
         def result(response):
-            return {"ErrorCode": response["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0]["PartitionErrorCode"]}
-        succeeded(self.cluster.coordinate(TRANSACTION, self.id, "AddPartitionsToTxn", result, **fields))
+            return {
+                "ErrorCode": response["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0][
+                    "PartitionErrorCode"
+                ]
+            }
+
+        succeeded(
+            self.cluster.coordinate(TRANSACTION, self.id, "AddPartitionsToTxn", result, **fields)
+        )
 
     def batch(self, topic, *records):
         sequence = self.sequences.get(topic, 0)
@@ -193,20 +365,49 @@ class TransactionalProducer:
     def write(self, topic, *records):
         self.add(topic)
         batch = self.batch(topic, *records)
-        eventually(lambda: self.cluster.append(topic, batch, TransactionalId=self.id) + 1, "the transactional batch is written", 30)
+        eventually(
+            lambda: self.cluster.append(topic, batch, TransactionalId=self.id) + 1,
+            "the transactional batch is written",
+            30,
+        )
 
     def send_offset(self, group, topic, offset):
-        succeeded(self.cluster.coordinate(TRANSACTION, self.id, "AddOffsetsToTxn", GroupId=group, **self.identity))
+        succeeded(
+            self.cluster.coordinate(
+                TRANSACTION, self.id, "AddOffsetsToTxn", GroupId=group, **self.identity
+            )
+        )
         topics = [{"Name": topic, "Partitions": [{"CommittedOffset": offset}]}]
-        succeeded(self.cluster.coordinate(GROUP, group, "TxnOffsetCommit", first_partition, GroupId=group, Topics=topics, **self.identity))
+        succeeded(
+            self.cluster.coordinate(
+                GROUP,
+                group,
+                "TxnOffsetCommit",
+                first_partition,
+                GroupId=group,
+                Topics=topics,
+                **self.identity,
+            )
+        )
 
     def end(self, commit):
-        succeeded(self.cluster.coordinate(TRANSACTION, self.id, "EndTxn", Committed=commit, **self.identity))
+        succeeded(
+            self.cluster.coordinate(
+                TRANSACTION, self.id, "EndTxn", Committed=commit, **self.identity
+            )
+        )
 
 
 def ottla(*arguments):
     """Returns the exit code and the output of a command."""
-    result = subprocess.run([os.environ["OTTLA_BIN"], *map(str, arguments)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=90, check=False)
+    result = subprocess.run(
+        [os.environ["OTTLA_BIN"], *map(str, arguments)],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=90,
+        check=False,
+    )
     return result.returncode, result.stdout
 
 

@@ -19,18 +19,26 @@ TOOLS_VERSIONED = "ottla-compat:8.0.0"
 
 
 def responds():
-    return subprocess.run(["docker", "version"], capture_output=True, timeout=60, check=False).returncode == 0
+    return (
+        subprocess.run(
+            ["docker", "version"], capture_output=True, timeout=60, check=False
+        ).returncode
+        == 0
+    )
 
 
 class Daemon:
     """A dockerd that the checks have started. It has the interface of the entries of Ctx.processes."""
 
     def __init__(self, log_path):
-        # By default, dockerd changes the firewall to drop forwarded packets, including those between the network namespaces of other
-        # checks. Without its rules, published ports work through its proxy, but containers cannot reach other hosts.
+        # By default, dockerd changes the firewall to drop forwarded packets, including those
+        # between the network namespaces of other checks. Without its rules, published ports work
+        # through its proxy, but containers cannot reach other hosts.
         command = ["dockerd", "--iptables=false", "--ip-forward=false"]
         with open(log_path, "wb") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self.process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
 
     def stop(self):
         self.process.terminate()
@@ -50,8 +58,12 @@ def start_daemon(ctx):
     log_path = ctx.work_dir / "dockerd.log"
     daemon = Daemon(log_path)
     ctx.processes.append(daemon)
-    eventually(lambda: daemon.process.poll() is not None or responds(), f"dockerd responds; see {log_path}")
-    expect(daemon.process.poll() is None, f"dockerd failed to start:\n{log_path.read_text()[-1500:]}")
+    eventually(
+        lambda: daemon.process.poll() is not None or responds(), f"dockerd responds; see {log_path}"
+    )
+    expect(
+        daemon.process.poll() is None, f"dockerd failed to start:\n{log_path.read_text()[-1500:]}"
+    )
 
 
 def import_base(ctx):
@@ -68,25 +80,62 @@ def build(ctx, scratch, tools=None, strimzi=None, client="docker", buildkit=Fals
     shutil.copy(ROOT / "LICENSE", context)
     shutil.copy(binary or os.environ["OTTLA_BIN"], context / "ottla")
     # The host's network may be the only one that reaches Debian's packages.
-    options = ("--network=host", "--force-rm", "-f", "docker/Dockerfile", "--build-arg", f"BASE={BASE}", "--build-arg", "BINARY=ottla")
-    for tag, target in ((tools, ["--target=tools"]), (strimzi, ["--target=strimzi"]), (scratch, [])):
+    options = (
+        "--network=host",
+        "--force-rm",
+        "-f",
+        "docker/Dockerfile",
+        "--build-arg",
+        f"BASE={BASE}",
+        "--build-arg",
+        "BINARY=ottla",
+    )
+    for tag, target in (
+        (tools, ["--target=tools"]),
+        (strimzi, ["--target=strimzi"]),
+        (scratch, []),
+    ):
         if tag:
-            ctx.sh(client, "build", *options, "-t", tag, *target, ".", cwd=context, env={"DOCKER_BUILDKIT": str(int(buildkit))}, timeout=200)
+            ctx.sh(
+                client,
+                "build",
+                *options,
+                "-t",
+                tag,
+                *target,
+                ".",
+                cwd=context,
+                env={"DOCKER_BUILDKIT": str(int(buildkit))},
+                timeout=200,
+            )
     shutil.rmtree(context)
 
 
 def buildkit_client():
-    """Returns a docker program that supports BuildKit. Since version 23, this requires the buildx plugin."""
+    """Returns a docker program that supports BuildKit. Since version 23, this requires the buildx
+    plugin.
+    """
     for client in (Path(directory) / "docker" for directory in os.get_exec_path()):
         if client.is_file():
-            usage = subprocess.run([client, "build", "--help"], capture_output=True, text=True, env={**os.environ, "DOCKER_BUILDKIT": "1"}, check=False)
+            usage = subprocess.run(
+                [client, "build", "--help"],
+                capture_output=True,
+                text=True,
+                env={**os.environ, "DOCKER_BUILDKIT": "1"},
+                check=False,
+            )
             if "--secret" in usage.stdout:
                 return client
     raise CheckFailed("no docker program in PATH supports BuildKit; install the buildx plugin")
 
 
 def compose_program():
-    if subprocess.run(["docker", "compose", "version"], capture_output=True, check=False).returncode == 0:
+    if (
+        subprocess.run(
+            ["docker", "compose", "version"], capture_output=True, check=False
+        ).returncode
+        == 0
+    ):
         return ["docker", "compose"]
     install_if_missing("docker-compose", lambda: shutil.which("docker-compose"))
     need("docker-compose")
@@ -101,8 +150,12 @@ def prepare(ctx):
 
 
 def remove_containers(ctx):
-    """Saves the logs of the remaining containers of the images in the check's directory, and removes them and the volumes of volume()."""
-    for name in ctx.sh("docker", "ps", "-aq", "--filter", f"ancestor={SCRATCH}", "--filter", f"ancestor={TOOLS}").lines:
+    """Saves the logs of the remaining containers of the images in the check's directory, and
+    removes them and the volumes of volume().
+    """
+    for name in ctx.sh(
+        "docker", "ps", "-aq", "--filter", f"ancestor={SCRATCH}", "--filter", f"ancestor={TOOLS}"
+    ).lines:
         (ctx.work_dir / f"{name}.log").write_text(logs(ctx, name))
         ctx.sh("docker", "rm", "--force", "--volumes", name, rc=None)
     for name in ctx.sh("docker", "volume", "ls", "-q", "--filter", "name=ottla-compat-").lines:

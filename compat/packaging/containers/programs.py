@@ -1,4 +1,6 @@
-"""Builds the programs that use the Kafka modules of Testcontainers. Each function returns the command of its program."""
+"""Builds the programs that use the Kafka modules of Testcontainers. Each function returns the
+command of its program.
+"""
 
 import shutil
 import sys
@@ -13,7 +15,8 @@ ENVIRONMENT = {
     # Ryuk removes containers after a test, but its image would have to be pulled.
     "TESTCONTAINERS_RYUK_DISABLED": "true",
     "TESTCONTAINERS_CHECKS_DISABLE": "true",
-    # If the checks themselves run in a container, the modules would pull an image to find the address of the host.
+    # If the checks themselves run in a container, the modules would pull an image to find the
+    # address of the host.
     "TESTCONTAINERS_HOST_OVERRIDE": "localhost",
     "TESTCONTAINERS_CONNECTION_MODE": "docker_host",
     "NODE_PATH": str(TARGET / "testcontainers-node" / "node_modules"),
@@ -25,7 +28,12 @@ def java_jars():
 
 
 def java():
-    return java_command("-Xmx256m", "-cp", java_classes("testcontainers-java", HERE / "java", java_jars()), "FirstRecord")
+    return java_command(
+        "-Xmx256m",
+        "-cp",
+        java_classes("testcontainers-java", HERE / "java", java_jars()),
+        "FirstRecord",
+    )
 
 
 def python():
@@ -33,7 +41,18 @@ def python():
 
     def install():
         run([sys.executable, "-m", "venv", "--clear", venv])
-        run([venv / "bin" / "pip", "install", "--quiet", "--no-compile", "--only-binary", ":all:", "-r", requirements])
+        run(
+            [
+                venv / "bin" / "pip",
+                "install",
+                "--quiet",
+                "--no-compile",
+                "--only-binary",
+                ":all:",
+                "-r",
+                requirements,
+            ]
+        )
 
     once(venv.name, [requirements], install)
     return [venv / "bin" / "python", HERE / "python" / "first_record.py"]
@@ -57,9 +76,14 @@ def node():
 def go():
     need("go")
     program = TARGET / "testcontainers-go"
-    # With the same versions and flags as compat/comparisons/clients/go, the two programs share the compiled client. GOGC makes the compiler faster.
+    # With the same versions and flags as compat/comparisons/clients/go, the two programs share the
+    # compiled client. GOGC makes the compiler faster.
     with locked(program.name):
-        run(["go", "build", "-ldflags=-s -w", "-o", program, "."], cwd=HERE / "go", env={"CGO_ENABLED": "0", "GOGC": "800"})
+        run(
+            ["go", "build", "-ldflags=-s -w", "-o", program, "."],
+            cwd=HERE / "go",
+            env={"CGO_ENABLED": "0", "GOGC": "800"},
+        )
     return [program]
 
 

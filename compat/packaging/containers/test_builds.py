@@ -1,4 +1,5 @@
-"""Builds the Testcontainers programs. This is a separate module, so that it can run before or beside the other container checks.
+"""Builds the Testcontainers programs. This is a separate module, so that it can run before or
+beside the other container checks.
 
 Skips the Java program, because its build holds the Maven lock that other checks need.
 """

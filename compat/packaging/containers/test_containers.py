@@ -1,4 +1,5 @@
-"""Builds the container images, and runs them with Docker, Docker Compose and Testcontainers (docs/operating/containers.md).
+"""Builds the container images, and runs them with Docker, Docker Compose and Testcontainers
+(docs/operating/containers.md).
 
 All checks are in one module, so that they run one after another and share a Docker daemon.
 """
@@ -14,7 +15,14 @@ from compat.lib.harness import eventually, expect, expect_eq, expect_in, expect_
 from compat.lib.paths import ROOT
 from compat.lib.ports import free_ports
 from compat.packaging.containers import docker, programs
-from compat.packaging.containers.docker import SCRATCH, TOOLS, TOOLS_VERSIONED, logs, variables, volume
+from compat.packaging.containers.docker import (
+    SCRATCH,
+    TOOLS,
+    TOOLS_VERSIONED,
+    logs,
+    variables,
+    volume,
+)
 
 pytestmark = [pytest.mark.containers, pytest.mark.ottla]
 
@@ -28,8 +36,17 @@ NODE = {
     "CONTROLLER_LISTENER_NAMES": "CONTROLLER",
     "CONTROLLER_QUORUM_VOTERS": "1@localhost:9093",
 }
-APACHE = {f"KAFKA_{name}": value for name, value in {**NODE, "OFFSETS_TOPIC_REPLICATION_FACTOR": 1, "HEAP_OPTS": "-Xmx1g"}.items()}
-BITNAMI = {f"KAFKA_CFG_{name}": value for name, value in NODE.items() if name != "CONTROLLER_QUORUM_VOTERS"}
+APACHE = {
+    f"KAFKA_{name}": value
+    for name, value in {
+        **NODE,
+        "OFFSETS_TOPIC_REPLICATION_FACTOR": 1,
+        "HEAP_OPTS": "-Xmx1g",
+    }.items()
+}
+BITNAMI = {
+    f"KAFKA_CFG_{name}": value for name, value in NODE.items() if name != "CONTROLLER_QUORUM_VOTERS"
+}
 SERVER = ("--bootstrap-server", "localhost:9092")
 
 
@@ -46,19 +63,46 @@ def containers(ctx, images):
 
 @pytest.mark.timeout(1800)
 def test_scratch(ctx):
-    """The image without a shell serves the host, is healthy, and keeps its data. Mounted certificates do not move the data."""
+    """The image without a shell serves the host, is healthy, and keeps its data. Mounted
+    certificates do not move the data.
+    """
     data, started = volume(ctx), time.monotonic()
-    container = start(ctx, "-v", f"{data}:/data", "-v", f"{volume(ctx)}:/bitnami/kafka/config/certs", SCRATCH, ready="is ready")
+    container = start(
+        ctx,
+        "-v",
+        f"{data}:/data",
+        "-v",
+        f"{volume(ctx)}:/bitnami/kafka/config/certs",
+        SCRATCH,
+        ready="is ready",
+    )
     inside(ctx, container, "/ottla", "produce", "--create", "first", "kept")
-    assert inside(ctx, container, "/ottla", "consume", "first", "--exit").lines == ["kept"], "records"
+    assert inside(ctx, container, "/ottla", "consume", "first", "--exit").lines == ["kept"], (
+        "records"
+    )
     report("docker run", time.monotonic() - started)
     assert inspect(ctx, container, ".Config.User") == "65532:65532", "user"
-    eventually(lambda: inspect(ctx, container, ".State.Health.Status") == "healthy", "the container is healthy")
+    eventually(
+        lambda: inspect(ctx, container, ".State.Health.Status") == "healthy",
+        "the container is healthy",
+    )
     stop(ctx, container)
     (port,) = free_ports(1)
     advertised = f"--env=KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:{port}"
-    start(ctx, "-v", f"{data}:/data", "-p", f"127.0.0.1:{port}:9092", advertised, SCRATCH, "--override=num.partitions=3", ready="is ready")
-    assert ottla(ctx, port, "consume", "first", "--exit").lines == ["kept"], "records in a new container"
+    start(
+        ctx,
+        "-v",
+        f"{data}:/data",
+        "-p",
+        f"127.0.0.1:{port}:9092",
+        advertised,
+        SCRATCH,
+        "--override=num.partitions=3",
+        ready="is ready",
+    )
+    assert ottla(ctx, port, "consume", "first", "--exit").lines == ["kept"], (
+        "records in a new container"
+    )
 
 
 @pytest.mark.timeout(1800)
@@ -80,47 +124,114 @@ def test_apache(ctx):
     """Replaces apache/kafka."""
     options = ("-v", f"{volume(ctx)}:/var/lib/kafka/data", *variables(APACHE))
     keeps_records(ctx, "/opt/kafka/bin/{}.sh", *options, TOOLS)
-    refuses(ctx, "belongs to cluster 5L6g3nShT-eMCtK--X86sw", *options, f"--env=CLUSTER_ID={OTHER_CLUSTER_ID}", TOOLS)
+    refuses(
+        ctx,
+        "belongs to cluster 5L6g3nShT-eMCtK--X86sw",
+        *options,
+        f"--env=CLUSTER_ID={OTHER_CLUSTER_ID}",
+        TOOLS,
+    )
 
 
 @pytest.mark.timeout(1800)
 def test_confluent(ctx):
     """Replaces confluentinc/cp-kafka."""
-    options, command = ("-v", f"{volume(ctx)}:/var/lib/kafka/data", *variables(APACHE)), (TOOLS, "/etc/confluent/docker/run")
+    options, command = (
+        ("-v", f"{volume(ctx)}:/var/lib/kafka/data", *variables(APACHE)),
+        (TOOLS, "/etc/confluent/docker/run"),
+    )
     keeps_records(ctx, "{}", *options, f"--env=CLUSTER_ID={CLUSTER_ID}", *command)
     refuses(ctx, CLUSTER_ID, *options, f"--env=CLUSTER_ID={OTHER_CLUSTER_ID}", *command)
 
 
 @pytest.mark.timeout(1800)
 def test_zookeeper(ctx):
-    """Replaces wurstmeister's image. A second broker with Confluent's scripts is refused, even if ZooKeeper is on localhost."""
+    """Replaces wurstmeister's image. A second broker with Confluent's scripts is refused, even if
+    ZooKeeper is on localhost.
+    """
     zookeeper, (port,) = ZooKeeper(ctx, "3.9"), free_ports(1)
     shared = ("--network=host", f"--env=KAFKA_ZOOKEEPER_CONNECT={zookeeper.address}")
-    settings = {"HOSTNAME_COMMAND": "echo localhost", "KAFKA_PORT": port, "KAFKA_CREATE_TOPICS": "first:2:1", "KAFKA_LOG4J_ROOT_LOGLEVEL": "WARN"}
-    container = start(ctx, *shared, "-v", f"{volume(ctx)}:/kafka", *variables(settings), TOOLS, "start-kafka.sh")
+    settings = {
+        "HOSTNAME_COMMAND": "echo localhost",
+        "KAFKA_PORT": port,
+        "KAFKA_CREATE_TOPICS": "first:2:1",
+        "KAFKA_LOG4J_ROOT_LOGLEVEL": "WARN",
+    }
+    container = start(
+        ctx, *shared, "-v", f"{volume(ctx)}:/kafka", *variables(settings), TOOLS, "start-kafka.sh"
+    )
     assert f"known as localhost:{port}" in logs(ctx, container)
     assert logs(ctx, container).count("KAFKA_LOG4J_ROOT_LOGLEVEL") == 1
     ottla(ctx, port, "produce", "first", "value")
-    eventually(lambda: inside(ctx, container, "test", "-d", "/kafka/kafka-logs/first-1"), "the second partition is on the volume")
+    eventually(
+        lambda: inside(ctx, container, "test", "-d", "/kafka/kafka-logs/first-1"),
+        "the second partition is on the volume",
+    )
     inside(ctx, container, "cub", "zk-ready", zookeeper.address, 60)
-    refuses(ctx, "fewer than 2 brokers", *shared, TOOLS, "cub", "kafka-ready", 2, 1, "-b", f"localhost:{port}")
-    refuses(ctx, "has claimed this ZooKeeper", *shared, f"--env=CLUSTER_ID={CLUSTER_ID}", TOOLS, "/etc/confluent/docker/run")
+    refuses(
+        ctx,
+        "fewer than 2 brokers",
+        *shared,
+        TOOLS,
+        "cub",
+        "kafka-ready",
+        2,
+        1,
+        "-b",
+        f"localhost:{port}",
+    )
+    refuses(
+        ctx,
+        "has claimed this ZooKeeper",
+        *shared,
+        f"--env=CLUSTER_ID={CLUSTER_ID}",
+        TOOLS,
+        "/etc/confluent/docker/run",
+    )
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize(("variable", "option"), [("STORAGE_FORMAT_ARGS", "--initial-controllers "), ("KAFKA_INITIAL_CONTROLLERS", "")])
+@pytest.mark.parametrize(
+    ("variable", "option"),
+    [("STORAGE_FORMAT_ARGS", "--initial-controllers "), ("KAFKA_INITIAL_CONTROLLERS", "")],
+)
 def test_dynamic_quorum(ctx, variable, option):
     """Three nodes form one cluster."""
     nodes = dict(enumerate(zip(free_ports(3), free_ports(3), strict=True)))
-    voters = ",".join(f"{node}@localhost:{port}:{node}{CLUSTER_ID[1:]}" for node, (_, port) in nodes.items())
+    voters = ",".join(
+        f"{node}@localhost:{port}:{node}{CLUSTER_ID[1:]}" for node, (_, port) in nodes.items()
+    )
     for node, (port, controller_port) in nodes.items():
-        settings = {"KAFKA_NODE_ID": node, "KAFKA_PROCESS_ROLES": "broker,controller", "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
-                    "KAFKA_LISTENERS": f"PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller_port}", "KAFKA_CLUSTER_ID": CLUSTER_ID,
-                    "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": ",".join(f"localhost:{port}" for _, port in nodes.values())}
+        settings = {
+            "KAFKA_NODE_ID": node,
+            "KAFKA_PROCESS_ROLES": "broker,controller",
+            "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+            "KAFKA_LISTENERS": (
+                f"PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller_port}"
+            ),
+            "KAFKA_CLUSTER_ID": CLUSTER_ID,
+            "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": ",".join(
+                f"localhost:{port}" for _, port in nodes.values()
+            ),
+        }
         refuses(ctx, "STORAGE_FORMAT_ARGS", *variables(settings), TOOLS)
-        container = start(ctx, "--network=host", *variables({**settings, variable: option + voters}), TOOLS, ready="log directory")
+        container = start(
+            ctx,
+            "--network=host",
+            *variables({**settings, variable: option + voters}),
+            TOOLS,
+            ready="log directory",
+        )
     inside(ctx, container, "cub", "kafka-ready", "-b", f"localhost:{port}", 3, 120)
-    status = inside(ctx, container, "kafka-metadata-quorum", "--bootstrap-server", f"localhost:{port}", "describe", "--status").out
+    status = inside(
+        ctx,
+        container,
+        "kafka-metadata-quorum",
+        "--bootstrap-server",
+        f"localhost:{port}",
+        "describe",
+        "--status",
+    ).out
     assert expect_match(r"^CurrentVoters:.*", status)[0].count("directoryId") == 3
 
 
@@ -133,35 +244,116 @@ def test_bitnami_security(ctx, kind):
     authority = Authority(files, "node")
     (files / "password").write_text("secret\n")
     if kind == "PEM":
-        for name, source in (("keystore.pem", "node.crt"), ("keystore.key", "node.key"), ("truststore.pem", "node-ca.pem")):
+        for name, source in (
+            ("keystore.pem", "node.crt"),
+            ("keystore.key", "node.key"),
+            ("truststore.pem", "node-ca.pem"),
+        ):
             (files / f"kafka.{name}").symlink_to(source)
     else:
-        ctx.sh("openssl", "pkcs12", "-export", "-in", authority.key_store, "-out", files / "kafka.keystore.jks", "-passout", "pass:secret")
-        ctx.sh("keytool", "-importcert", "-noprompt", "-file", authority.trust_store, "-storetype", "JKS", "-keystore", files / "kafka.truststore.jks", "-storepass", "secret")
+        ctx.sh(
+            "openssl",
+            "pkcs12",
+            "-export",
+            "-in",
+            authority.key_store,
+            "-out",
+            files / "kafka.keystore.jks",
+            "-passout",
+            "pass:secret",
+        )
+        ctx.sh(
+            "keytool",
+            "-importcert",
+            "-noprompt",
+            "-file",
+            authority.trust_store,
+            "-storetype",
+            "JKS",
+            "-keystore",
+            files / "kafka.truststore.jks",
+            "-storepass",
+            "secret",
+        )
     ctx.sh("chmod", "-R", "a+rX", files)
     settings = {
-        **BITNAMI, "CLUSTER_ID": CLUSTER_ID, "KAFKA_CFG_ADVERTISED_LISTENERS": "CLIENT://localhost:9092,SSL://localhost:9094",
-        "KAFKA_CFG_LISTENERS": "CLIENT://:9092,CONTROLLER://localhost:9093,SSL://:9094", "KAFKA_CFG_INTER_BROKER_LISTENER_NAME": "CLIENT",
-        "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENT:SASL_SSL,CONTROLLER:SASL_PLAINTEXT,SSL:SSL",
-        "KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL": "PLAIN", "KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL": "SCRAM-SHA-256",
-        "KAFKA_CONTROLLER_PASSWORD": "for-controllers", "KAFKA_INTER_BROKER_PASSWORD": "for-brokers",
-        "KAFKA_CLIENT_USERS": "alice,bob", "KAFKA_CLIENT_PASSWORDS": "one,two",
-        "KAFKA_TLS_TYPE": kind, "KAFKA_CERTIFICATE_PASSWORD_FILE": f"{mounted}/password" if kind == "JKS" else "",
+        **BITNAMI,
+        "CLUSTER_ID": CLUSTER_ID,
+        "KAFKA_CFG_ADVERTISED_LISTENERS": "CLIENT://localhost:9092,SSL://localhost:9094",
+        "KAFKA_CFG_LISTENERS": "CLIENT://:9092,CONTROLLER://localhost:9093,SSL://:9094",
+        "KAFKA_CFG_INTER_BROKER_LISTENER_NAME": "CLIENT",
+        "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": (
+            "CLIENT:SASL_SSL,CONTROLLER:SASL_PLAINTEXT,SSL:SSL"
+        ),
+        "KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL": "PLAIN",
+        "KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL": "SCRAM-SHA-256",
+        "KAFKA_CONTROLLER_PASSWORD": "for-controllers",
+        "KAFKA_INTER_BROKER_PASSWORD": "for-brokers",
+        "KAFKA_CLIENT_USERS": "alice,bob",
+        "KAFKA_CLIENT_PASSWORDS": "one,two",
+        "KAFKA_TLS_TYPE": kind,
+        "KAFKA_CERTIFICATE_PASSWORD_FILE": f"{mounted}/password" if kind == "JKS" else "",
     }
     container = start(ctx, "-v", f"{files}:{mounted}:ro", *variables(settings), TOOLS)
-    settings |= {"KAFKA_NODE_ID": 2, "KAFKA_PROCESS_ROLES": "broker", "KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "localhost:9093",
-                 "KAFKA_LISTENERS": "CLIENT://:9095", "KAFKA_ADVERTISED_LISTENERS": "CLIENT://localhost:9095"}
-    start(ctx, f"--network=container:{container}", "-v", f"{files}:{mounted}:ro", *variables(settings), TOOLS)
+    settings |= {
+        "KAFKA_NODE_ID": 2,
+        "KAFKA_PROCESS_ROLES": "broker",
+        "KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "localhost:9093",
+        "KAFKA_LISTENERS": "CLIENT://:9095",
+        "KAFKA_ADVERTISED_LISTENERS": "CLIENT://localhost:9095",
+    }
+    start(
+        ctx,
+        f"--network=container:{container}",
+        "-v",
+        f"{files}:{mounted}:ro",
+        *variables(settings),
+        TOOLS,
+    )
 
     def connects(port, client):
-        write(files / "client", {"ssl.truststore.type": "PEM", "ssl.truststore.location": f"{mounted}/node-ca.pem", **client})
-        return ctx.sh("docker", "exec", container, "kafka-topics", "--list", f"--bootstrap-server=localhost:{port}", f"--command-config={mounted}/client", rc=None).rc == 0
+        write(
+            files / "client",
+            {
+                "ssl.truststore.type": "PEM",
+                "ssl.truststore.location": f"{mounted}/node-ca.pem",
+                **client,
+            },
+        )
+        return (
+            ctx.sh(
+                "docker",
+                "exec",
+                container,
+                "kafka-topics",
+                "--list",
+                f"--bootstrap-server=localhost:{port}",
+                f"--command-config={mounted}/client",
+                rc=None,
+            ).rc
+            == 0
+        )
+
     for mechanism, module in (("PLAIN", PLAIN), ("SCRAM-SHA-512", SCRAM)):
         for password in ("one", "two"):
-            client = {"security.protocol": "SASL_SSL", "sasl.mechanism": mechanism, "sasl.jaas.config": f'{module} username="bob" password="{password}";'}
+            client = {
+                "security.protocol": "SASL_SSL",
+                "sasl.mechanism": mechanism,
+                "sasl.jaas.config": f'{module} username="bob" password="{password}";',
+            }
             assert connects(9092, client) == (password == "two")
-    assert connects(9094, {"security.protocol": "SSL", "ssl.keystore.type": "PEM", "ssl.keystore.location": f"{mounted}/node.pem"})
-    assert not connects(9094, {"security.protocol": "SSL", "default.api.timeout.ms": 5000, "request.timeout.ms": 5000})
+    assert connects(
+        9094,
+        {
+            "security.protocol": "SSL",
+            "ssl.keystore.type": "PEM",
+            "ssl.keystore.location": f"{mounted}/node.pem",
+        },
+    )
+    assert not connects(
+        9094,
+        {"security.protocol": "SSL", "default.api.timeout.ms": 5000, "request.timeout.ms": 5000},
+    )
 
 
 @pytest.mark.timeout(1800)
@@ -170,33 +362,77 @@ def test_console(ctx):
     for options in ([], ["--env=KAFKA_OTTLA_CONSOLE_ANONYMOUS_CHANGES_ENABLE=true"]):
         (port,) = free_ports(1)
         start(ctx, "-p", f"127.0.0.1:{port}:9644", *options, SCRATCH, ready="is ready")
-        assert ('"read_only_reason":null' in ctx.sh("curl", "-sf", f"http://localhost:{port}/api/v1/session").out) == bool(options)
+        assert (
+            '"read_only_reason":null'
+            in ctx.sh("curl", "-sf", f"http://localhost:{port}/api/v1/session").out
+        ) == bool(options)
 
 
 @pytest.mark.timeout(1800)
 def test_bitnami(ctx):
     """Replaces Bitnami's image."""
     options = ("--user=1001", "-v", f"{volume(ctx)}:/bitnami/kafka", *variables(BITNAMI))
-    keeps_records(ctx, "/opt/bitnami/kafka/bin/{}.sh", *options, f"--env=KAFKA_KRAFT_CLUSTER_ID={CLUSTER_ID}", TOOLS)
-    refuses(ctx, f"belongs to cluster {CLUSTER_ID}", *options, f"--env=KAFKA_KRAFT_CLUSTER_ID={OTHER_CLUSTER_ID}", TOOLS)
+    keeps_records(
+        ctx,
+        "/opt/bitnami/kafka/bin/{}.sh",
+        *options,
+        f"--env=KAFKA_KRAFT_CLUSTER_ID={CLUSTER_ID}",
+        TOOLS,
+    )
+    refuses(
+        ctx,
+        f"belongs to cluster {CLUSTER_ID}",
+        *options,
+        f"--env=KAFKA_KRAFT_CLUSTER_ID={OTHER_CLUSTER_ID}",
+        TOOLS,
+    )
 
 
 @pytest.mark.timeout(1800)
 def test_volumes(ctx):
     """The node uses a volume at wurstmeister's log directory, and log.dir does not hide its data."""
     data = volume(ctx)
-    stop(ctx, start(ctx, "--user=root", "-v", f"{data}:/kafka/kafka-logs-broker", *variables(APACHE), TOOLS))
-    options = ("--user=root", "-v", f"{data}:/var/lib/kafka/data", "--env=KAFKA_LOG_DIR=/tmp/other", *variables(APACHE))
+    stop(
+        ctx,
+        start(
+            ctx, "--user=root", "-v", f"{data}:/kafka/kafka-logs-broker", *variables(APACHE), TOOLS
+        ),
+    )
+    options = (
+        "--user=root",
+        "-v",
+        f"{data}:/var/lib/kafka/data",
+        "--env=KAFKA_LOG_DIR=/tmp/other",
+        *variables(APACHE),
+    )
     for script in ("/etc/kafka/docker/run", "/etc/confluent/docker/run"):
         refuses(ctx, "the existing data is in /var/lib/kafka/data", *options, TOOLS, script)
 
 
 @pytest.mark.timeout(1800)
 def test_bitnami_precedence(ctx):
-    """Bitnami's mounted file takes precedence over variables, and an override over its standalone default."""
-    file = write(ctx.work_dir / "server.properties", {"advertised.listeners": "PLAINTEXT://from-the-file:9092"})
-    start(ctx, "-v", f"{file}:/bitnami/kafka/config/server.properties", *variables(BITNAMI), TOOLS, ready="known as from-the-file")
-    refuses(ctx, "STORAGE_FORMAT_ARGS", *variables(BITNAMI), SCRATCH, "--override=controller.quorum.bootstrap.servers=other:9093")
+    """Bitnami's mounted file takes precedence over variables, and an override over its standalone
+    default.
+    """
+    file = write(
+        ctx.work_dir / "server.properties",
+        {"advertised.listeners": "PLAINTEXT://from-the-file:9092"},
+    )
+    start(
+        ctx,
+        "-v",
+        f"{file}:/bitnami/kafka/config/server.properties",
+        *variables(BITNAMI),
+        TOOLS,
+        ready="known as from-the-file",
+    )
+    refuses(
+        ctx,
+        "STORAGE_FORMAT_ARGS",
+        *variables(BITNAMI),
+        SCRATCH,
+        "--override=controller.quorum.bootstrap.servers=other:9093",
+    )
 
 
 @pytest.mark.timeout(1800)
@@ -206,8 +442,21 @@ def test_mounted_files(ctx):
     files.mkdir()
     (files / "server.properties").write_text("log.dirs=/tmp/from-the-file\n")
     (files / "password").write_text("secret\n")
-    ctx.sh("keytool", "-genkeypair", "-keyalg", "EC", "-dname", "CN=localhost", "-keystore", files / "keys.p12", "-storepass", "secret")
-    (files / "client").write_text("security.protocol=SSL\nssl.truststore.location=/etc/kafka/secrets/keys.p12\nssl.truststore.password=secret\n")
+    ctx.sh(
+        "keytool",
+        "-genkeypair",
+        "-keyalg",
+        "EC",
+        "-dname",
+        "CN=localhost",
+        "-keystore",
+        files / "keys.p12",
+        "-storepass",
+        "secret",
+    )
+    (files / "client").write_text(
+        "security.protocol=SSL\nssl.truststore.location=/etc/kafka/secrets/keys.p12\nssl.truststore.password=secret\n"
+    )
     settings = {
         **APACHE,
         "KAFKA_LISTENERS": "PLAINTEXT://:9092,CONTROLLER://:9093,SSL://:9094",
@@ -217,24 +466,61 @@ def test_mounted_files(ctx):
         "KAFKA_SSL_KEYSTORE_CREDENTIALS": "password",
         "KAFKA_SSL_KEY_CREDENTIALS": "password",
     }
-    options = ("-v", f"{files}:/mnt/shared/config:ro", "-v", f"{files}:/etc/kafka/secrets:ro", *variables(settings))
+    options = (
+        "-v",
+        f"{files}:/mnt/shared/config:ro",
+        "-v",
+        f"{files}:/etc/kafka/secrets:ro",
+        *variables(settings),
+    )
     container = start(ctx, *options, TOOLS)
     inside(ctx, container, "test", "-e", "/tmp/from-the-file/meta.properties")
-    inside(ctx, container, "kafka-topics.sh", "--bootstrap-server", "localhost:9094", "--command-config", "/etc/kafka/secrets/client", "--list")
-    refuses(ctx, "KAFKA_SSL_KEY_CREDENTIALS must name a readable file", *options, "--env=KAFKA_SSL_KEY_CREDENTIALS=missing", TOOLS)
+    inside(
+        ctx,
+        container,
+        "kafka-topics.sh",
+        "--bootstrap-server",
+        "localhost:9094",
+        "--command-config",
+        "/etc/kafka/secrets/client",
+        "--list",
+    )
+    refuses(
+        ctx,
+        "KAFKA_SSL_KEY_CREDENTIALS must name a readable file",
+        *options,
+        "--env=KAFKA_SSL_KEY_CREDENTIALS=missing",
+        TOOLS,
+    )
 
 
 @pytest.mark.timeout(1800)
 def test_not_ready(ctx):
     """A broker reports that it has started only after its controller has."""
-    shared = {"KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER", "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9093"}
-    settings = {**shared, "KAFKA_NODE_ID": 2, "KAFKA_PROCESS_ROLES": "broker", "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9094"}
+    shared = {
+        "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+        "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9093",
+    }
+    settings = {
+        **shared,
+        "KAFKA_NODE_ID": 2,
+        "KAFKA_PROCESS_ROLES": "broker",
+        "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9094",
+    }
     broker = start(ctx, *variables(settings), TOOLS, ready="log directory")
     time.sleep(2)
     assert READY not in logs(ctx, broker)
-    settings = {**shared, "KAFKA_NODE_ID": 1, "KAFKA_PROCESS_ROLES": "controller", "KAFKA_LISTENERS": "CONTROLLER://:9093"}
+    settings = {
+        **shared,
+        "KAFKA_NODE_ID": 1,
+        "KAFKA_PROCESS_ROLES": "controller",
+        "KAFKA_LISTENERS": "CONTROLLER://:9093",
+    }
     start(ctx, f"--network=container:{broker}", *variables(settings), TOOLS)
-    eventually(lambda: "[KafkaServer id=2] started" in logs(ctx, broker), "the broker reports that it has started")
+    eventually(
+        lambda: "[KafkaServer id=2] started" in logs(ctx, broker),
+        "the broker reports that it has started",
+    )
     inside(ctx, broker, "ottla", "produce", "-b", "localhost:9094", "--create", "first", "value")
 
 
@@ -245,9 +531,19 @@ def test_compose(ctx):
 
     def test(run, started):
         first_record(ctx, port, "compose.yaml", started)
-        expect_eq(run("run", "-T", "--rm", "ottla", "consume", "-b", "ottla:19092", "first", "--exit").lines, ["one"], "records in another container")
+        expect_eq(
+            run(
+                "run", "-T", "--rm", "ottla", "consume", "-b", "ottla:19092", "first", "--exit"
+            ).lines,
+            ["one"],
+            "records in another container",
+        )
         expect_in("# TYPE", ctx.sh("curl", "-sf", f"http://localhost:{console}/metrics").out)
-        expect_in('"read_only_reason":null', ctx.sh("curl", "-sf", f"http://localhost:{console}/api/v1/session").out)
+        expect_in(
+            '"read_only_reason":null',
+            ctx.sh("curl", "-sf", f"http://localhost:{console}/api/v1/session").out,
+        )
+
     with_compose(ctx, "compose.yaml", {"OTTLA_PORT": port, "OTTLA_CONSOLE_PORT": console}, test)
 
 
@@ -260,7 +556,12 @@ def test_compose_cluster(ctx):
         first_record(ctx, ports[0], "compose-cluster.yaml", started)
         run("stop", "ottla-1")
         ottla(ctx, ports[1], "produce", "first", "two")
-        expect_eq(ottla(ctx, ports[2], "consume", "first", "--exit").lines, ["one", "two"], "records without node 1")
+        expect_eq(
+            ottla(ctx, ports[2], "consume", "first", "--exit").lines,
+            ["one", "two"],
+            "records without node 1",
+        )
+
     settings = {f"OTTLA_PORT_{node}": port for node, port in enumerate(ports, 1)}
     with_compose(ctx, "compose-cluster.yaml", {**settings, "OTTLA_CONSOLE_PORT": console}, test)
 
@@ -307,13 +608,26 @@ def testcontainers(ctx, name, *command):
 
 
 def keeps_records(ctx, tool_path, *arguments):
-    """Writes a record with Kafka's tools and runs common health checks. A consumer group must find the record in a second container."""
+    """Writes a record with Kafka's tools and runs common health checks. A consumer group must find
+    the record in a second container.
+    """
+
     def tool(name, *args, input=None):
         return inside(ctx, container, tool_path.format(name), *SERVER, *args, input=input)
+
     started = time.monotonic()
     container = start(ctx, *arguments)
     tool("kafka-console-producer", "--topic", "first", input="kept\n")
-    read = ("kafka-console-consumer", "--topic", "first", "--from-beginning", "--max-messages", 1, "--timeout-ms", 20000)
+    read = (
+        "kafka-console-consumer",
+        "--topic",
+        "first",
+        "--from-beginning",
+        "--max-messages",
+        1,
+        "--timeout-ms",
+        20000,
+    )
     expect_eq(tool(*read).lines, ["kept"], "records")
     report("Kafka's tools", time.monotonic() - started)
     expect_in("first", tool("kafka-topics", "--list").lines)
@@ -333,12 +647,21 @@ def refuses(ctx, reason, *arguments):
 
 
 def with_compose(ctx, file, settings, test):
-    """Starts the services of a file in docker/, and calls `test` with a function that runs Compose commands and the start time."""
-    command = (*docker.compose_program(), "-p", ctx.unique("ottla-compat"), "-f", ROOT / "docker" / file)
+    """Starts the services of a file in docker/, and calls `test` with a function that runs Compose
+    commands and the start time.
+    """
+    command = (
+        *docker.compose_program(),
+        "-p",
+        ctx.unique("ottla-compat"),
+        "-f",
+        ROOT / "docker" / file,
+    )
     environment = {name: str(value) for name, value in {**settings, "OTTLA_IMAGE": SCRATCH}.items()}
 
     def run(*arguments):
         return ctx.sh(*command, *arguments, env=environment)
+
     try:
         started = time.monotonic()
         run("up", "--detach", "--no-build")
@@ -356,9 +679,17 @@ def first_record(ctx, port, name, started):
 
 
 def start(ctx, *arguments, ready=READY):
-    """Starts a container with the arguments of `docker run`, and waits until its log contains `ready`."""
+    """Starts a container with the arguments of `docker run`, and waits until its log contains
+    `ready`.
+    """
     container = ctx.sh("docker", "run", "--detach", *arguments).out.strip()
-    eventually(lambda: ready in logs(ctx, container) or inspect(ctx, container, ".State.Status") == "exited", f"the log contains {ready!r}", interval_s=0.05)
+    eventually(
+        lambda: (
+            ready in logs(ctx, container) or inspect(ctx, container, ".State.Status") == "exited"
+        ),
+        f"the log contains {ready!r}",
+        interval_s=0.05,
+    )
     expect_in(ready, logs(ctx, container))
     return container
 
@@ -366,7 +697,10 @@ def start(ctx, *arguments, ready=READY):
 def stop(ctx, container):
     """Stops a container. The signal must reach the node and cause a clean shutdown."""
     ctx.sh("docker", "stop", container)
-    expect(inspect(ctx, container, ".State.ExitCode") == "0", f"no clean shutdown:\n{logs(ctx, container)}")
+    expect(
+        inspect(ctx, container, ".State.ExitCode") == "0",
+        f"no clean shutdown:\n{logs(ctx, container)}",
+    )
 
 
 def inside(ctx, container, *command, input=None):

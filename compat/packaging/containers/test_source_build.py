@@ -1,4 +1,6 @@
-"""The Dockerfile's build from the source. It is a release build, which takes about half an hour of CPU time."""
+"""The Dockerfile's build from the source. It is a release build, which takes about half an hour of
+CPU time.
+"""
 
 import os
 import shutil
@@ -10,9 +12,15 @@ from compat.lib.harness import eventually, expect_eq
 from compat.lib.paths import ROOT
 from compat.packaging.containers import docker
 
-pytestmark = [pytest.mark.containers, pytest.mark.ottla, pytest.mark.slow, pytest.mark.timeout(7200)]
+pytestmark = [
+    pytest.mark.containers,
+    pytest.mark.ottla,
+    pytest.mark.slow,
+    pytest.mark.timeout(7200),
+]
 BUILDER, IMAGE = "ottla-compat-builder", "ottla-compat:source"
-# Replaces the image `rust` with the toolchain of this machine, and with the crates that Cargo has downloaded.
+# Replaces the image `rust` with the toolchain of this machine, and with the crates that Cargo has
+# downloaded.
 BUILDER_FILE = f"""
 FROM {docker.BASE}
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev
@@ -26,16 +34,35 @@ def test_source_build(ctx):
     docker.start_daemon(ctx)
     docker.import_base(ctx)
     ctx.sh("cargo", "fetch", "--locked", cwd=ROOT, timeout=600)
-    sysroot, context = Path(ctx.sh("rustc", "--print=sysroot", cwd=ROOT).out.strip()), ctx.work_dir / "builder"
+    sysroot, context = (
+        Path(ctx.sh("rustc", "--print=sysroot", cwd=ROOT).out.strip()),
+        ctx.work_dir / "builder",
+    )
     for part in ("bin", "lib"):
         shutil.copytree(sysroot / part, context / "toolchain" / part)
     for part in ("index", "cache"):
-        shutil.copytree(Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo")) / "registry" / part, context / "registry" / part)
+        shutil.copytree(
+            Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo")) / "registry" / part,
+            context / "registry" / part,
+        )
     (context / "Dockerfile").write_text(BUILDER_FILE)
     build, env = ("docker", "build", "--network=host", "--force-rm"), {"DOCKER_BUILDKIT": "0"}
     ctx.sh(*build, "-t", BUILDER, context, env=env, timeout=600)
-    ctx.sh(*build, "-t", IMAGE, "-f", "docker/Dockerfile", "--build-arg", f"BASE={docker.BASE}", "--build-arg", f"BUILDER={BUILDER}", ".",
-           cwd=ROOT, env=env, timeout=5400)
+    ctx.sh(
+        *build,
+        "-t",
+        IMAGE,
+        "-f",
+        "docker/Dockerfile",
+        "--build-arg",
+        f"BASE={docker.BASE}",
+        "--build-arg",
+        f"BUILDER={BUILDER}",
+        ".",
+        cwd=ROOT,
+        env=env,
+        timeout=5400,
+    )
     container = ctx.sh("docker", "run", "--detach", "--rm", IMAGE).out.strip()
     try:
         ottla = ("docker", "exec", container, "/ottla")

@@ -17,7 +17,9 @@ def kubernetes(suite):
 
 @pytest.fixture
 def release(ctx, kubernetes):
-    """A release that is not installed yet, in a namespace of its own with the Pod Security level `restricted`."""
+    """A release that is not installed yet, in a namespace of its own with the Pod Security level
+    `restricted`.
+    """
     with closing(Release(ctx, kubernetes)) as created:
         yield created
 

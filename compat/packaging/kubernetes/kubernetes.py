@@ -39,7 +39,9 @@ class Kubernetes:
     def add_images(self, scratch, strimzi=None, binary=None):
         archive = self.ctx.work_dir / "images.tar"
         docker.build(self.ctx, scratch, strimzi=strimzi, binary=binary)
-        self.ctx.sh("docker", "save", "--output", archive, *filter(None, (scratch, strimzi)), timeout=200)
+        self.ctx.sh(
+            "docker", "save", "--output", archive, *filter(None, (scratch, strimzi)), timeout=200
+        )
         self.script("run", "ctr", "-n", "k8s.io", "images", "import", archive)
         archive.unlink()
 
@@ -48,17 +50,35 @@ class Kubernetes:
 
 
 class Release:
-    """The release `ottla`. All programs run on the Kubernetes node, where they resolve the names of Services."""
+    """The release `ottla`. All programs run on the Kubernetes node, where they resolve the names of
+    Services.
+    """
 
     def __init__(self, ctx, kubernetes):
-        self.ctx, self.kubernetes, self.namespace, self.values = ctx, kubernetes, f"check-{next(_numbers)}", {"image": IMAGE}
+        self.ctx, self.kubernetes, self.namespace, self.values = (
+            ctx,
+            kubernetes,
+            f"check-{next(_numbers)}",
+            {"image": IMAGE},
+        )
         self.helm_program = "helm"
         self.domain = f"{self.namespace}.svc.cluster.local"
         self.bootstrap = f"ottla.{self.domain}:9092"
-        self.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
+        self.apply(
+            {
+                "apiVersion": "v1",
+                "kind": "Namespace",
+                "metadata": {
+                    "name": self.namespace,
+                    "labels": {"pod-security.kubernetes.io/enforce": "restricted"},
+                },
+            }
+        )
 
     def run(self, *command, timeout=60, **options):
-        return self.ctx.sh(*self.kubernetes.node, *command, env=self.kubernetes.env, timeout=timeout, **options)
+        return self.ctx.sh(
+            *self.kubernetes.node, *command, env=self.kubernetes.env, timeout=timeout, **options
+        )
 
     def kubectl(self, *arguments, **options):
         return self.run("kubectl", "--namespace", self.namespace, *arguments, **options)
@@ -67,15 +87,34 @@ class Release:
         self.kubectl("apply", "-f", "-", input=json.dumps(resource))
 
     def secret(self, name, entries):
-        self.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": entries})
+        self.apply(
+            {
+                "apiVersion": "v1",
+                "kind": "Secret",
+                "metadata": {"name": name},
+                "stringData": entries,
+            }
+        )
 
     def helm(self, *arguments, **options):
-        return self.run(self.helm_program, "--namespace", self.namespace, *arguments, timeout=600, **options)
+        return self.run(
+            self.helm_program, "--namespace", self.namespace, *arguments, timeout=600, **options
+        )
 
     def upgrade(self, *options, rc=0, chart=CHART, **values):
         """Installs or upgrades the release. Unless it fails, these values stay for later upgrades."""
         values = {**self.values, **values}
-        result = self.helm("upgrade", "--install", "ottla", chart, *options, "--values", "-", input=json.dumps(values), rc=rc)
+        result = self.helm(
+            "upgrade",
+            "--install",
+            "ottla",
+            chart,
+            *options,
+            "--values",
+            "-",
+            input=json.dumps(values),
+            rc=rc,
+        )
         if rc == 0:
             self.values = values
         return result
@@ -92,9 +131,23 @@ class Release:
 
     def wait_until_ready(self):
         def is_current(status, spec):
-            return status.get("readyReplicas") == status.get("updatedReplicas") == status["replicas"] == spec["replicas"]
-        eventually(lambda: all(is_current(item["status"], item["spec"]) and item["status"]["observedGeneration"] == item["metadata"]["generation"]
-                               for item in self.get("statefulsets")["items"]), "all pods are ready and current", 180, interval_s=1)
+            return (
+                status.get("readyReplicas")
+                == status.get("updatedReplicas")
+                == status["replicas"]
+                == spec["replicas"]
+            )
+
+        eventually(
+            lambda: all(
+                is_current(item["status"], item["spec"])
+                and item["status"]["observedGeneration"] == item["metadata"]["generation"]
+                for item in self.get("statefulsets")["items"]
+            ),
+            "all pods are ready and current",
+            180,
+            interval_s=1,
+        )
 
     def get(self, *resource):
         return json.loads(self.kubectl("get", *resource, "-o", "json").out)
@@ -102,7 +155,13 @@ class Release:
     def pods(self):
         """Returns the uid and the restart count of each node's pod."""
         pods = self.get("pods", "-l", "statefulset.kubernetes.io/pod-name")["items"]
-        return {pod["metadata"]["name"]: (pod["metadata"]["uid"], sum(found["restartCount"] for found in pod["status"].get("containerStatuses", []))) for pod in pods}
+        return {
+            pod["metadata"]["name"]: (
+                pod["metadata"]["uid"],
+                sum(found["restartCount"] for found in pod["status"].get("containerStatuses", [])),
+            )
+            for pod in pods
+        }
 
     def ottla(self, *arguments, **options):
         """Runs a command in the first pod, as the notes of the chart describe."""
@@ -114,7 +173,17 @@ class Release:
 
     def http(self, host, port, path, *options):
         """Returns the status and the body."""
-        body, _, status = self.run("curl", "-s", "-m", 5, "-w", "\n%{http_code}", *options, f"http://{host}:{port}{path}", rc=None).out.rpartition("\n")
+        body, _, status = self.run(
+            "curl",
+            "-s",
+            "-m",
+            5,
+            "-w",
+            "\n%{http_code}",
+            *options,
+            f"http://{host}:{port}{path}",
+            rc=None,
+        ).out.rpartition("\n")
         return int(status), body
 
     def probe(self, pod, path):
@@ -123,19 +192,40 @@ class Release:
     @contextmanager
     def load(self, what, gap_s_max=None, topic="load", **settings):
         """Runs an idempotent producer during the block. Each record must then be in the topic once."""
-        command = [*self.kubernetes.node, toolchains.python_interpreter(), HERE / "load.py", topic, json.dumps({"bootstrap.servers": self.bootstrap, **settings})]
-        with subprocess.Popen(command, env={**os.environ, **self.kubernetes.env}, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        command = [
+            *self.kubernetes.node,
+            toolchains.python_interpreter(),
+            HERE / "load.py",
+            topic,
+            json.dumps({"bootstrap.servers": self.bootstrap, **settings}),
+        ]
+        with subprocess.Popen(
+            command,
+            env={**os.environ, **self.kubernetes.env},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        ) as process:
             expect_eq(process.stdout.readline(), "started\n")
             yield
             result = json.loads(process.communicate()[0])
         print(f"{what}: {result}")
-        expect_eq((result["failed"], result["lost"], result["duplicated"]), (0, 0, 0), f"{what}: failed, lost and duplicated records")
-        expect(gap_s_max is None or result["gap_s"] <= gap_s_max, f"{what}: a write took {result['gap_s']} s")
+        expect_eq(
+            (result["failed"], result["lost"], result["duplicated"]),
+            (0, 0, 0),
+            f"{what}: failed, lost and duplicated records",
+        )
+        expect(
+            gap_s_max is None or result["gap_s"] <= gap_s_max,
+            f"{what}: a write took {result['gap_s']} s",
+        )
 
     def close(self):
         for pod in self.get("pods")["items"]:
             name = pod["metadata"]["name"]
-            (self.ctx.work_dir / f"{name}.log").write_text(self.kubectl("logs", name, "--all-containers", rc=None).out)
+            (self.ctx.work_dir / f"{name}.log").write_text(
+                self.kubectl("logs", name, "--all-containers", rc=None).out
+            )
         (self.ctx.work_dir / "events.log").write_text(self.kubectl("get", "events", rc=None).out)
         self.kubectl("delete", "statefulsets,jobs", "--all")
         self.kubectl("delete", "pods", "--all", "--grace-period", 1)

@@ -1,6 +1,8 @@
-"""Writes 50 records per second until standard input closes, reads them, and prints the result as JSON.
+"""Writes 50 records per second until standard input closes, reads them, and prints the result as
+JSON.
 
-Arguments: topic, and the settings of librdkafka as JSON. `gap_s` is the longest time until a record was acknowledged.
+Arguments: topic, and the settings of librdkafka as JSON. `gap_s` is the longest time until a record
+was acknowledged.
 """
 
 import json
@@ -29,17 +31,37 @@ def on_delivery(error, record):
 
 
 while not select.select([sys.stdin], [], [], 0.02)[0]:
-    producer.produce(topic, f"{run} {sent}", partition=partitions[sent % len(partitions)], on_delivery=on_delivery)
+    producer.produce(
+        topic,
+        f"{run} {sent}",
+        partition=partitions[sent % len(partitions)],
+        on_delivery=on_delivery,
+    )
     producer.poll(0)
     sent += 1
 producer.flush(60)
 
-consumer, found, remaining = Consumer({**settings, "group.id": run, "enable.partition.eof": True, "enable.auto.commit": False}), Counter(), set(partitions)
+consumer, found, remaining = (
+    Consumer(
+        {**settings, "group.id": run, "enable.partition.eof": True, "enable.auto.commit": False}
+    ),
+    Counter(),
+    set(partitions),
+)
 consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in partitions])
 while remaining and (record := consumer.poll(60)) is not None:
     if not record.error():
         found[record.value()] += 1
     elif record.error().code() == KafkaError._PARTITION_EOF:
         remaining.discard(record.partition())
-print(json.dumps({"sent": sent, "failed": sent - len(acknowledged), "lost": len(acknowledged - set(found)),
-                  "duplicated": sum(found[value] > 1 for value in acknowledged), "gap_s": round(max(latencies), 2)}))
+print(
+    json.dumps(
+        {
+            "sent": sent,
+            "failed": sent - len(acknowledged),
+            "lost": len(acknowledged - set(found)),
+            "duplicated": sum(found[value] > 1 for value in acknowledged),
+            "gap_s": round(max(latencies), 2),
+        }
+    )
+)

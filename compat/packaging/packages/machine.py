@@ -1,4 +1,6 @@
-"""A clean Debian in a container of systemd-nspawn, without network access. Changes to its files are discarded at the end."""
+"""A clean Debian in a container of systemd-nspawn, without network access. Changes to its files are
+discarded at the end.
+"""
 
 import os
 import shutil
@@ -25,7 +27,15 @@ def root_directory(ctx, with_systemd):
         run(["tar", "--numeric-owner", "-xf", archive, "-C", root])
         if with_systemd:
             shutil.copy("/etc/resolv.conf", root / "etc")
-            run(["chroot", root, "sh", "-c", "apt-get update && apt-get install --yes --no-install-recommends systemd rpm"])
+            run(
+                [
+                    "chroot",
+                    root,
+                    "sh",
+                    "-c",
+                    "apt-get update && apt-get install --yes --no-install-recommends systemd rpm",
+                ]
+            )
         # Debian's installer writes this file, but debootstrap does not.
         (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
 
@@ -35,7 +45,12 @@ def root_directory(ctx, with_systemd):
 
 def child_running(program, parent):
     """Returns the pid of the child of `parent` that runs `program`, or None."""
-    children = subprocess.run(["pgrep", "--parent", str(parent.pid), "--exact", program], capture_output=True, text=True, check=False).stdout
+    children = subprocess.run(
+        ["pgrep", "--parent", str(parent.pid), "--exact", program],
+        capture_output=True,
+        text=True,
+        check=False,
+    ).stdout
     return int(children) if children else None
 
 
@@ -46,8 +61,21 @@ class Machine:
 
     def command(self, script, user):
         # Like a login, the shell starts in the user's home directory and has the user's groups.
-        login = f'export HOME=~{user}; cd "$HOME"; exec setpriv --reuid {user} --regid {user} --init-groups bash -euo pipefail -c "$0"'
-        return ["nsenter", "--all", "--target", str(self.pid), *ENVIRONMENT, "bash", "-ec", login, script]
+        login = (
+            f'export HOME=~{user}; cd "$HOME"; exec setpriv --reuid {user} --regid {user}'
+            ' --init-groups bash -euo pipefail -c "$0"'
+        )
+        return [
+            "nsenter",
+            "--all",
+            "--target",
+            str(self.pid),
+            *ENVIRONMENT,
+            "bash",
+            "-ec",
+            login,
+            script,
+        ]
 
     def sh(self, script, user="root", rc=0):
         return self.ctx.sh(*self.command(script, user), rc=rc)
@@ -60,7 +88,12 @@ class Machine:
         """Runs a broker on the default port during the block. It must then stop cleanly at SIGTERM."""
         log = self.ctx.work_dir / "broker.log"
         with log.open("a") as output:
-            process = subprocess.Popen(self.command(f"exec {command_line}", user), stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            process = subprocess.Popen(
+                self.command(f"exec {command_line}", user),
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
 
         def is_ready():
             assert process.poll() is None, f"the broker has ended:\n{log.read_text()}"
@@ -74,14 +107,26 @@ class Machine:
 
 @contextmanager
 def machine(ctx, packages, boot=False):
-    """Starts a container with the directory `packages` at /packages. With `boot`, its first process is systemd."""
+    """Starts a container with the directory `packages` at /packages. With `boot`, its first process
+    is systemd.
+    """
     expect(os.geteuid() == 0, "systemd-nspawn requires root")
     install_if_missing("systemd-container", lambda: shutil.which("systemd-nspawn"))
     need("systemd-nspawn", "nsenter", "pgrep")
     root = root_directory(ctx, with_systemd=boot)
     log = ctx.work_dir / "machine.log"
-    command = ["systemd-nspawn", f"--directory={root}", f"--machine={ctx.unique('ottla')}", f"--bind-ro={packages}:/packages", "--volatile=overlay",
-               "--private-network", "--register=no", "--keep-unit", "--console=pipe", *(["--boot"] if boot else ["sleep", "infinity"])]
+    command = [
+        "systemd-nspawn",
+        f"--directory={root}",
+        f"--machine={ctx.unique('ottla')}",
+        f"--bind-ro={packages}:/packages",
+        "--volatile=overlay",
+        "--private-network",
+        "--register=no",
+        "--keep-unit",
+        "--console=pipe",
+        *(["--boot"] if boot else ["sleep", "infinity"]),
+    ]
     with log.open("w") as output:
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
 

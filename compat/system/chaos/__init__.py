@@ -1,4 +1,5 @@
-"""Runs the history checker on a cluster while faults are injected into its processes, network, disks and clocks (docs/developing/checker.md).
+"""Runs the history checker on a cluster while faults are injected into its processes, network,
+disks and clocks (docs/developing/checker.md).
 
 plan.py       parameters and result of a run
 sandbox.py    starts a run in its own namespaces

@@ -25,23 +25,57 @@ TOPIC_ID_SUFFIX_LENGTH = 23
 METADATA_DIRECTORY = "__cluster_metadata-0"
 SETTINGS = {
     **history.SETTINGS,
-    "min.insync.replicas": "2", "offsets.topic.replication.factor": "3", "transaction.state.log.replication.factor": "3", "transaction.state.log.min.isr": "2",
-    # Short timeouts, so that leadership moves soon after a failure and returns soon after the recovery.
-    "broker.session.timeout.ms": "2000", "broker.heartbeat.interval.ms": "300", "leader.imbalance.check.interval.seconds": "5",
+    "min.insync.replicas": "2",
+    "offsets.topic.replication.factor": "3",
+    "transaction.state.log.replication.factor": "3",
+    "transaction.state.log.min.isr": "2",
+    # Short timeouts, so that leadership moves soon after a failure and returns soon after the
+    # recovery.
+    "broker.session.timeout.ms": "2000",
+    "broker.heartbeat.interval.ms": "300",
+    "leader.imbalance.check.interval.seconds": "5",
     "replica.lag.time.max.ms": "3000",
     # Frequent snapshots, so that `metadata_damage` finds some.
     "metadata.log.max.record.bytes.between.snapshots": "32768",
 }
-# Prefixes of the settings that the realistic cluster omits, as operators may: on all nodes, and on dedicated controllers.
-OPTIONAL_KEYS = ("advertised.", "offsets.topic.replication", "transaction.state.log.replication", "transaction.state.log.min", "share.coordinator.")
-BROKER_KEYS = ("inter.broker.", "sasl.mechanism.inter.", "listener.name.internal.", "group.", "offsets.", "transaction.", "replica.")
-TIERED_SETTINGS = {"rsm.config.key.prefix": "tier/", "remote.log.manager.task.interval.ms": "500", "rlmm.config.remote.log.metadata.topic.num.partitions": "3",
-                   "log.retention.check.interval.ms": "1000", "log.initial.task.delay.ms": "0", "log.segment.delete.delay.ms": "1000"}
+# Prefixes of the settings that the realistic cluster omits, as operators may: on all nodes, and on
+# dedicated controllers.
+OPTIONAL_KEYS = (
+    "advertised.",
+    "offsets.topic.replication",
+    "transaction.state.log.replication",
+    "transaction.state.log.min",
+    "share.coordinator.",
+)
+BROKER_KEYS = (
+    "inter.broker.",
+    "sasl.mechanism.inter.",
+    "listener.name.internal.",
+    "group.",
+    "offsets.",
+    "transaction.",
+    "replica.",
+)
+TIERED_SETTINGS = {
+    "rsm.config.key.prefix": "tier/",
+    "remote.log.manager.task.interval.ms": "500",
+    "rlmm.config.remote.log.metadata.topic.num.partitions": "3",
+    "log.retention.check.interval.ms": "1000",
+    "log.initial.task.delay.ms": "0",
+    "log.segment.delete.delay.ms": "1000",
+}
 # A JVM on a busy machine misses the short timeouts even without a fault.
-WITH_JAVA = {"broker.session.timeout.ms": "5000", "broker.heartbeat.interval.ms": "1000", "replica.lag.time.max.ms": "6000"}
+WITH_JAVA = {
+    "broker.session.timeout.ms": "5000",
+    "broker.heartbeat.interval.ms": "1000",
+    "replica.lag.time.max.ms": "6000",
+}
 RECOVERY_TIMEOUT_S, RECOVERY_WITH_JAVA_TIMEOUT_S = 60, 200
-# Panics of the standard library and of tokio that the fault `no_memory` causes. The node must still recover or exit.
-NO_MEMORY_FOR_THREAD = "failed to allocate an alternative stack|failed to spawn thread|can't spawn worker thread"
+# Panics of the standard library and of tokio that the fault `no_memory` causes. The node must still
+# recover or exit.
+NO_MEMORY_FOR_THREAD = (
+    "failed to allocate an alternative stack|failed to spawn thread|can't spawn worker thread"
+)
 
 
 class ChaosNode(Node):
@@ -52,16 +86,20 @@ class ChaosNode(Node):
         plan = self.cluster.plan
 
         self.host = Host(self.id)
-        self.name = f"node-{self.id}.{inter_node.DOMAIN}" if plan.is_realistic else self.host.address
+        self.name = (
+            f"node-{self.id}.{inter_node.DOMAIN}" if plan.is_realistic else self.host.address
+        )
         self.port = BROKER_PORT
         self.internal_port = INTERNAL_PORT
         self.controller_port = CONTROLLER_PORT
 
-        # Each segment occupies at least three blocks and inodes, and nothing deletes the topics or their discarded replicas.
+        # Each segment occupies at least three blocks and inodes, and nothing deletes the topics or
+        # their discarded replicas.
         self.disk = Disk(self.work_dir / "disk", 256 + plan.seconds // 10, can_fail=True)
         self.log_dirs = [self.disk.path / "data"]
         self.env = {
-            # The JVM's performance data is in a file that is named after the process id, which is not unique among runs.
+            # The JVM's performance data is in a file that is named after the process id, which is
+            # not unique among runs.
             "KAFKA_OPTS": "-XX:-UsePerfData",
             # Rust's standard library deadlocks if an allocation fails while it prints a backtrace.
             "RUST_BACKTRACE": "0",
@@ -86,15 +124,27 @@ class ChaosNode(Node):
         return {key: value for key, value in properties.items() if not key.startswith(omitted)}
 
     def set_clock(self, offset_s):
-        """Shifts the wall clock of an Ottla node relative to the real time, within a second. The monotonic clock is not affected."""
+        """Shifts the wall clock of an Ottla node relative to the real time, within a second. The
+        monotonic clock is not affected.
+        """
         new = self.work_dir / "clock.new"
         new.write_text(f"{offset_s:+}\n")
         new.replace(self.work_dir / "clock")
 
     def _command(self):
-        clock = ["env", f"LD_PRELOAD={toolchains.libfaketime()}", f"FAKETIME_TIMESTAMP_FILE={self.work_dir / 'clock'}", "FAKETIME_CACHE_DURATION=1",
-                 "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"]
-        return [*self.host.enter.split(), *(clock if self.kind == "ottla" else []), *super()._command()]
+        clock = [
+            "env",
+            f"LD_PRELOAD={toolchains.libfaketime()}",
+            f"FAKETIME_TIMESTAMP_FILE={self.work_dir / 'clock'}",
+            "FAKETIME_CACHE_DURATION=1",
+            "FAKETIME_DONT_FAKE_MONOTONIC=1",
+            "NO_FAKE_STAT=1",
+        ]
+        return [
+            *self.host.enter.split(),
+            *(clock if self.kind == "ottla" else []),
+            *super()._command(),
+        ]
 
 
 class ChaosCluster(Cluster):
@@ -117,7 +167,9 @@ class ChaosCluster(Cluster):
             (directory / "objects").mkdir()
             (directory / "store").mkdir()
             (directory / "store" / "tier").symlink_to(directory / "objects")
-            self.settings.update(TIERED_SETTINGS, **{"ottla.tiered.url": f"file://{directory}/store"})
+            self.settings.update(
+                TIERED_SETTINGS, **{"ottla.tiered.url": f"file://{directory}/store"}
+            )
         if plan.is_realistic:
             # The certificates must also be valid for a node whose clock is set back.
             yesterday = ["env", f"LD_PRELOAD={toolchains.libfaketime()}", "FAKETIME=-1d"]
@@ -134,7 +186,11 @@ class ChaosCluster(Cluster):
 
         if self.plan.is_realistic:
             hosts = self.directory / "hosts"
-            hosts.write_text(Path("/etc/hosts").read_text() + "".join(f"\n{node.host.address} {node.name}" for node in self.nodes.values()) + "\n")
+            hosts.write_text(
+                Path("/etc/hosts").read_text()
+                + "".join(f"\n{node.host.address} {node.name}" for node in self.nodes.values())
+                + "\n"
+            )
             build.run(["mount", "--bind", hosts, "/etc/hosts"])
 
         super().start(*format_options)
@@ -154,7 +210,8 @@ class ChaosCluster(Cluster):
 
     def kill(self):
         for node in self.nodes.values():
-            # A disk is unmounted or shut down if the run was aborted during a power cut. It is not frozen then.
+            # A disk is unmounted or shut down if the run was aborted during a power cut. It is not
+            # frozen then.
             with suppress(DiskError, OSError):
                 node.disk.thaw()
         super().kill()
@@ -173,85 +230,172 @@ class ChaosCluster(Cluster):
         for node in self.nodes.values():
             if not node.running():
                 # Not a CheckFailed, which eventually() would ignore.
-                assert time.monotonic() < node.may_exit_until, f"node {node.id} exited with {node.process.returncode}: {node.log_text()[-3000:]}"
-                print(f"node {node.id} exited with {node.process.returncode}; restarting", flush=True)
+                assert time.monotonic() < node.may_exit_until, (
+                    f"node {node.id} exited with {node.process.returncode}:"
+                    f" {node.log_text()[-3000:]}"
+                )
+                print(
+                    f"node {node.id} exited with {node.process.returncode}; restarting", flush=True
+                )
                 node.launch()
 
     def wait_in_sync(self, with_reassignments=False):
-        """Waits until the metadata of every node contains all brokers and full ISRs. A single node may return outdated metadata.
+        """Waits until the metadata of every node contains all brokers and full ISRs. A single node
+        may return outdated metadata.
 
-        While the clients run, they keep starting reassignments, whose additional replicas are ignored by default."""
+        While the clients run, they keep starting reassignments, whose additional replicas are
+        ignored by default.
+        """
+
         def is_full(state):
-            return len(state["IsrNodes"]) >= min(len(state["ReplicaNodes"]), len(self.nodes) if with_reassignments else REPLICAS)
+            return len(state["IsrNodes"]) >= min(
+                len(state["ReplicaNodes"]), len(self.nodes) if with_reassignments else REPLICAS
+            )
 
         def is_in_sync():
             self.restart_exited()
             for node in self.brokers:
                 metadata = self._metadata(node)
-                expect(len(metadata["Brokers"]) == len(self.brokers), f"node {node.id} lists the brokers {metadata['Brokers']}")
-                lagging = {name: state for name, state in _partitions(metadata).items() if not is_full(state)}
+                expect(
+                    len(metadata["Brokers"]) == len(self.brokers),
+                    f"node {node.id} lists the brokers {metadata['Brokers']}",
+                )
+                lagging = {
+                    name: state
+                    for name, state in _partitions(metadata).items()
+                    if not is_full(state)
+                }
                 expect(not lagging, f"node {node.id} lists replicas outside the ISR: {lagging}")
             return True
+
         eventually(is_in_sync, "all replicas are in sync", self.recovery_timeout_s, interval_s=0.4)
 
     def wait_until_repaired(self):
-        """Scrubs the damaged nodes until they are intact, in place of the weekly pass. Later damage then cannot hit the last copy of a record."""
+        """Scrubs the damaged nodes until they are intact, in place of the weekly pass. Later damage
+        then cannot hit the last copy of a record.
+        """
+
         def is_intact(node):
             self.restart_exited()
             log = node.data_dir / METADATA_DIRECTORY
-            expect("is ready" in node.log_text() and not (log / "lost-offset").exists(), f"node {node.id} lacks metadata")
+            expect(
+                "is ready" in node.log_text() and not (log / "lost-offset").exists(),
+                f"node {node.id} lacks metadata",
+            )
             if node.is_broker:
-                command = [os.environ["OTTLA_BIN"], "scrub", "--broker", str(node.id), "-b", node.bootstrap]
+                command = [
+                    os.environ["OTTLA_BIN"],
+                    "scrub",
+                    "--broker",
+                    str(node.id),
+                    "-b",
+                    node.bootstrap,
+                ]
                 done = subprocess.run(command, capture_output=True, text=True, check=False)
                 print(done.stdout, done.stderr, sep="", end="", flush=True)
                 expect(done.returncode == 0, done.stdout + done.stderr)
             return True
+
         for node in self.nodes.values():
             if node.is_damaged:
-                # The first scrub finds the damage. Its duration grows with the number of segments, so the timeout starts after it.
+                # The first scrub finds the damage. Its duration grows with the number of segments,
+                # so the timeout starts after it.
                 with suppress(CheckFailed):
                     is_intact(node)
-                eventually(lambda node=node: is_intact(node), f"node {node.id} is repaired", self.recovery_timeout_s, interval_s=1)
+                eventually(
+                    lambda node=node: is_intact(node),
+                    f"node {node.id} is repaired",
+                    self.recovery_timeout_s,
+                    interval_s=1,
+                )
                 node.is_damaged = False
 
     def expect_identical_replicas(self):
-        """Compares the logs byte by byte, except for the internal topics, which each replica compacts at different times."""
+        """Compares the logs byte by byte, except for the internal topics, which each replica
+        compacts at different times.
+        """
+
         def are_identical():
             compared_bytes = 0
             for name, state in _partitions(self._metadata(self.brokers[0])).items():
                 if not name.startswith("__"):
-                    logs = {node_id: _log_bytes(self[node_id].data_dir / name) for node_id in state["ReplicaNodes"]}
-                    expect(len(set(logs.values())) == 1, f"{name} differs; sizes by node: { {node_id: len(log) for node_id, log in logs.items()} }")
+                    logs = {
+                        node_id: _log_bytes(self[node_id].data_dir / name)
+                        for node_id in state["ReplicaNodes"]
+                    }
+                    expect(
+                        len(set(logs.values())) == 1,
+                        f"{name} differs; sizes by node:"
+                        f" { {node_id: len(log) for node_id, log in logs.items()} }",
+                    )
                     compared_bytes += sum(map(len, logs.values()))
             expect(compared_bytes, "no replica has a segment with records")
             return True
+
         eventually(are_identical, "the replicas are identical", timeout_s=5, interval_s=1)
 
     def expect_only_remote_records(self):
-        """Waits until all replicas of the tiered topics have deleted their records. The clocks may be minutes apart."""
+        """Waits until all replicas of the tiered topics have deleted their records. The clocks may
+        be minutes apart.
+        """
         for node in self.nodes.values():
             node.set_clock(600)
 
         def are_empty():
-            tiered = {path.name[:-TOPIC_ID_SUFFIX_LENGTH] for path in (self.directory / "objects").iterdir()}
+            tiered = {
+                path.name[:-TOPIC_ID_SUFFIX_LENGTH]
+                for path in (self.directory / "objects").iterdir()
+            }
             expect(tiered, "the store has no objects")
             for node in self.brokers:
-                left = [path.name for path in node.data_dir.iterdir() if path.name.rpartition("-")[0] in tiered and _log_bytes(path)]
+                left = [
+                    path.name
+                    for path in node.data_dir.iterdir()
+                    if path.name.rpartition("-")[0] in tiered and _log_bytes(path)
+                ]
                 expect(not left, f"node {node.id} has records of {left}")
             return True
-        eventually(are_empty, "all records are only in remote storage", self.recovery_timeout_s, interval_s=1)
+
+        eventually(
+            are_empty,
+            "all records are only in remote storage",
+            self.recovery_timeout_s,
+            interval_s=1,
+        )
 
     def panics(self):
-        logs = (log for node in self.nodes.values() for log in sorted(node.work_dir.glob("broker-*.log")))
-        panics = ((log, panic) for log in logs for panic in re.findall(r"panicked at.*\n.*", log.read_text(errors="replace")))
-        return [f"{log}: {panic}" for log, panic in panics if not re.search(NO_MEMORY_FOR_THREAD, panic)]
+        logs = (
+            log
+            for node in self.nodes.values()
+            for log in sorted(node.work_dir.glob("broker-*.log"))
+        )
+        panics = (
+            (log, panic)
+            for log in logs
+            for panic in re.findall(r"panicked at.*\n.*", log.read_text(errors="replace"))
+        )
+        return [
+            f"{log}: {panic}" for log, panic in panics if not re.search(NO_MEMORY_FOR_THREAD, panic)
+        ]
 
     def _create_small_topics(self):
-        """Creates topics whose partitions go offline or below their minimum ISR when a single broker fails."""
-        topics = [{"Name": f"replicas-{count}", "NumPartitions": len(self.brokers), "ReplicationFactor": count} for count in range(1, REPLICAS)]
+        """Creates topics whose partitions go offline or below their minimum ISR when a single
+        broker fails.
+        """
+        topics = [
+            {
+                "Name": f"replicas-{count}",
+                "NumPartitions": len(self.brokers),
+                "ReplicationFactor": count,
+            }
+            for count in range(1, REPLICAS)
+        ]
         with closing(Connection(self.schemas, self.brokers[0].bootstrap)) as connection:
             created = connection.call("CreateTopics", 7, {"Topics": topics})["Topics"]
-        expect(not any(topic["ErrorCode"] for topic in created), f"failed to create the topics: {created}")
+        expect(
+            not any(topic["ErrorCode"] for topic in created),
+            f"failed to create the topics: {created}",
+        )
 
     def _metadata(self, node):
         try:
@@ -264,7 +408,11 @@ class ChaosCluster(Cluster):
 
 
 def _partitions(metadata):
-    return {f"{topic['Name']}-{partition['PartitionIndex']}": partition for topic in metadata["Topics"] for partition in topic["Partitions"]}
+    return {
+        f"{topic['Name']}-{partition['PartitionIndex']}": partition
+        for topic in metadata["Topics"]
+        for partition in topic["Partitions"]
+    }
 
 
 def _log_bytes(directory):

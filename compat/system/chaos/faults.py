@@ -1,4 +1,6 @@
-"""The faults. Each is a function that injects the fault, waits, and removes the fault. It returns False if the fault had no effect."""
+"""The faults. Each is a function that injects the fault, waits, and removes the fault. It returns
+False if the fault had no effect.
+"""
 
 import re
 import signal
@@ -24,7 +26,9 @@ PARTITION_DIRECTORY = r"(?!__cluster_metadata)[\w-]+-\d+"
 
 
 class Effect(Enum):
-    """The worst effect of a fault on a node, which determines the faults that it can be combined with."""
+    """The worst effect of a fault on a node, which determines the faults that it can be combined
+    with.
+    """
 
     NETWORK = "packets are lost or delayed"
     DELAY = "the node is slow or absent, and keeps its data"
@@ -39,7 +43,8 @@ class Fault:
     effect: Effect
     # Whether the fault may affect any number of nodes, instead of one.
     hits_several: bool = False
-    # Whether the node must have completed its startup, during which it reads its resource limits and needs disk space.
+    # Whether the node must have completed its startup, during which it reads its resource limits
+    # and needs disk space.
     needs_started_node: bool = False
     # The kinds of nodes to which the fault applies.
     kinds: tuple = ("ottla", "kafka")
@@ -56,6 +61,7 @@ def fault(effect, **options):
     def register(inject):
         FAULTS[inject.__name__] = Fault(inject.__name__, inject, effect, **options)
         return inject
+
     return register
 
 
@@ -159,7 +165,13 @@ def bridge_partition(it):
 def ring_partition(it):
     """Lets each node reach only its two neighbours in a ring."""
     ring = it.chance.sample(it.nodes, len(it.nodes))
-    it.during(*(context for at, node in enumerate(ring) for context in _drop((ring[at:] + ring[:at])[2:-1], [node])))
+    it.during(
+        *(
+            context
+            for at, node in enumerate(ring)
+            for context in _drop((ring[at:] + ring[:at])[2:-1], [node])
+        )
+    )
 
 
 @fault(Effect.NETWORK)
@@ -177,7 +189,12 @@ def controller_partition(it):
 
 @fault(Effect.NETWORK, hits_several=True)
 def packet_loss(it):
-    it.during(*(node.host.drop(f"numgen random mod 100 < {it.chance.randint(2, 30)}") for node in it.victims))
+    it.during(
+        *(
+            node.host.drop(f"numgen random mod 100 < {it.chance.randint(2, 30)}")
+            for node in it.victims
+        )
+    )
 
 
 @fault(Effect.NETWORK, hits_several=True)
@@ -212,7 +229,8 @@ def _cut(left, right):
     return _drop(left, right) + _drop(right, left)
 
 
-# Clocks. Apache Kafka uses the wall clock for its timers, which stop after a jump back until the clock has caught up.
+# Clocks. Apache Kafka uses the wall clock for its timers, which stop after a jump back until the
+# clock has caught up.
 
 
 @fault(Effect.DELAY, kinds=("ottla",))
@@ -231,7 +249,8 @@ def clock_strobe(it):
     it.victim.set_clock(0)
 
 
-# Disks. Apache Kafka loses committed records after it has lost unsynced data (docs/developing/checker.md), so its nodes keep theirs.
+# Disks. Apache Kafka loses committed records after it has lost unsynced data
+# (docs/developing/checker.md), so its nodes keep theirs.
 
 
 @fault(Effect.DATA_LOSS, kinds=("ottla",))
@@ -248,11 +267,18 @@ def power_cut_of_several(it):
 
 @fault(Effect.DATA_LOSS, kinds=("ottla",))
 def file_damage(it):
-    """Cuts the power, and damages segments and their indexes. Half of the partitions offer only their active segment."""
+    """Cuts the power, and damages segments and their indexes. Half of the partitions offer only
+    their active segment.
+    """
     _cut_power(it.victims)
     logs = [sorted(log.glob("*.log")) for log in _partition_directories(it.victim)]
     segments = [it.chance.choice(it.chance.choice([log, log[-1:]])) for log in logs if log]
-    files = [file for segment in segments for file in sorted(segment.parent.glob(f"{segment.stem}.*")) if file.stat().st_size]
+    files = [
+        file
+        for segment in segments
+        for file in sorted(segment.parent.glob(f"{segment.stem}.*"))
+        if file.stat().st_size
+    ]
     for file in it.chance.sample(files, min(len(files), 5)):
         _damage(it.victim, file, it.chance)
     _restart_one_by_one(it)
@@ -270,19 +296,27 @@ def segment_damage(it):
 
 @fault(Effect.DATA_LOSS, kinds=("ottla",))
 def metadata_damage(it):
-    """Kills or stops a node, and damages a segment of its metadata log, its latest snapshot or `quorum-state`."""
+    """Kills or stops a node, and damages a segment of its metadata log, its latest snapshot or
+    `quorum-state`.
+    """
     it.chance.choice([it.victim.kill9, it.victim.stop])()
     log = it.victim.data_dir / METADATA_DIRECTORY
     segments, snapshots = sorted(log.glob("*.log")), sorted(log.glob("*.checkpoint"))[-1:]
     kinds = [segments, segments, snapshots, [log / "quorum-state"]]
-    is_damaged = _damage(it.victim, it.chance.choice(it.chance.choice([files for files in kinds if files])), it.chance)
+    is_damaged = _damage(
+        it.victim,
+        it.chance.choice(it.chance.choice([files for files in kinds if files])),
+        it.chance,
+    )
     _restart_one_by_one(it)
     return is_damaged
 
 
 @fault(Effect.DATA_LOSS, kinds=("ottla",))
 def disk_errors(it):
-    """Makes writes to the device fail, so that fsync fails. The machine is then restarted with a working device."""
+    """Makes writes to the device fail, so that fsync fails. The machine is then restarted with a
+    working device.
+    """
     it.victim.disk.fail_writes()
     it.wait()
     it.victim.kill9()
@@ -314,7 +348,11 @@ def slow_disk(it):
 
 
 def _partition_directories(node):
-    return [log for log in sorted(node.data_dir.iterdir()) if re.fullmatch(PARTITION_DIRECTORY, log.name)]
+    return [
+        log
+        for log in sorted(node.data_dir.iterdir())
+        if re.fullmatch(PARTITION_DIRECTORY, log.name)
+    ]
 
 
 def _damage(node, file, chance):

@@ -1,4 +1,6 @@
-"""Temporary limits on the resources of a running process. The process may end while a limit applies."""
+"""Temporary limits on the resources of a running process. The process may end while a limit
+applies.
+"""
 
 import os
 import re
@@ -12,17 +14,29 @@ CGROUPS = Path("/sys/fs/cgroup")
 
 def missing_controller(controller):
     """Returns why a controller of cgroup v1 cannot be used, or None if it can."""
-    return None if os.access(CGROUPS / controller / "tasks", os.W_OK) else f"requires the {controller} controller of cgroup v1"
+    return (
+        None
+        if os.access(CGROUPS / controller / "tasks", os.W_OK)
+        else f"requires the {controller} controller of cgroup v1"
+    )
 
 
 def cpu(pid, percent):
     # Few shares, because `nice` has no effect between control groups.
-    return _cgroup(pid, "cpu", {"cpu.shares": 100, "cpu.cfs_period_us": 200_000, "cpu.cfs_quota_us": 2000 * percent})
+    return _cgroup(
+        pid,
+        "cpu",
+        {"cpu.shares": 100, "cpu.cfs_period_us": 200_000, "cpu.cfs_quota_us": 2000 * percent},
+    )
 
 
 def disk_writes(pid, path, per_second):
     device = os.stat(path).st_dev
-    return _cgroup(pid, "blkio", {"blkio.throttle.write_iops_device": f"{os.major(device)}:{os.minor(device)} {per_second}"})
+    return _cgroup(
+        pid,
+        "blkio",
+        {"blkio.throttle.write_iops_device": f"{os.major(device)}:{os.minor(device)} {per_second}"},
+    )
 
 
 def memory(pid):
@@ -49,7 +63,9 @@ def _rlimit(pid, limit, value):
 
 @contextmanager
 def _cgroup(pid, controller, settings):
-    current = re.search(rf"[:,]{controller}(?:,[^:]*)?:/(.*)", Path(f"/proc/{pid}/cgroup").read_text())[1]
+    current = re.search(
+        rf"[:,]{controller}(?:,[^:]*)?:/(.*)", Path(f"/proc/{pid}/cgroup").read_text()
+    )[1]
     parent = CGROUPS / controller / current
     group = parent / f"ottla-chaos-{uuid.uuid4().hex[:8]}"
     group.mkdir()
@@ -59,7 +75,8 @@ def _cgroup(pid, controller, settings):
         (group / "cgroup.procs").write_text(str(pid))
         yield
     finally:
-        # A group can only be removed when it is empty, and the threads of an ending process cannot be moved.
+        # A group can only be removed when it is empty, and the threads of an ending process cannot
+        # be moved.
         while (group / "tasks").read_text():
             with suppress(ProcessLookupError):
                 (parent / "cgroup.procs").write_text(str(pid))

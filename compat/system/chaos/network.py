@@ -1,4 +1,6 @@
-"""One network namespace per node, connected by a bridge in the namespace of the run, where the clients are."""
+"""One network namespace per node, connected by a bridge in the namespace of the run, where the
+clients are.
+"""
 
 import itertools
 import subprocess
@@ -13,7 +15,12 @@ _tables = itertools.count()
 
 
 def create_bridge(client_kbit):
-    _run("ip link set lo up", "ip link add bridge0 type bridge", f"ip address add {CLIENTS}/24 dev bridge0", "ip link set bridge0 up")
+    _run(
+        "ip link set lo up",
+        "ip link add bridge0 type bridge",
+        f"ip address add {CLIENTS}/24 dev bridge0",
+        "ip link set bridge0 up",
+    )
     if client_kbit:
         _run(f"tc qdisc add dev bridge0 root {_token_bucket(client_kbit)}")
 
@@ -28,17 +35,28 @@ class Host:
     def __init__(self, number):
         name = f"node{number}"
         self.address = f"10.0.0.{number}"
-        # `ip netns exec` would also create a mount namespace, which keeps the disks of the other nodes mounted.
+        # `ip netns exec` would also create a mount namespace, which keeps the disks of the other
+        # nodes mounted.
         self.enter = f"nsenter --net=/run/netns/{name}"
-        _run(f"ip netns add {name}", f"ip link add {name} type veth peer name eth0 netns {name}", f"ip link set {name} master bridge0 up")
-        self._run("ip link set lo up", f"ip address add {self.address}/24 dev eth0", "ip link set eth0 up")
+        _run(
+            f"ip netns add {name}",
+            f"ip link add {name} type veth peer name eth0 netns {name}",
+            f"ip link set {name} master bridge0 up",
+        )
+        self._run(
+            "ip link set lo up", f"ip address add {self.address}/24 dev eth0", "ip link set eth0 up"
+        )
 
     def drop(self, *matches):
-        """Returns a context in which incoming packets are dropped if they satisfy one of the nftables expressions."""
+        """Returns a context in which incoming packets are dropped if they satisfy one of the
+        nftables expressions.
+        """
         return self._filter([f"{match} drop" for match in matches])
 
     def reset_connections(self):
-        """Returns a context in which the node answers all TCP packets with a reset, like a proxy that is being restarted."""
+        """Returns a context in which the node answers all TCP packets with a reset, like a proxy
+        that is being restarted.
+        """
         return self._filter(["meta l4proto tcp reject with tcp reset"])
 
     def drop_from(self, addresses):
@@ -46,12 +64,19 @@ class Host:
 
     @contextmanager
     def hold_request(self, api_key):
-        """Holds back the next request with this API key by dropping the packets of its connection. Afterwards TCP retransmits the request,
-        even if the sender has closed the connection meanwhile. Yields a function that returns whether a request was held."""
+        """Holds back the next request with this API key by dropping the packets of its connection.
+        Afterwards TCP retransmits the request, even if the sender has closed the connection
+        meanwhile. Yields a function that returns whether a request was held.
+        """
         # A request starts with its size (32 bits, less than 64 KiB here) and its API key (16 bits).
         request = f"tcp dport {{ {BROKER_PORT}, {CONTROLLER_PORT} }} @ih,0,16 0 @ih,32,16 {api_key}"
-        rules = [f"{request} add @held {{ ip saddr . tcp sport }}", "ip saddr . tcp sport @held drop"]
-        with self._filter(rules, "set held { type ipv4_addr . inet_service; size 1; flags dynamic; }") as table:
+        rules = [
+            f"{request} add @held {{ ip saddr . tcp sport }}",
+            "ip saddr . tcp sport @held drop",
+        ]
+        with self._filter(
+            rules, "set held { type ipv4_addr . inet_service; size 1; flags dynamic; }"
+        ) as table:
             yield lambda: "elements" in self._nft(f"list set ip {table} held")
 
     @contextmanager
@@ -75,7 +100,13 @@ class Host:
             self._nft(f"delete table ip {table}")
 
     def _nft(self, script):
-        done = subprocess.run([*self.enter.split(), "nft", "-f", "-"], input=f"{script}\n", capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            [*self.enter.split(), "nft", "-f", "-"],
+            input=f"{script}\n",
+            capture_output=True,
+            text=True,
+            check=False,
+        )
         assert done.returncode == 0, f"nft failed: {done.stderr}"
         return done.stdout
 

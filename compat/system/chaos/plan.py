@@ -19,19 +19,22 @@ class Plan(_Stored):
     seconds: int
     # "ottla" or "kafka" for each node. The first three nodes are the controllers.
     kinds: list
-    # Whether the cluster is set up for production: dedicated controllers, host names, TLS and SASL between the nodes, an authorizer, and
-    # topics with one and two replicas beside those of the clients. Otherwise all nodes are brokers, and connect without TLS.
+    # Whether the cluster is set up for production: dedicated controllers, host names, TLS and SASL
+    # between the nodes, an authorizer, and topics with one and two replicas beside those of the
+    # clients. Otherwise all nodes are brokers, and connect without TLS.
     is_realistic: bool = False
     # Whether the nodes are replaced by the other kind, one after another.
     is_rolling: bool = False
-    # Whether every write is synced before it is acknowledged. All nodes may then lose power at once.
+    # Whether every write is synced before it is acknowledged. All nodes may then lose power at
+    # once.
     is_durable: bool = False
     # Whether the topics of the clients use tiered storage, with a local retention of a few seconds.
     is_tiered: bool = False
     # Names of the faults to inject. Empty means all that apply to the cluster.
     faults: list = field(default_factory=list)
     longest_fault_s: float = 12
-    # Limit of the bandwidth from the clients to the nodes, which limits the CPU time of the run. 0 means no limit.
+    # Limit of the bandwidth from the clients to the nodes, which limits the CPU time of the run. 0
+    # means no limit.
     client_kbit: int = 0
     # Settings of all nodes, which replace those of the suite.
     overrides: dict = field(default_factory=dict)

@@ -1,4 +1,6 @@
-"""The process of a run. Its argument is a directory with `plan.json`, to which it writes `report.json`."""
+"""The process of a run. Its argument is a directory with `plan.json`, to which it writes
+`report.json`.
+"""
 
 import sys
 import traceback
@@ -13,7 +15,14 @@ from compat.system.chaos.plan import Plan, Report
 from compat.system.chaos.schedule import Schedule
 
 # A run with fewer operations proves nothing.
-LEAST = {"send ok": 20, "transactional send ok": 10, "commit ok": 3, "poll ok": 40, "read of offsets ok": 10, "read of ends ok": 2}
+LEAST = {
+    "send ok": 20,
+    "transactional send ok": 10,
+    "commit ok": 3,
+    "poll ok": 40,
+    "read of offsets ok": 10,
+    "read of ends ok": 2,
+}
 TIERED_TOPIC = ("remote.storage.enable=true", "local.retention.ms=4000")
 
 
@@ -52,13 +61,26 @@ def check(cluster, report):
     plan = cluster.plan
     options = ["--temporary-damage"] if FAULTS["segment_damage"].applies(plan) else []
     options += [f"--topic-config={setting}" for setting in TIERED_TOPIC if plan.is_tiered]
-    run = history.judged(cluster.brokers, cluster.directory, plan.seconds, plan.seed, inject, 30 * PATIENCE, REPLICAS, options)
+    run = history.judged(
+        cluster.brokers,
+        cluster.directory,
+        plan.seconds,
+        plan.seed,
+        inject,
+        30 * PATIENCE,
+        REPLICAS,
+        options,
+    )
     report.operations = run.counts
     if report.findings:
         return
     assert run.is_clean, f"the history is inconsistent or incomplete: {run.text}"
     assert report.faults, "no fault was injected"
-    rare = {name: run.counts.get(name, 0) for name, least in LEAST.items() if run.counts.get(name, 0) < least}
+    rare = {
+        name: run.counts.get(name, 0)
+        for name, least in LEAST.items()
+        if run.counts.get(name, 0) < least
+    }
     assert not rare, f"too few operations succeeded: {rare}\n{run.text}"
     cluster.wait_in_sync(with_reassignments=True)
     if plan.is_tiered:

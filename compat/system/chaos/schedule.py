@@ -1,7 +1,9 @@
-"""Injects faults in rounds. Each round is a random subset of the faults, followed by a quiet period.
+"""Injects faults in rounds. Each round is a random subset of the faults, followed by a quiet
+period.
 
-Apache Kafka keeps acknowledged records if one replica loses data while the others have it. A round with data loss therefore starts and ends
-with all replicas in sync, and contains no other crash: the controller cannot tell a crashed broker from one that has lost data.
+Apache Kafka keeps acknowledged records if one replica loses data while the others have it. A round
+with data loss therefore starts and ends with all replicas in sync, and contains no other crash: the
+controller cannot tell a crashed broker from one that has lost data.
 """
 
 import itertools
@@ -23,10 +25,18 @@ ROUNDS_PER_REPLACEMENT = 3
 class Schedule:
     def __init__(self, cluster, report, chance):
         self.cluster, self.plan, self.report, self.chance = cluster, cluster.plan, report, chance
-        wanted = [fault for fault in map(FAULTS.get, self.plan.faults or FAULTS) if fault.applies(self.plan)]
-        report.unavailable = {fault.name: fault.unavailable for fault in wanted if fault.unavailable}
+        wanted = [
+            fault
+            for fault in map(FAULTS.get, self.plan.faults or FAULTS)
+            if fault.applies(self.plan)
+        ]
+        report.unavailable = {
+            fault.name: fault.unavailable for fault in wanted if fault.unavailable
+        }
         report.faults = Counter()
-        self.faults = [fault for fault in wanted if not fault.unavailable and fault.name != "replace"]
+        self.faults = [
+            fault for fault in wanted if not fault.unavailable and fault.name != "replace"
+        ]
         # Faults are taken from a shuffled queue, so that even a short run has many different ones.
         self.queue = []
         self.next_replaced = itertools.cycle(cluster.nodes.values())
@@ -38,13 +48,19 @@ class Schedule:
             if time.monotonic() >= end or clients.poll() is not None:
                 return
             self.cluster.restart_exited()
-            chosen = self._choose(replaces=self.plan.is_rolling and number % ROUNDS_PER_REPLACEMENT == 0)
+            chosen = self._choose(
+                replaces=self.plan.is_rolling and number % ROUNDS_PER_REPLACEMENT == 0
+            )
             loses_data = any(fault.effect == Effect.DATA_LOSS for fault in chosen)
             if loses_data or any(fault.needs_started_node for fault in chosen):
                 self.cluster.wait_in_sync()
             self._inject(chosen, end)
             # Some rounds start while the cluster still recovers, unless a JVM has to start.
-            if loses_data or any(node.kind == "kafka" for node in self.cluster.nodes.values()) or self.chance.random() < 0.5:
+            if (
+                loses_data
+                or any(node.kind == "kafka" for node in self.cluster.nodes.values())
+                or self.chance.random() < 0.5
+            ):
                 self.recover()
 
     def recover(self):
@@ -66,10 +82,21 @@ class Schedule:
                 break
             if not all(_can_combine(fault, other) for other in chosen):
                 continue
-            busy = [node for other, victims in chosen.items() if Effect.NETWORK not in (fault.effect, other.effect) for node in victims]
-            candidates = [node for node in self.cluster.nodes.values() if node not in busy and node.kind in fault.kinds]
+            busy = [
+                node
+                for other, victims in chosen.items()
+                if Effect.NETWORK not in (fault.effect, other.effect)
+                for node in victims
+            ]
+            candidates = [
+                node
+                for node in self.cluster.nodes.values()
+                if node not in busy and node.kind in fault.kinds
+            ]
             if candidates:
-                chosen[fault] = self.chance.sample(candidates, self.chance.randint(1, len(candidates)) if fault.hits_several else 1)
+                chosen[fault] = self.chance.sample(
+                    candidates, self.chance.randint(1, len(candidates)) if fault.hits_several else 1
+                )
             if candidates or not chosen:
                 self.queue.remove(fault)
         return chosen
@@ -77,17 +104,36 @@ class Schedule:
     def _inject(self, chosen, end):
         with ThreadPoolExecutor() as pool:
             try:
-                injected = {fault: pool.submit(fault.inject, self._injection(fault, victims, end)) for fault, victims in chosen.items()}
-                self.report.faults.update([fault.name for fault, done in injected.items() if done.result() is not False])
+                injected = {
+                    fault: pool.submit(fault.inject, self._injection(fault, victims, end))
+                    for fault, victims in chosen.items()
+                }
+                self.report.faults.update(
+                    [fault.name for fault, done in injected.items() if done.result() is not False]
+                )
             except BaseException:
                 self.cancelled.set()
                 self.cluster.kill()
                 raise
 
     def _injection(self, fault, victims, end):
-        seconds = max(0, min(self.chance.uniform(SHORTEST, 1) * self.plan.longest_fault_s, end - time.monotonic()))
-        _log(f"{fault.name} for {seconds:.1f} s: " + ", ".join(f"node {node.id} ({node.kind}, {node.log_path.name})" for node in victims))
-        return Injection(list(self.cluster.nodes.values()), victims, random.Random(self.chance.random()), seconds, self.cancelled)
+        seconds = max(
+            0,
+            min(
+                self.chance.uniform(SHORTEST, 1) * self.plan.longest_fault_s, end - time.monotonic()
+            ),
+        )
+        _log(
+            f"{fault.name} for {seconds:.1f} s: "
+            + ", ".join(f"node {node.id} ({node.kind}, {node.log_path.name})" for node in victims)
+        )
+        return Injection(
+            list(self.cluster.nodes.values()),
+            victims,
+            random.Random(self.chance.random()),
+            seconds,
+            self.cancelled,
+        )
 
 
 def _can_combine(first, second):

@@ -1,4 +1,5 @@
-"""The applications of a small shop, with librdkafka and Confluent's serializers. Each logs in with SCRAM over TLS.
+"""The applications of a small shop, with librdkafka and Confluent's serializers. Each logs in with
+SCRAM over TLS.
 
 BOOTSTRAP CA_FILE USER CLIENT_ID COMMAND [ARGUMENT...]. The commands are the functions in COMMANDS.
 """
@@ -16,15 +17,27 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 
 from compat.system.console.shop import FIRST_ORDER, PASSWORD, POISON_OFFSET, RECORDS, payload
 
-ORDER = {"type": "record", "name": "Order", "fields": [{"name": "number", "type": "long"}, {"name": "item", "type": "string"}]}
-NOTE = {"type": "record", "name": "Note", "doc": payload("schema"), "fields": [{"name": "text", "type": "string", "doc": payload("field")}]}
+ORDER = {
+    "type": "record",
+    "name": "Order",
+    "fields": [{"name": "number", "type": "long"}, {"name": "item", "type": "string"}],
+}
+NOTE = {
+    "type": "record",
+    "name": "Note",
+    "doc": payload("schema"),
+    "fields": [{"name": "text", "type": "string", "doc": payload("field")}],
+}
 ITEMS = ("tea", "coffee", "cocoa")
 THREE_DAYS_MS = 3 * 24 * 3600 * 1000
 
 
 def order_formats(registry):
     """Returns the serializer of orders for each topic."""
-    to_avro, context = AvroSerializer(registry, json.dumps(ORDER)), SerializationContext("orders-avro", MessageField.VALUE)
+    to_avro, context = (
+        AvroSerializer(registry, json.dumps(ORDER)),
+        SerializationContext("orders-avro", MessageField.VALUE),
+    )
     return {"orders": json.dumps, "orders-avro": lambda order: to_avro(order, context)}
 
 
@@ -35,37 +48,66 @@ def produce_order(producer, formats, index, timestamp_ms):
 
 
 def fill(settings, registry_url):
-    """Writes the orders of three days as JSON and as Avro, payments, and HTML in each part of a record."""
-    producer = Producer({**settings, "enable.idempotence": True, "linger.ms": 100, "compression.type": "lz4", "queue.buffering.max.messages": 0})
+    """Writes the orders of three days as JSON and as Avro, payments, and HTML in each part of a
+    record.
+    """
+    producer = Producer(
+        {
+            **settings,
+            "enable.idempotence": True,
+            "linger.ms": 100,
+            "compression.type": "lz4",
+            "queue.buffering.max.messages": 0,
+        }
+    )
     registry = SchemaRegistryClient({"url": registry_url})
     formats, start_ms = order_formats(registry), int(time.time() * 1000) - THREE_DAYS_MS
     for index in range(RECORDS):
         produce_order(producer, formats, index, start_ms + index * THREE_DAYS_MS // RECORDS)
-    wider = {**ORDER, "fields": [*ORDER["fields"], {"name": "coupon", "type": "string", "default": ""}]}
+    wider = {
+        **ORDER,
+        "fields": [*ORDER["fields"], {"name": "coupon", "type": "string", "default": ""}],
+    }
     registry.register_schema("orders-avro-value", Schema(json.dumps(wider), "AVRO"))
     for offset in range(50):
-        producer.produce("payments", json.dumps({"amount": "not a number" if offset == POISON_OFFSET else offset}))
+        producer.produce(
+            "payments",
+            json.dumps({"amount": "not a number" if offset == POISON_OFFSET else offset}),
+        )
         producer.produce("cache", f"entry {offset}", partition=offset % 4)
-    note = AvroSerializer(registry, json.dumps(NOTE))({"text": payload("avro")}, SerializationContext("hostile", MessageField.VALUE))
+    note = AvroSerializer(registry, json.dumps(NOTE))(
+        {"text": payload("avro")}, SerializationContext("hostile", MessageField.VALUE)
+    )
     for value in (note, json.dumps({payload("name"): payload("json")}), payload("value")):
-        producer.produce("hostile", value, payload("key"), headers={payload("header"): payload("header value")})
+        producer.produce(
+            "hostile", value, payload("key"), headers={payload("header"): payload("header value")}
+        )
     registry.register_schema(payload("subject"), Schema(json.dumps(NOTE), "AVRO"))
     assert producer.flush(600) == 0
 
 
 def sell(settings, registry_url):
     """Writes an order and a cart every two seconds. Every third cart is too large for its topic."""
-    producer, formats = Producer(settings), order_formats(SchemaRegistryClient({"url": registry_url}))
+    producer, formats = (
+        Producer(settings),
+        order_formats(SchemaRegistryClient({"url": registry_url})),
+    )
     for index in itertools.count(RECORDS):
         produce_order(producer, formats, index, int(time.time() * 1000))
-        producer.produce("carts", json.dumps({"cart": index, "note": "x" * (5000 if index % 3 == 0 else 5)}), str(index))
+        producer.produce(
+            "carts",
+            json.dumps({"cart": index, "note": "x" * (5000 if index % 3 == 0 else 5)}),
+            str(index),
+        )
         producer.flush(10)
         time.sleep(2)
 
 
 def write(settings, topic):
     """Writes a record each second, also after errors."""
-    producer = Producer({**settings, "message.timeout.ms": 5000, "topic.metadata.refresh.interval.ms": 2000})
+    producer = Producer(
+        {**settings, "message.timeout.ms": 5000, "topic.metadata.refresh.interval.ms": 2000}
+    )
     while True:
         # The client refuses records while the metadata of the topic has an error.
         with suppress(KafkaException):
@@ -76,7 +118,14 @@ def write(settings, topic):
 
 def stall(settings, group, topic, offset):
     """Commits `offset`, and then stays in the group without making progress."""
-    consumer = Consumer({**settings, "group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest"})
+    consumer = Consumer(
+        {
+            **settings,
+            "group.id": group,
+            "enable.auto.commit": False,
+            "auto.offset.reset": "earliest",
+        }
+    )
     consumer.subscribe([topic])
     while (record := consumer.poll(1)) is None or record.error():
         pass
@@ -90,8 +139,21 @@ COMMANDS = {command.__name__: command for command in (fill, sell, write, stall)}
 
 
 def main(bootstrap, ca_file, user, client_id, command, *arguments):
-    login = {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": user, "sasl.password": PASSWORD}
-    COMMANDS[command]({"bootstrap.servers": bootstrap, "ssl.ca.location": ca_file, "client.id": client_id, **login}, *arguments)
+    login = {
+        "security.protocol": "SASL_SSL",
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": user,
+        "sasl.password": PASSWORD,
+    }
+    COMMANDS[command](
+        {
+            "bootstrap.servers": bootstrap,
+            "ssl.ca.location": ca_file,
+            "client.id": client_id,
+            **login,
+        },
+        *arguments,
+    )
 
 
 main(*sys.argv[1:])

@@ -21,9 +21,17 @@ def browser():
     api = toolchains.playwright()
     api.expect.set_options(timeout=TIMEOUT_MS)
     with api.sync_playwright() as playwright:
-        # The names below .test stand for the proxy and for the sites of attackers. No other name except localhost exists.
-        names = "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1"
-        with closing(playwright.chromium.launch(executable_path=toolchains.chromium(), args=[names, "--no-proxy-server"])) as browser:
+        # The names below .test stand for the proxy and for the sites of attackers. No other name
+        # except localhost exists.
+        names = (
+            "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE localhost,"
+            " EXCLUDE 127.0.0.1"
+        )
+        with closing(
+            playwright.chromium.launch(
+                executable_path=toolchains.chromium(), args=[names, "--no-proxy-server"]
+            )
+        ) as browser:
             yield browser
 
 

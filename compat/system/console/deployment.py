@@ -3,8 +3,9 @@
     Chromium -> nginx (TLS, path prefix) -> console of broker 2 -> Kafka Connect, Apicurio Registry, OpenID provider
     Chromium -> console of broker 1 (its own TLS, client certificates)
 
-Broker 1 is also the controller, and broker 4 is Apache Kafka. Topics have three replicas, so no broker has all partitions. Applications use
-SASL_SSL and need ACLs. The checks prepare and verify data through the listener PLAINTEXT, as a super user.
+Broker 1 is also the controller, and broker 4 is Apache Kafka. Topics have three replicas, so no
+broker has all partitions. Applications use SASL_SSL and need ACLs. The checks prepare and verify
+data through the listener PLAINTEXT, as a super user.
 """
 
 import os
@@ -43,8 +44,9 @@ TOPICS = {
     # Each broker has the only replica of one partition.
     "cache": ("--partitions", 4, "--replicas", 1),
 }
-# Replicas of each partition, with the leader first. Only Ottla's coordinators can recognize a stuck group, so the placement is fixed:
-# `billing` belongs to partition 1 of __consumer_offsets, and `shipping` to partition 2.
+# Replicas of each partition, with the leader first. Only Ottla's coordinators can recognize a stuck
+# group, so the placement is fixed: `billing` belongs to partition 1 of __consumer_offsets, and
+# `shipping` to partition 2.
 OFFSETS_REPLICAS = "3:1:4,1:3:4,4:1:3,3:1:4"
 PAYMENTS_REPLICAS = "4:1:3"
 NGINX = """
@@ -66,15 +68,25 @@ http {{
 
 
 class Program(Beside):
-    """A program that runs until `ctx` is closed. With `port`, the constructor waits until it listens."""
+    """A program that runs until `ctx` is closed. With `port`, the constructor waits until it
+    listens.
+    """
 
     def __init__(self, ctx, name, command, port=None, env=None):
         self.log_path = ctx.work_dir / f"{ctx.unique(name)}.log"
         with open(self.log_path, "wb") as log:
-            self.process = subprocess.Popen([*map(str, command)], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env={**os.environ, **(env or {})})
+            self.process = subprocess.Popen(
+                [*map(str, command)],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env={**os.environ, **(env or {})},
+            )
         ctx.processes.append(self)
         if port:
-            eventually(lambda: self._listens(port), f"{name} listens; see {self.log_path}", timeout_s=30)
+            eventually(
+                lambda: self._listens(port), f"{name} listens; see {self.log_path}", timeout_s=30
+            )
 
     def _listens(self, port):
         assert self.process.poll() is None, self.log_path.read_text()
@@ -83,19 +95,25 @@ class Program(Beside):
 
 
 class ShopCluster(MixedCluster):
-    """Each broker also has the listener CLIENTS, with SASL_SSL, and CERTIFIED, with client certificates."""
+    """Each broker also has the listener CLIENTS, with SASL_SSL, and CERTIFIED, with client
+    certificates.
+    """
 
     def security(self):
         base = super().security()
         return {
             **base,
-            "listener.security.protocol.map": f"{base['listener.security.protocol.map']},CLIENTS:SASL_SSL,CERTIFIED:SSL",
+            "listener.security.protocol.map": (
+                f"{base['listener.security.protocol.map']},CLIENTS:SASL_SSL,CERTIFIED:SSL"
+            ),
             "listener.name.clients.sasl.enabled.mechanisms": "SCRAM-SHA-512",
             "listener.name.clients.scram-sha-512.sasl.jaas.config": f"{SCRAM};",
             "listener.name.certified.ssl.client.auth": "requested",
             "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/",
             "delegation.token.secret.key": PASSWORD,
-            "default.replication.factor": 3, "offsets.topic.replication.factor": 3, "auto.create.topics.enable": "false",
+            "default.replication.factor": 3,
+            "offsets.topic.replication.factor": 3,
+            "auto.create.topics.enable": "false",
             # A busy machine must not fence a broker.
             "broker.session.timeout.ms": 18000,
         }
@@ -104,7 +122,12 @@ class ShopCluster(MixedCluster):
         super().prepare(node)
         node.clients, certified = (f"localhost:{port}" for port in free_ports(2))
         controller = [f"CONTROLLER://{node.controller}"] if node.is_controller else []
-        listeners = [f"PLAINTEXT://{node.bootstrap}", f"INTERNAL://{node.internal}", f"CLIENTS://{node.clients}", f"CERTIFIED://{certified}"]
+        listeners = [
+            f"PLAINTEXT://{node.bootstrap}",
+            f"INTERNAL://{node.internal}",
+            f"CLIENTS://{node.clients}",
+            f"CERTIFIED://{certified}",
+        ]
         node.overrides["listeners"] = ",".join(listeners + controller)
         if node.kind == "ottla":
             node.overrides["ottla.client.telemetry.enable"] = "true"
@@ -118,13 +141,29 @@ class Deployment:
         self.certificate_url = f"https://localhost:{tls_port}/"
         self.provider_url = f"http://localhost:{provider_port}"
         self.registry_url = f"http://127.0.0.1:{registry_port}/apis/ccompat/v6"
-        self.registry = Program(ctx, "apicurio", toolchains.apicurio("quarkus.http.host=127.0.0.1", f"quarkus.http.port={registry_port}"), registry_port)
-        own_tls = {"ottla.console.listeners": f"127.0.0.1:{tls_port}", "ottla.console.tls.listener": "CERTIFIED"}
+        self.registry = Program(
+            ctx,
+            "apicurio",
+            toolchains.apicurio(
+                "quarkus.http.host=127.0.0.1", f"quarkus.http.port={registry_port}"
+            ),
+            registry_port,
+        )
+        own_tls = {
+            "ottla.console.listeners": f"127.0.0.1:{tls_port}",
+            "ottla.console.tls.listener": "CERTIFIED",
+        }
         self.cluster = ShopCluster(ctx, kind="ottla", role=COMBINED, settings=own_tls)
         self.authority = self.cluster.authority
-        self.brokers = {1: self.cluster.brokers[0], 3: self.cluster.broker("ottla", 3), 4: self.cluster.broker("kafka", 4)}
+        self.brokers = {
+            1: self.cluster.brokers[0],
+            3: self.cluster.broker("ottla", 3),
+            4: self.cluster.broker("kafka", 4),
+        }
         self.cluster.wait_for_broker_count(3)
-        self.place_topic("__consumer_offsets", OFFSETS_REPLICAS, "--config", "cleanup.policy=compact")
+        self.place_topic(
+            "__consumer_offsets", OFFSETS_REPLICAS, "--config", "cleanup.policy=compact"
+        )
         for user, permissions in USERS.items():
             self.add_user(user, *permissions)
         # The console's settings contain the address of the worker, so its broker starts last.
@@ -132,13 +171,26 @@ class Deployment:
         self.brokers[2] = self.cluster.broker("ottla", 2, settings=self._console_settings())
         self.cluster.wait_for_broker_count(4)
         self._start_proxy(proxy_port)
-        provider = ["node", HERE / "provider.js", provider_port, "console", PASSWORD, f"{self.url}api/v1/login/callback"]
+        provider = [
+            "node",
+            HERE / "provider.js",
+            provider_port,
+            "console",
+            PASSWORD,
+            f"{self.url}api/v1/login/callback",
+        ]
         Program(ctx, "provider", provider, provider_port, {"NODE_PATH": str(node_modules())})
         self._start_shop()
 
     def ottla(self, *arguments, input=None, rc=0):
         """Runs a command of `ottla` as a super user."""
-        return self.ctx.sh(os.environ["OTTLA_BIN"], *arguments, input=input, rc=rc, env={"OTTLA_BROKERS": self.brokers[1].bootstrap})
+        return self.ctx.sh(
+            os.environ["OTTLA_BIN"],
+            *arguments,
+            input=input,
+            rc=rc,
+            env={"OTTLA_BROKERS": self.brokers[1].bootstrap},
+        )
 
     def new_topic(self, prefix, *options):
         topic = self.ctx.unique(prefix)
@@ -146,8 +198,19 @@ class Deployment:
         return topic
 
     def place_topic(self, topic, replicas, *options):
-        """Creates a topic on the brokers that `replicas` names, in the syntax of --replica-assignment."""
-        self.ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", replicas, *options, broker=self.brokers[1])
+        """Creates a topic on the brokers that `replicas` names, in the syntax of
+        --replica-assignment.
+        """
+        self.ctx.tool(
+            "kafka-topics",
+            "--create",
+            "--topic",
+            topic,
+            "--replica-assignment",
+            replicas,
+            *options,
+            broker=self.brokers[1],
+        )
         return topic
 
     def values(self, topic):
@@ -164,7 +227,9 @@ class Deployment:
 
     def wait_for_failed_task(self, connector):
         states = lambda: [task["state"] for task in self.connect.status(connector)["tasks"]]
-        eventually(lambda: states() == ["FAILED"], f"the task of {connector} has failed", timeout_s=40)
+        eventually(
+            lambda: states() == ["FAILED"], f"the task of {connector} has failed", timeout_s=40
+        )
 
     def add_user(self, name, *permissions):
         self.ottla("user", "create", name, input=PASSWORD)
@@ -173,33 +238,78 @@ class Deployment:
 
     def application(self, user, client_id, *arguments):
         """Returns the command for applications.py."""
-        return [*toolchains.python_module("compat.system.console.applications"), self.brokers[1].clients, self.authority.trust_store, user, client_id, *arguments]
+        return [
+            *toolchains.python_module("compat.system.console.applications"),
+            self.brokers[1].clients,
+            self.authority.trust_store,
+            user,
+            client_id,
+            *arguments,
+        ]
 
     def java_login(self, user):
         """Returns the settings with which a Java client logs in."""
-        return {"security.protocol": "SASL_SSL", "ssl.truststore.type": "PEM", "ssl.truststore.location": self.authority.trust_store,
-                "sasl.mechanism": "SCRAM-SHA-512", "sasl.jaas.config": f'{SCRAM} username="{user}" password="{PASSWORD}";'}
+        return {
+            "security.protocol": "SASL_SSL",
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.location": self.authority.trust_store,
+            "sasl.mechanism": "SCRAM-SHA-512",
+            "sasl.jaas.config": f'{SCRAM} username="{user}" password="{PASSWORD}";',
+        }
 
     def _start_connect(self):
-        login = {prefix + key: value for prefix in ("", "admin.", "producer.", "consumer.") for key, value in self.java_login("connect").items()}
-        replicas = {f"{kind}.storage.replication.factor": 3 for kind in ("config", "offset", "status")}
-        patient = {"session.timeout.ms": 30000, "heartbeat.interval.ms": 3000, "offset.flush.interval.ms": 5000, "consumer.metadata.max.age.ms": 30000}
-        return Connect(self.ctx, 1, self.brokers[1], **{"bootstrap.servers": self.brokers[1].clients, **login, **replicas, **patient})
+        login = {
+            prefix + key: value
+            for prefix in ("", "admin.", "producer.", "consumer.")
+            for key, value in self.java_login("connect").items()
+        }
+        replicas = {
+            f"{kind}.storage.replication.factor": 3 for kind in ("config", "offset", "status")
+        }
+        patient = {
+            "session.timeout.ms": 30000,
+            "heartbeat.interval.ms": 3000,
+            "offset.flush.interval.ms": 5000,
+            "consumer.metadata.max.age.ms": 30000,
+        }
+        return Connect(
+            self.ctx,
+            1,
+            self.brokers[1],
+            **{"bootstrap.servers": self.brokers[1].clients, **login, **replicas, **patient},
+        )
 
     def _console_settings(self):
         settings = {
-            "listeners": f"127.0.0.1:{self.console_port}", "url": self.url, "trusted.proxies": "127.0.0.1",
-            "oidc.issuer.url": self.provider_url, "oidc.client.id": "console", "oidc.client.secret": PASSWORD,
+            "listeners": f"127.0.0.1:{self.console_port}",
+            "url": self.url,
+            "trusted.proxies": "127.0.0.1",
+            "oidc.issuer.url": self.provider_url,
+            "oidc.client.id": "console",
+            "oidc.client.secret": PASSWORD,
             "schema.registry.url": self.registry_url,
-            "connect.shop.url": f"http://{self.connect.workers[0].id}", "connect.shop.edit": "true",
+            "connect.shop.url": f"http://{self.connect.workers[0].id}",
+            "connect.shop.edit": "true",
         }
         return {f"ottla.console.{key}": value for key, value in settings.items()}
 
     def _start_proxy(self, port):
         directory = self.ctx.work_dir / "nginx"
         directory.mkdir()
-        (directory / "nginx.conf").write_text(NGINX.format(port=port, key_store=self.authority.key_store, prefix=PREFIX, console_port=self.console_port))
-        Program(self.ctx, "nginx", [*toolchains.nginx(), "-p", directory, "-c", "nginx.conf", "-e", "stderr"], port)
+        (directory / "nginx.conf").write_text(
+            NGINX.format(
+                port=port,
+                key_store=self.authority.key_store,
+                prefix=PREFIX,
+                console_port=self.console_port,
+            )
+        )
+        Program(
+            self.ctx,
+            "nginx",
+            [*toolchains.nginx(), "-p", directory, "-c", "nginx.conf", "-e", "stderr"],
+            port,
+        )
 
     def _start_shop(self):
         for topic, options in TOPICS.items():
@@ -213,7 +323,13 @@ class Deployment:
             ("billing", payload("client"), "stall", payload("group"), "hostile", 1),
         ):
             Program(self.ctx, user, self.application(user, client_id, *arguments))
-        self.connect.sink("archive", self.ctx.work_dir / "archive.txt", ["carts"], consumers={}, **{"archive.password": PASSWORD})
+        self.connect.sink(
+            "archive",
+            self.ctx.work_dir / "archive.txt",
+            ["carts"],
+            consumers={},
+            **{"archive.password": PASSWORD},
+        )
         self.connect.wait_for("archive")
 
 

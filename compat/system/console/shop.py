@@ -11,5 +11,7 @@ POISON_OFFSET = 7
 
 
 def payload(place):
-    """Returns HTML that leaves an element and runs a script if a page interprets it. `place` shows where it came from."""
+    """Returns HTML that leaves an element and runs a script if a page interprets it. `place` shows
+    where it came from.
+    """
     return f"""{place}"'><img src=x data-injected onerror=alert(1)><script>alert(1)</script>"""

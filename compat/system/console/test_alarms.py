@@ -1,4 +1,6 @@
-"""Healthy but unusual workloads raise nothing in the console, in `ottla health` and in Prometheus. Each real problem appears once."""
+"""Healthy but unusual workloads raise nothing in the console, in `ottla health` and in Prometheus.
+Each real problem appears once.
+"""
 
 import itertools
 import json
@@ -26,19 +28,42 @@ from compat.system.console.visitor import DESKTOP, PHONE, Visitor, expect, route
 pytestmark = [pytest.mark.ottla, pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(1800)]
 
 SETTINGS = {
-    "offsets.topic.replication.factor": 3, "transaction.state.log.replication.factor": 3, "default.replication.factor": 3, "min.insync.replicas": 2,
-    "broker.session.timeout.ms": 18000, "transaction.partition.verification.enable": "false",
+    "offsets.topic.replication.factor": 3,
+    "transaction.state.log.replication.factor": 3,
+    "default.replication.factor": 3,
+    "min.insync.replicas": 2,
+    "broker.session.timeout.ms": 18000,
+    "transaction.partition.verification.enable": "false",
 }
-TOPICS = {"events": ("-p", 6), "compacted": ("-c", "cleanup.policy=compact"), "idle": ("-c", "max.message.bytes=2000"), "single": (), "markers": (), "long": (), "hanging": ()}
+TOPICS = {
+    "events": ("-p", 6),
+    "compacted": ("-c", "cleanup.policy=compact"),
+    "idle": ("-c", "max.message.bytes=2000"),
+    "single": (),
+    "markers": (),
+    "long": (),
+    "hanging": (),
+}
 HEALTHY_GROUPS = {"rare_commits", "batch_job", "idle", "behind_markers", "behind_transaction"}
-QUIET = {"current", "reading", "waiting", "behind", "catching_up", "no_members", "unknown", "rebalancing"}
+QUIET = {
+    "current",
+    "reading",
+    "waiting",
+    "behind",
+    "catching_up",
+    "no_members",
+    "unknown",
+    "rebalancing",
+}
 # The rules fire four times as soon as they would in production.
 RULE_MINUTE_S = 15
 LAG_MAX = 300
 
 
 class Site:
-    """Four brokers with three replicas, and Prometheus. The first three are the controllers, and the fourth has the console."""
+    """Four brokers with three replicas, and Prometheus. The first three are the controllers, and
+    the fourth has the console.
+    """
 
     def __init__(self, ctx, browser):
         self.ctx, (console, self.prometheus, *metrics) = ctx, free_ports(6)
@@ -53,7 +78,11 @@ class Site:
             self.ottla("topic", "create", topic, *options)
         for topic in ("idle", "hanging"):
             self.ottla("produce", topic, "first")
-        own = {"ottla.metrics.listeners": targets[3], "ottla.console.listeners": f"127.0.0.1:{console}", "ottla.console.login.listeners": "INTERNAL"}
+        own = {
+            "ottla.metrics.listeners": targets[3],
+            "ottla.console.listeners": f"127.0.0.1:{console}",
+            "ottla.console.login.listeners": "INTERNAL",
+        }
         self.bootstrap = self.cluster.broker("ottla", 4, settings={**SETTINGS, **own}).bootstrap
         self.ottla("user", "create", "admin", input=PASSWORD)
         self.ottla("acl", "allow", "admin", "all", "topic:*", "group:*", "cluster")
@@ -63,21 +92,46 @@ class Site:
         self.programs, self.rounds = [], 0
 
     def start_prometheus(self, targets):
-        folder, rules = self.ctx.work_dir, (ROOT / "docs/operating/prometheus/alerts.yml").read_text()
-        # The workloads write few records. The exception for rare commits looks back for more than one commit interval.
+        folder, rules = (
+            self.ctx.work_dir,
+            (ROOT / "docs/operating/prometheus/alerts.yml").read_text(),
+        )
+        # The workloads write few records. The exception for rare commits looks back for more than
+        # one commit interval.
         rules = rules.replace("> 10000", f"> {LAG_MAX}").replace("offset 15m", "offset 200s")
-        (folder / "alerts.yml").write_text(re.sub(r"for: (\d+)m", lambda match: f"for: {int(match[1]) * RULE_MINUTE_S}s", rules))
-        config = {"global": {"scrape_interval": "5s", "evaluation_interval": "5s"}, "rule_files": ["alerts.yml"],
-                  "scrape_configs": [{"job_name": "kafka", "static_configs": [{"targets": targets}]}]}
+        (folder / "alerts.yml").write_text(
+            re.sub(r"for: (\d+)m", lambda match: f"for: {int(match[1]) * RULE_MINUTE_S}s", rules)
+        )
+        config = {
+            "global": {"scrape_interval": "5s", "evaluation_interval": "5s"},
+            "rule_files": ["alerts.yml"],
+            "scrape_configs": [{"job_name": "kafka", "static_configs": [{"targets": targets}]}],
+        }
         (folder / "prometheus.yml").write_text(json.dumps(config))
-        options = [f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/prometheus", f"--web.listen-address=127.0.0.1:{self.prometheus}"]
+        options = [
+            f"--config.file={folder}/prometheus.yml",
+            f"--storage.tsdb.path={folder}/prometheus",
+            f"--web.listen-address=127.0.0.1:{self.prometheus}",
+        ]
         Program(self.ctx, "prometheus", [*toolchains.prometheus("prometheus"), *options])
 
     def start(self, workloads):
-        self.programs.append(Program(self.ctx, workloads, [toolchains.python_interpreter(), HERE / "workloads.py", self.bootstrap, workloads]))
+        self.programs.append(
+            Program(
+                self.ctx,
+                workloads,
+                [toolchains.python_interpreter(), HERE / "workloads.py", self.bootstrap, workloads],
+            )
+        )
 
     def ottla(self, *arguments, **options):
-        return self.ctx.sh(os.environ["OTTLA_BIN"], *arguments, env={"OTTLA_BROKERS": self.bootstrap}, timeout=300, **options)
+        return self.ctx.sh(
+            os.environ["OTTLA_BIN"],
+            *arguments,
+            env={"OTTLA_BROKERS": self.bootstrap},
+            timeout=300,
+            **options,
+        )
 
     def get(self, path):
         status, text = self.visitor.api(path)
@@ -85,34 +139,69 @@ class Site:
         return json.loads(text)
 
     def alerts(self):
-        """Omits the alerts about faulty groups, the machine's disk and the short-lived certificates of the checks."""
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.prometheus}/api/v1/alerts", timeout=30) as response:
-            labels = [alert["labels"] for alert in json.load(response)["data"]["alerts"] if alert["state"] == "firing"]
-        firing = [one["alertname"] for one in labels if "consumergroup" not in one or one["consumergroup"] in HEALTHY_GROUPS]
+        """Omits the alerts about faulty groups, the machine's disk and the short-lived certificates
+        of the checks.
+        """
+        with urllib.request.urlopen(
+            f"http://127.0.0.1:{self.prometheus}/api/v1/alerts", timeout=30
+        ) as response:
+            labels = [
+                alert["labels"]
+                for alert in json.load(response)["data"]["alerts"]
+                if alert["state"] == "firing"
+            ]
+        firing = [
+            one["alertname"]
+            for one in labels
+            if "consumergroup" not in one or one["consumergroup"] in HEALTHY_GROUPS
+        ]
         return [name for name in firing if name not in ("DiskSpaceLow", "CertificateExpires")]
 
     def problems(self):
-        expect(self.visitor.main.locator(".problem-title").or_(self.visitor.main.get_by_text("No problems found")).first).to_be_visible()
-        expect(self.visitor.main.get_by_text(re.compile("^Checking "))).to_have_count(0, timeout=60_000)
+        expect(
+            self.visitor.main.locator(".problem-title")
+            .or_(self.visitor.main.get_by_text("No problems found"))
+            .first
+        ).to_be_visible()
+        expect(self.visitor.main.get_by_text(re.compile("^Checking "))).to_have_count(
+            0, timeout=60_000
+        )
         titles = self.visitor.main.locator(".problem-title").all_inner_texts()
-        assert sum(title.startswith("Disk space") for title in titles) <= 1, "the brokers share one disk"
+        assert sum(title.startswith("Disk space") for title in titles) <= 1, (
+            "the brokers share one disk"
+        )
         return sorted(title for title in titles if not re.match(r"A certificate|Disk space", title))
 
     def diagnoses(self):
         """Returns the diagnosis of each group, and checks those of the healthy groups."""
-        assert all(program.process.poll() is None for program in self.programs), "a workload has failed"
-        found = {group["name"]: group["diagnosis"] for group in self.get("groups")["items"] if group["diagnosis"]}
+        assert all(program.process.poll() is None for program in self.programs), (
+            "a workload has failed"
+        )
+        found = {
+            group["name"]: group["diagnosis"]
+            for group in self.get("groups")["items"]
+            if group["diagnosis"]
+        }
         for name in HEALTHY_GROUPS & found.keys():
-            assert found[name]["verdict"] in QUIET and not found[name].get("rebalances"), (name, found[name])
+            assert found[name]["verdict"] in QUIET and not found[name].get("rebalances"), (
+                name,
+                found[name],
+            )
         return found
 
     def stay_quiet_until(self, is_done):
         while True:
             self.rounds += 1
             self.ottla("health")
-            assert [one for one in self.get("cluster/health")["problems"] if one["kind"] not in ("maintenance", "restarting")] == []
+            assert [
+                one
+                for one in self.get("cluster/health")["problems"]
+                if one["kind"] not in ("maintenance", "restarting")
+            ] == []
             for client in self.get("clients")["items"]:
-                assert not client["errors"] and not client["is_refused"], self.get(f"client?principal={client['principal']}&client_id={client['client_id']}")
+                assert not client["errors"] and not client["is_refused"], self.get(
+                    f"client?principal={client['principal']}&client_id={client['client_id']}"
+                )
             assert (self.problems(), self.alerts()) == ([], [])
             if is_done(self.diagnoses()):
                 return
@@ -126,13 +215,19 @@ class Site:
 
     def restart(self, node):
         """Takes the steps of `ottla cluster roll` for one node."""
-        self.stay_quiet_during(lambda: self.ottla("broker", "maintenance", "begin", node.id, "--wait"))
+        self.stay_quiet_during(
+            lambda: self.ottla("broker", "maintenance", "begin", node.id, "--wait")
+        )
         self.stay_quiet_during(node.stop)
         assert f"Node {node.id} is in maintenance" in self.ottla("health").out
-        expect(self.visitor.main).to_contain_text(f"Node {node.id} is in maintenance", timeout=30_000)
+        expect(self.visitor.main).to_contain_text(
+            f"Node {node.id} is in maintenance", timeout=30_000
+        )
         self.ottla("health", "--wait", "1s", rc=1)
         self.stay_quiet_during(node.start)
-        self.stay_quiet_during(lambda: self.ottla("broker", "maintenance", "end", node.id, "--wait"))
+        self.stay_quiet_during(
+            lambda: self.ottla("broker", "maintenance", "end", node.id, "--wait")
+        )
 
     def hang_transaction(self):
         """Writes an old transactional batch that no coordinator knows. Only the leader accepts it."""
@@ -140,7 +235,11 @@ class Site:
         for node in self.cluster.brokers:
             with closing(Connection(Schemas(KAFKA_HOME / "libs"), node.bootstrap)) as connection:
                 data = [{"Name": "hanging", "PartitionData": [{"Index": 0, "Records": records}]}]
-                connection.call("Produce", 11, {"TransactionalId": "x", "Acks": -1, "TimeoutMs": 10_000, "TopicData": data})
+                connection.call(
+                    "Produce",
+                    11,
+                    {"TransactionalId": "x", "Acks": -1, "TimeoutMs": 10_000, "TopicData": data},
+                )
 
     def look(self, segments, *texts, skips=0):
         """Checks a page at both widths and in both themes."""
@@ -166,7 +265,9 @@ def uncommitted_ms(groups):
 
 def check_healthy(site):
     site.start("healthy")
-    site.stay_quiet_until(lambda groups: groups.keys() >= HEALTHY_GROUPS and uncommitted_ms(groups) > 70_000)
+    site.stay_quiet_until(
+        lambda groups: groups.keys() >= HEALTHY_GROUPS and uncommitted_ms(groups) > 70_000
+    )
     site.look(["groups", "rare_commits"], "Reading.")
     site.look(["groups"], "up to", "Waiting")
     site.visitor.open()
@@ -174,7 +275,16 @@ def check_healthy(site):
     for node in site.cluster.controllers:
         site.restart(node)
     # The group has committed 12 records at its start. More require a commit after 3 minutes.
-    site.stay_quiet_until(lambda groups: groups.keys() >= HEALTHY_GROUPS and sum(int(one["offset"] or 0) for one in site.get("group?group=rare_commits")["partitions"]) > 100)
+    site.stay_quiet_until(
+        lambda groups: (
+            groups.keys() >= HEALTHY_GROUPS
+            and sum(
+                int(one["offset"] or 0)
+                for one in site.get("group?group=rare_commits")["partitions"]
+            )
+            > 100
+        )
+    )
     assert "Not checked: groups" in site.ottla("health").out
     assert any(client["retries"] for client in site.get("clients")["items"])
     print(f"{site.rounds} quiet rounds")
@@ -183,13 +293,28 @@ def check_healthy(site):
 def check_faulty(site):
     site.hang_transaction()
     site.start("faulty")
-    expected = ["A transaction hangs in hanging-0", "Client oversized is refused", "Group crashing is stuck", "Group prefetching is stuck",
-                "Group retrying is stuck", "Group slow is falling behind"]
-    eventually(lambda: site.diagnoses().get("prefetching", {}).get("stuck_partitions") == 6, "the hanging application is found", 240, 3)
-    eventually(lambda: expect_eq(site.problems(), expected) or True, "each problem appears once", 30, 1)
+    expected = [
+        "A transaction hangs in hanging-0",
+        "Client oversized is refused",
+        "Group crashing is stuck",
+        "Group prefetching is stuck",
+        "Group retrying is stuck",
+        "Group slow is falling behind",
+    ]
+    eventually(
+        lambda: site.diagnoses().get("prefetching", {}).get("stuck_partitions") == 6,
+        "the hanging application is found",
+        240,
+        3,
+    )
+    eventually(
+        lambda: expect_eq(site.problems(), expected) or True, "each problem appears once", 30, 1
+    )
     assert site.diagnoses()["blocked_without_members"]["verdict"] == "blocked"
     site.look(["groups", "prefetching"], "still fetch", "Several partitions have stopped")
-    site.look(["groups", "crashing"], "offset 3 of single-0 repeatedly", "or on a later one", skips=1)
+    site.look(
+        ["groups", "crashing"], "offset 3 of single-0 repeatedly", "or on a later one", skips=1
+    )
     site.visitor.button("Skip the record").click()
     expect(site.visitor.page.get_by_role("dialog")).to_contain_text("at or after offset 3")
     site.check_appearance("skip")
@@ -207,7 +332,9 @@ def check_dead_broker(site):
     end = time.monotonic() + 4 * RULE_MINUTE_S
     while time.monotonic() < end:
         site.diagnoses()
-        assert [title for title in site.problems() if not re.match("Group|Client|A transaction", title)] == ["Broker 3 is fenced"]
+        assert [
+            title for title in site.problems() if not re.match("Group|Client|A transaction", title)
+        ] == ["Broker 3 is fenced"]
         (problem,) = json.loads(site.ottla("health", "-o", "json", rc=1).out)["problems"]
         assert problem.startswith("Broker 3 is fenced") and "under-replicated" in problem
     assert sorted(site.alerts()) == ["HangingTransactions", "NodeDown"]

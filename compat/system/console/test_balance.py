@@ -1,4 +1,6 @@
-"""The page Balance, and the controls of the balancer on the pages of brokers and topics. These checks move replicas, so each has its own cluster."""
+"""The page Balance, and the controls of the balancer on the pages of brokers and topics. These
+checks move replicas, so each has its own cluster.
+"""
 
 import os
 import re
@@ -24,15 +26,28 @@ class Shop:
 
     def __init__(self, ctx, browser, width):
         self.ctx, (port,) = ctx, free_ports(1)
-        console = {"ottla.console.listeners": f"127.0.0.1:{port}", "ottla.console.login.listeners": "INTERNAL"}
-        self.cluster = MixedCluster(ctx, kind="ottla", role=COMBINED, settings={**SETTINGS, **console})
+        console = {
+            "ottla.console.listeners": f"127.0.0.1:{port}",
+            "ottla.console.login.listeners": "INTERNAL",
+        }
+        self.cluster = MixedCluster(
+            ctx, kind="ottla", role=COMBINED, settings={**SETTINGS, **console}
+        )
         for node_id in (2, 3):
             self.cluster.broker("ottla", node_id, settings=SETTINGS)
         self.cluster.wait_for_broker_count(3)
         self.ottla("topic", "create", "orders", "--partitions", 12, "--replicas", 3)
         self.ottla("topic", "create", "carts", "--partitions", 4, "--replicas", 2)
         for partition in range(12):
-            self.ottla("produce", "orders", "-p", partition, "-X", "batch.size=16384", input=("x" * 999 + "\n") * 300)
+            self.ottla(
+                "produce",
+                "orders",
+                "-p",
+                partition,
+                "-X",
+                "batch.size=16384",
+                input=("x" * 999 + "\n") * 300,
+            )
         self.cluster.broker("ottla", 4, log_dirs=2, settings=SETTINGS)
         self.cluster.wait_for_broker_count(4)
         self.ottla("user", "create", "admin", input=PASSWORD)
@@ -40,7 +55,12 @@ class Shop:
         self.visitor = Visitor(browser, f"http://localhost:{port}/", width).log_in("admin")
 
     def ottla(self, *arguments, input=None):
-        return self.ctx.sh(os.environ["OTTLA_BIN"], *arguments, input=input, env={"OTTLA_BROKERS": self.cluster.brokers[0].bootstrap})
+        return self.ctx.sh(
+            os.environ["OTTLA_BIN"],
+            *arguments,
+            input=input,
+            env={"OTTLA_BROKERS": self.cluster.brokers[0].bootstrap},
+        )
 
     def look(self, name):
         assert self.visitor.faults() == []
@@ -52,7 +72,9 @@ class Shop:
         self.visitor.apply(button, *preview)
 
     def expect_state(self, state):
-        expect(self.visitor.main.locator(".page-title .badge").first).to_have_text(state, timeout=120_000)
+        expect(self.visitor.main.locator(".page-title .badge").first).to_have_text(
+            state, timeout=120_000
+        )
 
 
 @pytest.fixture(params=[DESKTOP, PHONE])
@@ -92,13 +114,17 @@ def test_fill_pause_and_stop(shop):
     admin.dialog.get_by_label("Brokers", exact=True).fill("4")
     admin.dialog.get_by_label("Maximum rate").fill("100MB")
     admin.apply("Start", "--to=4 --rate=100000000")
-    expect(admin.row("Broker 4").locator("[data-label=Replicas]")).to_have_text(re.compile(r"^\s*(9|1\d)\s*$"), timeout=120_000)
+    expect(admin.row("Broker 4").locator("[data-label=Replicas]")).to_have_text(
+        re.compile(r"^\s*(9|1\d)\s*$"), timeout=120_000
+    )
     shop.expect_state("Idle")
 
     admin.button("Edit the automation").click()
     admin.dialog.get_by_label("Dead brokers").check()
     shop.apply("automation", "Apply", "ottla balance enable dead-brokers")
-    expect(admin.main.locator(".stat").filter(has_text="Automation")).to_contain_text("Dead brokers")
+    expect(admin.main.locator(".stat").filter(has_text="Automation")).to_contain_text(
+        "Dead brokers"
+    )
 
 
 def test_maintenance_decommission_and_replication_factor(shop):
@@ -152,21 +178,73 @@ def test_maintenance_decommission_and_replication_factor(shop):
 
 def large_status():
     """Returns the status of 200 brokers with 50,000 moves, of which some are blocked."""
-    load = lambda replicas: {"replicas": replicas, "leaders": replicas // 3, "size_bytes": replicas * 1_100_000_000, "written_bytes_per_s": replicas * 9000,
-                             "deviation_percent": replicas / 30 - 100, "deviation_of": "replicas"}
-    brokers = [{"broker": n, "rack": f"eu-west-1{'abc'[n % 3]}", "state": {7: "draining", 9: "fenced"}.get(n, "active"),
-                "before": load(0 if n > 195 else 3000 + n), "after": load(0 if n == 7 else 3020)} for n in range(1, 201)]
-    moves = [{"topic": "payments.settlement.events.v2", "partition": n, "from": [1, 2, 7], "to": [1, 2, 196 + n % 5], "cause": "drain", "dirs": [],
-              "is_own": n != 3, "total_bytes": 9e9, "copied_bytes": n % 10 * 9e8} for n in range(500)]
-    blocked = [
-        {"reason": "no-space", "message": "No suitable log directory would stay below 80 %. Add a broker or a disk.", "partitions": 812, "examples": ["orders-1", "orders-7"]},
-        {"reason": "foreign-move", "message": "Wait for it, or cancel it with `ottla reassign cancel`.", "partitions": 0, "examples": []},
+    load = lambda replicas: {
+        "replicas": replicas,
+        "leaders": replicas // 3,
+        "size_bytes": replicas * 1_100_000_000,
+        "written_bytes_per_s": replicas * 9000,
+        "deviation_percent": replicas / 30 - 100,
+        "deviation_of": "replicas",
+    }
+    brokers = [
+        {
+            "broker": n,
+            "rack": f"eu-west-1{'abc'[n % 3]}",
+            "state": {7: "draining", 9: "fenced"}.get(n, "active"),
+            "before": load(0 if n > 195 else 3000 + n),
+            "after": load(0 if n == 7 else 3020),
+        }
+        for n in range(1, 201)
     ]
-    return {"driver": 1, "driver_error": "Topic authorization failed.", "is_idle": False, "is_paused": False, "automation": ["new-brokers", "dead-brokers", "disks"],
-            "requests": ["even out the brokers", "decommission broker 7"], "remaining_moves": 50_500, "remaining_bytes": 5.5e13, "duration_ms": 55_000_000,
-            "deviation_percent": 100, "tolerance_percent": 5, "throttles": {"196": 2e8}, "drained": [], "brokers": brokers, "warnings": ["An operator has set a throttle."],
-            "running": {"items": moves, "total": 500}, "planned": {"items": moves, "total": 50_000}, "blocked": {"items": blocked, "total": 30},
-            "omissions": [{"code": "unavailable", "message": "Broker 12 has not returned its sizes."}]}
+    moves = [
+        {
+            "topic": "payments.settlement.events.v2",
+            "partition": n,
+            "from": [1, 2, 7],
+            "to": [1, 2, 196 + n % 5],
+            "cause": "drain",
+            "dirs": [],
+            "is_own": n != 3,
+            "total_bytes": 9e9,
+            "copied_bytes": n % 10 * 9e8,
+        }
+        for n in range(500)
+    ]
+    blocked = [
+        {
+            "reason": "no-space",
+            "message": "No suitable log directory would stay below 80 %. Add a broker or a disk.",
+            "partitions": 812,
+            "examples": ["orders-1", "orders-7"],
+        },
+        {
+            "reason": "foreign-move",
+            "message": "Wait for it, or cancel it with `ottla reassign cancel`.",
+            "partitions": 0,
+            "examples": [],
+        },
+    ]
+    return {
+        "driver": 1,
+        "driver_error": "Topic authorization failed.",
+        "is_idle": False,
+        "is_paused": False,
+        "automation": ["new-brokers", "dead-brokers", "disks"],
+        "requests": ["even out the brokers", "decommission broker 7"],
+        "remaining_moves": 50_500,
+        "remaining_bytes": 5.5e13,
+        "duration_ms": 55_000_000,
+        "deviation_percent": 100,
+        "tolerance_percent": 5,
+        "throttles": {"196": 2e8},
+        "drained": [],
+        "brokers": brokers,
+        "warnings": ["An operator has set a throttle."],
+        "running": {"items": moves, "total": 500},
+        "planned": {"items": moves, "total": 50_000},
+        "blocked": {"items": blocked, "total": 30},
+        "omissions": [{"code": "unavailable", "message": "Broker 12 has not returned its sizes."}],
+    }
 
 
 def test_large_stuck_and_unavailable(shop):
@@ -175,7 +253,12 @@ def test_large_stuck_and_unavailable(shop):
     admin.page.route("**/api/v1/balance", lambda request: request.fulfill(json=large_status()))
     admin.open(route("balance"))
     shop.expect_state("Failing")
-    for text in ("The balancer on broker 1 fails", "Not enough disk space", "812 partitions, such as orders-1", "And 28 more"):
+    for text in (
+        "The balancer on broker 1 fails",
+        "Not enough disk space",
+        "812 partitions, such as orders-1",
+        "And 28 more",
+    ):
         expect(admin.main.get_by_role("list", name="Problems")).to_contain_text(text)
     expect(admin.main).to_contain_text("The first 500 of 50,000")
     brokers = admin.main.get_by_role("table", name="Load of the brokers")

@@ -1,4 +1,6 @@
-"""HTML in everything that clients control. The page must show it as text, without an element, an alert or a CSP report."""
+"""HTML in everything that clients control. The page must show it as text, without an element, an
+alert or a CSP report.
+"""
 
 from contextlib import closing
 from urllib.parse import urlencode
@@ -27,7 +29,9 @@ def expect_text(visitor, screen, *places):
 
 def test_records(admin):
     expect_text(admin, RECORDS, "key", "value")
-    for offset, places in enumerate((["avro"], ["name", "json"], ["key", "value", "header", "header value"])):
+    for offset, places in enumerate(
+        (["avro"], ["name", "json"], ["key", "value", "header", "header value"])
+    ):
         expect_text(admin, f"{RECORDS}?partition=0&offset={offset}", *places)
     expect_text(admin, f"{RECORDS}?{urlencode({'q': '<img src=x data-injected'})}", "value")
 
@@ -37,16 +41,30 @@ def test_group_and_client_id(admin):
     expect_text(admin, route("groups", payload("group")), "group", "client")
     expect_text(admin, route("topics", "hostile", "consumers"), "group")
     expect_text(admin, route("clients"), "client")
-    expect_text(admin, f"{route('clients')}?{urlencode({'principal': 'User:billing', 'client_id': payload('client')})}", "client", "group")
+    expect_text(
+        admin,
+        f"{route('clients')}?{urlencode({'principal': 'User:billing', 'client_id': payload('client')})}",
+        "client",
+        "group",
+    )
     expect_text(admin, f"{route('lineage')}?topic=hostile", "group")
     admin.find("data-injected")
     assert admin.faults() == []
 
 
 def test_software_name(deployment, admin):
-    """As in Apache Kafka, the broker refuses a name with special characters. The console must not show it either."""
-    with closing(Connection(Schemas(KAFKA_HOME / "libs"), deployment.brokers[1].bootstrap, payload("scanner"))) as connection:
-        software = {"ClientSoftwareName": payload("software"), "ClientSoftwareVersion": payload("version")}
+    """As in Apache Kafka, the broker refuses a name with special characters. The console must not
+    show it either.
+    """
+    with closing(
+        Connection(
+            Schemas(KAFKA_HOME / "libs"), deployment.brokers[1].bootstrap, payload("scanner")
+        )
+    ) as connection:
+        software = {
+            "ClientSoftwareName": payload("software"),
+            "ClientSoftwareVersion": payload("version"),
+        }
         assert connection.call("ApiVersions", 3, software)["ErrorCode"] == INVALID_REQUEST
         connection.call("Metadata", 12, {"Topics": []})
         expect_text(admin, route("clients") + "?filter=scanner", "scanner")
@@ -63,6 +81,11 @@ def test_stack_trace(ctx, deployment, admin):
     connector = ctx.unique("hostile")
     with deployment.sink(connector, ctx.work_dir / "missing" / payload("trace"), "hostile"):
         deployment.wait_for_failed_task(connector)
-        for screen in (route(), route("connect"), route("connect", "shop", connector), route("connect", "shop", connector, "settings")):
+        for screen in (
+            route(),
+            route("connect"),
+            route("connect", "shop", connector),
+            route("connect", "shop", connector, "settings"),
+        ):
             expect_text(admin, screen, "trace")
         admin.page.goto("about:blank")

@@ -1,4 +1,6 @@
-"""Details of the layout, with the data of `ottla demo`. These checks do not need the shared deployment."""
+"""Details of the layout, with the data of `ottla demo`. These checks do not need the shared
+deployment.
+"""
 
 import os
 import re
@@ -28,8 +30,17 @@ RECORD_LABELS = """{
 @pytest.fixture(scope="module")
 def demo_url(suite):
     with closing(Ctx(suite, "demo")) as ctx:
-        demo = Program(ctx, "demo", [os.environ["OTTLA_BIN"], "demo", "--port=0", "--console-port=0"])
-        yield eventually(lambda: re.search(r"console +(http://\S+)", demo.log_path.read_text()), "the demo is ready", timeout_s=120)[1] + "/"
+        demo = Program(
+            ctx, "demo", [os.environ["OTTLA_BIN"], "demo", "--port=0", "--console-port=0"]
+        )
+        yield (
+            eventually(
+                lambda: re.search(r"console +(http://\S+)", demo.log_path.read_text()),
+                "the demo is ready",
+                timeout_s=120,
+            )[1]
+            + "/"
+        )
 
 
 @pytest.fixture
@@ -46,7 +57,12 @@ def test_chart_of_latencies(visitor):
     """The last sample is at a full minute, where the time axis has a label."""
     times = [str(1_800_000_000_000 - 10_000 * age) for age in range(30, -1, -1)]
     series = [{"metric": "node_produce_p99_ms", "broker": 1, "values": [1500] * len(times)}]
-    visitor.page.route("**/api/v1/history?*", lambda request: request.fulfill(json={"times_ms": times, "series": series, "omissions": []}))
+    visitor.page.route(
+        "**/api/v1/history?*",
+        lambda request: request.fulfill(
+            json={"times_ms": times, "series": series, "omissions": []}
+        ),
+    )
     visitor.context.add_init_script(RECORD_LABELS)
     visitor.open()
     expect(visitor.main.locator(".legend").last).to_contain_text("1.5 s")
@@ -72,7 +88,10 @@ def test_cards_have_aligned_columns(visitor):
 def test_an_edge_ends_at_the_middle_of_its_node(visitor):
     visitor.open(route("lineage") + "?topic=page-views&steps=1")
     expect(visitor.main.locator(".lineage svg:not(.icon) path")).to_have_count(2)
-    edge, node = (visitor.main.locator(selector).first.bounding_box() for selector in (".lineage svg:not(.icon) path", ".lineage .centre"))
+    edge, node = (
+        visitor.main.locator(selector).first.bounding_box()
+        for selector in (".lineage svg:not(.icon) path", ".lineage .centre")
+    )
     assert edge["y"] + edge["height"] / 2 == pytest.approx(node["y"] + node["height"] / 2, abs=1)
 
 
@@ -80,7 +99,9 @@ def test_a_toast_is_above_the_record_panel(visitor):
     visitor.page.set_viewport_size({"width": PHONE, "height": 844})
     visitor.open(route("topics", "orders") + "?partition=0&offset=0")
     expect(visitor.dialog).to_contain_text("order_id")
-    visitor.page.evaluate("import('./ui/toast.js').then(({toast}) => toast('Stays until it is dismissed.', 'bad'))")
+    visitor.page.evaluate(
+        "import('./ui/toast.js').then(({toast}) => toast('Stays until it is dismissed.', 'bad'))"
+    )
     visitor.page.get_by_role("button", name="Dismiss").click()
     expect(visitor.page.locator(".toast")).to_have_count(0)
     assert visitor.faults() == []
@@ -88,7 +109,9 @@ def test_a_toast_is_above_the_record_panel(visitor):
 
 def test_dead_letters_show_their_failure(visitor):
     visitor.open(route("topics", "orders.DLT"))
-    expect(visitor.main.get_by_role("table", name="Records")).to_contain_text("The payment provider")
+    expect(visitor.main.get_by_role("table", name="Records")).to_contain_text(
+        "The payment provider"
+    )
 
 
 def test_clients_with_problems_come_first(visitor):
@@ -117,6 +140,9 @@ def test_a_client_logs_in_with_the_shown_configuration(ctx, visitor):
     shown = visitor.main.locator(".command code").filter(has_text="sasl.username")
     lines = re.sub("USER|PASSWORD", "demo", shown.inner_text()).splitlines()
     settings = dict(line.split("=", 1) for line in lines)
-    program = f"import confluent_kafka; print(confluent_kafka.Producer({settings}).list_topics(timeout=50).topics)"
+    program = (
+        "import confluent_kafka;"
+        f" print(confluent_kafka.Producer({settings}).list_topics(timeout=50).topics)"
+    )
     assert "orders" in ctx.sh(toolchains.python_interpreter(), "-c", program).out
     assert visitor.faults() == []

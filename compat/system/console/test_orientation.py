@@ -1,4 +1,6 @@
-"""The name of the cluster, the client configuration, and the screens of a new broker. These checks do not need the shared deployment."""
+"""The name of the cluster, the client configuration, and the screens of a new broker. These checks
+do not need the shared deployment.
+"""
 
 import os
 from contextlib import ExitStack, closing
@@ -23,7 +25,12 @@ def start(ctx, browser):
         def new_visitor(settings=None, width=DESKTOP):
             address = f"localhost:{free_ports(1)[0]}"
             ctx.new_broker({"ottla.console.listeners": address, **(settings or {})})
-            visitor = Visitor(browser, f"http://{address}/", width, permissions=["clipboard-read", "clipboard-write"])
+            visitor = Visitor(
+                browser,
+                f"http://{address}/",
+                width,
+                permissions=["clipboard-read", "clipboard-write"],
+            )
             contexts.enter_context(closing(visitor.context))
             visitor.open()
             return visitor
@@ -38,7 +45,9 @@ def label(visitor):
 @pytest.mark.parametrize("width", [DESKTOP, PHONE])
 def test_pages_and_confirmations_name_the_cluster(start, width):
     name = "production of the payment systems in eu-central-1"
-    visitor = start({"ottla.console.cluster.name": name, "ottla.console.cluster.color": "red"}, width)
+    visitor = start(
+        {"ottla.console.cluster.name": name, "ottla.console.cluster.color": "red"}, width
+    )
     expect(label(visitor)).to_have_text(name)
     expect(visitor.page).to_have_title(f"Overview · {name} · Ottla")
     assert visitor.faults() == []
@@ -70,7 +79,9 @@ def test_a_client_connects_with_the_copied_configuration(ctx, start):
     expect(visitor.main.locator(".chart")).to_have_count(0)
     visitor.button("Copy the configuration").click()
     expect(visitor.button("Copied")).to_be_visible()
-    (ctx.work_dir / "client.properties").write_text(visitor.page.evaluate("navigator.clipboard.readText()") + "\n")
+    (ctx.work_dir / "client.properties").write_text(
+        visitor.page.evaluate("navigator.clipboard.readText()") + "\n"
+    )
     ctx.sh(*toolchains.kcat(), "-F", "client.properties", "-P", "-t", "first", input="hello\n")
     expect(visitor.link("first")).to_be_visible(timeout=60_000)
 
@@ -83,8 +94,17 @@ def test_the_first_command_works(ctx, start):
 def test_a_node_on_all_addresses_has_the_host_of_the_page(ctx, browser):
     """The host name of a container is unknown outside of it."""
     port, controller, console = free_ports(3)
-    settings = [f"listeners=PLAINTEXT://:{port},CONTROLLER://localhost:{controller}", f"ottla.console.listeners=127.0.0.1:{console}", f"log.dirs={ctx.work_dir}/data"]
-    Program(ctx, "ottla", [os.environ["OTTLA_BIN"], *(f"--override={setting}" for setting in settings)], port=console)
+    settings = [
+        f"listeners=PLAINTEXT://:{port},CONTROLLER://localhost:{controller}",
+        f"ottla.console.listeners=127.0.0.1:{console}",
+        f"log.dirs={ctx.work_dir}/data",
+    ]
+    Program(
+        ctx,
+        "ottla",
+        [os.environ["OTTLA_BIN"], *(f"--override={setting}" for setting in settings)],
+        port=console,
+    )
     visitor = Visitor(browser, f"http://127.0.0.1:{console}/", DESKTOP)
     with closing(visitor.context):
         visitor.open()
@@ -93,7 +113,10 @@ def test_a_node_on_all_addresses_has_the_host_of_the_page(ctx, browser):
 
 def test_screens_without_their_service_name_the_setting(start):
     visitor = start()
-    for screen, setting in (("schemas", "ottla.console.schema.registry.url="), ("connect", "ottla.console.connect.main.url=")):
+    for screen, setting in (
+        ("schemas", "ottla.console.schema.registry.url="),
+        ("connect", "ottla.console.connect.main.url="),
+    ):
         visitor.open(route(screen))
         expect(visitor.main).to_contain_text(setting)
         assert visitor.faults() == []

@@ -1,4 +1,6 @@
-"""A page of another origin attacks the console, in the browser of a user that may change everything."""
+"""A page of another origin attacks the console, in the browser of a user that may change
+everything.
+"""
 
 import json
 import os
@@ -66,14 +68,27 @@ def victim(request, ctx, deployment, visit):
 
 
 def test_form_fetch_and_frame(ctx, victim, attacker_port):
-    """Nothing changes and nothing can be read, even if the attacker knows the CSRF token. The same request from the console succeeds."""
+    """Nothing changes and nothing can be read, even if the attacker knows the CSRF token. The same
+    request from the console succeeds.
+    """
     page, url, topic = victim.visitor.page, victim.visitor.url, ctx.unique("forged")
     topics = lambda: ctx.sh(os.environ["OTTLA_BIN"], "topic", "list", "-b", victim.bootstrap).out
-    headers = {"Content-Type": "application/json", "X-CSRF-Token": json.loads(victim.visitor.api("session")[1])["csrf_token"]}
-    create = {"method": "POST", "headers": headers, "body": json.dumps({"change": {"topic": topic}})}
+    headers = {
+        "Content-Type": "application/json",
+        "X-CSRF-Token": json.loads(victim.visitor.api("session")[1])["csrf_token"],
+    }
+    create = {
+        "method": "POST",
+        "headers": headers,
+        "body": json.dumps({"change": {"topic": topic}}),
+    }
     for host in ("evil.test", victim.sibling):
         page.goto(f"http://{host}:{attacker_port}/")
-        for path, options in (("api/v1/session", {}), (CREATE, create), (CREATE, {**create, "mode": "no-cors"})):
+        for path, options in (
+            ("api/v1/session", {}),
+            (CREATE, create),
+            (CREATE, {**create, "mode": "no-cors"}),
+        ):
             assert page.evaluate(FETCH, [url + path, options]) == "blocked", (host, path, options)
         page.evaluate(FRAME, url + route("topics"))
         assert page.frames[1].url.startswith("chrome-error:"), "the frame shows the console"
@@ -88,12 +103,24 @@ def test_form_fetch_and_frame(ctx, victim, attacker_port):
 
 
 def test_rebound_name(victim):
-    """An attacker's name that resolves to the console has its own origin, so only the check of the host name protects the console."""
+    """An attacker's name that resolves to the console has its own origin, so only the check of the
+    host name protects the console.
+    """
     page, url = victim.visitor.page, victim.visitor.url
-    # Without its policy, the error page equals an attacker's page that was loaded before the name changed.
+    # Without its policy, the error page equals an attacker's page that was loaded before the name
+    # changed.
     page.context.new_cdp_session(page).send("Page.setBypassCSP", {"enabled": True})
     assert page.goto(url.replace(urlsplit(url).hostname, "evil.test")).status == 421
     expect(page.locator("body")).to_contain_text("Unknown host name")
-    change = {"method": "POST", "headers": {"Content-Type": "application/json"}, "body": json.dumps({"change": {"topic": "rebound"}})}
-    for path, options in (("api/v1/session", {}), ("api/v1/topics", {}), ("metrics", {}), (CREATE, change)):
+    change = {
+        "method": "POST",
+        "headers": {"Content-Type": "application/json"},
+        "body": json.dumps({"change": {"topic": "rebound"}}),
+    }
+    for path, options in (
+        ("api/v1/session", {}),
+        ("api/v1/topics", {}),
+        ("metrics", {}),
+        (CREATE, change),
+    ):
         assert page.evaluate(FETCH, [path, options]) == 421, path

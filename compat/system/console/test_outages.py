@@ -14,13 +14,17 @@ pytestmark = [pytest.mark.ottla, pytest.mark.slow, pytest.mark.alone, pytest.mar
 def test_stopped_broker(deployment, visit):
     """The search does not claim that a record is absent, and finds it when the broker is back."""
     visitor, broker = visit().log_in("admin"), deployment.brokers[3]
-    (partition,) = [directory.name.removeprefix("cache-") for directory in broker.data_dir.glob("cache-*")]
+    (partition,) = [
+        directory.name.removeprefix("cache-") for directory in broker.data_dir.glob("cache-*")
+    ]
     entry = f"entry {40 + int(partition)}"
     # The brokers share a certificate that expires soon.
     expect(visitor.main.get_by_role("link", name="A certificate of broker")).to_have_count(1)
     broker.stop()
     try:
-        expect(visitor.main.get_by_role("list", name="Problems")).to_contain_text(re.compile("broker 3", re.IGNORECASE))
+        expect(visitor.main.get_by_role("list", name="Problems")).to_contain_text(
+            re.compile("broker 3", re.IGNORECASE)
+        )
         visitor.open(route("topics"))
         expect(visitor.main).to_contain_text("Some figures are missing.")
         expect(visitor.row("cache").locator("[data-label=Records]")).to_have_text("unknown")
@@ -31,7 +35,12 @@ def test_stopped_broker(deployment, visit):
         assert visitor.faults() == []
     finally:
         broker.start()
-        eventually(lambda: deployment.ottla("cluster", "health", rc=None).rc == 0, "the cluster is healthy", timeout_s=40, interval_s=1)
+        eventually(
+            lambda: deployment.ottla("cluster", "health", rc=None).rc == 0,
+            "the cluster is healthy",
+            timeout_s=40,
+            interval_s=1,
+        )
     visitor.button("Continue").click()
     expect(visitor.row(entry)).to_be_visible()
     expect(visitor.main).to_contain_text("1 match in the whole range of up to 50 records")
@@ -45,7 +54,9 @@ def test_hanging_connect_worker(deployment, visit):
         visitor.open()
         expect(visitor.link("carts")).to_be_visible()
         visitor.open(route("connect"))
-        expect(visitor.main.locator(".notice, [role=alert]").filter(has_text="shop").first).to_be_visible()
+        expect(
+            visitor.main.locator(".notice, [role=alert]").filter(has_text="shop").first
+        ).to_be_visible()
         expect(visitor.main).not_to_contain_text("No connectors")
     finally:
         worker.send_signal(signal.SIGCONT)
@@ -53,7 +64,9 @@ def test_hanging_connect_worker(deployment, visit):
 
 
 def test_hanging_registry(deployment, visit):
-    """Topics without a schema are readable, and the page of the schemas does not claim that there are none."""
+    """Topics without a schema are readable, and the page of the schemas does not claim that there
+    are none.
+    """
     visitor, registry = visit().log_in("admin"), deployment.registry.process
     registry.send_signal(signal.SIGSTOP)
     try:
@@ -65,4 +78,9 @@ def test_hanging_registry(deployment, visit):
     finally:
         registry.send_signal(signal.SIGCONT)
     # The console skips a registry for some seconds after a timeout.
-    eventually(lambda: visitor.api("subjects")[0] == 200, "the console uses the registry again", timeout_s=30, interval_s=1)
+    eventually(
+        lambda: visitor.api("subjects")[0] == 200,
+        "the console uses the registry again",
+        timeout_s=30,
+        interval_s=1,
+    )

@@ -10,7 +10,8 @@ from compat.system.console.visitor import expect, route
 
 pytestmark = [pytest.mark.ottla, pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(1800)]
 
-# By format: the partition that confluent_schemas.py writes, a search that matches only its first record, and a decoded text of that record.
+# By format: the partition that confluent_schemas.py writes, a search that matches only its first
+# record, and a decoded text of that record.
 RECORDS = {
     "Avro": (0, 'value.customer.friend.name == "Bo"', "-12345678901234567890.10"),
     "Protobuf": (1, 'value.customer.address.city == "Lund"', str(2**64 - 1)),
@@ -18,10 +19,24 @@ RECORDS = {
 }
 # By format: two versions of a schema. The second adds the field `coupon`.
 VERSIONS = {
-    "Avro": [json.dumps({"type": "record", "name": "Cart", "fields": [{"name": name, "type": "string", "default": ""} for name in names]})
-             for names in (["item"], ["item", "coupon"])],
-    "Protobuf": [f'syntax = "proto3";\nmessage Cart {{\n  string item = 1;\n{more}}}' for more in ("", "  string coupon = 2;\n")],
-    "JSON Schema": [json.dumps({"type": "object", "properties": {name: {"type": "string"} for name in names}}) for names in (["item"], ["item", "coupon"])],
+    "Avro": [
+        json.dumps(
+            {
+                "type": "record",
+                "name": "Cart",
+                "fields": [{"name": name, "type": "string", "default": ""} for name in names],
+            }
+        )
+        for names in (["item"], ["item", "coupon"])
+    ],
+    "Protobuf": [
+        f'syntax = "proto3";\nmessage Cart {{\n  string item = 1;\n{more}}}'
+        for more in ("", "  string coupon = 2;\n")
+    ],
+    "JSON Schema": [
+        json.dumps({"type": "object", "properties": {name: {"type": "string"} for name in names}})
+        for names in (["item"], ["item", "coupon"])
+    ],
 }
 
 
@@ -29,7 +44,13 @@ VERSIONS = {
 def topic(deployment):
     """A topic with one partition for each format. All three schemas refer to other subjects."""
     topic = deployment.new_topic("formats", "--partitions", 3)
-    deployment.ctx.sh(*toolchains.python("confluent_schemas.py"), deployment.brokers[1].bootstrap, topic, deployment.registry_url, timeout=60)
+    deployment.ctx.sh(
+        *toolchains.python("confluent_schemas.py"),
+        deployment.brokers[1].bootstrap,
+        topic,
+        deployment.registry_url,
+        timeout=60,
+    )
     return topic
 
 
@@ -38,8 +59,12 @@ def test_find_and_decode(topic, admin):
         admin.open(route("topics", topic))
         admin.search_records(search)
         expect(admin.main).to_contain_text("1 match in the whole range")
-        admin.open(f"{route('topics', topic, 'records')}?{urlencode({'partition': partition, 'offset': 0})}")
-        value = admin.record.locator("section").filter(has=admin.page.get_by_role("heading", name="Value"))
+        admin.open(
+            f"{route('topics', topic, 'records')}?{urlencode({'partition': partition, 'offset': 0})}"
+        )
+        value = admin.record.locator("section").filter(
+            has=admin.page.get_by_role("heading", name="Value")
+        )
         expect(value.locator("small").first).to_contain_text(kind)
         expect(value).to_contain_text(text)
         assert admin.faults() == []
@@ -57,7 +82,11 @@ def test_subjects_of_the_serializers(topic, admin):
 @pytest.mark.parametrize("kind", VERSIONS)
 def test_versions_and_differences(deployment, visit, kind):
     """Registers two versions, compares them, and writes a record with the second."""
-    topic, visitor, (first, second) = deployment.new_topic("versioned"), visit().log_in("admin"), VERSIONS[kind]
+    topic, visitor, (first, second) = (
+        deployment.new_topic("versioned"),
+        visit().log_in("admin"),
+        VERSIONS[kind],
+    )
     schema = visitor.dialog.get_by_label("Schema", exact=True)
     visitor.open(route("topics", topic, "schema"))
     visitor.button("Register a schema").click()
@@ -76,5 +105,7 @@ def test_versions_and_differences(deployment, visit, kind):
     visitor.main.get_by_role("button", name="Produce").first.click()
     visitor.dialog.get_by_label("Value", exact=True).fill('{"item": "tea", "coupon": "spring"}')
     visitor.apply("Produce")
-    (value,) = deployment.ottla("consume", topic, "-e", "--schema-registry", deployment.registry_url).lines
+    (value,) = deployment.ottla(
+        "consume", topic, "-e", "--schema-registry", deployment.registry_url
+    ).lines
     assert value == '{"item":"tea","coupon":"spring"}'

@@ -1,4 +1,6 @@
-"""Each screen with its tabs: no errors or CSP reports, no sideways scrolling, no findings of axe-core, and no secrets."""
+"""Each screen with its tabs: no errors or CSP reports, no sideways scrolling, no findings of
+axe-core, and no secrets.
+"""
 
 import re
 
@@ -9,7 +11,21 @@ from compat.system.console.visitor import DESKTOP, expect, route
 
 pytestmark = [pytest.mark.ottla, pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(1800)]
 
-SIDEBAR = [route(name) for name in ("", "topics", "groups", "clients", "lineage", "connect", "schemas", "cluster", "balance", "access")]
+SIDEBAR = [
+    route(name)
+    for name in (
+        "",
+        "topics",
+        "groups",
+        "clients",
+        "lineage",
+        "connect",
+        "schemas",
+        "cluster",
+        "balance",
+        "access",
+    )
+]
 DETAILS = [
     route("topics", "orders-avro"),
     route("groups", "billing"),
@@ -47,7 +63,12 @@ def tour(visitor, screens):
 
 @pytest.mark.ci
 def test_the_list_of_screens_is_complete(visit):
-    links = visit(DESKTOP).log_in("admin").page.get_by_role("navigation", name="Console").get_by_role("link")
+    links = (
+        visit(DESKTOP)
+        .log_in("admin")
+        .page.get_by_role("navigation", name="Console")
+        .get_by_role("link")
+    )
     assert sorted(link.get_attribute("href") for link in links.all()) == sorted(SIDEBAR)
 
 
@@ -56,15 +77,23 @@ def test_each_screen(ctx, admin):
     faults = {}
     for name in tour(admin, SIDEBAR + DETAILS):
         faults[name] = admin.faults()
-        admin.page.screenshot(path=ctx.work_dir / f"{re.sub(r'[^a-z0-9]+', '-', name).strip('-') or 'overview'}.png", full_page=True)
-    assert not any(faults.values()), "\n".join(f"{name}: {fault}" for name, found in faults.items() for fault in found)
+        admin.page.screenshot(
+            path=ctx.work_dir / f"{re.sub(r'[^a-z0-9]+', '-', name).strip('-') or 'overview'}.png",
+            full_page=True,
+        )
+    assert not any(faults.values()), "\n".join(
+        f"{name}: {fault}" for name, found in faults.items() for fault in found
+    )
 
 
 @pytest.mark.ci
 def test_no_password_reaches_the_browser(visit):
     """The connector and the console's own settings contain the password."""
     visitor = visit().log_in("admin")
-    for path, key in (("connector?cluster=shop&connector=archive", "archive.password"), ("cluster/settings?broker=2", "sasl.jaas.config")):
+    for path, key in (
+        ("connector?cluster=shop&connector=archive", "archive.password"),
+        ("cluster/settings?broker=2", "sasl.jaas.config"),
+    ):
         _, text = visitor.api(path)
         assert key in text and PASSWORD not in text and "node-secret" not in text, path
 
@@ -100,6 +129,8 @@ def test_size_of_the_first_page(visit):
     first_visit.context.add_cookies(visitor.context.cookies())
     first_visit.open()
     expect(first_visit.main.locator("canvas").first).to_be_visible()
-    sizes = first_visit.page.evaluate("""performance.getEntries().filter((entry) => entry.encodedBodySize && !entry.name.includes("/api/"))
-        .map((entry) => entry.encodedBodySize)""")
+    sizes = first_visit.page.evaluate(
+        """performance.getEntries().filter((entry) => entry.encodedBodySize && !entry.name.includes("/api/"))
+        .map((entry) => entry.encodedBodySize)"""
+    )
     assert 30_000 < sum(sizes) <= 100_000

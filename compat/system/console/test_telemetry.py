@@ -17,15 +17,34 @@ def start_librdkafka(ctx, deployment, client_id, topic):
 
 def start_java(ctx, deployment, client_id, topic):
     config = ctx.work_dir / "producer.properties"
-    config.write_text("".join(f"{key}={value}\n" for key, value in {**deployment.java_login("checkout"), "client.id": client_id}.items()))
-    return ctx.tool_start("kafka-verifiable-producer", "--bootstrap-server", deployment.brokers[1].clients, "--command-config", config,
-                          "--topic", topic, "--throughput", 2)
+    config.write_text(
+        "".join(
+            f"{key}={value}\n"
+            for key, value in {**deployment.java_login("checkout"), "client.id": client_id}.items()
+        )
+    )
+    return ctx.tool_start(
+        "kafka-verifiable-producer",
+        "--bootstrap-server",
+        deployment.brokers[1].clients,
+        "--command-config",
+        config,
+        "--topic",
+        topic,
+        "--throughput",
+        2,
+    )
 
 
-@pytest.mark.parametrize(("start", "software"), [(start_librdkafka, "confluent-kafka-python"), (start_java, "apache-kafka-java")], ids=["librdkafka", "java"])
+@pytest.mark.parametrize(
+    ("start", "software"),
+    [(start_librdkafka, "confluent-kafka-python"), (start_java, "apache-kafka-java")],
+    ids=["librdkafka", "java"],
+)
 def test_collect(ctx, deployment, visit, start, software):
     client_id = f"measured-{software}"
-    # Apache Kafka receives no telemetry without a plugin, so the client must have no reason to connect to it.
+    # Apache Kafka receives no telemetry without a plugin, so the client must have no reason to
+    # connect to it.
     topic = deployment.place_topic(ctx.unique("measured"), "1:2:3")
     client = start(ctx, deployment, client_id, topic)
     visitor = visit().log_in("admin")

@@ -1,4 +1,6 @@
-"""A person in front of Chromium. It counts the steps of a task, and records everything that goes wrong in the page."""
+"""A person in front of Chromium. It counts the steps of a task, and records everything that goes
+wrong in the page.
+"""
 
 from urllib.parse import quote
 
@@ -9,7 +11,10 @@ from compat.system.console.shop import PASSWORD
 
 DESKTOP, PHONE = 1280, 390
 TIMEOUT_MS = 15_000 * PATIENCE
-REPORT_VIOLATIONS = "addEventListener('securitypolicyviolation', (event) => console.error(`CSP: ${event.violatedDirective} ${event.blockedURI}`))"
+REPORT_VIOLATIONS = (
+    "addEventListener('securitypolicyviolation', (event) => console.error(`CSP:"
+    " ${event.violatedDirective} ${event.blockedURI}`))"
+)
 RUN_AXE = """async () => (await axe.run({preload: false, resultTypes: ["violations"]})).violations.flatMap(
     ({id, nodes}) => nodes.slice(0, 3).map((node) => `${id}: ${node.html.slice(0, 200)} ${node.failureSummary}`))"""
 
@@ -29,9 +34,16 @@ class Visitor:
 
     def __init__(self, browser, url, width, **options):
         self.url, self.width = url, width
-        self.context = browser.new_context(viewport={"width": width, "height": 844}, ignore_https_errors=True, has_touch=width == PHONE,
-                                           timezone_id="UTC", locale="en-US", reduced_motion="reduce",
-                                           color_scheme="dark" if width == PHONE else "light", **options)
+        self.context = browser.new_context(
+            viewport={"width": width, "height": 844},
+            ignore_https_errors=True,
+            has_touch=width == PHONE,
+            timezone_id="UTC",
+            locale="en-US",
+            reduced_motion="reduce",
+            color_scheme="dark" if width == PHONE else "light",
+            **options,
+        )
         self.context.set_default_timeout(TIMEOUT_MS)
         self.context.add_init_script(REPORT_VIOLATIONS)
         self.page = self.context.new_page()
@@ -39,11 +51,15 @@ class Visitor:
         # The open record is beside the list, or a dialog on a phone.
         self.record = self.page.get_by_label("Record", exact=True)
         self.steps = 0
-        # Console errors, which include failed requests and CSP reports; exceptions; and calls of `alert`.
+        # Console errors, which include failed requests and CSP reports; exceptions; and calls of
+        # `alert`.
         self.errors = []
         self.page.on("console", self._record)
         self.page.on("pageerror", lambda error: self.errors.append(f"exception: {error.stack}"))
-        self.page.on("dialog", lambda dialog: (self.errors.append(f"alert: {dialog.message}"), dialog.dismiss()))
+        self.page.on(
+            "dialog",
+            lambda dialog: (self.errors.append(f"alert: {dialog.message}"), dialog.dismiss()),
+        )
 
     def _record(self, message):
         if message.type == "error":
@@ -73,7 +89,11 @@ class Visitor:
 
     def api(self, path):
         """Sends a GET request from the page. Returns its status and text."""
-        return self.page.evaluate("async (url) => { const response = await fetch(url); return [response.status, await response.text()]; }", f"api/v1/{path}")
+        return self.page.evaluate(
+            "async (url) => { const response = await fetch(url); return [response.status, await"
+            " response.text()]; }",
+            f"api/v1/{path}",
+        )
 
     def click(self, locator):
         self.steps += 1
@@ -122,12 +142,21 @@ class Visitor:
         return errors
 
     def faults(self):
-        """Returns the faults of the current screen: errors, injected elements, sideways scrolling, and the findings of axe-core."""
+        """Returns the faults of the current screen: errors, injected elements, sideways scrolling,
+        and the findings of axe-core.
+        """
         self.wait_until_loaded()
-        found = [f"error state: {text}" for text in self.page.locator("[role=alert] > .empty").all_inner_texts()]
+        found = [
+            f"error state: {text}"
+            for text in self.page.locator("[role=alert] > .empty").all_inner_texts()
+        ]
         if self.page.locator("[data-injected], body script").count():
             found.append("data has become an element")
-        if (excess := self.page.evaluate("document.documentElement.scrollWidth - document.documentElement.clientWidth")) > 0:
+        if (
+            excess := self.page.evaluate(
+                "document.documentElement.scrollWidth - document.documentElement.clientWidth"
+            )
+        ) > 0:
             found.append(f"scrolls sideways by {excess} px")
         if not self.page.evaluate("'axe' in window"):
             self.page.evaluate((node_modules() / "axe-core" / "axe.min.js").read_text())

@@ -1,4 +1,6 @@
-"""Applications for test_alarms.py, with librdkafka. Arguments: BOOTSTRAP healthy|faulty. Each function is a group and a client id."""
+"""Applications for test_alarms.py, with librdkafka. Arguments: BOOTSTRAP healthy|faulty. Each
+function is a group and a client id.
+"""
 
 import itertools
 import os
@@ -19,7 +21,14 @@ def settings():
 
 
 def subscribe(topic, options=None):
-    consumer = Consumer({**settings(), "group.id": threading.current_thread().name, "auto.offset.reset": "earliest", **(options or {})})
+    consumer = Consumer(
+        {
+            **settings(),
+            "group.id": threading.current_thread().name,
+            "auto.offset.reset": "earliest",
+            **(options or {}),
+        }
+    )
     consumer.subscribe([topic])
     return consumer
 
@@ -47,11 +56,21 @@ def writer():
 
 
 def transactions():
-    """Leaves markers and an aborted record at the end of one topic. Then keeps each transaction open for 100 s."""
-    producer = Producer({**settings(), "transactional.id": "long", "transaction.timeout.ms": 600_000})
+    """Leaves markers and an aborted record at the end of one topic. Then keeps each transaction
+    open for 100 s.
+    """
+    producer = Producer(
+        {**settings(), "transactional.id": "long", "transaction.timeout.ms": 600_000}
+    )
     producer.init_transactions()
-    first = [("markers", 0, producer.commit_transaction), ("markers", 0, producer.abort_transaction), ("long", 0, producer.commit_transaction)]
-    for topic, seconds, end in itertools.chain(first, itertools.repeat(("long", 100, producer.commit_transaction))):
+    first = [
+        ("markers", 0, producer.commit_transaction),
+        ("markers", 0, producer.abort_transaction),
+        ("long", 0, producer.commit_transaction),
+    ]
+    for topic, seconds, end in itertools.chain(
+        first, itertools.repeat(("long", 100, producer.commit_transaction))
+    ):
         producer.begin_transaction()
         producer.produce(topic, "record")
         producer.flush()
@@ -103,7 +122,9 @@ def crashing():
     """Commits in batches, so it restarts at a valid record before the one that it fails on."""
     while True:
         with closing(subscribe("single", MANUAL)) as consumer:
-            for record in itertools.takewhile(lambda record: record.offset() != POISON_OFFSET, records(consumer)):
+            for record in itertools.takewhile(
+                lambda record: record.offset() != POISON_OFFSET, records(consumer)
+            ):
                 if record.offset() % 3 == 2:
                     consumer.commit(record, asynchronous=False)
         time.sleep(10)
@@ -145,7 +166,15 @@ def fail(failure):
 
 
 SETS = {
-    "healthy": (writer, transactions, rare_commits, batch_job, idle, behind_markers, behind_transaction),
+    "healthy": (
+        writer,
+        transactions,
+        rare_commits,
+        batch_job,
+        idle,
+        behind_markers,
+        behind_transaction,
+    ),
     "faulty": (prefetching, crashing, retrying, slow, blocked, blocked_without_members, oversized),
 }
 threading.excepthook = fail

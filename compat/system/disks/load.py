@@ -9,23 +9,35 @@ from dataclasses import dataclass
 from compat.lib.batches import HEADER, batch, varint, with_header
 from compat.lib.beside import PATIENCE
 from compat.lib.harness import CheckFailed, expect
-from compat.system.disks.raw_client import CORRUPT_MESSAGE, NOT_READY, OFFSET_OUT_OF_RANGE, Batch, Client, Disconnected, Rejected, now_ms
+from compat.system.disks.raw_client import (
+    CORRUPT_MESSAGE,
+    NOT_READY,
+    OFFSET_OUT_OF_RANGE,
+    Batch,
+    Client,
+    Disconnected,
+    Rejected,
+    now_ms,
+)
 
 PLAIN, TRANSACTIONAL, COMPACTED = TOPICS = "plain", "transactional", "compacted"
 PARTITIONS = {PLAIN: 10, TRANSACTIONAL: 8, COMPACTED: 6}
 GROUPS = [f"group-{index}" for index in range(4)]
 KEYS = 12
-# Some partitions lose this many batches to DeleteRecords, so that the checkpoint of log start offsets has entries.
+# Some partitions lose this many batches to DeleteRecords, so that the checkpoint of log start
+# offsets has entries.
 DELETED_BATCHES = 2
-# Timeouts, unavailable brokers and replicas, too few in-sync replicas, storage errors, and other leader epochs. A former leader serves
-# fetches as a follower, and may lack the offset.
+# Timeouts, unavailable brokers and replicas, too few in-sync replicas, storage errors, and other
+# leader epochs. A former leader serves fetches as a follower, and may lack the offset.
 RETRIABLE = NOT_READY | {OFFSET_OUT_OF_RANGE, 7, 8, 9, 13, 19, 20, 56, 74, 75, 100, 103}
 REQUEST_TIMEOUT_S = 60 * PATIENCE
 PAUSE_S = 0.02
 
 
 class Router:
-    """Connections of one thread to all brokers. Repeats a request until a leader or a coordinator has accepted it."""
+    """Connections of one thread to all brokers. Repeats a request until a leader or a coordinator
+    has accepted it.
+    """
 
     def __init__(self, brokers, cancelled):
         self.brokers, self.cancelled = {node.id: node for node in brokers}, cancelled
@@ -52,11 +64,21 @@ class Router:
 
     def to_leader(self, partition, request):
         def find(client):
-            return next((state["LeaderId"] for state in client.topics().get(partition[0], ()) if state["PartitionIndex"] == partition[1]), -1)
+            return next(
+                (
+                    state["LeaderId"]
+                    for state in client.topics().get(partition[0], ())
+                    if state["PartitionIndex"] == partition[1]
+                ),
+                -1,
+            )
+
         return self._repeat(partition, find, request)
 
     def to_coordinator(self, key, request, transactional=False):
-        return self._repeat(key, lambda client: client.find_coordinator(key, transactional), request)
+        return self._repeat(
+            key, lambda client: client.find_coordinator(key, transactional), request
+        )
 
     def _repeat(self, key, find, request):
         deadline, ids = time.monotonic() + REQUEST_TIMEOUT_S, list(self.brokers)
@@ -77,14 +99,17 @@ class Router:
 
 
 class WrongResponse(CheckFailed):
-    """Batches differ from the model. `known_gaps` has the damage that explains this until the next scrub, by its name in the report."""
+    """Batches differ from the model. `known_gaps` has the damage that explains this until the next
+    scrub, by its name in the report.
+    """
 
     def __init__(self, message, known_gaps):
         super().__init__(message)
         self.known_gaps = known_gaps
 
 
-# A broker does not verify the batches that it has written or verified a moment ago, and no checksum covers their offsets.
+# A broker does not verify the batches that it has written or verified a moment ago, and no checksum
+# covers their offsets.
 OPEN_SEGMENT = {"wrong batches from a segment that was damaged while in use": {"running *.log"}}
 
 
@@ -125,9 +150,15 @@ class Model:
         if key is not None:
             self.by_key.get(key, Entry()).is_replaced = True
             self.by_key[key] = entry
-        entry.offset = router.to_leader(self.partition, lambda client: client.produce(self.partition, data, transactional_id=transactional_id))
+        entry.offset = router.to_leader(
+            self.partition,
+            lambda client: client.produce(self.partition, data, transactional_id=transactional_id),
+        )
         previous = self.acknowledged[-1].offset if self.acknowledged else -1
-        expect(entry.offset > previous, f"{self.partition}: offset {entry.offset} is acknowledged after {previous}")
+        expect(
+            entry.offset > previous,
+            f"{self.partition}: offset {entry.offset} is acknowledged after {previous}",
+        )
         self.acknowledged.append(entry)
 
     def check_batches(self, batches, start, end):
@@ -136,14 +167,30 @@ class Model:
             # Compaction leaves an empty batch for the state of a producer.
             if not found.is_marker and len(found.data) > HEADER.size:
                 entry = self.by_content.get(found.content)
-                expect_response(entry, f"{self.partition}: the batch at offset {found.offset} was never written")
-                expect_response(entry.offset in (None, found.offset), f"{self.partition}: the batch of offset {entry.offset} is at offset {found.offset}")
+                expect_response(
+                    entry, f"{self.partition}: the batch at offset {found.offset} was never written"
+                )
+                expect_response(
+                    entry.offset in (None, found.offset),
+                    f"{self.partition}: the batch of offset {entry.offset} is at offset"
+                    f" {found.offset}",
+                )
         offsets = {found.offset for found in batches if len(found.data) > HEADER.size}
-        missing = [entry.offset for entry in self.acknowledged if start <= entry.offset < end and entry.offset not in offsets and not entry.is_replaced]
-        expect_response(not missing, f"{self.partition}: the acknowledged offsets {missing} are missing between {start} and {end}")
+        missing = [
+            entry.offset
+            for entry in self.acknowledged
+            if start <= entry.offset < end and entry.offset not in offsets and not entry.is_replaced
+        ]
+        expect_response(
+            not missing,
+            f"{self.partition}: the acknowledged offsets {missing} are missing between {start} and"
+            f" {end}",
+        )
 
     def check_fetch(self, offset, fetched):
-        """Checks a response with read_committed. Returns the offset of the next fetch, and whether the consumer reports a damaged batch."""
+        """Checks a response with read_committed. Returns the offset of the next fetch, and whether
+        the consumer reports a damaged batch.
+        """
         batches = []
         for found in fetched.batches:
             if not found.has_valid_crc:
@@ -154,27 +201,48 @@ class Model:
         for found in batches:
             if (entry := self.by_content.get(found.content)) and entry.transaction:
                 is_visible = found.offset not in fetched.aborted
-                expect_response(is_visible == entry.transaction.is_committed,
-                                f"{self.partition}: offset {found.offset} is {'visible' if is_visible else 'aborted'}, but is_committed is "
-                                f"{entry.transaction.is_committed} (fetched from {offset})")
+                expect_response(
+                    is_visible == entry.transaction.is_committed,
+                    f"{self.partition}: offset {found.offset} is"
+                    f" {'visible' if is_visible else 'aborted'}, but is_committed is"
+                    f" {entry.transaction.is_committed} (fetched from {offset})",
+                )
         return end, len(batches) < len(fetched.batches)
 
 
 class Load:
-    """Threads that write idempotent, transactional and keyed batches, commit offsets, and read at random offsets."""
+    """Threads that write idempotent, transactional and keyed batches, commit offsets, and read at
+    random offsets.
+    """
 
     def __init__(self, brokers, chance):
         self.brokers = brokers
-        self.models = {(topic, index): Model((topic, index)) for topic, count in PARTITIONS.items() for index in range(count)}
+        self.models = {
+            (topic, index): Model((topic, index))
+            for topic, count in PARTITIONS.items()
+            for index in range(count)
+        }
         self.committed_offsets = {}
         self.counts, self.failures = Counter(), []
         self.cancelled = threading.Event()
         # Each thread holds its lock during a step.
         self.locks, self.is_paused = [], False
         self.threads = []
-        for steps in (self._write_plain, self._write_transactions, self._write_keys, self._commit_offsets, self._read):
+        for steps in (
+            self._write_plain,
+            self._write_transactions,
+            self._write_keys,
+            self._commit_offsets,
+            self._read,
+        ):
             self.locks.append(threading.Lock())
-            self.threads.append(threading.Thread(target=self._run, args=(steps, type(chance)(chance.random()), self.locks[-1]), daemon=True))
+            self.threads.append(
+                threading.Thread(
+                    target=self._run,
+                    args=(steps, type(chance)(chance.random()), self.locks[-1]),
+                    daemon=True,
+                )
+            )
             self.threads[-1].start()
 
     def close(self):
@@ -183,7 +251,9 @@ class Load:
             thread.join()
 
     def check(self):
-        """Raises the first failure of a thread. It is no CheckFailed, which eventually() would ignore."""
+        """Raises the first failure of a thread. It is no CheckFailed, which eventually() would
+        ignore.
+        """
         assert not self.failures, self.failures[0]
 
     @contextmanager
@@ -210,7 +280,10 @@ class Load:
                     if not self.is_paused and (outcome := next(step)):
                         self.counts[outcome] += 1
         except Exception as failure:  # noqa: BLE001  # The main thread reports it.
-            self.failures.append(f"{steps.__name__.lstrip('_')}: {failure if isinstance(failure, CheckFailed) else repr(failure)}")
+            self.failures.append(
+                f"{steps.__name__.lstrip('_')}:"
+                f" {failure if isinstance(failure, CheckFailed) else repr(failure)}"
+            )
         finally:
             router.close()
 
@@ -219,7 +292,9 @@ class Load:
         while True:
             for model in self.of(PLAIN):
                 values = _values(chance)
-                model.write(router, batch(values, *producer, sequences[model.partition], timestamp=now_ms()))
+                model.write(
+                    router, batch(values, *producer, sequences[model.partition], timestamp=now_ms())
+                )
                 sequences[model.partition] += len(values)
                 yield "idempotent batches"
 
@@ -228,35 +303,75 @@ class Load:
         while True:
             for model in self.of(COMPACTED):
                 # Some keys are never written again, so that they stay in old segments.
-                key = b"%d" % (chance.randrange(KEYS) if chance.random() < 0.7 else KEYS + sequences[model.partition])
+                key = b"%d" % (
+                    chance.randrange(KEYS)
+                    if chance.random() < 0.7
+                    else KEYS + sequences[model.partition]
+                )
                 value, timestamp = _values(chance)[0], now_ms()
                 body = b"\0\0\0" + varint(len(key)) + key + varint(len(value)) + value + varint(0)
-                model.write(router, with_header(varint(len(body)) + body, 1, 0, timestamp, timestamp, *producer, sequences[model.partition]), key)
+                model.write(
+                    router,
+                    with_header(
+                        varint(len(body)) + body,
+                        1,
+                        0,
+                        timestamp,
+                        timestamp,
+                        *producer,
+                        sequences[model.partition],
+                    ),
+                    key,
+                )
                 sequences[model.partition] += 1
                 yield "keyed batches"
 
     def _write_transactions(self, router, chance):
         names = ["first", "second"]
-        producers = {name: router.to_coordinator(name, lambda client, name=name: client.init_producer(name), True) for name in names}
+        producers = {
+            name: router.to_coordinator(
+                name, lambda client, name=name: client.init_producer(name), True
+            )
+            for name in names
+        }
         while True:
             # The batches of the two transactions alternate.
-            models, transactions = chance.sample(self.of(TRANSACTIONAL), 3), {name: Transaction() for name in names}
+            models, transactions = (
+                chance.sample(self.of(TRANSACTIONAL), 3),
+                {name: Transaction() for name in names},
+            )
             for model in models:
                 for name in chance.sample(names, 2):
-                    data = batch(_values(chance), *producers[name], 0, transactional=True, timestamp=now_ms())
+                    data = batch(
+                        _values(chance), *producers[name], 0, transactional=True, timestamp=now_ms()
+                    )
                     model.write(router, data, transaction=transactions[name], transactional_id=name)
             for name, transaction in transactions.items():
                 commit = transaction.is_committed = chance.random() < 0.6
-                producers[name] = router.to_coordinator(name, lambda client, name=name, commit=commit: client.end_transaction(name, producers[name], commit), True)
+                producers[name] = router.to_coordinator(
+                    name,
+                    lambda client, name=name, commit=commit: client.end_transaction(
+                        name, producers[name], commit
+                    ),
+                    True,
+                )
             yield "pairs of transactions"
 
     def _commit_offsets(self, router, chance):
         offset = 0
         while True:
             # The offsets of the higher partitions rarely change, so that they stay in old segments.
-            group, partition = chance.choice(GROUPS), (PLAIN, int(chance.random() ** 6 * PARTITIONS[PLAIN]))
+            group, partition = (
+                chance.choice(GROUPS),
+                (PLAIN, int(chance.random() ** 6 * PARTITIONS[PLAIN])),
+            )
             offset += 1
-            router.to_coordinator(group, lambda client, group=group, partition=partition, offset=offset: client.commit_offset(group, partition, offset))
+            router.to_coordinator(
+                group,
+                lambda client, group=group, partition=partition, offset=offset: (
+                    client.commit_offset(group, partition, offset)
+                ),
+            )
             self.committed_offsets[group, partition] = offset
             self.cancelled.wait(2 * PAUSE_S)
             yield "offset commits"
@@ -270,7 +385,12 @@ class Load:
                 yield None
                 continue
             try:
-                fetched = router.to_leader(model.partition, lambda client, model=model, offset=offset: client.fetch(model.partition, offset, True, 8192))
+                fetched = router.to_leader(
+                    model.partition,
+                    lambda client, model=model, offset=offset: client.fetch(
+                        model.partition, offset, True, 8192
+                    ),
+                )
                 is_damaged = model.check_fetch(offset, fetched)[1]
                 outcome = "fetches with an invalid checksum" if is_damaged else "fetches"
             except Rejected as error:
@@ -278,7 +398,10 @@ class Load:
                     raise
                 outcome = "fetches with an error"
             except WrongResponse as error:
-                gap = next((gap for gap, kinds in error.known_gaps.items() if kinds & model.unscrubbed), None)
+                gap = next(
+                    (gap for gap, kinds in error.known_gaps.items() if kinds & model.unscrubbed),
+                    None,
+                )
                 if not gap:
                     raise
                 outcome = f"known gap: {gap}"

@@ -1,7 +1,8 @@
-"""Damages one file of a stopped node, starts the node, and compares its responses with the data that was written.
+"""Damages one file of a stopped node, starts the node, and compares its responses with the data
+that was written.
 
-$CORRUPTIONS sets the number of corruptions, and $DISK_SEED selects other random choices. test_campaign.py damages a cluster. See
-docs/developing/evidence/disks.md.
+$CORRUPTIONS sets the number of corruptions, and $DISK_SEED selects other random choices.
+test_campaign.py damages a cluster. See docs/developing/evidence/disks.md.
 """
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023
@@ -16,7 +17,16 @@ import pytest
 
 from compat.lib.batches import batch
 from compat.lib.harness import CheckFailed, eventually
-from compat.system.disks.corruption import METADATA_DIR, PARTITIONS, PLAIN, SETTINGS, Content, Tally, Writer, damage_a_file
+from compat.system.disks.corruption import (
+    METADATA_DIR,
+    PARTITIONS,
+    PLAIN,
+    SETTINGS,
+    Content,
+    Tally,
+    Writer,
+    damage_a_file,
+)
 from compat.system.disks.raw_client import LATEST, Client, launch, new_seed
 
 pytestmark = pytest.mark.ottla
@@ -29,7 +39,9 @@ DROPPED_UNSYNCED = re.compile("dropp(ed|ing) unsynced records")
 
 
 class SingleNode:
-    """A node with data from three leader epochs, and copies of its directory after a clean shutdown and after a kill."""
+    """A node with data from three leader epochs, and copies of its directory after a clean shutdown
+    and after a kill.
+    """
 
     def __init__(self, ctx, chance):
         self.broker = broker = ctx.new_broker(SETTINGS)
@@ -42,7 +54,11 @@ class SingleNode:
                 client.commit_offset("group", PLAIN, GROUP_OFFSET - 2 + epoch)
                 client.delete_records(PLAIN, client.read(PLAIN)[1].offset)
             checkpoint = broker.data_dir / "cleaner-offset-checkpoint"
-            eventually(lambda: checkpoint.exists() and checkpoint.read_text(), "a checkpoint of the cleaner", interval_s=0.02)
+            eventually(
+                lambda: checkpoint.exists() and checkpoint.read_text(),
+                "a checkpoint of the cleaner",
+                interval_s=0.02,
+            )
             broker.stop()
             # Compaction would change the expected batches.
             broker.start({"log.cleaner.enable": "false"} if epoch == 1 else {})
@@ -64,9 +80,17 @@ class SingleNode:
         """Starts the node and returns the outcome."""
         if not launch(self.broker):
             return refusal(self.broker, damaged, findings)
-        if damaged.offsets and not self.is_clean and DROPPED_UNSYNCED.search(self.broker.log_text()):
+        if (
+            damaged.offsets
+            and not self.is_clean
+            and DROPPED_UNSYNCED.search(self.broker.log_text())
+        ):
             return "unsynced batches are dropped"
-        if damaged.offsets and damaged.path.parent.name in COORDINATOR_DIRS and not self.has_loaded(damaged.path.parent.name):
+        if (
+            damaged.offsets
+            and damaged.path.parent.name in COORDINATOR_DIRS
+            and not self.has_loaded(damaged.path.parent.name)
+        ):
             self.accept_loss(damaged.path.parent.name)
         with Client(self.broker) as client:
             client.wait_s = 3
@@ -74,35 +98,71 @@ class SingleNode:
                 findings["topic is missing"] = str(missing)
                 return None
             for content in self.contents:
-                content.compare(client, findings, damaged.offsets_in(content.partition), self.broker.log_text)
-            if client.committed_offset("group", PLAIN) != GROUP_OFFSET and not damaged.offsets_in(("__consumer_offsets", 0)):
+                content.compare(
+                    client, findings, damaged.offsets_in(content.partition), self.broker.log_text
+                )
+            if client.committed_offset("group", PLAIN) != GROUP_OFFSET and not damaged.offsets_in(
+                ("__consumer_offsets", 0)
+            ):
                 findings["committed offset has changed"] = ""
-            if not findings and not damaged.offsets_in(PLAIN) and (offset := client.produce(PLAIN, self.writer.last)) != self.writer.last_offset:
+            if (
+                not findings
+                and not damaged.offsets_in(PLAIN)
+                and (offset := client.produce(PLAIN, self.writer.last)) != self.writer.last_offset
+            ):
                 findings["retried batch is stored twice"] = f"at offset {offset}"
             end = client.offset_at(PLAIN, LATEST)
-            if client.produce(PLAIN, batch([b"new"], timestamp=self.writer.timestamp)) != end or len(client.fetch(PLAIN, end).batches) != 1:
+            if (
+                client.produce(PLAIN, batch([b"new"], timestamp=self.writer.timestamp)) != end
+                or len(client.fetch(PLAIN, end).batches) != 1
+            ):
                 findings["new batch is not readable"] = f"at offset {end}"
             client.init_producer("writer")
-        return "damaged batches are lost" if damaged.offsets and damaged.path.parent.name != METADATA_DIR else "no effect"
+        return (
+            "damaged batches are lost"
+            if damaged.offsets and damaged.path.parent.name != METADATA_DIR
+            else "no effect"
+        )
 
     def has_loaded(self, partition):
         """Waits until a coordinator has loaded the partition or has failed to."""
-        if not any(segment.stat().st_size for segment in (self.broker.data_dir / partition).glob("*.log")):
+        if not any(
+            segment.stat().st_size for segment in (self.broker.data_dir / partition).glob("*.log")
+        ):
             return True
         pattern = rf"(coordinator loaded|failed to load coordinator).*{partition}"
-        return eventually(lambda: re.search(pattern, self.broker.log_text()), f"the load of {partition}", interval_s=0.02)[1] == "coordinator loaded"
+        return (
+            eventually(
+                lambda: re.search(pattern, self.broker.log_text()),
+                f"the load of {partition}",
+                interval_s=0.02,
+            )[1]
+            == "coordinator loaded"
+        )
 
     def accept_loss(self, partition):
         """Gives up the damaged records of a coordinator, which then loads the others."""
+
         def has_loaded():
-            command = [os.environ["OTTLA_BIN"], "repair", partition.removesuffix("-0"), "--accept-loss", "--yes", "-b", self.broker.bootstrap]
+            command = [
+                os.environ["OTTLA_BIN"],
+                "repair",
+                partition.removesuffix("-0"),
+                "--accept-loss",
+                "--yes",
+                "-b",
+                self.broker.bootstrap,
+            ]
             subprocess.run(command, capture_output=True, timeout=60, check=False)
             return re.search(rf"coordinator loaded.*{partition}", self.broker.log_text())
+
         eventually(has_loaded, f"{partition} loads without the damaged records")
 
 
 def refusal(broker, damaged, findings):
-    last_line = [line for line in broker.log_text().splitlines() if line and " INFO " not in line][-1]
+    last_line = [line for line in broker.log_text().splitlines() if line and " INFO " not in line][
+        -1
+    ]
     if not damaged.is_named_in(last_line):
         findings["refusal does not name the file"] = last_line
     return "refuses to start"

@@ -22,11 +22,15 @@ def flip(path, text):
 
 
 def has(node, text):
-    return any(text in segment.read_bytes() for segment in (node.data_dir / METADATA_DIR).glob("*.log"))
+    return any(
+        text in segment.read_bytes() for segment in (node.data_dir / METADATA_DIR).glob("*.log")
+    )
 
 
 def test_controller_is_repaired_by_kafka(ctx):
-    """A controller fetches its damaged records from a leader of Apache Kafka, which can then take over the repaired directory."""
+    """A controller fetches its damaged records from a leader of Apache Kafka, which can then take
+    over the repaired directory.
+    """
     cluster = MixedCluster(ctx, ["kafka", "kafka", "ottla"])
     victim, broker = cluster.controllers[2], cluster.broker("ottla", 1)
     directory = victim.data_dir / METADATA_DIR
@@ -37,15 +41,27 @@ def test_controller_is_repaired_by_kafka(ctx):
         flip(directory / SEGMENT, b"before-the-damage")
         flip(directory / "quorum-state", b"leaderEpoch")
         victim.start()
-        eventually(lambda: "metadata log repaired" in victim.log_text() and has(victim, b"before-the-damage"), "the repair", timeout_s=60)
+        eventually(
+            lambda: (
+                "metadata log repaired" in victim.log_text() and has(victim, b"before-the-damage")
+            ),
+            "the repair",
+            timeout_s=60,
+        )
         victim.stop()
         victim.hand_over("kafka").start()
         client.create_topic("after-the-damage")
-        eventually(lambda: has(victim, b"after-the-damage"), "Apache Kafka follows the leader", timeout_s=60)
+        eventually(
+            lambda: has(victim, b"after-the-damage"),
+            "Apache Kafka follows the leader",
+            timeout_s=60,
+        )
 
 
 def test_kafka_joins_a_damaged_leader(ctx):
-    """A new broker of Apache Kafka gets a snapshot instead of the damaged records of the active controller."""
+    """A new broker of Apache Kafka gets a snapshot instead of the damaged records of the active
+    controller.
+    """
     cluster = MixedCluster(ctx, 1, "ottla")
     controller = cluster.controllers[0]
     with Client(cluster.broker("ottla", 1)) as client:

@@ -1,6 +1,8 @@
-"""Cuts the power of a single node while clients write. In durable mode, everything that was acknowledged must survive.
+"""Cuts the power of a single node while clients write. In durable mode, everything that was
+acknowledged must survive.
 
-$POWER_CUTS sets the number of cuts under load, $DISK_SEED selects other random choices. See docs/developing/evidence/disks.md.
+$POWER_CUTS sets the number of cuts under load, $DISK_SEED selects other random choices. See
+docs/developing/evidence/disks.md.
 """
 
 import contextlib
@@ -17,24 +19,43 @@ import pytest
 from compat.lib.batches import HEADER, batch, keyed_batch
 from compat.lib.disks import Disk
 from compat.lib.harness import CheckFailed, expect
-from compat.system.disks.raw_client import CHECKED_FROM, LATEST, WAIT_S, Client, Disconnected, launch, new_seed, now_ms
+from compat.system.disks.raw_client import (
+    CHECKED_FROM,
+    LATEST,
+    WAIT_S,
+    Client,
+    Disconnected,
+    launch,
+    new_seed,
+    now_ms,
+)
 
 pytestmark = pytest.mark.ottla
 
 CUTS = int(os.environ.get("POWER_CUTS", "8"))
 # All data is read after every cut, so a long run starts again with an empty disk.
 CUTS_PER_DISK = 20
-# The power is cut after a random number of writes. About 40 of them complete during one transaction.
+# The power is cut after a random number of writes. About 40 of them complete during one
+# transaction.
 WRITES_PER_CUT = (5, 100)
 # Probability of a further cut during the next start.
 DURING_RECOVERY = 0.25
 DURABLE = {"log.flush.interval.messages": 1}
-# Segment rolls, compaction, checkpoints and metadata snapshots happen in the short time between two cuts.
+# Segment rolls, compaction, checkpoints and metadata snapshots happen in the short time between two
+# cuts.
 SETTINGS = {
-    "log.roll.ms": 60, "log.index.interval.bytes": 1024, "log.cleaner.backoff.ms": 20, "log.cleaner.dedupe.buffer.size": 2 << 20,
-    "log.cleaner.min.cleanable.ratio": 0.01, "log.segment.delete.delay.ms": 20, "log.initial.task.delay.ms": 0,
-    "log.flush.offset.checkpoint.interval.ms": 70, "replica.high.watermark.checkpoint.interval.ms": 70,
-    "metadata.log.max.record.bytes.between.snapshots": 4096, "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1,
+    "log.roll.ms": 60,
+    "log.index.interval.bytes": 1024,
+    "log.cleaner.backoff.ms": 20,
+    "log.cleaner.dedupe.buffer.size": 2 << 20,
+    "log.cleaner.min.cleanable.ratio": 0.01,
+    "log.segment.delete.delay.ms": 20,
+    "log.initial.task.delay.ms": 0,
+    "log.flush.offset.checkpoint.interval.ms": 70,
+    "replica.high.watermark.checkpoint.interval.ms": 70,
+    "metadata.log.max.record.bytes.between.snapshots": 4096,
+    "offsets.topic.num.partitions": 1,
+    "transaction.state.log.num.partitions": 1,
 }
 
 
@@ -46,14 +67,21 @@ def expect_batches(client, partition, acknowledged):
     """`acknowledged` contains the bytes of batches by offset. Returns all batches of the partition."""
     batches = client.read(partition)
     stored = {found.offset: found.content for found in batches}
-    lost = [offset for offset, data in acknowledged.items() if stored.get(offset) != data[CHECKED_FROM:]]
+    lost = [
+        offset for offset, data in acknowledged.items() if stored.get(offset) != data[CHECKED_FROM:]
+    ]
     if lost:
-        raise Lost(f"{partition}: {len(lost)} of {len(acknowledged)} acknowledged batches are missing or changed, the first at offset {min(lost)}")
+        raise Lost(
+            f"{partition}: {len(lost)} of {len(acknowledged)} acknowledged batches are missing or"
+            f" changed, the first at offset {min(lost)}"
+        )
     return batches
 
 
 class Workload:
-    """A client with its record of acknowledgements. write() runs in a loop until the cut, and verify() after the restart."""
+    """A client with its record of acknowledgements. write() runs in a loop until the cut, and
+    verify() after the restart.
+    """
 
     topics: ClassVar = {}
 
@@ -63,7 +91,10 @@ class Workload:
 
     def values(self):
         # Some batches span several pages, so that a cut can tear them.
-        return [self.chance.randbytes(self.chance.choice([16, 100, 100, 700, 3000])) for _ in range(self.chance.randint(1, 3))]
+        return [
+            self.chance.randbytes(self.chance.choice([16, 100, 100, 700, 3000]))
+            for _ in range(self.chance.randint(1, 3))
+        ]
 
     def produce(self, client, partition, data, acknowledged, **options):
         offset = client.produce(partition, data, **options)
@@ -75,14 +106,22 @@ class PlainWrites(Workload):
     topics: ClassVar = {"plain": {}}
 
     def write(self, client):
-        self.produce(client, ("plain", 0), batch(self.values(), timestamp=now_ms()), self.acknowledged, acks=self.chance.choice([1, -1]))
+        self.produce(
+            client,
+            ("plain", 0),
+            batch(self.values(), timestamp=now_ms()),
+            self.acknowledged,
+            acks=self.chance.choice([1, -1]),
+        )
 
     def verify(self, client):
         expect_batches(client, ("plain", 0), self.acknowledged)
 
 
 class Reads(Workload):
-    """A consumer at the end of the log. A batch that it has received must survive, even if the producer has no acknowledgement."""
+    """A consumer at the end of the log. A batch that it has received must survive, even if the
+    producer has no acknowledgement.
+    """
 
     def write(self, client):
         fetched = client.fetch(("plain", 0), client.offset_at(("plain", 0), LATEST), wait_ms=50)
@@ -93,7 +132,9 @@ class Reads(Workload):
 
 
 class IdempotentWrites(Workload):
-    """Keeps its producer id across cuts and retries its last batch, which must be stored exactly once."""
+    """Keeps its producer id across cuts and retries its last batch, which must be stored exactly
+    once.
+    """
 
     topics: ClassVar = {"idempotent": {}}
     producer, sequence, last = None, 0, None
@@ -109,7 +150,10 @@ class IdempotentWrites(Workload):
         expect_batches(client, ("idempotent", 0), self.acknowledged)
         self.produce(client, ("idempotent", 0), self.last, self.acknowledged)
         stored = expect_batches(client, ("idempotent", 0), self.acknowledged)
-        expect(len(stored) == len({found.content for found in stored}) == len(self.acknowledged), "an idempotent batch is stored twice")
+        expect(
+            len(stored) == len({found.content for found in stored}) == len(self.acknowledged),
+            "an idempotent batch is stored twice",
+        )
 
 
 class Transactions(Workload):
@@ -128,9 +172,14 @@ class Transactions(Workload):
         if not self.producer:
             client.find_coordinator("writer", transactional=True)
             self.producer = client.init_producer("writer")
-        batches = {topic: batch(self.values(), *self.producer, 0, transactional=True, timestamp=now_ms()) for topic in self.topics}
+        batches = {
+            topic: batch(self.values(), *self.producer, 0, transactional=True, timestamp=now_ms())
+            for topic in self.topics
+        }
         for topic, data in batches.items():
-            self.produce(client, (topic, 0), data, self.acknowledged[topic], transactional_id="writer")
+            self.produce(
+                client, (topic, 0), data, self.acknowledged[topic], transactional_id="writer"
+            )
         commit = self.chance.random() < 0.7
         self.in_doubt = batches if commit else None
         self.producer = client.end_transaction("writer", self.producer, commit)
@@ -142,13 +191,19 @@ class Transactions(Workload):
             expect_batches(client, (topic, 0), self.acknowledged[topic])
         # Ends the open transaction.
         self.producer = client.init_producer("writer")
-        visible = {topic: [found.content for found in client.read((topic, 0), committed=True)] for topic in self.topics}
+        visible = {
+            topic: [found.content for found in client.read((topic, 0), committed=True)]
+            for topic in self.topics
+        }
         if self.in_doubt and self.in_doubt["left"][CHECKED_FROM:] in visible["left"]:
             self.committed.append(self.in_doubt)
         self.in_doubt = None
         for topic in self.topics:
             if visible[topic] != [batches[topic][CHECKED_FROM:] for batches in self.committed]:
-                raise Lost(f"{topic}: {len(self.committed)} transactions were committed, but read_committed returns {len(visible[topic])} or others")
+                raise Lost(
+                    f"{topic}: {len(self.committed)} transactions were committed, but"
+                    f" read_committed returns {len(visible[topic])} or others"
+                )
 
 
 class OffsetCommits(Workload):
@@ -190,11 +245,17 @@ class CompactedWrites(Workload):
         stored = {}
         for found in client.read(("compacted", 0)):
             record = found.data[HEADER.size :]
-            if record not in self.keys or self.acknowledged.get(found.offset, found.data)[HEADER.size :] != record:
+            if (
+                record not in self.keys
+                or self.acknowledged.get(found.offset, found.data)[HEADER.size :] != record
+            ):
                 raise Lost(f"compacted: the record at offset {found.offset} has changed")
             stored[self.keys[record]] = found.offset
         if lost := [offset for key, offset in self.latest.items() if stored.get(key, -1) < offset]:
-            raise Lost(f"compacted: the last records of {len(lost)} keys are missing, the first at offset {min(lost)}")
+            raise Lost(
+                f"compacted: the last records of {len(lost)} keys are missing, the first at offset"
+                f" {min(lost)}"
+            )
 
 
 class TopicChanges(Workload):
@@ -211,7 +272,9 @@ class TopicChanges(Workload):
         name = f"topic-{self.created}"
         client.create_topic(name)
         self.acknowledged[name] = {}
-        self.produce(client, (name, 0), batch(self.values(), timestamp=now_ms()), self.acknowledged[name])
+        self.produce(
+            client, (name, 0), batch(self.values(), timestamp=now_ms()), self.acknowledged[name]
+        )
         if len(self.acknowledged) > 8:
             oldest = next(iter(self.acknowledged))
             del self.acknowledged[oldest]
@@ -226,7 +289,15 @@ class TopicChanges(Workload):
             expect_batches(client, (name, 0), acknowledged)
 
 
-WORKLOADS = (PlainWrites, Reads, IdempotentWrites, Transactions, OffsetCommits, CompactedWrites, TopicChanges)
+WORKLOADS = (
+    PlainWrites,
+    Reads,
+    IdempotentWrites,
+    Transactions,
+    OffsetCommits,
+    CompactedWrites,
+    TopicChanges,
+)
 
 
 class Node:
@@ -245,12 +316,20 @@ class Node:
                     client.create_topic(topic, configs)
 
     def cut_under_load(self):
-        """Cuts the power while the clients write. Before the first cut, every workload completes a write."""
-        writes, failures, is_cut = {type(workload).__name__: 0 for workload in self.workloads}, [], threading.Event()
+        """Cuts the power while the clients write. Before the first cut, every workload completes a
+        write.
+        """
+        writes, failures, is_cut = (
+            {type(workload).__name__: 0 for workload in self.workloads},
+            [],
+            threading.Event(),
+        )
         wanted = self.chance.randint(*WRITES_PER_CUT)
 
         def is_time():
-            return sum(writes.values()) >= wanted and (self.broker.starts > 1 or all(writes.values()))
+            return sum(writes.values()) >= wanted and (
+                self.broker.starts > 1 or all(writes.values())
+            )
 
         def run(workload, client):
             try:
@@ -263,7 +342,10 @@ class Node:
                     failures.append(failure)
 
         # Connect first. A thread that starts late would otherwise connect after the cut.
-        threads = [threading.Thread(target=run, args=(workload, Client(self.broker)), daemon=True) for workload in self.workloads]
+        threads = [
+            threading.Thread(target=run, args=(workload, Client(self.broker)), daemon=True)
+            for workload in self.workloads
+        ]
         for thread in threads:
             thread.start()
         deadline = time.monotonic() + WAIT_S
@@ -276,7 +358,9 @@ class Node:
         if failures:
             raise failures[0]
         expect(is_time(), f"too few writes in {WAIT_S} s: {writes}")
-        in_doubt = any(isinstance(workload, Transactions) and workload.in_doubt for workload in self.workloads)
+        in_doubt = any(
+            isinstance(workload, Transactions) and workload.in_doubt for workload in self.workloads
+        )
         self.counts.update({"cuts under load": 1, "cuts during a commit": int(in_doubt), **writes})
 
     def cut(self):
@@ -286,7 +370,9 @@ class Node:
         expect("panicked" not in log, f"the broker panicked:\n{log[-2000:]}")
         self.counts["torn tails"] += log.count("incomplete batch")
         compacted = self.broker.data_dir / "compacted-0"
-        self.counts["interrupted compactions"] += any(compacted.glob("*.cleaned")) or any(compacted.glob("*.swap"))
+        self.counts["interrupted compactions"] += any(compacted.glob("*.cleaned")) or any(
+            compacted.glob("*.swap")
+        )
 
     def restart(self):
         while self.chance.random() < DURING_RECOVERY:
@@ -295,7 +381,10 @@ class Node:
             self.cut()
             self.counts["cuts during startup"] += 1
         started = time.monotonic()
-        expect(launch(self.broker), f"the broker does not start after a power cut:\n{self.broker.log_text()[-2000:]}")
+        expect(
+            launch(self.broker),
+            f"the broker does not start after a power cut:\n{self.broker.log_text()[-2000:]}",
+        )
         self.start_s = time.monotonic() - started
 
     def verify(self):
@@ -318,7 +407,12 @@ def run_cuts(ctx, settings, cuts, seed, counts):
                 node.broker.kill9()
                 with contextlib.suppress(OSError):
                     shutil.copytree(node.broker.data_dir, node.broker.work_dir / "data")
-                failure.args = (f"seed {seed}, cut {counts['cuts under load']}, {node.broker.work_dir.name}: {failure}",)
+                failure.args = (
+                    (
+                        f"seed {seed}, cut {counts['cuts under load']},"
+                        f" {node.broker.work_dir.name}: {failure}"
+                    ),
+                )
                 raise
             node.broker.kill9()
 
@@ -328,7 +422,10 @@ def test_durable(ctx):
     """Nothing acknowledged is lost in durable mode."""
     seed, counts = new_seed(), Counter()
     run_cuts(ctx, DURABLE, CUTS, seed, counts)
-    print(f"seed {seed}: " + ", ".join(f"{name}: {count}" for name, count in sorted(counts.items())), flush=True)
+    print(
+        f"seed {seed}: " + ", ".join(f"{name}: {count}" for name, count in sorted(counts.items())),
+        flush=True,
+    )
 
 
 def test_not_durable(ctx):
@@ -338,4 +435,7 @@ def test_not_durable(ctx):
     except Lost as lost:
         print(f"{lost}", flush=True)
         return
-    raise CheckFailed(f"{CUTS_PER_DISK} power cuts lost nothing without fsync, so they prove nothing about durable mode")
+    raise CheckFailed(
+        f"{CUTS_PER_DISK} power cuts lost nothing without fsync, so they prove nothing about"
+        " durable mode"
+    )

@@ -1,4 +1,5 @@
-"""Uses a cluster with librdkafka and its default settings: librdkafka_clients.py BOOTSTRAP_SERVERS [CLIENT_PROPERTIES].
+"""Uses a cluster with librdkafka and its default settings: librdkafka_clients.py BOOTSTRAP_SERVERS
+[CLIENT_PROPERTIES].
 
 The optional file has the security settings of a Java client.
 """
@@ -19,13 +20,22 @@ def settings():
     lines = Path(sys.argv[2]).read_text().splitlines() if len(sys.argv) > 2 else []
     java = dict(line.split("=", 1) for line in lines)
     login = dict(re.findall(r'(\w+)="(.*?)"', java.get("sasl.jaas.config", "")))
-    own = {"bootstrap.servers": sys.argv[1], "security.protocol": java.get("security.protocol"), "ssl.ca.location": java.get("ssl.truststore.location"),
-           "sasl.mechanism": java.get("sasl.mechanism"), "sasl.username": login.get("username"), "sasl.password": login.get("password")}
+    own = {
+        "bootstrap.servers": sys.argv[1],
+        "security.protocol": java.get("security.protocol"),
+        "ssl.ca.location": java.get("ssl.truststore.location"),
+        "sasl.mechanism": java.get("sasl.mechanism"),
+        "sasl.username": login.get("username"),
+        "sasl.password": login.get("password"),
+    }
     return {key: value for key, value in own.items() if value}
 
 
 def addresses(client):
-    return sorted(f"{broker.host}:{broker.port}" for broker in client.list_topics(timeout=TIMEOUT_S).brokers.values())
+    return sorted(
+        f"{broker.host}:{broker.port}"
+        for broker in client.list_topics(timeout=TIMEOUT_S).brokers.values()
+    )
 
 
 def main():
@@ -46,8 +56,12 @@ def main():
     consumer = Consumer({**common, "group.id": "librdkafka", "auto.offset.reset": "earliest"})
     consumer.subscribe(TOPICS)
     values = [int(message.value()) for message in consumer.consume(RECORDS, TIMEOUT_S)]
-    assert sorted(values) == list(range(RECORDS)), f"read {len(values)} records, {len(set(values))} of them distinct"
-    stored = sum(consumer.get_watermark_offsets(TopicPartition(topic, 0), TIMEOUT_S)[1] for topic in TOPICS)
+    assert sorted(values) == list(range(RECORDS)), (
+        f"read {len(values)} records, {len(set(values))} of them distinct"
+    )
+    stored = sum(
+        consumer.get_watermark_offsets(TopicPartition(topic, 0), TIMEOUT_S)[1] for topic in TOPICS
+    )
     assert stored == RECORDS, f"the topics have {stored} records"
     consumer.close()
 

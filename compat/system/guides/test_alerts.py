@@ -10,4 +10,10 @@ from compat.lib.paths import ROOT
 @pytest.mark.slow
 def test_alert_rules(ctx):
     """The alert rules pass their tests."""
-    ctx.sh(*toolchains.prometheus("promtool"), "test", "rules", "alerts_test.yml", cwd=ROOT / "docs/operating/prometheus")
+    ctx.sh(
+        *toolchains.prometheus("promtool"),
+        "test",
+        "rules",
+        "alerts_test.yml",
+        cwd=ROOT / "docs/operating/prometheus",
+    )

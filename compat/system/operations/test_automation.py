@@ -11,28 +11,57 @@ from compat.lib import build
 from compat.lib.cluster.base import BROKER
 from compat.lib.cluster.inter_node import DOMAIN, Authority
 from compat.lib.cluster.production import ProductionCluster
-from compat.lib.cluster.requests import BROKER_RESOURCE, TOPIC_RESOURCE, TransactionalProducer, stays, succeeded
+from compat.lib.cluster.requests import (
+    BROKER_RESOURCE,
+    TOPIC_RESOURCE,
+    TransactionalProducer,
+    stays,
+    succeeded,
+)
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.text_batches import numbered
 
 LOGGER_RESOURCE = 8
 SET, DELETE, APPEND, SUBTRACT = range(4)
 LISTENER_NOT_FOUND = 72
-PROVIDERS = {"config.providers": "dir,env", "config.providers.dir.class": "org.apache.kafka.common.config.provider.DirectoryConfigProvider",
-             "config.providers.env.class": "org.apache.kafka.common.config.provider.EnvVarConfigProvider"}
+PROVIDERS = {
+    "config.providers": "dir,env",
+    "config.providers.dir.class": "org.apache.kafka.common.config.provider.DirectoryConfigProvider",
+    "config.providers.env.class": "org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+}
 
 
 def alter(call, kind, name, configs, operation=SET):
     """Returns the result for the resource. `call` is Node.call or Node.call_controller."""
-    changes = [{"Name": key, "ConfigOperation": operation, "Value": None if operation == DELETE else str(value)} for key, value in configs.items()]
-    return call("IncrementalAlterConfigs", Resources=[{"ResourceType": kind, "ResourceName": str(name), "Configs": changes}])["Responses"][0]
+    changes = [
+        {
+            "Name": key,
+            "ConfigOperation": operation,
+            "Value": None if operation == DELETE else str(value),
+        }
+        for key, value in configs.items()
+    ]
+    return call(
+        "IncrementalAlterConfigs",
+        Resources=[{"ResourceType": kind, "ResourceName": str(name), "Configs": changes}],
+    )["Responses"][0]
 
 
 def wait_for_value(call, kind, name, key, value):
     def has_value():
-        result = succeeded(call("DescribeConfigs", Resources=[{"ResourceType": kind, "ResourceName": str(name), "ConfigurationKeys": None}])["Results"][0])
-        expect_eq({config["Name"]: config["Value"] for config in result["Configs"]}.get(key), value, key)
+        result = succeeded(
+            call(
+                "DescribeConfigs",
+                Resources=[
+                    {"ResourceType": kind, "ResourceName": str(name), "ConfigurationKeys": None}
+                ],
+            )["Results"][0]
+        )
+        expect_eq(
+            {config["Name"]: config["Value"] for config in result["Configs"]}.get(key), value, key
+        )
         return True
+
     eventually(has_value, f"{name} describes {key}")
 
 
@@ -42,9 +71,28 @@ def openssl(*arguments):
 
 def issue(authority, subject, names):
     """Replaces the key store of the authority. Returns the paths of the key and of the certificate."""
-    key, certificate = authority.key_store.with_suffix(".key"), authority.key_store.with_suffix(".crt")
-    openssl("req", "-x509", "-key", key, "-subj", subject, "-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:false",
-            "-CA", authority.trust_store, "-CAkey", authority.trust_store.with_suffix(".key"), "-out", certificate)
+    key, certificate = (
+        authority.key_store.with_suffix(".key"),
+        authority.key_store.with_suffix(".crt"),
+    )
+    openssl(
+        "req",
+        "-x509",
+        "-key",
+        key,
+        "-subj",
+        subject,
+        "-addext",
+        f"subjectAltName={names}",
+        "-addext",
+        "basicConstraints=CA:false",
+        "-CA",
+        authority.trust_store,
+        "-CAkey",
+        authority.trust_store.with_suffix(".key"),
+        "-out",
+        certificate,
+    )
     authority.key_store.write_text(key.read_text() + certificate.read_text())
     return key, certificate
 
@@ -74,7 +122,11 @@ def test_invalid_settings(ctx):
     # The controller may refuse or store them.
     for configs in ({"log.retention.ms": 0}, {"max.connections.per.ip": 0}):
         alter(cluster[101].call_controller, BROKER_RESOURCE, 1, configs)
-        stays(lambda: cluster[1].read("t") == (["v"], 0), f"the broker serves the record after {configs}", 2)
+        stays(
+            lambda: cluster[1].read("t") == (["v"], 0),
+            f"the broker serves the record after {configs}",
+            2,
+        )
 
 
 @pytest.mark.slow
@@ -84,9 +136,26 @@ def test_dynamic_provider(ctx):
     key, certificate = issue(cluster.authority, "/CN=node", f"DNS:*.{DOMAIN},DNS:localhost")
     prefix = "listener.name.internal.ssl.keystore"
     encrypted = ctx.work_dir / "encrypted.p12"
-    openssl("pkcs12", "-export", "-inkey", key, "-in", certificate, "-passout", "pass:store-secret", "-name", "kafka", "-out", encrypted)
+    openssl(
+        "pkcs12",
+        "-export",
+        "-inkey",
+        key,
+        "-in",
+        certificate,
+        "-passout",
+        "pass:store-secret",
+        "-name",
+        "kafka",
+        "-out",
+        encrypted,
+    )
     (ctx.work_dir / "password").write_text("store-secret")
-    configs = {f"{prefix}.type": "PKCS12", f"{prefix}.location": encrypted, f"{prefix}.password": f"${{dir:{ctx.work_dir}:password}}"}
+    configs = {
+        f"{prefix}.type": "PKCS12",
+        f"{prefix}.location": encrypted,
+        f"{prefix}.password": f"${{dir:{ctx.work_dir}:password}}",
+    }
     succeeded(alter(cluster[1].call, BROKER_RESOURCE, 1, {**PROVIDERS, **configs}))
     wait_for_value(cluster[1].call, BROKER_RESOURCE, 1, f"{prefix}.type", "PKCS12")
     expect_replication(cluster)
@@ -101,24 +170,57 @@ def test_generated_settings(ctx):
     cluster = ProductionCluster(ctx, 2, start=False)
     key, certificate = issue(cluster.authority, "/O=example, inc/CN=My-Cluster", f"DNS:*.{DOMAIN}")
     names = {"INTERNAL": "REPLICATION-9091", "CONTROLLER": "CONTROLPLANE-9090"}
-    cluster.settings = {key: value for key, value in cluster.settings.items() if not key.startswith(("ssl.", "listener.name.internal", "listener.name.controller"))}
-    cluster.settings |= {**PROVIDERS, "controller.listener.names": names["CONTROLLER"], "inter.broker.listener.name": names["INTERNAL"],
-                         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,APPS:SASL_PLAINTEXT," + ",".join(f"{name}:SSL" for name in names.values()),
-                         "super.users": "User:CN=My-Cluster,O=example\\\\, inc;User:my-cluster;User:ANONYMOUS", "broker.rack": "${env:ZONE}",
-                         "listener.name.replication-9091.ssl.principal.mapping.rules": "RULE:^CN=(.*?),O=.*$/$1/L,DEFAULT"}
-    files = {"keystore.key": key, "keystore.certificate.chain": certificate, "truststore.certificates": cluster.authority.trust_store}
-    stores = {"keystore.type": "PEM", "truststore.type": "PEM", "client.auth": "required", **{name: f"${{dir:{path.parent}:{path.name}}}" for name, path in files.items()}}
-    cluster.settings |= {f"listener.name.{name.lower()}.ssl.{setting}": value for name in names.values() for setting, value in stores.items()}
+    cluster.settings = {
+        key: value
+        for key, value in cluster.settings.items()
+        if not key.startswith(("ssl.", "listener.name.internal", "listener.name.controller"))
+    }
+    cluster.settings |= {
+        **PROVIDERS,
+        "controller.listener.names": names["CONTROLLER"],
+        "inter.broker.listener.name": names["INTERNAL"],
+        "listener.security.protocol.map": (
+            "PLAINTEXT:PLAINTEXT,APPS:SASL_PLAINTEXT,"
+            + ",".join(f"{name}:SSL" for name in names.values())
+        ),
+        "super.users": "User:CN=My-Cluster,O=example\\\\, inc;User:my-cluster;User:ANONYMOUS",
+        "broker.rack": "${env:ZONE}",
+        "listener.name.replication-9091.ssl.principal.mapping.rules": (
+            "RULE:^CN=(.*?),O=.*$/$1/L,DEFAULT"
+        ),
+    }
+    files = {
+        "keystore.key": key,
+        "keystore.certificate.chain": certificate,
+        "truststore.certificates": cluster.authority.trust_store,
+    }
+    stores = {
+        "keystore.type": "PEM",
+        "truststore.type": "PEM",
+        "client.auth": "required",
+        **{name: f"${{dir:{path.parent}:{path.name}}}" for name, path in files.items()},
+    }
+    cluster.settings |= {
+        f"listener.name.{name.lower()}.ssl.{setting}": value
+        for name in names.values()
+        for setting, value in stores.items()
+    }
     for node in cluster.nodes.values():
         node.env["ZONE"] = f"zone-{node.id}"
-        node.overrides["listeners"] = node.properties()["listeners"].replace("INTERNAL", names["INTERNAL"]).replace("CONTROLLER", names["CONTROLLER"])
+        node.overrides["listeners"] = (
+            node.properties()["listeners"]
+            .replace("INTERNAL", names["INTERNAL"])
+            .replace("CONTROLLER", names["CONTROLLER"])
+        )
     cluster.start()
     expect_replication(cluster)
     producer = TransactionalProducer(cluster)
     producer.write("new", "committed")
     producer.end(commit=True)
     cluster.expect_values("new", ["v", "committed"])
-    assert sorted(broker["Rack"] for broker in cluster.any.call("Metadata", Topics=[])["Brokers"]) == ["zone-1", "zone-2"], "racks"
+    assert sorted(
+        broker["Rack"] for broker in cluster.any.call("Metadata", Topics=[])["Brokers"]
+    ) == ["zone-1", "zone-2"], "racks"
 
 
 @pytest.mark.ci
@@ -127,7 +229,9 @@ def test_wildcard_with_ipv6(ctx):
     """Listeners on 0.0.0.0 are reachable if the host names only have IPv6 addresses."""
     cluster = ProductionCluster(ctx, 2, is_advertised=True, start=False)
     for node in cluster.nodes.values():
-        node.overrides["listeners"] = node.properties()["listeners"].replace(node.address, "0.0.0.0")
+        node.overrides["listeners"] = node.properties()["listeners"].replace(
+            node.address, "0.0.0.0"
+        )
         node.address = "::1"
     cluster.start()
     expect_replication(cluster)
@@ -145,13 +249,17 @@ def test_ipv6_literals(ctx):
     expect_replication(cluster)
     cluster[101].stop()
     cluster[101].launch()
-    eventually(lambda: cluster.quorum()["LeaderEpoch"] > 1, "the controller is the leader again", 30)
+    eventually(
+        lambda: cluster.quorum()["LeaderEpoch"] > 1, "the controller is the leader again", 30
+    )
     expect_replication(cluster, "later")
 
 
 @pytest.mark.slow
 def test_replaced_stores(ctx):
-    """Running nodes stay connected after their store files were replaced with those of another authority."""
+    """Running nodes stay connected after their store files were replaced with those of another
+    authority.
+    """
     cluster = ProductionCluster(ctx, 2, is_proxied=True)
     expect_replication(cluster, "t")
     new = Authority(ctx.work_dir, "new")
@@ -172,11 +280,23 @@ def test_renewed_authority(ctx):
     """An expired authority is renewed with its key, and then replaced by one with the same name."""
     cluster = ProductionCluster(ctx, 2, start=False)
     old, expired = cluster.authority, ctx.work_dir / "expired.pem"
-    openssl("x509", "-in", old.trust_store, "-signkey", old.trust_store.with_suffix(".key"), "-days", "-1", "-out", expired)
+    openssl(
+        "x509",
+        "-in",
+        old.trust_store,
+        "-signkey",
+        old.trust_store.with_suffix(".key"),
+        "-days",
+        "-1",
+        "-out",
+        expired,
+    )
     old.key_store.write_text(old.key_store.read_text() + expired.read_text())
     (ctx.work_dir / "next").mkdir()
     new = Authority(ctx.work_dir / "next", old.key_store.stem)
-    old.trust_store.write_text(expired.read_text() + old.trust_store.read_text() + new.trust_store.read_text())
+    old.trust_store.write_text(
+        expired.read_text() + old.trust_store.read_text() + new.trust_store.read_text()
+    )
     cluster.start()
     expect_replication(cluster)
     cluster.roll([cluster[1]], {"ssl.keystore.location": new.key_store})
@@ -188,14 +308,24 @@ def test_renewed_authority(ctx):
 def test_added_listener(ctx):
     """Replicas on brokers that do not have a new listener yet are offline for its clients."""
     cluster = ProductionCluster(ctx, 2, start=False)
-    cluster[2].overrides["listeners"] = ",".join(entry for entry in cluster[2].properties()["listeners"].split(",") if not entry.startswith("APPS"))
+    cluster[2].overrides["listeners"] = ",".join(
+        entry
+        for entry in cluster[2].properties()["listeners"].split(",")
+        if not entry.startswith("APPS")
+    )
     cluster.settings["super.users"] += ";User:alice"
     cluster.start()
     cluster.create("t", [1, 2], [2, 1])
     response = cluster[1].call("Metadata", "alice", Topics=[{"Name": "t"}])
     assert [broker["NodeId"] for broker in response["Brokers"]] == [1], "brokers"
-    partitions = sorted((p["PartitionIndex"], p["ErrorCode"], p["LeaderId"], p["OfflineReplicas"]) for p in response["Topics"][0]["Partitions"])
-    assert partitions == [(0, 0, 1, [2]), (1, LISTENER_NOT_FOUND, -1, [2])], "index, error code, leader and offline replicas"
+    partitions = sorted(
+        (p["PartitionIndex"], p["ErrorCode"], p["LeaderId"], p["OfflineReplicas"])
+        for p in response["Topics"][0]["Partitions"]
+    )
+    assert partitions == [
+        (0, 0, 1, [2]),
+        (1, LISTENER_NOT_FOUND, -1, [2]),
+    ], "index, error code, leader and offline replicas"
 
 
 @pytest.mark.slow
@@ -210,6 +340,7 @@ def test_late_names(ctx):
     def listens(node):
         with socket.socket() as probe:
             return probe.connect_ex((node.address, node.controller_port)) == 0
+
     eventually(lambda: all(map(listens, cluster.brokers)), "the controller listeners are open", 40)
     stays(lambda: all(node.running() for node in cluster.brokers), "the nodes wait", 5)
     publish()
@@ -232,7 +363,9 @@ def test_long_session(ctx):
 @pytest.mark.ci
 @pytest.mark.slow
 def test_uncontrolled_shutdown(ctx):
-    """A broker without controlled shutdown stops cleanly within the grace period while the controller hangs."""
+    """A broker without controlled shutdown stops cleanly within the grace period while the
+    controller hangs.
+    """
     cluster = ProductionCluster(ctx, 1, settings={"controlled.shutdown.enable": "false"})
     cluster.create("t", [1])
     cluster.write("t", "v")
@@ -290,7 +423,10 @@ def test_rebalancer_throttles(ctx):
     values = [value.ljust(50000) for value in numbered(40)]
     cluster.write("t", *values)
     rates = {f"{side}.replication.throttled.rate": 1000 for side in ("leader", "follower")}
-    replicas = {"leader.replication.throttled.replicas": "0:1", "follower.replication.throttled.replicas": "0:2"}
+    replicas = {
+        "leader.replication.throttled.replicas": "0:1",
+        "follower.replication.throttled.replicas": "0:2",
+    }
     succeeded(alter(cluster[1].call, TOPIC_RESOURCE, "t", replicas, APPEND))
     for node in cluster.brokers:
         succeeded(alter(node.call, BROKER_RESOURCE, node.id, rates))

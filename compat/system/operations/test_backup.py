@@ -1,4 +1,6 @@
-"""The procedures of docs/operating/backup.md: restores of backups that were taken node by node, and the loss of all controllers."""
+"""The procedures of docs/operating/backup.md: restores of backups that were taken node by node, and
+the loss of all controllers.
+"""
 
 import shutil
 
@@ -53,17 +55,27 @@ def expect_working(cluster, values):
         cluster.write("t", values[-1])
         cluster.roll([cluster[others[0]]])
         cluster.expect_values("t", values)
-    eventually(lambda: all(cluster[node_id].stored("t") == values for node_id in (1, 2, 3)), "the replicas are equal")
+    eventually(
+        lambda: all(cluster[node_id].stored("t") == values for node_id in (1, 2, 3)),
+        "the replicas are equal",
+    )
     code, output = ottla("scrub", "-b", cluster.any.bootstrap)
     assert code == 0, output
 
 
 def test_without_changes_during_the_backup(ctx):
-    """Brokers whose backup only has more NoOpRecords than that of the controllers start without a command."""
+    """Brokers whose backup only has more NoOpRecords than that of the controllers start without a
+    command.
+    """
     cluster = with_records(ctx, 4, 3)
     back_up(*cluster.voters)
     end = cluster.quorum()["HighWatermark"]
-    eventually(lambda: min(observer["LogEndOffset"] for observer in cluster.quorum()["Observers"]) > end + 2, "the brokers commit more records")
+    eventually(
+        lambda: (
+            min(observer["LogEndOffset"] for observer in cluster.quorum()["Observers"]) > end + 2
+        ),
+        "the brokers commit more records",
+    )
     back_up(*cluster.brokers)
     restore(cluster)
     cluster.launch()
@@ -73,7 +85,9 @@ def test_without_changes_during_the_backup(ctx):
 @pytest.mark.ci
 @pytest.mark.slow
 def test_controllers_last(ctx):
-    """With the recommended order, the cluster has the latest records of any replica, and the latest topics."""
+    """With the recommended order, the cluster has the latest records of any replica, and the latest
+    topics.
+    """
     cluster = with_records(ctx, 4, 3)
     back_up(cluster[1], cluster[2], cluster[4])
     cluster.move("t", [2, 3, 1])
@@ -90,7 +104,9 @@ def test_controllers_last(ctx):
 
 @pytest.mark.slow
 def test_controllers_first(ctx):
-    """Brokers with later metadata stop, name the command, and keep everything that the controllers do not know."""
+    """Brokers with later metadata stop, name the command, and keep everything that the controllers
+    do not know.
+    """
     cluster = with_records(ctx, 4, 3)
     back_up(*cluster.voters)
     cluster.create("new", [1])
@@ -114,10 +130,15 @@ def test_controllers_first(ctx):
     for node in cluster.brokers:
         node.launch()
     expect_working(cluster, values)
-    response = eventually(lambda: succeeded(cluster.any.call("InitProducerId", TransactionalId=None)), "a new producer gets an id")
+    response = eventually(
+        lambda: succeeded(cluster.any.call("InitProducerId", TransactionalId=None)),
+        "a new producer gets an id",
+    )
     assert response["ProducerId"] > producer_id + 1000, "new producer id"
     for name in (METADATA_LOG, "new-0"):
-        assert any(path.stat().st_size for path in cluster[1].data_dir.glob(f"{name}.*-stray/*.log")), f"copy of {name}"
+        assert any(
+            path.stat().st_size for path in cluster[1].data_dir.glob(f"{name}.*-stray/*.log")
+        ), f"copy of {name}"
 
 
 @pytest.mark.parametrize("is_dynamic", [False, pytest.param(True, marks=pytest.mark.slow)])
@@ -135,17 +156,25 @@ def test_combined_nodes(ctx, is_dynamic):
     prepare(*cluster.brokers)
     for node in (cluster[1], cluster[2]):
         node.launch()
-    stays(lambda: not any("is ready" in cluster[node_id].log_text() for node_id in (1, 2)), "the majority elects no leader", 6)
+    stays(
+        lambda: not any("is ready" in cluster[node_id].log_text() for node_id in (1, 2)),
+        "the majority elects no leader",
+        6,
+    )
     cluster[3].start()
     cluster.expect_values("new", ["v"])
     expect_working(cluster, ["a", "b"])
-    assert not any((node.data_dir / METADATA_LOG / "restored").exists() for node in cluster.brokers), "marker of the restore"
+    assert not any(
+        (node.data_dir / METADATA_LOG / "restored").exists() for node in cluster.brokers
+    ), "marker of the restore"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_dynamic", [False, True])
 def test_metadata_from_a_broker(ctx, is_dynamic):
-    """Controllers with an old backup or with new disks continue with the metadata log of a broker, and nothing is lost."""
+    """Controllers with an old backup or with new disks continue with the metadata log of a broker,
+    and nothing is lost.
+    """
     cluster = with_records(ctx, 4, 3, is_dynamic=is_dynamic)
     back_up(*cluster.voters)
     cluster.create("new", [4])
@@ -161,7 +190,11 @@ def test_metadata_from_a_broker(ctx, is_dynamic):
         else:
             node.wipe().format()
         shutil.rmtree(node.data_dir / METADATA_LOG, ignore_errors=True)
-        shutil.copytree(cluster[1].data_dir / METADATA_LOG, node.data_dir / METADATA_LOG, ignore=shutil.ignore_patterns("quorum-state*"))
+        shutil.copytree(
+            cluster[1].data_dir / METADATA_LOG,
+            node.data_dir / METADATA_LOG,
+            ignore=shutil.ignore_patterns("quorum-state*"),
+        )
     prepare(*cluster.nodes.values())
     cluster.launch()
     cluster.expect_values("new", ["v"])

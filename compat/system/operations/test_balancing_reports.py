@@ -53,7 +53,9 @@ def fail_second_dir(cluster, broker, topic, count):
 
 
 def write(cluster, topic, partition=0):
-    return cluster.leader(topic, partition).produce(topic, text_batches.encode(["v"]), partition, timeout_s=3)["ErrorCode"]
+    return cluster.leader(topic, partition).produce(
+        topic, text_batches.encode(["v"]), partition, timeout_s=3
+    )["ErrorCode"]
 
 
 def test_decommission_in_maintenance(ctx):
@@ -63,13 +65,19 @@ def test_decommission_in_maintenance(ctx):
     run(cluster, "broker", "maintenance", "begin", 4, "--wait")
     cluster[4].stop()
     command = Command(cluster, "broker", "decommission", 4, "--yes")
-    eventually(lambda: "after `ottla broker maintenance end 4`" in command.path.read_text(), "the command names its obstacle", 60)
+    eventually(
+        lambda: "after `ottla broker maintenance end 4`" in command.path.read_text(),
+        "the command names its obstacle",
+        60,
+    )
     run(cluster, "broker", "maintenance", "end", 4)
     expect_in("is unregistered", command.output())
 
 
 def test_roll_with_failed_dir(ctx):
-    """strimzi#12725: a restart would bring back a log directory, whose partitions keep the other brokers from restarting."""
+    """strimzi#12725: a restart would bring back a log directory, whose partitions keep the other
+    brokers from restarting.
+    """
     cluster = start(ctx, 3, settings=CHECKPOINTS, log_dirs=2)
     create(cluster, "t", *[[1, 2, 3]] * 4, kilobytes=1, min_insync_replicas=2)
     mend(fail_second_dir(cluster, 3, "t", 4))
@@ -78,13 +86,21 @@ def test_roll_with_failed_dir(ctx):
 
 @pytest.mark.parametrize("leader", ["ottla", "kafka"])
 def test_offline_replica_in_isr(ctx, leader):
-    """strimzi#12725: the idle replicas of a failed log directory stay out of the ISR, and do not count when another broker is stopped."""
-    cluster = start(ctx, 3, kafka=[1] if leader == "kafka" else [], settings=CHECKPOINTS, log_dirs=2)
+    """strimzi#12725: the idle replicas of a failed log directory stay out of the ISR, and do not
+    count when another broker is stopped.
+    """
+    cluster = start(
+        ctx, 3, kafka=[1] if leader == "kafka" else [], settings=CHECKPOINTS, log_dirs=2
+    )
     create(cluster, "t", *[[1, 2]] * 8, kilobytes=1)
     log_dir = cluster[2].log_dirs[1]
     lost = [partition for partition in range(8) if (log_dir / f"t-{partition}").is_dir()]
     fail_second_dir(cluster, 2, "t", 8)
-    stays(lambda: all(cluster.state("t", partition).isr == [1] for partition in lost), "the offline replicas are not in sync", 8)
+    stays(
+        lambda: all(cluster.state("t", partition).isr == [1] for partition in lost),
+        "the offline replicas are not in sync",
+        8,
+    )
     expect_in("fewer in-sync replicas", run(cluster, "broker", "maintenance", "begin", 1, rc=1).err)
     # The replicas return on a new disk (decision 33).
     cluster[2].stop()
@@ -100,17 +116,26 @@ def test_factor_below_min_isr(ctx):
     create(cluster, "t", [1], [2], kilobytes=1)
     roll(cluster, *NODES, rc=1)
     roll(cluster, *NODES, "--allow-unavailable")
-    expect_in("reject writes with acks=all while they are copied", run(cluster, "topic", "alter", "t", "-r", 3, "--yes").out)
+    expect_in(
+        "reject writes with acks=all while they are copied",
+        run(cluster, "topic", "alter", "t", "-r", 3, "--yes").out,
+    )
     roll(cluster, *NODES)
 
 
 def test_lower_factor_in_maintenance(ctx):
-    """strimzi/proposals#103: a reassignment would remove a replica on which the check for a restart has relied."""
+    """strimzi/proposals#103: a reassignment would remove a replica on which the check for a restart
+    has relied.
+    """
     cluster = start(ctx, 3, racks="aab")
     create(cluster, "t", [1, 2, 3], [2, 3, 1], [3, 1, 2], kilobytes=1, min_insync_replicas=2)
     run(cluster, "broker", "maintenance", "begin", 3, "--wait")
     command = Command(cluster, "topic", "alter", "t", "-r", 2, "--yes")
-    eventually(lambda: "are on brokers that are in maintenance" in command.path.read_text(), "the command names its obstacle", 30)
+    eventually(
+        lambda: "are on brokers that are in maintenance" in command.path.read_text(),
+        "the command names its obstacle",
+        30,
+    )
     stays(lambda: replicas(cluster) == {1: 3, 2: 3, 3: 3}, "no replica is removed", 5)
     run(cluster, "broker", "maintenance", "end", 3)
     command.output()
@@ -124,21 +149,32 @@ def test_disk_fails_during_move(ctx, failing):
     create(cluster, "t", *[[1, 2]] * 6, kilobytes=3000)
     broker, rate = cluster[2], "replica.alter.log.dirs.io.max.bytes.per.second"
     configure(cluster, "broker/2", rate, 100)
-    command = Command(cluster, "broker", "decommission", 2, "--log-dir", broker.log_dirs[1], "--yes")
+    command = Command(
+        cluster, "broker", "decommission", 2, "--log-dir", broker.log_dirs[1], "--yes"
+    )
     eventually(lambda: list(broker.log_dirs[2].glob("t-*-future")), "a future replica exists", 30)
     fail(broker.log_dirs[failing])
     for partition in range(6):
         fill(cluster, "t", partition, 1)
-    eventually(lambda: any(cluster.state("t", partition).offline for partition in range(6)), "the directory is offline")
+    eventually(
+        lambda: any(cluster.state("t", partition).offline for partition in range(6)),
+        "the directory is offline",
+    )
     configure(cluster, "broker/2", rate, None)
     command.output()
     run(cluster, "balance", "stop", "--yes")
     expect_records(cluster, "t", 6 * 3001)
 
 
-@pytest.mark.parametrize(("brokers", "controllers"), [(1, 1), (1, 0), (3, 0)], ids=["broker", "only-voter", "dynamic-voter"])
+@pytest.mark.parametrize(
+    ("brokers", "controllers"),
+    [(1, 1), (1, 0), (3, 0)],
+    ids=["broker", "only-voter", "dynamic-voter"],
+)
 def test_remove_dir_with_metadata(ctx, brokers, controllers):
-    """strimzi#13153: the removed log directory has the metadata log. The operator follows the printed steps."""
+    """strimzi#13153: the removed log directory has the metadata log. The operator follows the
+    printed steps.
+    """
     cluster = start(ctx, brokers, controllers, log_dirs=2, is_dynamic=brokers > 1)
     create(cluster, "t", *[[1]] * 4, kilobytes=10)
     node, before = cluster[1], configs(cluster)
@@ -225,7 +261,9 @@ def test_one_broker_in_a_rack(ctx):
 
 
 def test_bad_disk_repair(ctx):
-    """cruise-control#1822: a disk fails while all brokers have all partitions. Then a broker is added."""
+    """cruise-control#1822: a disk fails while all brokers have all partitions. Then a broker is
+    added.
+    """
     cluster = start(ctx, 3, settings=CHECKPOINTS, log_dirs=3)
     create(cluster, "t", *[[1, 2, 3]] * 6, kilobytes=1, min_insync_replicas=2)
     log_dir = fail_second_dir(cluster, 3, "t", 6)

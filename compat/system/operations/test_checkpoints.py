@@ -15,6 +15,7 @@ def replace(name, old, new):
         text = (directory / name).read_text()
         assert old in text, text
         (directory / name).write_text(text.replace(old, new, 1))
+
     return damage
 
 
@@ -38,18 +39,32 @@ DAMAGES = [
 @pytest.mark.parametrize("stop", ["stop", "kill9"])
 @pytest.mark.parametrize("victim", ["leader", "follower"])
 def test_damaged_file(ctx, victim, stop):
-    """After each damage, the broker starts, and both replicas get the same batches with all acknowledged records."""
-    intervals = {f"log.flush.{name}.checkpoint.interval.ms": 100 for name in ("offset", "start.offset")}
+    """After each damage, the broker starts, and both replicas get the same batches with all
+    acknowledged records.
+    """
+    intervals = {
+        f"log.flush.{name}.checkpoint.interval.ms": 100 for name in ("offset", "start.offset")
+    }
     cluster, values = ProductionCluster(ctx, 3, settings=intervals), numbered(6)
     cluster.create("t", [2, 1])
     cluster.write("t", *values[:3])
     cluster.move("t", [1, 2])
     cluster.write("t", *values[3:])
-    cluster[1].call("DeleteRecords", Topics=[{"Name": "t", "Partitions": [{"PartitionIndex": 0, "Offset": 1}]}], TimeoutMs=20000)
+    cluster[1].call(
+        "DeleteRecords",
+        Topics=[{"Name": "t", "Partitions": [{"PartitionIndex": 0, "Offset": 1}]}],
+        TimeoutMs=20000,
+    )
     directory = cluster[1].replica_dir("t")
     for index, damage in enumerate(DAMAGES):
         cluster.move("t", [1, 2])
-        eventually(lambda: "t 0 1" in (directory / "../log-start-offset-checkpoint").read_text() or damage is not DAMAGES[0], "the checkpoint")  # noqa: B023
+        eventually(
+            lambda: (
+                "t 0 1" in (directory / "../log-start-offset-checkpoint").read_text()
+                or damage is not DAMAGES[0]
+            ),
+            "the checkpoint",
+        )  # noqa: B023
         if victim == "leader":
             cluster[2].stop()
         values.append(f"w{index}")
@@ -62,6 +77,18 @@ def test_damaged_file(ctx, victim, stop):
         if victim == "leader":
             cluster[2].start()
         cluster.wait_for("t", isr=[1, 2])
-        eventually(lambda: expect_eq(*(b"".join(segment.read_bytes() for segment in cluster[n].segments("t")) for n in (1, 2)), "batches") or True, "the replicas are equal")
+        eventually(
+            lambda: (
+                expect_eq(
+                    *(
+                        b"".join(segment.read_bytes() for segment in cluster[n].segments("t"))
+                        for n in (1, 2)
+                    ),
+                    "batches",
+                )
+                or True
+            ),
+            "the replicas are equal",
+        )
         cluster.move("t", [1, 2])
         cluster.expect_values("t", values[1:], offset=1)

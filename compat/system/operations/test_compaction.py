@@ -10,37 +10,67 @@ from compat.lib.cluster.requests import TransactionalProducer
 from compat.lib.harness import eventually, expect_eq
 
 pytestmark = pytest.mark.ottla
-COMPACTED = {"cleanup_policy": "compact", "delete_retention_ms": 500, "segment_ms": 200, "min_cleanable_dirty_ratio": 0}
+COMPACTED = {
+    "cleanup_policy": "compact",
+    "delete_retention_ms": 500,
+    "segment_ms": 200,
+    "min_cleanable_dirty_ratio": 0,
+}
 
 
 def compact(cluster, is_done, what):
     """Makes the leader compact the topic `t` until `is_done` accepts the batches in its files."""
+
     def compacted():
         cluster.write("t", ("filler", "f"))
         time.sleep(0.3)
         try:
-            return is_done([batch for segment in cluster.leader("t").segments("t") for batch in text_batches.decode(segment.read_bytes())])
+            return is_done(
+                [
+                    batch
+                    for segment in cluster.leader("t").segments("t")
+                    for batch in text_batches.decode(segment.read_bytes())
+                ]
+            )
         except FileNotFoundError:
             return False
+
     eventually(compacted, what, 30)
 
 
 def expect_values(cluster, node_id, values):
-    """Waits until the broker is in sync, makes it the leader, and reads the committed records up to the end of the log."""
+    """Waits until the broker is in sync, makes it the leader, and reads the committed records up to
+    the end of the log.
+    """
     cluster.move("t", sorted(cluster.state("t").replicas, key=lambda replica: replica != node_id))
     cluster.write("t", ("end", "end"))
-    eventually(lambda: expect_eq([value for value in cluster[node_id].read("t")[0] if value not in ("f", None)], [*values, "end"], "values") or True,
-               "the new leader has the expected records", 15)
+    eventually(
+        lambda: (
+            expect_eq(
+                [value for value in cluster[node_id].read("t")[0] if value not in ("f", None)],
+                [*values, "end"],
+                "values",
+            )
+            or True
+        ),
+        "the new leader has the expected records",
+        15,
+    )
 
 
 @pytest.mark.parametrize("leader", [pytest.param("ottla", marks=pytest.mark.ci), "kafka"])
 def test_absent_follower(ctx, leader):
-    """A follower that has missed a tombstone, an abort marker and a commit marker agrees with the leader, also after a leader change."""
+    """A follower that has missed a tombstone, an abort marker and a commit marker agrees with the
+    leader, also after a leader change.
+    """
     cluster = ProductionCluster(ctx, 4, start=False)
     cluster[2].hand_over(leader)
     cluster.start()
     cluster.create("t", [1, 2, 3], **COMPACTED)
-    aborted, committed = TransactionalProducer(cluster, "aborted"), TransactionalProducer(cluster, "committed")
+    aborted, committed = (
+        TransactionalProducer(cluster, "aborted"),
+        TransactionalProducer(cluster, "committed"),
+    )
     cluster.write("t", [("a", "deleted"), ("k", "kept")])
     aborted.write("t", ("b", "aborted"))
     committed.write("t", ("c", "replaced"))
@@ -55,7 +85,11 @@ def test_absent_follower(ctx, leader):
     cluster.reassign("t", [2, 1, 3])
     cluster.elect("t")
     cluster.wait_for("t", leader=2)
-    compact(cluster, lambda batches: not any(2 <= batch.first <= 6 for batch in batches), "the leader removes the markers and the tombstone")
+    compact(
+        cluster,
+        lambda batches: not any(2 <= batch.first <= 6 for batch in batches),
+        "the leader removes the markers and the tombstone",
+    )
     cluster[3].start()
     expect_values(cluster, 3, ["kept", "committed", "latest"])
 
@@ -76,4 +110,8 @@ def test_slow_new_replica(ctx):
     cluster.alter(3, follower_replication_throttled_rate=None)
     cluster.wait_for("t", isr=[1, 2, 3])
     cluster.move("t", [3, 1, 2])
-    compact(cluster, lambda batches: not any(batch.first in (0, 11) for batch in batches), "the new replica removes the record and its tombstone")
+    compact(
+        cluster,
+        lambda batches: not any(batch.first in (0, 11) for batch in batches),
+        "the new replica removes the record and its tombstone",
+    )

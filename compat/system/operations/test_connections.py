@@ -16,7 +16,9 @@ from compat.lib.ports import free_ports
 
 def test_proxy_restart(ctx):
     """The restart of a proxy causes no unclean election."""
-    cluster = ProductionCluster(ctx, 2, is_proxied=True, settings={"broker.session.timeout.ms": 20000})
+    cluster = ProductionCluster(
+        ctx, 2, is_proxied=True, settings={"broker.session.timeout.ms": 20000}
+    )
     cluster.create("t", [1, 2], unclean_leader_election_enable="true")
     cluster.write("t", "old")
     (replication,) = cluster.links(2, 1)
@@ -38,7 +40,9 @@ def test_proxy_restart(ctx):
 @pytest.mark.slow
 def test_stale_dns(ctx):
     """A broker stays active after stale DNS has led it to a standby controller."""
-    cluster = ProductionCluster(ctx, 2, 2, is_proxied=True, settings={"broker.session.timeout.ms": 9000})
+    cluster = ProductionCluster(
+        ctx, 2, 2, is_proxied=True, settings={"broker.session.timeout.ms": 9000}
+    )
     cluster.create("t", [2])
     epoch, active = cluster.state("t").epoch, cluster.active_controller()
     (standby,) = (voter for voter in cluster.voters if voter is not active)
@@ -47,8 +51,13 @@ def test_stale_dns(ctx):
     link.reset()
     time.sleep(2)
     link.target = target
-    # Broker 1 reports the state, because a broker of Apache Kafka keeps fetching the metadata log from the standby.
-    stays(lambda: cluster.state("t", via=cluster[1]).epoch == epoch, "broker 2 leads in the same epoch", 12)
+    # Broker 1 reports the state, because a broker of Apache Kafka keeps fetching the metadata log
+    # from the standby.
+    stays(
+        lambda: cluster.state("t", via=cluster[1]).epoch == epoch,
+        "broker 2 leads in the same epoch",
+        12,
+    )
     cluster.write("t", "v")
 
 
@@ -58,8 +67,12 @@ def test_listener_without_host(ctx):
     cluster = ProductionCluster(ctx, 3, 0, is_advertised=True, start=False)
     for node in cluster.brokers:
         settings = node.properties()
-        node.overrides["listeners"] = settings["listeners"].replace(f"CONTROLLER://{node.address}", "CONTROLLER://")
-        node.overrides["advertised.listeners"] = settings["advertised.listeners"].removesuffix(f",CONTROLLER://{node.controller}")
+        node.overrides["listeners"] = settings["listeners"].replace(
+            f"CONTROLLER://{node.address}", "CONTROLLER://"
+        )
+        node.overrides["advertised.listeners"] = settings["advertised.listeners"].removesuffix(
+            f",CONTROLLER://{node.controller}"
+        )
     cluster.start()
     cluster.create("t", [1, 2])
     cluster.write("t", "v")
@@ -74,13 +87,19 @@ def test_simultaneous_start(ctx):
 
 
 def rotate_certificates(ctx):
-    """Returns a cluster whose brokers have moved to a new certificate authority with dynamic settings."""
+    """Returns a cluster whose brokers have moved to a new certificate authority with dynamic
+    settings.
+    """
     cluster = ProductionCluster(ctx, 2, is_proxied=True)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", "before")
     new, both = Authority(ctx.work_dir, "new"), ctx.work_dir / "both.pem"
     both.write_text(cluster.authority.trust_store.read_text() + new.trust_store.read_text())
-    for store, path in (("truststore", both), ("keystore", new.key_store), ("truststore", new.trust_store)):
+    for store, path in (
+        ("truststore", both),
+        ("keystore", new.key_store),
+        ("truststore", new.trust_store),
+    ):
         for broker in cluster.brokers:
             cluster.alter(broker.id, **{f"listener.name.internal.ssl.{store}.location": path})
     cluster.links(2, 1)[0].reset()
@@ -106,7 +125,10 @@ def test_certificate_rotation_and_restart(ctx):
 @pytest.mark.slow
 def test_large_fetch(ctx):
     """A follower catches up with Fetch responses above 100 MiB."""
-    limits = dict.fromkeys(("fetch.max.bytes", "replica.fetch.max.bytes", "replica.fetch.response.max.bytes"), 200 << 20)
+    limits = dict.fromkeys(
+        ("fetch.max.bytes", "replica.fetch.max.bytes", "replica.fetch.response.max.bytes"),
+        200 << 20,
+    )
     cluster = ProductionCluster(ctx, 2, settings=limits, start=False)
     cluster[2].heap = "-Xmx700m"
     cluster.start()
@@ -126,7 +148,9 @@ def test_several_addresses(ctx):
     (port,) = free_ports(1)
     sockets = unresponsive(("127.0.0.2", port))
     link = Link(("127.0.0.3", port), (cluster[101].address, cluster[101].controller_port))
-    cluster.more_hosts = [f"{address} controllers.{DOMAIN}" for address in ("127.0.0.2", "127.0.0.3")]
+    cluster.more_hosts = [
+        f"{address} controllers.{DOMAIN}" for address in ("127.0.0.2", "127.0.0.3")
+    ]
     broker = cluster.add(BROKER, 2)
     broker.overrides["controller.quorum.bootstrap.servers"] = f"controllers.{DOMAIN}:{port}"
     broker.format().start()
@@ -149,13 +173,23 @@ def test_silent_coordinator(ctx):
     producer.add("t")
     batch = producer.batch("t", "after")
     # The producer closes its connection before the request of the leader times out.
-    eventually(lambda: succeeded(leader.produce("t", batch, TransactionalId=producer.id, wait_s=3)), "the batch is written", 20)
+    eventually(
+        lambda: succeeded(leader.produce("t", batch, TransactionalId=producer.id, wait_s=3)),
+        "the batch is written",
+        20,
+    )
 
 
 @pytest.mark.slow
 def test_firewall_restart(ctx):
     """The cluster recovers after a firewall has forgotten all connections."""
-    cluster = ProductionCluster(ctx, 3, 3, is_proxied=True, settings={"request.timeout.ms": 8000, "replica.socket.timeout.ms": 8000})
+    cluster = ProductionCluster(
+        ctx,
+        3,
+        3,
+        is_proxied=True,
+        settings={"request.timeout.ms": 8000, "replica.socket.timeout.ms": 8000},
+    )
     cluster.create("t", [1, 2], [2, 3], min_insync_replicas=2)
     producer = TransactionalProducer(cluster)
     producer.write("t", "before")
@@ -233,7 +267,14 @@ def test_isolated_leader(ctx):
     cut = cluster.links(source=1) + cluster.links(target=1)
     for link in cut:
         link.drop()
-    expect_eq(cluster[1].produce("t", text_batches.encode(["lost"]), timeout_s=SESSION_TIMEOUT_S + 4)["ErrorCode"] != 0, True, "the write failed")
+    expect_eq(
+        cluster[1].produce("t", text_batches.encode(["lost"]), timeout_s=SESSION_TIMEOUT_S + 4)[
+            "ErrorCode"
+        ]
+        != 0,
+        True,
+        "the write failed",
+    )
     cluster.wait_for("t", via=cluster[2], leader=2)
     succeeded(cluster[2].produce("t", text_batches.encode(["after"])))
     for link in cut:
@@ -245,7 +286,9 @@ def test_isolated_leader(ctx):
 @pytest.mark.slow
 def test_idle_connections(ctx):
     """Idle connections and expiring SASL sessions do not disturb the cluster."""
-    cluster = ProductionCluster(ctx, 3, settings={"connections.max.idle.ms": 3000, "connections.max.reauth.ms": 2500})
+    cluster = ProductionCluster(
+        ctx, 3, settings={"connections.max.idle.ms": 3000, "connections.max.reauth.ms": 2500}
+    )
     cluster.create("t", [1, 2], min_insync_replicas=2)
     producer, before = TransactionalProducer(cluster), cluster.state("t")
     for value in text_batches.numbered(3):

@@ -9,7 +9,9 @@ from compat.lib.text_batches import numbered
 
 
 def damage(cluster, node_id, offset):
-    """Damages a batch of the topic `t`, which the broker does not notice when it starts, and makes the broker its leader."""
+    """Damages a batch of the topic `t`, which the broker does not notice when it starts, and makes
+    the broker its leader.
+    """
     replicas = cluster.state("t").replicas
     cluster[node_id].stop()
     cluster[node_id].flip_bit("t", offset)
@@ -26,8 +28,14 @@ def test_reassignment(ctx):
     damage(cluster, 1, offset=2)
     cluster.reassign("t", [3, 1])
     eventually(lambda: cluster[3].replica_dir("t"), "the new replica exists")
-    stays(lambda: 3 not in cluster.state("t").isr or "v2" in cluster[3].stored("t"), "the new replica is only in sync if it has all records", 5)
-    assert any("v2" in broker.stored("t") for broker in cluster.brokers), "no replica has the acknowledged record"
+    stays(
+        lambda: 3 not in cluster.state("t").isr or "v2" in cluster[3].stored("t"),
+        "the new replica is only in sync if it has all records",
+        5,
+    )
+    assert any("v2" in broker.stored("t") for broker in cluster.brokers), (
+        "no replica has the acknowledged record"
+    )
 
 
 @pytest.mark.slow
@@ -43,7 +51,11 @@ def test_abort_marker(ctx):
     damage(cluster, 1, offset=1)
     cluster.reassign("t", [3, 1])
     eventually(lambda: cluster[3].replica_dir("t"), "the new replica exists")
-    stays(lambda: "aborted" not in cluster[3].read("t")[0], "the new replica hides the aborted record", 5)
+    stays(
+        lambda: "aborted" not in cluster[3].read("t")[0],
+        "the new replica hides the aborted record",
+        5,
+    )
 
 
 def test_eligible_replica(ctx):
@@ -59,4 +71,8 @@ def test_eligible_replica(ctx):
     cluster[1].kill9()
     cluster[1].start()
     cluster.wait_for("t", isr=[1, 2])
-    assert [value for value in numbered(20) if all(value not in broker.stored("t") for broker in cluster.brokers)] == [], "lost records"
+    assert [
+        value
+        for value in numbered(20)
+        if all(value not in broker.stored("t") for broker in cluster.brokers)
+    ] == [], "lost records"

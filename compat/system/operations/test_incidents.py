@@ -1,4 +1,6 @@
-"""Incidents that operators of other systems have reported: power failures, full disks and misleading monitoring."""
+"""Incidents that operators of other systems have reported: power failures, full disks and
+misleading monitoring.
+"""
 
 import shutil
 import urllib.request
@@ -22,11 +24,15 @@ def lose_batch(node, topic, index):
     (segment,) = node.segments(topic)
     data = segment.read_bytes()
     batch = list(text_batches.decode(data))[index]
-    segment.write_bytes(data[: batch.position] + bytes(batch.size) + data[batch.position + batch.size :])
+    segment.write_bytes(
+        data[: batch.position] + bytes(batch.size) + data[batch.position + batch.size :]
+    )
 
 
 def with_two_eligible_replicas(cluster):
-    """Stops both brokers cleanly. Broker 1 stays in the ELR of `t`, and broker 2 is its last leader."""
+    """Stops both brokers cleanly. Broker 1 stays in the ELR of `t`, and broker 2 is its last
+    leader.
+    """
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", *numbered(5))
     cluster[1].stop()
@@ -54,7 +60,9 @@ def test_deleted_replica(ctx):
 @pytest.mark.ottla
 @pytest.mark.slow
 def test_intact_partition_waits(ctx):
-    """A broker with a missing log also leaves the ELR of an intact partition, which waits for its other replica."""
+    """A broker with a missing log also leaves the ELR of an intact partition, which waits for its
+    other replica.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("intact", [1, 2], min_insync_replicas=2)
     cluster.write("intact", "v")
@@ -73,7 +81,10 @@ def test_removed_disk(ctx):
     """An eligible replica whose disk was removed from log.dirs is not elected."""
     cluster = ProductionCluster(ctx, 2, log_dirs=2)
     removed = cluster[1].log_dirs[1]
-    cluster[1].call("AlterReplicaLogDirs", Dirs=[{"Path": str(removed), "Topics": [{"Name": "t", "Partitions": [0]}]}])
+    cluster[1].call(
+        "AlterReplicaLogDirs",
+        Dirs=[{"Path": str(removed), "Topics": [{"Name": "t", "Partitions": [0]}]}],
+    )
     with_two_eligible_replicas(cluster)
     assert cluster[1].replica_dir("t").parent == removed, "log directory of the replica"
     cluster[1].log_dirs.remove(removed)
@@ -107,7 +118,9 @@ def cut_power_with_holes(cluster, index):
 @pytest.mark.ottla
 @pytest.mark.ci
 def test_holes_in_all_replicas(ctx):
-    """A partition continues by itself after a power failure has damaged the same unsynced batch on all its replicas."""
+    """A partition continues by itself after a power failure has damaged the same unsynced batch on
+    all its replicas.
+    """
     cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", *numbered(20))
@@ -119,7 +132,9 @@ def test_holes_in_all_replicas(ctx):
 
 @pytest.mark.ottla
 def test_holes_in_all_replicas_with_transactions(ctx):
-    """The hole has replaced an abort marker. The partition continues, and the next marker does not commit the aborted record."""
+    """The hole has replaced an abort marker. The partition continues, and the next marker does not
+    commit the aborted record.
+    """
     cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     producer = TransactionalProducer(cluster)
@@ -155,7 +170,12 @@ def test_full_disks(ctx):
 
         def delete():
             topics = [{"Name": "t", "Partitions": [{"PartitionIndex": 0, "Offset": 30}]}]
-            return succeeded(cluster.leader("t").call("DeleteRecords", Topics=topics, TimeoutMs=5000)["Topics"][0]["Partitions"][0])
+            return succeeded(
+                cluster.leader("t").call("DeleteRecords", Topics=topics, TimeoutMs=5000)["Topics"][
+                    0
+                ]["Partitions"][0]
+            )
+
         eventually(delete, "the records are deleted")
         cluster.wait_for("t", isr=[1, 2])
         cluster.write("t", "after")
@@ -178,7 +198,11 @@ def test_negative_offset(ctx):
     def metrics():
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as response:
             return response.read().decode()
-    eventually(lambda: 'kafka_consumergroup_lag_sum{consumergroup="reader",topic="t"} 3' in metrics(), "the metrics have the lag")
+
+    eventually(
+        lambda: 'kafka_consumergroup_lag_sum{consumergroup="reader",topic="t"} 3' in metrics(),
+        "the metrics have the lag",
+    )
     assert 'kafka_consumergroup_lag_sum{consumergroup="reset"' not in metrics()
 
 

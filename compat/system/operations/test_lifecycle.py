@@ -11,7 +11,13 @@ from compat.lib import build
 from compat.lib.cluster.base import BROKER
 from compat.lib.cluster.inter_node import DOMAIN, PASSWORD, PLAIN, USER
 from compat.lib.cluster.production import ProductionCluster
-from compat.lib.cluster.requests import BROKER_RESOURCE, TOPIC_RESOURCE, TransactionalProducer, stays, succeeded
+from compat.lib.cluster.requests import (
+    BROKER_RESOURCE,
+    TOPIC_RESOURCE,
+    TransactionalProducer,
+    stays,
+    succeeded,
+)
 from compat.lib.harness import CheckFailed, eventually, expect
 from compat.lib.text_batches import numbered
 
@@ -29,7 +35,11 @@ def two_brokers(ctx, settings=None, start=True, **options):
 
 def set_config(call, name, key, value, kind=BROKER_RESOURCE):
     """Returns the result for the resource. `call` is Node.call or Node.call_controller."""
-    resource = {"ResourceType": kind, "ResourceName": str(name), "Configs": [{"Name": key, "ConfigOperation": 0, "Value": str(value)}]}
+    resource = {
+        "ResourceType": kind,
+        "ResourceName": str(name),
+        "Configs": [{"Name": key, "ConfigOperation": 0, "Value": str(value)}],
+    }
     return call("IncrementalAlterConfigs", Resources=[resource])["Responses"][0]
 
 
@@ -48,7 +58,9 @@ def metadata_bytes(node):
 
 
 def with_default_signals(ctx):
-    """Returns a cluster of one node that inherits no ignored signal, even if the suite runs with nohup or in the background."""
+    """Returns a cluster of one node that inherits no ignored signal, even if the suite runs with
+    nohup or in the background.
+    """
     cluster = ProductionCluster(ctx, 1, 0, start=False)
     command = cluster[1]._command
     cluster[1]._command = lambda: ["env", "--default-signal", *command()]
@@ -124,14 +136,39 @@ def test_least_privilege(ctx):
     """Brokers that are no super users replicate transactions with ClusterAction and Create."""
     cluster = ProductionCluster(ctx, 2, start=False)
     login = "listener.name.controller.plain.sasl.jaas.config"
-    cluster[101].overrides[login] = f'{PLAIN} username="{USER}" password="{PASSWORD}" user_{USER}="{PASSWORD}" user_broker="broker";'
+    cluster[101].overrides[login] = (
+        f'{PLAIN} username="{USER}" password="{PASSWORD}" user_{USER}="{PASSWORD}"'
+        ' user_broker="broker";'
+    )
     for node in cluster.brokers:
-        node.overrides |= {login: f'{PLAIN} username="broker" password="broker";', "super.users": "User:ANONYMOUS"}
+        node.overrides |= {
+            login: f'{PLAIN} username="broker" password="broker";',
+            "super.users": "User:ANONYMOUS",
+        }
     cluster[101].format().start()
     # Brokers create the internal topics with their own permissions.
-    acls = [{"ResourceType": CLUSTER_RESOURCE, "ResourceName": "kafka-cluster", "ResourcePatternType": LITERAL, "Principal": f"User:{user}", "Host": "*",
-             "Operation": operation, "PermissionType": ALLOW} for user, operation in (("broker", CREATE), (USER, CLUSTER_ACTION), ("broker", CLUSTER_ACTION))]
-    eventually(lambda: all(map(succeeded, cluster[101].call_controller("CreateAcls", Creations=acls)["Results"])), "the ACLs are created")
+    acls = [
+        {
+            "ResourceType": CLUSTER_RESOURCE,
+            "ResourceName": "kafka-cluster",
+            "ResourcePatternType": LITERAL,
+            "Principal": f"User:{user}",
+            "Host": "*",
+            "Operation": operation,
+            "PermissionType": ALLOW,
+        }
+        for user, operation in (
+            ("broker", CREATE),
+            (USER, CLUSTER_ACTION),
+            ("broker", CLUSTER_ACTION),
+        )
+    ]
+    eventually(
+        lambda: all(
+            map(succeeded, cluster[101].call_controller("CreateAcls", Creations=acls)["Results"])
+        ),
+        "the ACLs are created",
+    )
     for node in cluster.brokers:
         node.format().launch()
     for node in cluster.brokers:
@@ -153,14 +190,23 @@ def test_least_privilege(ctx):
 @pytest.mark.slow
 def test_slow_catch_up(ctx):
     """A new broker needs longer for the metadata log than initial.broker.registration.timeout.ms."""
-    settings = {"metadata.max.idle.interval.ms": 0, "broker.heartbeat.interval.ms": 3000, "broker.session.timeout.ms": 18000}
+    settings = {
+        "metadata.max.idle.interval.ms": 0,
+        "broker.heartbeat.interval.ms": 3000,
+        "broker.session.timeout.ms": 18000,
+    }
     cluster = ProductionCluster(ctx, 1, 0, settings, is_proxied=True)
     cluster.create("t", [1])
     for number in range(200):
-        succeeded(set_config(cluster[1].call, "t", "retention.bytes", 1000000 + number, TOPIC_RESOURCE))
+        succeeded(
+            set_config(cluster[1].call, "t", "retention.bytes", 1000000 + number, TOPIC_RESOURCE)
+        )
     node = cluster.add(BROKER, 2)
     # With one batch per Fetch response, the download takes as long as that of a large log.
-    node.overrides |= {"controller.quorum.fetch.max.bytes": 1, "initial.broker.registration.timeout.ms": 15000}
+    node.overrides |= {
+        "controller.quorum.fetch.max.bytes": 1,
+        "initial.broker.registration.timeout.ms": 15000,
+    }
     cluster.update_dns()
     for link in cluster.links(2, 1):
         link.delay_s = 0.05
@@ -171,7 +217,15 @@ def test_slow_catch_up(ctx):
 @pytest.mark.slow
 def test_startup_limit(ctx):
     """A broker without a controller gives up after server.max.startup.time.ms."""
-    cluster = ProductionCluster(ctx, 1, settings={"server.max.startup.time.ms": 3000, "initial.broker.registration.timeout.ms": 600000}, start=False)
+    cluster = ProductionCluster(
+        ctx,
+        1,
+        settings={
+            "server.max.startup.time.ms": 3000,
+            "initial.broker.registration.timeout.ms": 600000,
+        },
+        start=False,
+    )
     node = cluster[1].format().launch()
     eventually(lambda: not node.running(), "the broker exits", 20)
     assert node.process.returncode == 1, "exit code"
@@ -182,9 +236,13 @@ def test_unadvertised_listener(ctx):
     """Clients are not directed to a listener that is missing from advertised.listeners."""
     cluster = two_brokers(ctx, start=False)
     advertised = cluster[2].properties()["listeners"].split(",")
-    cluster[2].overrides["advertised.listeners"] = ",".join(entry for entry in advertised if not entry.startswith("APPS"))
+    cluster[2].overrides["advertised.listeners"] = ",".join(
+        entry for entry in advertised if not entry.startswith("APPS")
+    )
     cluster.start()
-    assert [broker["NodeId"] for broker in cluster[1].call("Metadata", "alice", Topics=[])["Brokers"]] == [1], "brokers"
+    assert [
+        broker["NodeId"] for broker in cluster[1].call("Metadata", "alice", Topics=[])["Brokers"]
+    ] == [1], "brokers"
 
 
 @pytest.mark.ci
@@ -203,9 +261,29 @@ def test_absolute_names(ctx):
     """Nodes have host names with a trailing dot, and certificates with only a common name."""
     cluster = two_brokers(ctx, start=False)
     authority = cluster.authority
-    key, certificate = authority.key_store.with_suffix(".key"), authority.key_store.with_suffix(".crt")
-    build.run(["openssl", "req", "-x509", "-key", key, "-subj", f"/CN=*.{DOMAIN}", "-addext", "basicConstraints=CA:false",
-               "-CA", authority.trust_store, "-CAkey", authority.trust_store.with_suffix(".key"), "-out", certificate])
+    key, certificate = (
+        authority.key_store.with_suffix(".key"),
+        authority.key_store.with_suffix(".crt"),
+    )
+    build.run(
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-key",
+            key,
+            "-subj",
+            f"/CN=*.{DOMAIN}",
+            "-addext",
+            "basicConstraints=CA:false",
+            "-CA",
+            authority.trust_store,
+            "-CAkey",
+            authority.trust_store.with_suffix(".key"),
+            "-out",
+            certificate,
+        ]
+    )
     authority.key_store.write_text(key.read_text() + certificate.read_text())
     for node in cluster.brokers:
         node.name += "."
@@ -220,7 +298,9 @@ def test_absolute_names(ctx):
 @pytest.mark.slow
 def test_no_controlled_shutdown(ctx):
     """A broker without controlled shutdown does not wait for a broker that hangs."""
-    cluster = two_brokers(ctx, {"controlled.shutdown.enable": "false", "broker.session.timeout.ms": 600000})
+    cluster = two_brokers(
+        ctx, {"controlled.shutdown.enable": "false", "broker.session.timeout.ms": 600000}
+    )
     expect_replication(cluster)
     cluster[2].pause()
     cluster[1].process.send_signal(signal.SIGTERM)
@@ -267,7 +347,9 @@ def test_thread_counts(ctx):
     cluster[1].overrides["num.replica.fetchers"] = 4
     cluster.start()
     cluster.alter(None, num_replica_fetchers=8)
-    assert set_config(cluster[1].call, "", "num.replica.fetchers", 17)["ErrorCode"], "the broker accepted more than twice its threads"
+    assert set_config(cluster[1].call, "", "num.replica.fetchers", 17)["ErrorCode"], (
+        "the broker accepted more than twice its threads"
+    )
 
 
 @pytest.mark.ci
@@ -279,7 +361,11 @@ def test_no_connections(ctx):
     cluster.write("t", "v")
     # The controller may refuse or store it.
     set_config(cluster[101].call_controller, 1, "max.connections", 0)
-    stays(lambda: cluster[1].call("Metadata", wait_s=10, Topics=[]), "the broker accepts connections", 3)
+    stays(
+        lambda: cluster[1].call("Metadata", wait_s=10, Topics=[]),
+        "the broker accepts connections",
+        3,
+    )
 
 
 @pytest.mark.ci
@@ -288,7 +374,9 @@ def test_invalid_default(ctx):
     """The controller does not replace a default of the cluster with an invalid value."""
     cluster = ProductionCluster(ctx, 1)
     for key, value in (("min.insync.replicas", 0), ("log.retention.ms", "7d")):
-        assert set_config(cluster[101].call_controller, "", key, value)["ErrorCode"], f"the controller accepted {key}={value}"
+        assert set_config(cluster[101].call_controller, "", key, value)["ErrorCode"], (
+            f"the controller accepted {key}={value}"
+        )
 
 
 @pytest.mark.ci
@@ -299,7 +387,9 @@ def test_cordoning_at_controller(ctx):
     cluster.alter(1, cordoned_log_dirs=f"{first},{second}")
     cluster[1].stop()
     for value in (f"{first},{third}", "/misspelled", "*"):
-        assert set_config(cluster[101].call_controller, 1, "cordoned.log.dirs", value)["ErrorCode"], f"the controller accepted {value}"
+        assert set_config(cluster[101].call_controller, 1, "cordoned.log.dirs", value)[
+            "ErrorCode"
+        ], f"the controller accepted {value}"
     for value in (second, ""):
         succeeded(set_config(cluster[101].call_controller, 1, "cordoned.log.dirs", value))
 
@@ -310,11 +400,22 @@ def test_dynamic_users(ctx):
     """A SASL listener keeps the users of the file if a dynamic login module is stored."""
     cluster = ProductionCluster(ctx, 1, 0, {"metadata.log.max.snapshot.interval.ms": 1000})
     node = cluster[1]
-    succeeded(set_config(node.call, 1, "listener.name.apps.plain.sasl.jaas.config", f'{PLAIN} user_alice="alice" user_carol="carol";'))
+    succeeded(
+        set_config(
+            node.call,
+            1,
+            "listener.name.apps.plain.sasl.jaas.config",
+            f'{PLAIN} user_alice="alice" user_carol="carol";',
+        )
+    )
 
     def is_in_snapshot():
         cluster.wait_for_metadata()
-        return any(b"user_carol" in path.read_bytes() for path in node.replica_dir("__cluster_metadata").glob("*.checkpoint"))
+        return any(
+            b"user_carol" in path.read_bytes()
+            for path in node.replica_dir("__cluster_metadata").glob("*.checkpoint")
+        )
+
     # Apache Kafka reads dynamic settings from the latest snapshot before it opens its listeners.
     eventually(is_in_snapshot, "a snapshot has the setting")
     node.restart()
@@ -326,10 +427,16 @@ def test_dynamic_users(ctx):
 
 @pytest.mark.slow
 def test_controller_election_settings(ctx):
-    """Unclean elections can be enabled for the id of the controller, but min.insync.replicas cannot be set for it."""
+    """Unclean elections can be enabled for the id of the controller, but min.insync.replicas cannot
+    be set for it.
+    """
     cluster = ProductionCluster(ctx, 2)
-    assert set_config(cluster[101].call_controller, 101, "min.insync.replicas", 2)["ErrorCode"], "the controller accepted min.insync.replicas"
-    succeeded(set_config(cluster[101].call_controller, 101, "unclean.leader.election.enable", "true"))
+    assert set_config(cluster[101].call_controller, 101, "min.insync.replicas", 2)["ErrorCode"], (
+        "the controller accepted min.insync.replicas"
+    )
+    succeeded(
+        set_config(cluster[101].call_controller, 101, "unclean.leader.election.enable", "true")
+    )
     cluster.create("t", [1, 2])
     cluster.write("t", "v")
     cluster[2].pause()
@@ -343,8 +450,17 @@ def test_controller_election_settings(ctx):
 
 @pytest.mark.slow
 def test_minimal_fetches(ctx):
-    """Followers replicate without fetch sessions and with minimal fetch sizes while num.replica.fetchers changes."""
-    cluster = two_brokers(ctx, {"max.incremental.fetch.session.cache.slots": 0, "replica.fetch.max.bytes": 1, "replica.fetch.response.max.bytes": 1})
+    """Followers replicate without fetch sessions and with minimal fetch sizes while
+    num.replica.fetchers changes.
+    """
+    cluster = two_brokers(
+        ctx,
+        {
+            "max.incremental.fetch.session.cache.slots": 0,
+            "replica.fetch.max.bytes": 1,
+            "replica.fetch.response.max.bytes": 1,
+        },
+    )
     cluster.create("t", *[[1, 2]] * 4, min_insync_replicas=2)
     values = numbered(4)
     for value, fetchers in zip(values, (2, 4, 2, 1), strict=False):

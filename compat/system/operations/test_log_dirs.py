@@ -18,12 +18,17 @@ PARTITIONS = range(4)
 
 
 def with_records(ctx, **options):
-    """Returns a cluster whose broker 1 leads the partitions of `t`. Both of its log directories have some of them."""
+    """Returns a cluster whose broker 1 leads the partitions of `t`. Both of its log directories
+    have some of them.
+    """
     cluster = ProductionCluster(ctx, 3, log_dirs=2, **options)
     cluster.create("t", *([1, 2] for _ in PARTITIONS))
     for partition in PARTITIONS:
         cluster.write("t", f"v{partition}", partition=partition)
-    expect(all(on_disk(cluster[1], log_dir) for log_dir in cluster[1].log_dirs), "a log directory has no partition")
+    expect(
+        all(on_disk(cluster[1], log_dir) for log_dir in cluster[1].log_dirs),
+        "a log directory has no partition",
+    )
     return cluster
 
 
@@ -34,7 +39,10 @@ def on_disk(broker, log_dir):
 def expect_broker_1_serves(cluster):
     for partition in PARTITIONS:
         cluster.move("t", [1, 2], partition)
-        eventually(lambda: cluster[1].read("t", partition)[0][:1] == [f"v{partition}"], f"broker 1 serves partition {partition}")
+        eventually(
+            lambda: cluster[1].read("t", partition)[0][:1] == [f"v{partition}"],
+            f"broker 1 serves partition {partition}",
+        )
 
 
 def fail(log_dir):
@@ -50,7 +58,9 @@ def alter_log_dir(broker, topic, log_dir):
 
 
 def other_log_dir(broker, topic):
-    return next(log_dir for log_dir in broker.log_dirs if log_dir != broker.replica_dir(topic).parent)
+    return next(
+        log_dir for log_dir in broker.log_dirs if log_dir != broker.replica_dir(topic).parent
+    )
 
 
 def test_failed_disk(ctx):
@@ -78,11 +88,19 @@ def test_start_with_failed_disk(ctx):
     cluster = with_records(ctx)
     broker, log_dir = cluster[1], cluster[1].log_dirs[1]
     cluster.create("single", [1], [1])
-    partition = next(index for index in range(2) if cluster.write("single", "v", partition=index) or (log_dir / f"single-{index}").is_dir())
+    partition = next(
+        index
+        for index in range(2)
+        if cluster.write("single", "v", partition=index) or (log_dir / f"single-{index}").is_dir()
+    )
     broker.stop()
     fail(log_dir)
     broker.start()
-    stays(lambda: not broker.replica_dir("single", partition), "the partition of the failed disk is not created", 3)
+    stays(
+        lambda: not broker.replica_dir("single", partition),
+        "the partition of the failed disk is not created",
+        3,
+    )
     cluster.wait_for("single", partition, leader=-1)
     broker.stop()
     log_dir.unlink()
@@ -109,10 +127,14 @@ def test_rearranged(ctx):
     first, second = broker.log_dirs
     for partition in on_disk(broker, second):
         (second / f"t-{partition}").rename(first / f"t-{partition}")
-    broker.log_dirs = [first.rename(first.with_name("disk-a")), second.rename(second.with_name("disk-b"))]
+    broker.log_dirs = [
+        first.rename(first.with_name("disk-a")),
+        second.rename(second.with_name("disk-b")),
+    ]
     broker.start()
     expect_broker_1_serves(cluster)
-    # The controller must know the new directories, or it would take the partitions offline with their old one.
+    # The controller must know the new directories, or it would take the partitions offline with
+    # their old one.
     fail(broker.log_dirs[1])
     broker.restart()
     expect_broker_1_serves(cluster)
@@ -222,13 +244,23 @@ def test_internal_topics_move(ctx):
 
 def test_destination_fails(ctx):
     """A move between disks is abandoned if its destination fails."""
-    cluster = ProductionCluster(ctx, 1, log_dirs=3, settings={"replica.fetch.max.bytes": 20000, "replica.high.watermark.checkpoint.interval.ms": 500})
+    cluster = ProductionCluster(
+        ctx,
+        1,
+        log_dirs=3,
+        settings={
+            "replica.fetch.max.bytes": 20000,
+            "replica.high.watermark.checkpoint.interval.ms": 500,
+        },
+    )
     broker = cluster[1]
     cluster.create("t", [1])
     values = [value.ljust(10000) for value in numbered(150)]
     cluster.write("t", *values)
     cluster.alter(1, replica_alter_log_dirs_io_max_bytes_per_second=100)
-    target = next(log_dir for log_dir in broker.log_dirs[1:] if log_dir != broker.replica_dir("t").parent)
+    target = next(
+        log_dir for log_dir in broker.log_dirs[1:] if log_dir != broker.replica_dir("t").parent
+    )
     succeeded(alter_log_dir(broker, "t", target))
     eventually(lambda: list(target.glob("t-0.*-future")), "the future replica exists")
     fail(target)
@@ -246,9 +278,19 @@ def test_cordoned(ctx):
 
     def avoids_broker_3():
         topic = ctx.unique()
-        succeeded(cluster.any.call("CreateTopics", Topics=[{"Name": topic, "NumPartitions": 4, "ReplicationFactor": 2}])["Topics"][0])
-        return all(3 not in cluster.wait_for(topic, partition).replicas for partition in PARTITIONS) and topic
+        succeeded(
+            cluster.any.call(
+                "CreateTopics", Topics=[{"Name": topic, "NumPartitions": 4, "ReplicationFactor": 2}]
+            )["Topics"][0]
+        )
+        return (
+            all(3 not in cluster.wait_for(topic, partition).replicas for partition in PARTITIONS)
+            and topic
+        )
+
     topic = eventually(avoids_broker_3, "the controller avoids the cordoned broker")
     for partition in PARTITIONS:
         cluster.write(topic, "v", partition=partition)
-        assert cluster[1].replica_dir(topic, partition).parent == cluster[1].log_dirs[1], "log directory"
+        assert cluster[1].replica_dir(topic, partition).parent == cluster[1].log_dirs[1], (
+            "log directory"
+        )

@@ -1,4 +1,6 @@
-"""Files that operators and other programs have copied or removed, and the quarantine that keeps what a broker replaces."""
+"""Files that operators and other programs have copied or removed, and the quarantine that keeps
+what a broker replaces.
+"""
 
 import json
 import shutil
@@ -29,7 +31,9 @@ def remove_segment(path):
 
 
 def accept_a_loss(ctx):
-    """Returns a cluster whose only replica has dropped the damaged record v1, and the content of the intact segment."""
+    """Returns a cluster whose only replica has dropped the damaged record v1, and the content of
+    the intact segment.
+    """
     cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1])
     cluster.write("t", *numbered(3))
@@ -37,15 +41,22 @@ def accept_a_loss(ctx):
     cluster[1].stop()
     cluster[1].flip_bit("t", 1)
     cluster[1].start()
-    eventually(lambda: cluster[1].read("t") == (["v0"], CORRUPT_MESSAGE), "consumers receive an error")
-    eventually(lambda: ottla("repair", "t", "--accept-loss", "--yes", "-b", cluster.any.bootstrap)[0] == 0, "the loss is accepted")
+    eventually(
+        lambda: cluster[1].read("t") == (["v0"], CORRUPT_MESSAGE), "consumers receive an error"
+    )
+    eventually(
+        lambda: ottla("repair", "t", "--accept-loss", "--yes", "-b", cluster.any.bootstrap)[0] == 0,
+        "the loss is accepted",
+    )
     cluster.expect_values("t", ["v0", "v2"])
     return cluster, original
 
 
 @pytest.mark.ci
 def test_restore_a_segment(ctx):
-    """The steps of docs/operating/lost-records.md undo an accepted loss, after the operator has corrected the file in the quarantine."""
+    """The steps of docs/operating/lost-records.md undo an accepted loss, after the operator has
+    corrected the file in the quarantine.
+    """
     cluster, original = accept_a_loss(ctx)
     (row,) = quarantine(cluster)
     kept = Path(row["path"])
@@ -78,15 +89,35 @@ def test_apache_kafka_starts_with_a_quarantine(ctx):
 
 @pytest.mark.ci
 def test_merged_segments_return(ctx):
-    """Segments from before a compaction are copied into the directories of all replicas. No replica loses a key."""
+    """Segments from before a compaction are copied into the directories of all replicas. No replica
+    loses a key.
+    """
     cluster = ProductionCluster(ctx, 3)
-    cluster.create("t", [1, 2], cleanup_policy="compact", segment_ms=1, min_cleanable_dirty_ratio=0, min_compaction_lag_ms=3_600_000)
+    cluster.create(
+        "t",
+        [1, 2],
+        cleanup_policy="compact",
+        segment_ms=1,
+        min_cleanable_dirty_ratio=0,
+        min_compaction_lag_ms=3_600_000,
+    )
     for value in numbered(6):
         count = len(cluster[1].segments("t"))
-        eventually(lambda value=value, count=count: cluster.write("t", (value, value)) or len(cluster[1].segments("t")) > count, "the log rolls")
-    old = {node.id: {path: path.read_bytes() for path in node.replica_dir("t").glob("0*")} for node in (cluster[1], cluster[2])}
+        eventually(
+            lambda value=value, count=count: (
+                cluster.write("t", (value, value)) or len(cluster[1].segments("t")) > count
+            ),
+            "the log rolls",
+        )
+    old = {
+        node.id: {path: path.read_bytes() for path in node.replica_dir("t").glob("0*")}
+        for node in (cluster[1], cluster[2])
+    }
     cluster.alter("t", min_compaction_lag_ms=0)
-    eventually(lambda: all(len(cluster[node_id].segments("t")) == 2 for node_id in old), "compaction merges the segments")
+    eventually(
+        lambda: all(len(cluster[node_id].segments("t")) == 2 for node_id in old),
+        "compaction merges the segments",
+    )
     for node_id, files in old.items():
         cluster[node_id].stop()
         for path in (path for path in files if not path.exists()):
@@ -95,15 +126,23 @@ def test_merged_segments_return(ctx):
         cluster.wait_for("t", isr=[1, 2])
     assert ottla("scrub", "t", "-b", cluster.any.bootstrap)[0] == 0
     for node_id in old:
-        eventually(lambda node_id=node_id: set(cluster[node_id].read("t")[0]) == set(numbered(6)), f"broker {node_id} serves all keys")
-    assert {(row["broker"], row["reason"]) for row in quarantine(cluster)} == {(1, "overlap"), (2, "overlap")}
+        eventually(
+            lambda node_id=node_id: set(cluster[node_id].read("t")[0]) == set(numbered(6)),
+            f"broker {node_id} serves all keys",
+        )
+    assert {(row["broker"], row["reason"]) for row in quarantine(cluster)} == {
+        (1, "overlap"),
+        (2, "overlap"),
+    }
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("is_running", [True, False])
 @pytest.mark.parametrize("index", [0, 1, 3])
 def test_segment_is_removed(ctx, index, is_running):
-    """The first, a middle or the active segment of the leader is removed with its indexes. All replicas end up with all records."""
+    """The first, a middle or the active segment of the leader is removed with its indexes. All
+    replicas end up with all records.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], segment_bytes=1 << 20)
     cluster.write("t", *LARGE)
@@ -117,7 +156,10 @@ def test_segment_is_removed(ctx, index, is_running):
     cluster.move("t", [1, 2])
     cluster.write("t", "new")
     for node_id in (1, 2):
-        eventually(lambda node_id=node_id: cluster[node_id].read("t") == ([*LARGE, "new"], 0), f"broker {node_id} serves all records")
+        eventually(
+            lambda node_id=node_id: cluster[node_id].read("t") == ([*LARGE, "new"], 0),
+            f"broker {node_id} serves all records",
+        )
 
 
 @pytest.mark.ci

@@ -11,7 +11,13 @@ from compat.lib.cluster.broker import new_id
 from compat.lib.cluster.production import SESSION_TIMEOUT_S, ProductionCluster
 from compat.lib.cluster.requests import TransactionalProducer, stays, succeeded
 from compat.lib.harness import eventually
-from compat.system.operations.quorum import METADATA, SHORT_METADATA_LOG, add_voter, expect_working, remove_voter
+from compat.system.operations.quorum import (
+    METADATA,
+    SHORT_METADATA_LOG,
+    add_voter,
+    expect_working,
+    remove_voter,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +30,10 @@ def test_registrations(ctx):
     cluster = ProductionCluster(ctx, 1, 3)
 
     def count():
-        return sum(value.startswith(REGISTER_CONTROLLER_RECORD) for value in cluster[101].stored(METADATA))
+        return sum(
+            value.startswith(REGISTER_CONTROLLER_RECORD) for value in cluster[101].stored(METADATA)
+        )
+
     eventually(lambda: count() >= 3, "all controllers register")
     time.sleep(3)
     settled = count()
@@ -46,7 +55,8 @@ def test_first_node_without_disk(ctx):
     assert not (first.data_dir / "meta.properties").exists(), "the node has formatted its directory"
 
 
-# The brokers of Apache Kafka lose the quorum here, because they only search for its leader at their bootstrap addresses.
+# The brokers of Apache Kafka lose the quorum here, because they only search for its leader at their
+# bootstrap addresses.
 @pytest.mark.ottla
 def test_replaced_controllers(ctx):
     """All controllers are replaced while the brokers only know the old ones."""
@@ -90,11 +100,16 @@ def test_renamed_voter(ctx):
         node.start()
         expect_working(cluster, [1])
         topics = [{"TopicName": METADATA, "Partitions": [{"PartitionIndex": 0}]}]
-        eventually(lambda: node.name in str(cluster.any.call("DescribeQuorum", Topics=topics)["Nodes"]), "the quorum has the new name")
+        eventually(
+            lambda: node.name in str(cluster.any.call("DescribeQuorum", Topics=topics)["Nodes"]),
+            "the quorum has the new name",
+        )
 
 
 def test_outage(ctx):
-    """Brokers serve records and transactions during an outage of all controllers, and keep their partitions afterwards."""
+    """Brokers serve records and transactions during an outage of all controllers, and keep their
+    partitions afterwards.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     producer, before = TransactionalProducer(cluster), cluster.state("t")
@@ -111,7 +126,9 @@ def test_outage(ctx):
 
 
 def test_paused_controller(ctx):
-    """A controller that was paused for longer than the session timeout elects no new leaders uncleanly."""
+    """A controller that was paused for longer than the session timeout elects no new leaders
+    uncleanly.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", "before")
@@ -126,18 +143,34 @@ def test_paused_controller(ctx):
 
 
 def test_snapshot(ctx):
-    """A running broker that has missed part of the metadata log applies the deletions in the snapshot."""
-    cluster = ProductionCluster(ctx, 2, is_proxied=True, settings={**SHORT_METADATA_LOG, "request.timeout.ms": 8000})
+    """A running broker that has missed part of the metadata log applies the deletions in the
+    snapshot.
+    """
+    cluster = ProductionCluster(
+        ctx, 2, is_proxied=True, settings={**SHORT_METADATA_LOG, "request.timeout.ms": 8000}
+    )
     broker = cluster[2]
     for topic in ("deleted", "recreated", "moved", "limited"):
         cluster.create(topic, [1, 2], max_message_bytes=200)
         cluster.write(topic, "old")
-    acl = {"ResourceType": 2, "ResourceName": "limited", "Principal": "User:alice", "Host": "*", "Operation": 2, "PermissionType": 3}
-    succeeded(cluster.any.call("CreateAcls", Creations=[{**acl, "ResourcePatternType": 3}])["Results"][0])
+    acl = {
+        "ResourceType": 2,
+        "ResourceName": "limited",
+        "Principal": "User:alice",
+        "Host": "*",
+        "Operation": 2,
+        "PermissionType": 3,
+    }
+    succeeded(
+        cluster.any.call("CreateAcls", Creations=[{**acl, "ResourcePatternType": 3}])["Results"][0]
+    )
     cluster.alter(None, message_max_bytes=200)
 
     def error_for_alice():
-        return broker.call("Metadata", user="alice", Topics=[{"Name": "limited"}])["Topics"][0]["ErrorCode"]
+        return broker.call("Metadata", user="alice", Topics=[{"Name": "limited"}])["Topics"][0][
+            "ErrorCode"
+        ]
+
     assert error_for_alice() == 0, "error code with the ACL"
     (link,) = cluster.links(2, 101)
     link.drop()
@@ -149,9 +182,28 @@ def test_snapshot(ctx):
     cluster.move("moved", [1])
     cluster.alter("limited", max_message_bytes=None)
     cluster.alter(None, message_max_bytes=None)
-    succeeded(cluster.any.call("DeleteAcls", Filters=[{"ResourceTypeFilter": 1, "PatternTypeFilter": 1, "Operation": 1, "PermissionType": 1}])["FilterResults"][0])
+    succeeded(
+        cluster.any.call(
+            "DeleteAcls",
+            Filters=[
+                {
+                    "ResourceTypeFilter": 1,
+                    "PatternTypeFilter": 1,
+                    "Operation": 1,
+                    "PermissionType": 1,
+                }
+            ],
+        )["FilterResults"][0]
+    )
     missed = cluster.quorum()["HighWatermark"]
-    eventually(lambda: cluster.wait_for_metadata() or int(cluster[101].segments(METADATA)[0].stem) > missed, "the controller deletes the segments", 60, 1)
+    eventually(
+        lambda: (
+            cluster.wait_for_metadata() or int(cluster[101].segments(METADATA)[0].stem) > missed
+        ),
+        "the controller deletes the segments",
+        60,
+        1,
+    )
     link.heal()
     for topic in ("recreated", "limited"):
         cluster.move(topic, [2, 1])
@@ -163,7 +215,8 @@ def test_snapshot(ctx):
         assert broker.replica_dir(topic) is None, f"directory of {topic}"
 
 
-# In Apache Kafka 4.4, the second process assigns the replicas to its own directory, which takes them offline.
+# In Apache Kafka 4.4, the second process assigns the replicas to its own directory, which takes
+# them offline.
 @pytest.mark.ottla
 def test_duplicate_id(ctx):
     """A second process with the id of a running broker does not disturb it."""
@@ -174,7 +227,11 @@ def test_duplicate_id(ctx):
     twin = cluster.add(BROKER, 1)
     twin.format().launch()
     cluster.nodes[1] = original
-    stays(lambda: cluster.state("t") == before, "the leader and the ISR are unchanged", SESSION_TIMEOUT_S + 2)
+    stays(
+        lambda: cluster.state("t") == before,
+        "the leader and the ISR are unchanged",
+        SESSION_TIMEOUT_S + 2,
+    )
     twin.kill9()
     cluster.write("t", "after")
     stays(lambda: cluster.state("t") == before, "the leader and the ISR are unchanged", 2)
@@ -223,7 +280,9 @@ def test_separate_roles(ctx):
     cluster.voters.append(controller)
     cluster[1].restart()
     remove_voter(cluster, 1)
-    eventually(lambda: cluster.active_controller() is controller, "the dedicated controller is active", 30)
+    eventually(
+        lambda: cluster.active_controller() is controller, "the dedicated controller is active", 30
+    )
     expect_working(cluster, [1])
     cluster.voters = [controller]
     for role in (BROKER, COMBINED):
@@ -237,7 +296,10 @@ def test_static_to_dynamic(ctx):
     """A static quorum becomes a dynamic one, and grows."""
     cluster = ProductionCluster(ctx, 1, 2)
     update = [{"Feature": "kraft.version", "MaxVersionLevel": 1, "UpgradeType": 1}]
-    eventually(lambda: succeeded(cluster.any.call("UpdateFeatures", FeatureUpdates=update)), "kraft.version is upgraded")
+    eventually(
+        lambda: succeeded(cluster.any.call("UpdateFeatures", FeatureUpdates=update)),
+        "kraft.version is upgraded",
+    )
     cluster.is_dynamic = True
     cluster.roll(cluster.nodes.values())
     add_voter(cluster, cluster.add(CONTROLLER, 103).format().start())
@@ -289,7 +351,14 @@ def test_producer_ids(ctx):
     ids = []
     for _ in range(2):
         for broker in cluster.brokers:
-            ids += [eventually(lambda: succeeded(broker.call("InitProducerId", TransactionalId=None)), "a producer id", 30)["ProducerId"] for _ in range(3)]
+            ids += [
+                eventually(
+                    lambda: succeeded(broker.call("InitProducerId", TransactionalId=None)),
+                    "a producer id",
+                    30,
+                )["ProducerId"]
+                for _ in range(3)
+            ]
         controller = cluster.active_controller()
         controller.kill9()
         cluster[1].restart()

@@ -17,7 +17,9 @@ CONCURRENT_TRANSACTIONS = 51
 def delete_records(cluster, topic, offset):
     """Returns the response for the partition."""
     topics = [{"Name": topic, "Partitions": [{"PartitionIndex": 0, "Offset": offset}]}]
-    return cluster.leader(topic).call("DeleteRecords", Topics=topics, TimeoutMs=20000)["Topics"][0]["Partitions"][0]
+    return cluster.leader(topic).call("DeleteRecords", Topics=topics, TimeoutMs=20000)["Topics"][0][
+        "Partitions"
+    ][0]
 
 
 def throttle(cluster, topic, bytes_per_s):
@@ -37,7 +39,10 @@ def test_cancelled(ctx):
     cluster.reassign("t", [3, 4])
     eventually(lambda: cluster[3].stored("t"), "the new replica has records")
     cluster.reassign("t", [4, 1])
-    eventually(lambda: not cluster[3].replica_dir("t") or 3 in cluster.state("t").replicas, "broker 3 follows the changed reassignment")
+    eventually(
+        lambda: not cluster[3].replica_dir("t") or 3 in cluster.state("t").replicas,
+        "broker 3 follows the changed reassignment",
+    )
     cluster.reassign("t", None)
     eventually(lambda: not cluster[4].replica_dir("t"), "the new replica is deleted")
     throttle(cluster, "t", None)
@@ -61,7 +66,9 @@ def test_recreated(ctx):
     cluster[2].start()
     cluster.move("t", [2, 1])
     cluster.expect_values("t", ["new"])
-    assert [cluster[2].replica_dir("t", partition) for partition in (1, 2)] == [None, None], "directories of the old topic"
+    assert [cluster[2].replica_dir("t", partition) for partition in (1, 2)] == [None, None], (
+        "directories of the old topic"
+    )
 
 
 @pytest.mark.ci
@@ -82,7 +89,9 @@ def test_offsets_of_deleted_topic(ctx):
 
 
 def test_away_and_back(ctx):
-    """A replica that was moved away and back while its broker was paused discards its uncommitted records."""
+    """A replica that was moved away and back while its broker was paused discards its uncommitted
+    records.
+    """
     cluster = ProductionCluster(ctx, 3, is_proxied=True)
     cluster.create("t", [1, 2])
     cluster.write("t", "committed")
@@ -117,7 +126,9 @@ def test_start_offset_in_batch(ctx):
 
 
 def test_expired(ctx):
-    """A partition whose records have all expired keeps its end offset on new and on returning replicas."""
+    """A partition whose records have all expired keeps its end offset on new and on returning
+    replicas.
+    """
     cluster = ProductionCluster(ctx)
     cluster.create("t", [1, 2])
     cluster.write("t", "first")
@@ -137,7 +148,10 @@ def test_replace_all_brokers(ctx):
     """An open transaction and its offsets survive the replacement of all brokers."""
     cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2])
-    aborted, committed = TransactionalProducer(cluster, "aborted"), TransactionalProducer(cluster, "committed")
+    aborted, committed = (
+        TransactionalProducer(cluster, "aborted"),
+        TransactionalProducer(cluster, "committed"),
+    )
     cluster.commit("g", "t", 1)
     for producer, offset in ((committed, 2), (aborted, 3)):
         producer.write("t", producer.id)
@@ -161,11 +175,16 @@ def test_retry_after_compaction(ctx):
     """A new replica recognizes a retried batch, also after compaction has removed its records."""
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1], cleanup_policy="compact", segment_ms=100, min_cleanable_dirty_ratio=0)
-    response = eventually(lambda: succeeded(cluster.any.call("InitProducerId", TransactionalId=None)), "a producer id")
+    response = eventually(
+        lambda: succeeded(cluster.any.call("InitProducerId", TransactionalId=None)), "a producer id"
+    )
     producer = response["ProducerId"], response["ProducerEpoch"]
     batch = text_batches.encode([("key", "first")], producer, 0)
     cluster.append("t", batch)
-    eventually(lambda: cluster.write("t", ("key", "later")) or "first" not in cluster[1].stored("t"), "the first record is compacted")
+    eventually(
+        lambda: cluster.write("t", ("key", "later")) or "first" not in cluster[1].stored("t"),
+        "the first record is compacted",
+    )
     cluster.move("t", [2, 3])
     assert cluster.append("t", batch) == 0, "offset of the retried batch"
     cluster.append("t", text_batches.encode([("other", "second")], producer, 1))
@@ -182,9 +201,14 @@ def test_deleted_while_moving(ctx):
     cluster.reassign("t", [3, 4])
     cluster.wait_for("t", isr=[1, 2, 3])
     cluster.delete("t")
-    assert succeeded(cluster.any.call("ListPartitionReassignments", Topics=None))["Topics"] == [], "reassignments"
+    assert succeeded(cluster.any.call("ListPartitionReassignments", Topics=None))["Topics"] == [], (
+        "reassignments"
+    )
     cluster[4].start()
-    eventually(lambda: not any(broker.replica_dir("t") for broker in cluster.brokers), "all replicas are deleted")
+    eventually(
+        lambda: not any(broker.replica_dir("t") for broker in cluster.brokers),
+        "all replicas are deleted",
+    )
     cluster.create("t", [4, 3])
     cluster.write("t", "new")
     cluster.expect_values("t", ["new"])
@@ -207,14 +231,20 @@ def test_fewer_replicas(ctx):
 @pytest.mark.ci
 def test_lowered_limits(ctx):
     """A follower copies batches that are larger than the current limits."""
-    cluster = ProductionCluster(ctx, 3, settings={"replica.fetch.max.bytes": 1000, "replica.fetch.response.max.bytes": 1000})
+    cluster = ProductionCluster(
+        ctx, 3, settings={"replica.fetch.max.bytes": 1000, "replica.fetch.response.max.bytes": 1000}
+    )
     cluster.create("t", [1], [1], max_message_bytes=3_000_000)
     for partition in range(2):
         cluster.write("t", "x" * 1_500_000, "small", partition=partition)
-    cluster.alter("t", max_message_bytes=1000, cleanup_policy="compact", message_timestamp_before_max_ms=1)
+    cluster.alter(
+        "t", max_message_bytes=1000, cleanup_policy="compact", message_timestamp_before_max_ms=1
+    )
     for partition in range(2):
         cluster.move("t", [2, 3], partition)
-        assert [len(value) for value in cluster[3].stored("t", partition)] == [1_500_000, 5], "sizes of the records"
+        assert [len(value) for value in cluster[3].stored("t", partition)] == [1_500_000, 5], (
+            "sizes of the records"
+        )
 
 
 @pytest.mark.ci
@@ -237,12 +267,33 @@ def test_delete_records_without_follower(ctx):
 def test_moving_coordinator(ctx):
     """A member of a group stays in it while its coordinator moves to other brokers."""
     cluster = ProductionCluster(ctx)
-    join = {"GroupId": "g", "GroupInstanceId": "static", "SessionTimeoutMs": 120000, "RebalanceTimeoutMs": 10000, "ProtocolType": "test",
-            "Protocols": [{"Name": "p", "Metadata": b""}]}
+    join = {
+        "GroupId": "g",
+        "GroupInstanceId": "static",
+        "SessionTimeoutMs": 120000,
+        "RebalanceTimeoutMs": 10000,
+        "ProtocolType": "test",
+        "Protocols": [{"Name": "p", "Metadata": b""}],
+    }
     joined = succeeded(cluster.coordinate(GROUP, "g", "JoinGroup", **join))
-    member = {"GroupId": "g", "GroupInstanceId": "static", "MemberId": joined["MemberId"], "GenerationId": joined["GenerationId"]}
+    member = {
+        "GroupId": "g",
+        "GroupInstanceId": "static",
+        "MemberId": joined["MemberId"],
+        "GenerationId": joined["GenerationId"],
+    }
     assignments = [{"MemberId": joined["MemberId"], "Assignment": b"a"}]
-    succeeded(cluster.coordinate(GROUP, "g", "SyncGroup", ProtocolType="test", ProtocolName="p", Assignments=assignments, **member))
+    succeeded(
+        cluster.coordinate(
+            GROUP,
+            "g",
+            "SyncGroup",
+            ProtocolType="test",
+            ProtocolName="p",
+            Assignments=assignments,
+            **member,
+        )
+    )
     for replicas in ([1], [2], [1], [3, 4], [1, 2]):
         cluster.move("__consumer_offsets", replicas)
         succeeded(cluster.coordinate(GROUP, "g", "Heartbeat", **member))
@@ -276,7 +327,8 @@ def test_markers_without_partition(ctx):
 
 
 @pytest.mark.ci
-# Apache Kafka 4.4.0 treats a partition without a leader as deleted and skips its marker, so the transaction stays open there.
+# Apache Kafka 4.4.0 treats a partition without a leader as deleted and skips its marker, so the
+# transaction stays open there.
 @pytest.mark.ottla
 def test_markers_without_leader(ctx):
     """A transaction completes when one of its partitions has a leader again."""
@@ -286,7 +338,9 @@ def test_markers_without_leader(ctx):
     producer.end(commit=True)
     cluster.expect_values("t", ["first"])
     # The producer cannot start its next transaction while a marker is pending.
-    response = cluster.leader("__transaction_state").call("AddOffsetsToTxn", GroupId="g", **producer.identity)
+    response = cluster.leader("__transaction_state").call(
+        "AddOffsetsToTxn", GroupId="g", **producer.identity
+    )
     assert response["ErrorCode"] == CONCURRENT_TRANSACTIONS, "error code"
     cluster.move("__transaction_state", [2, 1])
     cluster[3].start()
@@ -295,8 +349,12 @@ def test_markers_without_leader(ctx):
 
 
 def test_timeout_after_move(ctx):
-    """The new coordinator aborts a transaction that has timed out, on replicas that have moved since."""
-    cluster = ProductionCluster(ctx, settings={"transaction.abort.timed.out.transaction.cleanup.interval.ms": 500})
+    """The new coordinator aborts a transaction that has timed out, on replicas that have moved
+    since.
+    """
+    cluster = ProductionCluster(
+        ctx, settings={"transaction.abort.timed.out.transaction.cleanup.interval.ms": 500}
+    )
     cluster.create("t", [1, 2])
     producer = TransactionalProducer(cluster, timeout_s=10)
     producer.write("t", "aborted")
@@ -304,4 +362,6 @@ def test_timeout_after_move(ctx):
     cluster.leader("__transaction_state").kill9()
     cluster.move("t", [broker.id for broker in cluster.brokers if broker.running()][-2:])
     cluster.expect_values("t", ["plain"])
-    assert cluster.coordinate(TRANSACTION, producer.id, "EndTxn", Committed=True, **producer.identity)["ErrorCode"], "the commit succeeded"
+    assert cluster.coordinate(
+        TRANSACTION, producer.id, "EndTxn", Committed=True, **producer.identity
+    )["ErrorCode"], "the commit succeeded"

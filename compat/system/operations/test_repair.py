@@ -37,8 +37,13 @@ def log_bytes(node, topic="t"):
 
 
 def expect_repaired(node, values, original):
-    eventually(lambda: expect_eq(node.read("t"), (values, 0), "values and error code") or True, f"broker {node.id} serves all records")
-    assert log_bytes(node) == original, f"the files of broker {node.id} differ from the original ones"
+    eventually(
+        lambda: expect_eq(node.read("t"), (values, 0), "values and error code") or True,
+        f"broker {node.id} serves all records",
+    )
+    assert log_bytes(node) == original, (
+        f"the files of broker {node.id} differ from the original ones"
+    )
 
 
 def expect_repaired_as_leader(cluster, values, original):
@@ -60,7 +65,9 @@ def test_all_replicas_damaged(ctx):
     for value, commit in (("aborted", False), ("committed", True)):
         producer.write("t", value)
         producer.end(commit)
-        eventually(lambda commit=commit: cluster.offsets("t")[1] == 2 + 2 * commit, "the marker is written")
+        eventually(
+            lambda commit=commit: cluster.offsets("t")[1] == 2 + 2 * commit, "the marker is written"
+        )
     cluster.write("t", *numbered(6))
     original = log_bytes(cluster[1])
     for node_id, offsets in ((1, (1, 3, 5)), (2, (0, 5, 9)), (3, (1, 2, 9))):
@@ -71,7 +78,9 @@ def test_all_replicas_damaged(ctx):
 
 @pytest.mark.ci
 def test_leader_without_its_segment_file(ctx):
-    """The last leader loses a segment file while the cluster is stopped. Its follower keeps the records, and the leader fetches them."""
+    """The last leader loses a segment file while the cluster is stopped. Its follower keeps the
+    records, and the leader fetches them.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
@@ -84,7 +93,9 @@ def test_leader_without_its_segment_file(ctx):
 
 @pytest.mark.ci
 def test_segment_file_deleted_by_hand(ctx):
-    """The only replica reports the records of a deleted `.log` file as lost. After the operator has accepted that, consumers continue."""
+    """The only replica reports the records of a deleted `.log` file as lost. After the operator has
+    accepted that, consumers continue.
+    """
     cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1], segment_bytes=1 << 20)
     large = [letter * 600_000 for letter in "abc"]
@@ -93,34 +104,61 @@ def test_segment_file_deleted_by_hand(ctx):
     cluster[1].segments("t")[0].unlink()
     cluster[1].start()
     eventually(lambda: cluster[1].read("t") == ([], CORRUPT_MESSAGE), "consumers receive an error")
-    eventually(lambda: ottla("repair", "t", "--accept-loss", "--yes", "-b", cluster.any.bootstrap)[0] == 0, "the loss is accepted")
+    eventually(
+        lambda: ottla("repair", "t", "--accept-loss", "--yes", "-b", cluster.any.bootstrap)[0] == 0,
+        "the loss is accepted",
+    )
     cluster.expect_values("t", large[1:])
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("damage", ["empty file", "last batch"])
 def test_all_replicas_crash(ctx, damage):
-    """The first broker that returns has lost synced records, and is elected. Its follower keeps these records."""
-    intervals = {"log.flush.offset.checkpoint.interval.ms": 100, "replica.high.watermark.checkpoint.interval.ms": 100, "log.initial.task.delay.ms": 0}
+    """The first broker that returns has lost synced records, and is elected. Its follower keeps
+    these records.
+    """
+    intervals = {
+        "log.flush.offset.checkpoint.interval.ms": 100,
+        "replica.high.watermark.checkpoint.interval.ms": 100,
+        "log.initial.task.delay.ms": 0,
+    }
     cluster = ProductionCluster(ctx, 3, settings={**intervals, RECOVERY_TIMEOUT: 0})
     cluster.create("t", [1, 2], flush_messages=1)
     cluster.write("t", *numbered(5))
     original, log_dir = log_bytes(cluster[1]), cluster[1].log_dirs[0]
-    for name, entry in (("recovery-point-offset-checkpoint", "t 0 4"), ("replication-offset-checkpoint", "t 0 5")):
-        eventually(lambda name=name, entry=entry: entry in (log_dir / name).read_text(), f"{name} is written")
+    for name, entry in (
+        ("recovery-point-offset-checkpoint", "t 0 4"),
+        ("replication-offset-checkpoint", "t 0 5"),
+    ):
+        eventually(
+            lambda name=name, entry=entry: entry in (log_dir / name).read_text(),
+            f"{name} is written",
+        )
     cluster[2].kill9()
     cluster.wait_for("t", isr=[1])
     cluster[1].kill9()
-    cluster[1].flip_bit("t", 4) if damage == "last batch" else cluster[1].segments("t")[0].write_bytes(b"")
+    cluster[1].flip_bit("t", 4) if damage == "last batch" else cluster[1].segments("t")[
+        0
+    ].write_bytes(b"")
     expect_repaired_as_leader(cluster, numbered(5), original)
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("checkpoint", ["current", "outdated"])
 def test_lost_tail_with_a_new_epoch(ctx, checkpoint):
-    """The last leader crashes and loses synced records, together with the unsynced ones of its last epoch. Its follower is outside the ISR. If
-    the leader does not know that epoch, the follower keeps its copy."""
-    cluster = ProductionCluster(ctx, 3, settings={"replica.high.watermark.checkpoint.interval.ms": 100, "log.initial.task.delay.ms": 0, RECOVERY_TIMEOUT: 0})
+    """The last leader crashes and loses synced records, together with the unsynced ones of its last
+    epoch. Its follower is outside the ISR. If the leader does not know that epoch, the follower
+    keeps its copy.
+    """
+    cluster = ProductionCluster(
+        ctx,
+        3,
+        settings={
+            "replica.high.watermark.checkpoint.interval.ms": 100,
+            "log.initial.task.delay.ms": 0,
+            RECOVERY_TIMEOUT: 0,
+        },
+    )
     cluster.create("t", [1, 2])
     cluster.write("t", "synced", "synced")
     cluster[1].restart()
@@ -130,7 +168,12 @@ def test_lost_tail_with_a_new_epoch(ctx, checkpoint):
     # The second checkpoint starts after the first record of the epoch is committed.
     for entry in ("t 0 3", "t 0 4"):
         cluster.write("t", "new epoch")
-        eventually(lambda entry=entry: entry in (cluster[1].log_dirs[0] / "replication-offset-checkpoint").read_text(), "the checkpoint is written")
+        eventually(
+            lambda entry=entry: (
+                entry in (cluster[1].log_dirs[0] / "replication-offset-checkpoint").read_text()
+            ),
+            "the checkpoint is written",
+        )
     original = log_bytes(cluster[1])
     cluster[2].stop()
     cluster.wait_for("t", isr=[1])
@@ -141,7 +184,9 @@ def test_lost_tail_with_a_new_epoch(ctx, checkpoint):
         cluster[1].start()
         cluster.wait_for("t", leader=1)
         cluster[2].start()
-        eventually(lambda: cluster[1].read("t") == ([], CORRUPT_MESSAGE), "consumers receive an error")
+        eventually(
+            lambda: cluster[1].read("t") == ([], CORRUPT_MESSAGE), "consumers receive an error"
+        )
         stays(lambda: log_bytes(cluster[2]) == original, "the follower keeps its copy", 3)
         cluster[2].stop()
         cluster[1].stop()
@@ -151,7 +196,9 @@ def test_lost_tail_with_a_new_epoch(ctx, checkpoint):
 
 @pytest.mark.ci
 def test_accepted_loss_across_epochs(ctx):
-    """A follower replicates the replacement for lost records of two leader epochs, and joins the ISR."""
+    """A follower replicates the replacement for lost records of two leader epochs, and joins the
+    ISR.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", "kept")
@@ -163,8 +210,13 @@ def test_accepted_loss_across_epochs(ctx):
     cluster[1].segments("t")[0].write_bytes(log_bytes(cluster[2]))
     cluster[1].start()
     cluster[2].start()
-    eventually(lambda: cluster[1].read("t") == (["kept"], CORRUPT_MESSAGE), "consumers receive an error")
-    eventually(lambda: ottla("repair", "t", "--accept-loss", "--yes", "-b", cluster.any.bootstrap)[0] == 0, "the loss is accepted")
+    eventually(
+        lambda: cluster[1].read("t") == (["kept"], CORRUPT_MESSAGE), "consumers receive an error"
+    )
+    eventually(
+        lambda: ottla("repair", "t", "--accept-loss", "--yes", "-b", cluster.any.bootstrap)[0] == 0,
+        "the loss is accepted",
+    )
     cluster.wait_for("t", isr=[1, 2])
     cluster.write("t", "new")
     cluster.expect_values("t", ["kept", "new"])
@@ -172,7 +224,9 @@ def test_accepted_loss_across_epochs(ctx):
 
 
 def test_diverged_replica(ctx):
-    """The leader has lost the first batch of its epoch and its epoch checkpoint. It does not take the batch of a replica that has diverged there."""
+    """The leader has lost the first batch of its epoch and its epoch checkpoint. It does not take
+    the batch of a replica that has diverged there.
+    """
     cluster = ProductionCluster(ctx, 4)
     cluster.create("t", [1, 2, 3])
     cluster.write("t", "common")
@@ -181,7 +235,10 @@ def test_diverged_replica(ctx):
     cluster.write("t", "discarded", "discarded")
     cluster[1].stop()
     cluster[2].start()
-    eventually(lambda: cluster.elect("t", is_unclean=True) in (0, ELECTION_NOT_NEEDED), "the unclean election")
+    eventually(
+        lambda: cluster.elect("t", is_unclean=True) in (0, ELECTION_NOT_NEEDED),
+        "the unclean election",
+    )
     cluster[3].start()
     cluster.wait_for("t", leader=2, isr=[2, 3])
     cluster.write("t", "first", "second")
@@ -193,7 +250,11 @@ def test_diverged_replica(ctx):
     cluster[2].start()
     cluster.wait_for("t", leader=2)
     cluster[1].start()
-    stays(lambda: cluster[2].read("t") == (["common"], 0), "consumers wait before the damaged batch", 5)
+    stays(
+        lambda: cluster[2].read("t") == (["common"], 0),
+        "consumers wait before the damaged batch",
+        5,
+    )
     cluster[3].start()
     for node_id in (1, 2, 3):
         expect_repaired(cluster[node_id], ["common", "first", "second"], original)
@@ -202,8 +263,10 @@ def test_diverged_replica(ctx):
 @pytest.mark.ci
 @pytest.mark.parametrize("header", ["intact", "destroyed"])
 def test_lagging_follower_keeps_its_copy(ctx, header):
-    """The leader has lost the last batch of an epoch and its epoch checkpoint, and the only other copy is on a follower without the next
-    epoch. Without the header of that batch, the repair waits until the operator has restored the checkpoint."""
+    """The leader has lost the last batch of an epoch and its epoch checkpoint, and the only other
+    copy is on a follower without the next epoch. Without the header of that batch, the repair waits
+    until the operator has restored the checkpoint.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", "kept", "damaged")
@@ -211,18 +274,26 @@ def test_lagging_follower_keeps_its_copy(ctx, header):
     cluster[1].restart()
     cluster.write("t", "next epoch")
     cluster[1].stop()
-    original, checkpoint = log_bytes(cluster[1]), cluster[1].replica_dir("t") / "leader-epoch-checkpoint"
+    original, checkpoint = (
+        log_bytes(cluster[1]),
+        cluster[1].replica_dir("t") / "leader-epoch-checkpoint",
+    )
     epochs, batch = checkpoint.read_text(), list(decode(original))[1]
     if header == "intact":
         cluster[1].flip_bit("t", 1)
     else:
-        cluster[1].segments("t")[0].write_bytes(original[: batch.position] + bytes(batch.size) + original[batch.position + batch.size :])
+        cluster[1].segments("t")[0].write_bytes(
+            original[: batch.position] + bytes(batch.size) + original[batch.position + batch.size :]
+        )
     checkpoint.write_bytes(bytes(20))
     if header == "destroyed":
         cluster[1].start()
         cluster.wait_for("t", leader=1)
         cluster[2].start()
-        eventually(lambda: cluster[1].read("t") == (["kept"], CORRUPT_MESSAGE), "consumers receive an error")
+        eventually(
+            lambda: cluster[1].read("t") == (["kept"], CORRUPT_MESSAGE),
+            "consumers receive an error",
+        )
         stays(lambda: b"damaged" in log_bytes(cluster[2]), "the follower keeps its copy", 3)
         cluster[2].stop()
         cluster[1].stop()
@@ -231,7 +302,9 @@ def test_lagging_follower_keeps_its_copy(ctx, header):
 
 
 def crash_and_truncate_the_last_leader(ctx, timeout_ms, controllers=1):
-    """Returns a cluster whose replicas 1, 2 and 3 have crashed. Broker 1 was the last leader, and has lost two of five records."""
+    """Returns a cluster whose replicas 1, 2 and 3 have crashed. Broker 1 was the last leader, and
+    has lost two of five records.
+    """
     cluster = ProductionCluster(ctx, 4, controllers, {RECOVERY_TIMEOUT: timeout_ms})
     cluster.create("t", [1, 2, 3], min_insync_replicas=2)
     cluster.write("t", *numbered(5))
@@ -245,7 +318,9 @@ def crash_and_truncate_the_last_leader(ctx, timeout_ms, controllers=1):
 
 
 def test_last_leader_has_lost_its_tail(ctx):
-    """The election waits for the replica that has the records, also across a change of the active controller and of `min.insync.replicas`."""
+    """The election waits for the replica that has the records, also across a change of the active
+    controller and of `min.insync.replicas`.
+    """
     cluster = crash_and_truncate_the_last_leader(ctx, 600_000, controllers=3)
     cluster[2].segments("t")[0].write_bytes(b"")
     cluster[2].start()
@@ -262,8 +337,9 @@ def test_last_leader_has_lost_its_tail(ctx):
 
 @pytest.mark.parametrize("controller", [pytest.param("ottla", marks=pytest.mark.ci), "kafka"])
 def test_killed_process_stays_eligible(ctx, controller):
-    """A broker whose page cache has survived is elected at once, although the other broker is stopped and was the last leader. Requires ext4
-    or XFS."""
+    """A broker whose page cache has survived is elected at once, although the other broker is
+    stopped and was the last leader. Requires ext4 or XFS.
+    """
     cluster = ProductionCluster(ctx, 2, settings={RECOVERY_TIMEOUT: 600_000}, start=False)
     cluster[101].kind = controller
     cluster.start()
@@ -279,7 +355,9 @@ def test_killed_process_stays_eligible(ctx, controller):
 
 @pytest.mark.ci
 def test_permissions_are_set_after_a_kill(ctx):
-    """The last leader is elected at once, although an init container has given its files new change times. Requires ext4 or XFS."""
+    """The last leader is elected at once, although an init container has given its files new change
+    times. Requires ext4 or XFS.
+    """
     cluster = ProductionCluster(ctx, 2, settings={RECOVERY_TIMEOUT: 600_000})
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
@@ -297,7 +375,9 @@ def test_permissions_are_set_after_a_kill(ctx):
 
 @pytest.mark.ci
 def test_log_is_shortened_after_a_kill(ctx):
-    """The page cache has survived, but the log of the last leader is not the one that it has written. The other replica is elected."""
+    """The page cache has survived, but the log of the last leader is not the one that it has
+    written. The other replica is elected.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
@@ -314,7 +394,9 @@ def test_log_is_shortened_after_a_kill(ctx):
 
 @pytest.mark.parametrize("end", ["timeout", "unclean election"])
 def test_replica_does_not_return_after_a_crash(ctx, end):
-    """The partition has no leader until the timeout or an unclean election. The longest log of the returned replicas is then elected."""
+    """The partition has no leader until the timeout or an unclean election. The longest log of the
+    returned replicas is then elected.
+    """
     cluster = crash_and_truncate_the_last_leader(ctx, 3000 if end == "timeout" else 600_000)
     cluster[2].start()
     cluster[1].start()
@@ -326,7 +408,9 @@ def test_replica_does_not_return_after_a_crash(ctx, end):
 
 
 def test_longest_log_has_a_hole(ctx):
-    """The elected replica has the only copy of the last records, and an unsynced one is damaged. It is dropped without an operator."""
+    """The elected replica has the only copy of the last records, and an unsynced one is damaged. It
+    is dropped without an operator.
+    """
     cluster = crash_and_truncate_the_last_leader(ctx, 600_000)
     cluster[2].segments("t")[0].write_bytes(b"")
     cluster[3].flip_bit("t", 3)
@@ -337,7 +421,9 @@ def test_longest_log_has_a_hole(ctx):
 
 
 def test_apache_kafka_does_not_report_its_log(ctx):
-    """The election does not wait for the report of a running broker of Apache Kafka, which can follow the elected replica."""
+    """The election does not wait for the report of a running broker of Apache Kafka, which can
+    follow the elected replica.
+    """
     cluster = crash_and_truncate_the_last_leader(ctx, 600_000)
     cluster[3].kind = "kafka"
     for node_id in (2, 1, 3):
@@ -348,7 +434,9 @@ def test_apache_kafka_does_not_report_its_log(ctx):
 
 @pytest.mark.ci
 def test_last_leader_without_its_directory(ctx):
-    """The only eligible replica has lost its directory after a clean shutdown. The replica that has the records is elected."""
+    """The only eligible replica has lost its directory after a clean shutdown. The replica that has
+    the records is elected.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
@@ -364,7 +452,9 @@ def test_last_leader_without_its_directory(ctx):
 @pytest.mark.ci
 @pytest.mark.parametrize("broker", ["returns", "is unregistered"])
 def test_reassignment_waits_for_the_repair(ctx, broker):
-    """A reassignment does not remove the only intact copy, until the repair is done or its broker is unregistered."""
+    """A reassignment does not remove the only intact copy, until the repair is done or its broker
+    is unregistered.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
@@ -383,12 +473,17 @@ def test_reassignment_waits_for_the_repair(ctx, broker):
         succeeded(cluster.any.call("UnregisterBroker", BrokerId=2))
     cluster.wait_for("t", replicas=[1])
     expected = (numbered(5), 0) if broker == "returns" else (numbered(2), CORRUPT_MESSAGE)
-    eventually(lambda: expect_eq(cluster[1].read("t"), expected, "values and error code") or True, "the repair has ended")
+    eventually(
+        lambda: expect_eq(cluster[1].read("t"), expected, "values and error code") or True,
+        "the repair has ended",
+    )
 
 
 @pytest.mark.ci
 def test_inherited_gap(ctx):
-    """A replica lacks the batch of an aborted transaction, whose marker is in a later segment. The batch is still aborted after its repair."""
+    """A replica lacks the batch of an aborted transaction, whose marker is in a later segment. The
+    batch is still aborted after its repair.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], segment_bytes=1 << 20)
     large, producer = [letter * 600_000 for letter in "ab"], TransactionalProducer(cluster)
@@ -415,7 +510,9 @@ def test_inherited_gap(ctx):
 
 
 def test_apache_kafka_has_the_copy(ctx):
-    """The intact copies are on a leader and a follower of Apache Kafka, which also serve damaged batches. It can load the repaired files."""
+    """The intact copies are on a leader and a follower of Apache Kafka, which also serve damaged
+    batches. It can load the repaired files.
+    """
     cluster = ProductionCluster(ctx, 3, start=False)
     cluster[1].kind = cluster[2].kind = "kafka"
     cluster.start()
@@ -433,7 +530,9 @@ def test_apache_kafka_has_the_copy(ctx):
 
 
 def test_consumers_wait_for_the_copy(ctx):
-    """While the only intact copy is offline, consumers receive no error and no later records, and producers continue."""
+    """While the only intact copy is offline, consumers receive no error and no later records, and
+    producers continue.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
@@ -443,7 +542,11 @@ def test_consumers_wait_for_the_copy(ctx):
     cluster[1].start()
     cluster.wait_for("t", leader=1)
     cluster.write("t", "v5")
-    stays(lambda: cluster[1].read("t") == (numbered(2), 0), "consumers wait before the damaged batch", 3)
+    stays(
+        lambda: cluster[1].read("t") == (numbered(2), 0),
+        "consumers wait before the damaged batch",
+        3,
+    )
     cluster[2].start()
     cluster.expect_values("t", numbered(6))
 
@@ -457,8 +560,15 @@ def test_no_copy(ctx):
         restart_damaged(cluster, node_id, 2)
     damaged = log_bytes(cluster[1])
     for node_id in (1, 2):
-        eventually(lambda node=cluster[node_id]: node.read("t") == (numbered(2), CORRUPT_MESSAGE), "consumers receive an error")
-    stays(lambda: log_bytes(cluster[1]) == log_bytes(cluster[2]) == damaged, "the files are unchanged", 2)
+        eventually(
+            lambda node=cluster[node_id]: node.read("t") == (numbered(2), CORRUPT_MESSAGE),
+            "consumers receive an error",
+        )
+    stays(
+        lambda: log_bytes(cluster[1]) == log_bytes(cluster[2]) == damaged,
+        "the files are unchanged",
+        2,
+    )
     cluster.expect_values("t", numbered(5)[3:], offset=3)
 
 
@@ -484,7 +594,10 @@ def test_move_to_another_disk(ctx):
     original, source = log_bytes(cluster[1]), cluster[1].replica_dir("t").parent
     cluster[1].flip_bit("t", 2)
     target = next(log_dir for log_dir in cluster[1].log_dirs if log_dir != source)
-    response = cluster[1].call("AlterReplicaLogDirs", Dirs=[{"Path": str(target), "Topics": [{"Name": "t", "Partitions": [0]}]}])
+    response = cluster[1].call(
+        "AlterReplicaLogDirs",
+        Dirs=[{"Path": str(target), "Topics": [{"Name": "t", "Partitions": [0]}]}],
+    )
     succeeded(response["Results"][0]["Partitions"][0])
     eventually(lambda: (target / "t-0").is_dir(), "the replica has moved")
     expect_repaired(cluster[1], numbered(5), original)
@@ -496,8 +609,24 @@ def test_permission(ctx):
     cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2])
     cluster.write("t", "secret")
-    acl = {"ResourceType": CLUSTER, "ResourceName": "kafka-cluster", "ResourcePatternType": LITERAL, "Principal": "User:alice", "Host": "*",
-           "Operation": CLUSTER_ACTION, "PermissionType": ALLOW}
+    acl = {
+        "ResourceType": CLUSTER,
+        "ResourceName": "kafka-cluster",
+        "ResourcePatternType": LITERAL,
+        "Principal": "User:alice",
+        "Host": "*",
+        "Operation": CLUSTER_ACTION,
+        "PermissionType": ALLOW,
+    }
     succeeded(cluster[2].call("CreateAcls", Creations=[acl])["Results"][0])
-    eventually(lambda: b"secret" in (cluster[2].fetch("t", 0, user="alice", ReplicaId=REPAIR)["Records"] or b""), "the follower serves the batch")
-    assert cluster[2].fetch("t", 0, user="bob", ReplicaId=REPAIR)["ErrorCode"] == TOPIC_AUTHORIZATION_FAILED
+    eventually(
+        lambda: (
+            b"secret"
+            in (cluster[2].fetch("t", 0, user="alice", ReplicaId=REPAIR)["Records"] or b"")
+        ),
+        "the follower serves the batch",
+    )
+    assert (
+        cluster[2].fetch("t", 0, user="bob", ReplicaId=REPAIR)["ErrorCode"]
+        == TOPIC_AUTHORIZATION_FAILED
+    )

@@ -1,4 +1,6 @@
-"""The states of docs/operating/replica-states.md in a running cluster, and the configs that store some of them (decision 42)."""
+"""The states of docs/operating/replica-states.md in a running cluster, and the configs that store
+some of them (decision 42).
+"""
 
 import json
 import re
@@ -40,7 +42,13 @@ def health(cluster):
 def placed_brokers(cluster):
     """Returns the brokers on which the controller places a new topic with one replica."""
     topic = cluster.ctx.unique("placed")
-    succeeded(cluster[1].call("CreateTopics", Topics=[{"Name": topic, "NumPartitions": 6, "ReplicationFactor": 1}], timeoutMs=25000)["Topics"][0])
+    succeeded(
+        cluster[1].call(
+            "CreateTopics",
+            Topics=[{"Name": topic, "NumPartitions": 6, "ReplicationFactor": 1}],
+            timeoutMs=25000,
+        )["Topics"][0]
+    )
     cluster.wait_for(topic, 5, cluster[1])
     brokers = {cluster.state(topic, partition, cluster[1]).replicas[0] for partition in range(6)}
     cluster.delete(topic)
@@ -51,13 +59,17 @@ def request_lock(cluster, node_id):
     """Returns the error code of the controller's own check."""
     change = {"Name": f"ottla.balancer.maintenance.{node_id}", "Value": "9000000000000"}
     resource = {"ResourceType": BROKER_RESOURCE, "ResourceName": "", "Configs": [change]}
-    return cluster[1].call("IncrementalAlterConfigs", Resources=[resource], ValidateOnly=True)["Responses"][0]["ErrorCode"]
+    return cluster[1].call("IncrementalAlterConfigs", Resources=[resource], ValidateOnly=True)[
+        "Responses"
+    ][0]["ErrorCode"]
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("fault", ["full", "hanging"])
 def test_impaired_disk(ctx, fault):
-    """A replica that is still in the ISR, but whose disk accepts no writes, replaces no other. Its broker gets no new partitions. Requires root."""
+    """A replica that is still in the ISR, but whose disk accepts no writes, replaces no other. Its
+    broker gets no new partitions. Requires root.
+    """
     cluster = ProductionCluster(ctx, 3, settings={"replica.lag.time.max.ms": 600000}, start=False)
     broker = cluster[3]
     broker.overrides["metadata.log.dir"] = broker.work_dir / "metadata"
@@ -74,9 +86,15 @@ def test_impaired_disk(ctx, fault):
             disk.freeze()
             with suppress(CheckFailed):
                 broker.produce("t", text_batches.encode(["blocked"]), acks=1, wait_s=1)
-        eventually(lambda: request_lock(cluster, 2) == POLICY_VIOLATION, "the controller refuses the lock", 20)
+        eventually(
+            lambda: request_lock(cluster, 2) == POLICY_VIOLATION,
+            "the controller refuses the lock",
+            20,
+        )
         assert cluster.state("t").isr == [2, 3]
-        expect_in("of broker 3 is full" if fault == "full" else "of broker 3 hangs", health(cluster))
+        expect_in(
+            "of broker 3 is full" if fault == "full" else "of broker 3 hangs", health(cluster)
+        )
         expect_in("broker 3 has a", run(cluster, "broker", "maintenance", "begin", 2, rc=1).err)
         assert placed_brokers(cluster) == {1, 2}
         run(cluster, "broker", "maintenance", "begin", 3, "--wait")
@@ -90,7 +108,9 @@ def test_impaired_disk(ctx, fault):
 
 @pytest.mark.parametrize("kafka", [(), (101,)], ids=["ottla", "kafka"])
 def test_other_tools(ctx, kafka):
-    """A lock, a decommission and its throttles survive AlterConfigs, and a tool that deletes all configs that it does not know."""
+    """A lock, a decommission and its throttles survive AlterConfigs, and a tool that deletes all
+    configs that it does not know.
+    """
     cluster = start(ctx, 4, kafka=kafka, settings={"authorizer.class.name": None})
     create(cluster, "t", [1, 2], min_insync_replicas=1)
     create(cluster, "moving", [3])
@@ -103,25 +123,58 @@ def test_other_tools(ctx, kafka):
 
     def keys():
         # The rate of a throttle depends on the writes, and its marker contains it.
-        return {(resource, re.sub(r"rate\.\d+$", "rate", name)) for resource, name in configs(cluster)}
+        return {
+            (resource, re.sub(r"rate\.\d+$", "rate", name)) for resource, name in configs(cluster)
+        }
 
-    before = eventually(lambda: ("3", "cordoned.log.dirs") in (found := keys()) and found, "broker 3 is cordoned")
+    before = eventually(
+        lambda: ("3", "cordoned.log.dirs") in (found := keys()) and found, "broker 3 is cordoned"
+    )
     assert ("", "ottla.balancer.drain.3") in before
-    resources = [(BROKER_RESOURCE, "", DEFAULT_SOURCE, {"min.insync.replicas": "1"}), (BROKER_RESOURCE, "3", BROKER_SOURCE, {}),
-                 (TOPIC_RESOURCE, "moving", TOPIC_SOURCE, {})]
+    resources = [
+        (BROKER_RESOURCE, "", DEFAULT_SOURCE, {"min.insync.replicas": "1"}),
+        (BROKER_RESOURCE, "3", BROKER_SOURCE, {}),
+        (TOPIC_RESOURCE, "moving", TOPIC_SOURCE, {}),
+    ]
     for kind, name, source, wanted in resources:
         resource = {"ResourceType": kind, "ResourceName": name}
-        succeeded(cluster[3].call("AlterConfigs", Resources=[{**resource, "Configs": [{"Name": key, "Value": value} for key, value in wanted.items()]}])["Responses"][0])
+        succeeded(
+            cluster[3].call(
+                "AlterConfigs",
+                Resources=[
+                    {
+                        **resource,
+                        "Configs": [{"Name": key, "Value": value} for key, value in wanted.items()],
+                    }
+                ],
+            )["Responses"][0]
+        )
         eventually(lambda: expect_eq(keys(), before, "keys") or True, "all keys are back", 20)
-        listed = succeeded(cluster[3].call("DescribeConfigs", Resources=[{**resource, "ConfigurationKeys": None}])["Results"][0])["Configs"]
-        unknown = [{"Name": config["Name"], "ConfigOperation": 1, "Value": None} for config in listed if config["ConfigSource"] == source and config["Name"] not in wanted]
-        succeeded(cluster[3].call("IncrementalAlterConfigs", Resources=[{**resource, "Configs": unknown}])["Responses"][0])
+        listed = succeeded(
+            cluster[3].call("DescribeConfigs", Resources=[{**resource, "ConfigurationKeys": None}])[
+                "Results"
+            ][0]
+        )["Configs"]
+        unknown = [
+            {"Name": config["Name"], "ConfigOperation": 1, "Value": None}
+            for config in listed
+            if config["ConfigSource"] == source and config["Name"] not in wanted
+        ]
+        succeeded(
+            cluster[3].call(
+                "IncrementalAlterConfigs", Resources=[{**resource, "Configs": unknown}]
+            )["Responses"][0]
+        )
         eventually(lambda: expect_eq(keys(), before, "keys") or True, "all keys are back", 20)
-    expect_in("already in maintenance: 1", run(cluster, "broker", "maintenance", "begin", 2, rc=1).err)
+    expect_in(
+        "already in maintenance: 1", run(cluster, "broker", "maintenance", "begin", 2, rc=1).err
+    )
 
 
 def test_drained_broker_restarts(ctx):
-    """A drained broker gets no replicas after restarts, with or without an unregistration between, until the decommission is cancelled."""
+    """A drained broker gets no replicas after restarts, with or without an unregistration between,
+    until the decommission is cancelled.
+    """
     cluster = start(ctx, 3)
     create(cluster, "t", [1, 3], kilobytes=1)
     run(cluster, "broker", "decommission", 3, "--yes")

@@ -1,4 +1,6 @@
-"""Replicas at the ends of their logs: truncations, new log start offsets, moves between disks, and requests that wait meanwhile."""
+"""Replicas at the ends of their logs: truncations, new log start offsets, moves between disks, and
+requests that wait meanwhile.
+"""
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023
 
@@ -10,7 +12,15 @@ import pytest
 
 from compat.lib import batches, text_batches
 from compat.lib.cluster.production import ProductionCluster
-from compat.lib.cluster.requests import NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION, TransactionalProducer, first_partition, ottla, stays, succeeded
+from compat.lib.cluster.requests import (
+    NOT_LEADER_OR_FOLLOWER,
+    UNKNOWN_TOPIC_OR_PARTITION,
+    TransactionalProducer,
+    first_partition,
+    ottla,
+    stays,
+    succeeded,
+)
 from compat.lib.harness import eventually, expect
 from compat.lib.text_batches import numbered
 
@@ -21,7 +31,12 @@ MIB, HOUR_MS = 1 << 20, 3_600_000
 UNVERIFIED = {"transaction.partition.verification.enable": "false"}
 # Paused brokers stay in the ISR.
 LONG_TIMEOUTS = {"replica.lag.time.max.ms": 120_000, "broker.session.timeout.ms": 120_000}
-COMPACTED = {"cleanup_policy": "compact", "segment_ms": 100, "min_cleanable_dirty_ratio": 0, "delete_retention_ms": 0}
+COMPACTED = {
+    "cleanup_policy": "compact",
+    "segment_ms": 100,
+    "min_cleanable_dirty_ratio": 0,
+    "delete_retention_ms": 0,
+}
 
 
 def fill(cluster, count):
@@ -45,14 +60,22 @@ class DiskMove:
 
     def __init__(self, broker, bytes_per_s=1):
         self.broker = broker
-        self.destination = next(log_dir for log_dir in broker.log_dirs if log_dir != broker.replica_dir("t").parent)
+        self.destination = next(
+            log_dir for log_dir in broker.log_dirs if log_dir != broker.replica_dir("t").parent
+        )
         self.throttle(bytes_per_s)
-        directories = [{"Path": str(self.destination), "Topics": [{"Name": "t", "Partitions": [0]}]}]
-        succeeded(broker.call("AlterReplicaLogDirs", Dirs=directories)["Results"][0]["Partitions"][0])
+        directories = [
+            {"Path": str(self.destination), "Topics": [{"Name": "t", "Partitions": [0]}]}
+        ]
+        succeeded(
+            broker.call("AlterReplicaLogDirs", Dirs=directories)["Results"][0]["Partitions"][0]
+        )
         eventually(self.copied, "the copy has records", 30)
 
     def throttle(self, bytes_per_s):
-        self.broker.cluster.alter(self.broker.id, replica_alter_log_dirs_io_max_bytes_per_second=bytes_per_s)
+        self.broker.cluster.alter(
+            self.broker.id, replica_alter_log_dirs_io_max_bytes_per_second=bytes_per_s
+        )
 
     def copied(self):
         return b"".join(contents(directory) for directory in self.destination.glob("t-0.*-future"))
@@ -68,20 +91,43 @@ class DiskMove:
 
 def delete_records(cluster, offset):
     topics = [{"Name": "t", "Partitions": [{"Offset": offset}]}]
-    succeeded(first_partition(cluster.leader("t").call("DeleteRecords", Topics=topics, TimeoutMs=20000)))
+    succeeded(
+        first_partition(cluster.leader("t").call("DeleteRecords", Topics=topics, TimeoutMs=20000))
+    )
 
 
 def list_offset(broker, timestamp):
-    return first_partition(broker.call("ListOffsets", ReplicaId=-1, Topics=[{"Name": "t", "Partitions": [{"Timestamp": timestamp}]}]))
+    return first_partition(
+        broker.call(
+            "ListOffsets",
+            ReplicaId=-1,
+            Topics=[{"Name": "t", "Partitions": [{"Timestamp": timestamp}]}],
+        )
+    )
 
 
 def write_in_transaction(cluster, producer_id, value, sequence=0):
-    return cluster.append("t", text_batches.encode([value], (producer_id, 0), sequence, is_transactional=True), TransactionalId=f"txn-{producer_id}")
+    return cluster.append(
+        "t",
+        text_batches.encode([value], (producer_id, 0), sequence, is_transactional=True),
+        TransactionalId=f"txn-{producer_id}",
+    )
 
 
 def write_marker(cluster, producer_id, commit):
-    marker = {"ProducerId": producer_id, "TransactionResult": commit, "Topics": [{"Name": "t", "PartitionIndexes": [0]}]}
-    eventually(lambda: succeeded(first_partition(cluster.leader("t").call("WriteTxnMarkers", Markers=[marker])["Markers"][0])), "the marker is written")
+    marker = {
+        "ProducerId": producer_id,
+        "TransactionResult": commit,
+        "Topics": [{"Name": "t", "PartitionIndexes": [0]}],
+    }
+    eventually(
+        lambda: succeeded(
+            first_partition(
+                cluster.leader("t").call("WriteTxnMarkers", Markers=[marker])["Markers"][0]
+            )
+        ),
+        "the marker is written",
+    )
 
 
 def isolate(cluster, node_id):
@@ -90,7 +136,9 @@ def isolate(cluster, node_id):
 
 
 def diverge(cluster, write_lost, write_new):
-    """Makes broker 1 truncate the records of `write_lost`, and replace them with those of `write_new`."""
+    """Makes broker 1 truncate the records of `write_lost`, and replace them with those of
+    `write_new`.
+    """
     isolate(cluster, 2)
     write_lost()
     cluster[1].pause()
@@ -106,7 +154,15 @@ def diverge(cluster, write_lost, write_new):
 
 def with_racks(ctx, **settings):
     """Returns a cluster that has not started yet. The rack of each broker is its id."""
-    cluster = ProductionCluster(ctx, 2, start=False, settings={"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector", **settings})
+    cluster = ProductionCluster(
+        ctx,
+        2,
+        start=False,
+        settings={
+            "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+            **settings,
+        },
+    )
     for broker in cluster.brokers:
         broker.overrides["broker.rack"] = broker.id
     return cluster
@@ -126,7 +182,9 @@ def in_background(function, *arguments, **options):
 
 
 def waiting_fetch(broker, offset, **fields):
-    return in_background(broker.fetch, "t", offset, MaxWaitMs=100_000, MinBytes=1, wait_s=90, **fields)
+    return in_background(
+        broker.fetch, "t", offset, MaxWaitMs=100_000, MinBytes=1, wait_s=90, **fields
+    )
 
 
 def test_settings_during_move(ctx):
@@ -153,7 +211,14 @@ def test_compaction_during_move(ctx):
         cluster.write("t", ("other", "v"))
         time.sleep(0.3)
     move.finish()
-    eventually(lambda: cluster.write("t", ("other", "v")) or b"deleted value" not in contents(cluster[1].replica_dir("t")), "compaction removes the record", 20)
+    eventually(
+        lambda: (
+            cluster.write("t", ("other", "v"))
+            or b"deleted value" not in contents(cluster[1].replica_dir("t"))
+        ),
+        "compaction removes the record",
+        20,
+    )
 
 
 @pytest.mark.slow
@@ -166,10 +231,16 @@ def test_deletion_during_move(ctx):
     eventually(lambda: len(move.copied()) > 8 * MIB, "a part of the log is copied", 40)
     move.throttle(1)
     # Apache Kafka responds only when the copy has the new log start offset, too.
-    cluster[1].call("DeleteRecords", Topics=[{"Name": "t", "Partitions": [{"Offset": 23}]}], TimeoutMs=100)
+    cluster[1].call(
+        "DeleteRecords", Topics=[{"Name": "t", "Partitions": [{"Offset": 23}]}], TimeoutMs=100
+    )
     eventually(lambda: cluster.offsets("t") == (23, 30), "the records are deleted")
     # Each segment has one record.
-    stays(lambda: all(int(segment.stem) < 27 for segment in move.destination.glob("t-0*/*.log")), "the remaining records are throttled", 8)
+    stays(
+        lambda: all(int(segment.stem) < 27 for segment in move.destination.glob("t-0*/*.log")),
+        "the remaining records are throttled",
+        8,
+    )
     move.finish()
     assert cluster.offsets("t") == (23, 30), "offsets"
 
@@ -198,36 +269,55 @@ def test_truncation_during_move(ctx):
 def test_follower_without_listener(ctx):
     """A consumer is not directed to a follower that lacks its listener (KIP-392)."""
     cluster = with_racks(ctx)
-    cluster[2].overrides["listeners"] = ",".join(listener for listener in cluster[2].properties()["listeners"].split(",") if not listener.startswith("APPS"))
+    cluster[2].overrides["listeners"] = ",".join(
+        listener
+        for listener in cluster[2].properties()["listeners"].split(",")
+        if not listener.startswith("APPS")
+    )
     cluster[1].overrides["super.users"] = cluster.settings["super.users"] + ";User:alice"
     cluster.start()
     cluster.create("t", [1, 2])
     cluster.write("t", "v")
-    eventually(lambda: preferred_replica(cluster, 0) == 2, "the follower is preferred on the listener that it has")
-    assert preferred_replica(cluster, 0, user="alice") == -1, "preferred replica on the other listener"
+    eventually(
+        lambda: preferred_replica(cluster, 0) == 2,
+        "the follower is preferred on the listener that it has",
+    )
+    assert preferred_replica(cluster, 0, user="alice") == -1, (
+        "preferred replica on the other listener"
+    )
 
 
 @pytest.mark.slow
 def test_follower_with_shorter_retention(ctx):
-    """A consumer is not directed to a follower whose shorter retention has deleted its offset (KIP-392)."""
+    """A consumer is not directed to a follower whose shorter retention has deleted its offset
+    (KIP-392).
+    """
     cluster = with_racks(ctx)
     cluster[2].overrides["log.retention.ms"] = HOUR_MS
     cluster.start()
     cluster.create("t", [1, 2])
     cluster.append("t", batches.batch([b"old"], timestamp=int(time.time() * 1000) - 2 * HOUR_MS))
     eventually(lambda: cluster[2].stored("t") == [], "the follower deletes the record")
-    eventually(lambda: [preferred_replica(cluster, offset) for offset in (0, 1)] == [-1, 2], "only the leader serves the old record")
+    eventually(
+        lambda: [preferred_replica(cluster, offset) for offset in (0, 1)] == [-1, 2],
+        "only the leader serves the old record",
+    )
     cluster.write("t", "new")
     cluster.expect_values("t", ["old", "new"])
     cluster.move("t", [2, 1])
     cluster.write("t", "newer")
-    eventually(lambda: cluster[1].fetch("t", 2)["LogStartOffset"] == 1, "the former leader takes over the log start offset")
+    eventually(
+        lambda: cluster[1].fetch("t", 2)["LogStartOffset"] == 1,
+        "the former leader takes over the log start offset",
+    )
 
 
 @pytest.mark.ci
 @pytest.mark.slow
 def test_waiting_on_follower(ctx):
-    """A consumer that waits on a follower gets only committed transactions, also after an election (KIP-392)."""
+    """A consumer that waits on a follower gets only committed transactions, also after an election
+    (KIP-392).
+    """
     cluster = ProductionCluster(ctx, 2, settings=UNVERIFIED)
     cluster.create("t", [1, 2])
     write_in_transaction(cluster, 1, "aborted")
@@ -235,7 +325,10 @@ def test_waiting_on_follower(ctx):
     waiting = waiting_fetch(cluster[2], 0, IsolationLevel=1)
     write_marker(cluster, 1, commit=False)
     response = succeeded(waiting.result())
-    assert (response["LastStableOffset"], response["AbortedTransactions"]) == (1, [{"ProducerId": 1, "FirstOffset": 0}]), "state of the transactions"
+    assert (response["LastStableOffset"], response["AbortedTransactions"]) == (
+        1,
+        [{"ProducerId": 1, "FirstOffset": 0}],
+    ), "state of the transactions"
     cluster.move("t", [2, 1])
     waiting = waiting_fetch(cluster[1], 1, IsolationLevel=1)
     write_marker(cluster, 2, commit=True)
@@ -250,23 +343,36 @@ def test_waiting_on_removed_replica(ctx):
     cluster.create("t", [1])
     waiting = waiting_fetch(cluster[1], 0)
     cluster.move("t", [2])
-    assert waiting.result()["ErrorCode"] == NOT_LEADER_OR_FOLLOWER, "error code after the reassignment"
+    assert waiting.result()["ErrorCode"] == NOT_LEADER_OR_FOLLOWER, (
+        "error code after the reassignment"
+    )
     waiting = waiting_fetch(cluster[2], 0)
     cluster.delete("t")
-    assert waiting.result()["ErrorCode"] == UNKNOWN_TOPIC_OR_PARTITION, "error code after the deletion"
+    assert waiting.result()["ErrorCode"] == UNKNOWN_TOPIC_OR_PARTITION, (
+        "error code after the deletion"
+    )
 
 
 @pytest.mark.ci
 @pytest.mark.slow
 def test_same_leader_in_next_epoch(ctx):
-    """A waiting producer and its transaction complete when a hanging follower is removed from their partitions."""
+    """A waiting producer and its transaction complete when a hanging follower is removed from their
+    partitions.
+    """
     cluster = ProductionCluster(ctx, 2, settings=LONG_TIMEOUTS)
     cluster.create("t", [1, 2])
     producer = TransactionalProducer(cluster)
     cluster.move("__transaction_state", [1, 2])
     producer.write("t", "first")
     cluster[2].pause()
-    waiting = in_background(cluster[1].produce, "t", producer.batch("t", "second"), timeout_s=60, wait_s=70, TransactionalId=producer.id)
+    waiting = in_background(
+        cluster[1].produce,
+        "t",
+        producer.batch("t", "second"),
+        timeout_s=60,
+        wait_s=70,
+        TransactionalId=producer.id,
+    )
     for topic in ("t", "__transaction_state"):
         cluster.move(topic, [1])
     succeeded(waiting.result())
@@ -297,7 +403,9 @@ def test_truncated_transactions(ctx):
 
     diverge(cluster, write_lost, lambda: write("committed", commit=True))
     cluster.move("t", [1, 2])
-    assert succeeded(cluster[1].fetch("t", 0, IsolationLevel=1))["LastStableOffset"] == 0, "last stable offset"
+    assert succeeded(cluster[1].fetch("t", 0, IsolationLevel=1))["LastStableOffset"] == 0, (
+        "last stable offset"
+    )
     assert write_in_transaction(cluster, 1, "retried", 1) == 3, "offset of the retried batch"
     write_marker(cluster, 1, commit=True)
     cluster.expect_values("t", ["open", "committed", "retried"])
@@ -318,7 +426,12 @@ def test_truncated_timestamps(ctx):
     diverge(cluster, lambda: write(1, 0), lambda: write(10, 5, 6))
     cluster.move("t", [1, 2])
     timestamps = (MAX_TIMESTAMP, now_ms - 8 * HOUR_MS, now_ms - 6 * HOUR_MS, now_ms - 2 * HOUR_MS)
-    offsets = eventually(lambda: [succeeded(list_offset(cluster[1], timestamp))["Offset"] for timestamp in timestamps], "the leader lists offsets")
+    offsets = eventually(
+        lambda: [
+            succeeded(list_offset(cluster[1], timestamp))["Offset"] for timestamp in timestamps
+        ],
+        "the leader lists offsets",
+    )
     assert offsets == [4, 1, 4, -1], "offsets"
     cluster.alter("t", retention_ms=4 * HOUR_MS)
     eventually(lambda: cluster.offsets("t") == (6, 6), "the records expire")
@@ -326,7 +439,9 @@ def test_truncated_timestamps(ctx):
 
 @pytest.mark.slow
 def test_transactions_before_log_start(ctx):
-    """A follower that restarts at the log start offset drops its finished transactions, and tracks the later ones."""
+    """A follower that restarts at the log start offset drops its finished transactions, and tracks
+    the later ones.
+    """
     cluster = ProductionCluster(ctx, 2, settings=UNVERIFIED)
     cluster.create("t", [1, 2], segment_ms=100)
     write_in_transaction(cluster, 1, "deleted")
@@ -361,15 +476,22 @@ def test_epochs_on_new_replica(ctx):
 
     def end_of(broker, epoch):
         with closing(broker.connect()) as connection:
-            request = {"ReplicaId": -1, "Topics": [{"Topic": "t", "Partitions": [{"LeaderEpoch": epoch}]}]}
-            response = succeeded(first_partition(connection.call("OffsetForLeaderEpoch", 4, request)))
+            request = {
+                "ReplicaId": -1,
+                "Topics": [{"Topic": "t", "Partitions": [{"LeaderEpoch": epoch}]}],
+            }
+            response = succeeded(
+                first_partition(connection.call("OffsetForLeaderEpoch", 4, request))
+            )
         return response["LeaderEpoch"], response["EndOffset"]
 
     for start, broker, ends in ((2, cluster[2], (2, 3, 4)), (4, cluster[1], (4, 4, 4))):
         delete_records(cluster, start)
         eventually(lambda: not broker.replica_dir("t"), "the former replica is deleted")
         cluster.move("t", [broker.id])
-        assert [end_of(broker, epoch) for epoch in epochs] == list(zip(epochs, ends, strict=False)), f"ends of the epochs on broker {broker.id}"
+        assert [end_of(broker, epoch) for epoch in epochs] == list(
+            zip(epochs, ends, strict=False)
+        ), f"ends of the epochs on broker {broker.id}"
         assert cluster.offsets("t") == (start, 4), "offsets"
 
 
@@ -378,12 +500,17 @@ def test_offsets_after_election(ctx):
     """A new leader lists no end offset until its high watermark has caught up (KIP-207)."""
     cluster = ProductionCluster(ctx, 3, settings=LONG_TIMEOUTS)
     cluster.create("t", [1, 2, 3])
-    cluster.append("t", batches.batch([b"committed"], timestamp=(now_ms := int(time.time() * 1000)) - 1))
+    cluster.append(
+        "t", batches.batch([b"committed"], timestamp=(now_ms := int(time.time() * 1000)) - 1)
+    )
     cluster[3].pause()
     succeeded(cluster[1].produce("t", batches.batch([b"pending"], timestamp=now_ms), acks=1))
     eventually(lambda: "pending" in cluster[2].stored("t"), "broker 2 has the record")
     cluster.move("t", [2, 1, 3])
-    errors = [list_offset(cluster[2], timestamp)["ErrorCode"] for timestamp in (LATEST, now_ms, MAX_TIMESTAMP, EARLIEST)]
+    errors = [
+        list_offset(cluster[2], timestamp)["ErrorCode"]
+        for timestamp in (LATEST, now_ms, MAX_TIMESTAMP, EARLIEST)
+    ]
     assert errors == [OFFSET_NOT_AVAILABLE] * 3 + [0], "error codes"
     cluster[3].resume()
     assert cluster.offsets("t") == (0, 2), "offsets"
@@ -396,7 +523,13 @@ def test_formerly_compacted(ctx):
     cluster.create("t", [1], **COMPACTED)
     for key in numbered(4):
         cluster.write("t", ("overwritten", "outdated"), (key, key))
-    eventually(lambda: cluster.write("t", ("overwritten", "v")) or "outdated" not in cluster[1].stored("t"), "the log is compacted", 30)
+    eventually(
+        lambda: (
+            cluster.write("t", ("overwritten", "v")) or "outdated" not in cluster[1].stored("t")
+        ),
+        "the log is compacted",
+        30,
+    )
     cluster.alter("t", cleanup_policy="delete", segment_ms=None)
     cluster.move("t", [2])
     values, _ = cluster[2].read("t")
@@ -420,22 +553,37 @@ def test_session_of_recreated_topic(ctx):
         return cluster[1].call("Metadata", Topics=[{"Name": "t"}])["Topics"][0]["TopicId"]
 
     def wanted(topic_id, offset):
-        return [{"TopicId": topic_id, "Partitions": [{"FetchOffset": offset, "PartitionMaxBytes": MIB}]}]
+        return [
+            {"TopicId": topic_id, "Partitions": [{"FetchOffset": offset, "PartitionMaxBytes": MIB}]}
+        ]
 
     old_id = create("old")
     with closing(cluster[1].connect()) as connection:
+
         def fetch(epoch, **fields):
             response = succeeded(connection.call("Fetch", 16, {"SessionEpoch": epoch, **fields}))
-            return response["SessionId"], {topic["TopicId"]: topic["Partitions"][0] for topic in response["Responses"]}
+            return response["SessionId"], {
+                topic["TopicId"]: topic["Partitions"][0] for topic in response["Responses"]
+            }
 
         session, _ = fetch(0, Topics=wanted(old_id, 1))
         cluster.delete("t")
         new_id = create("new", "newer")
         stale = fetch(1, SessionId=session)[1][old_id]
-        assert stale["ErrorCode"] in (UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID) and not stale["Records"], f"the old topic is served: {stale}"
-        _, topics = fetch(2, SessionId=session, Topics=wanted(new_id, 0), ForgottenTopicsData=[{"TopicId": old_id, "Partitions": [0]}])
+        assert (
+            stale["ErrorCode"] in (UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID) and not stale["Records"]
+        ), f"the old topic is served: {stale}"
+        _, topics = fetch(
+            2,
+            SessionId=session,
+            Topics=wanted(new_id, 0),
+            ForgottenTopicsData=[{"TopicId": old_id, "Partitions": [0]}],
+        )
     assert list(topics) == [new_id], "topics"
-    assert [record.value for record in text_batches.visible(text_batches.decode(topics[new_id]["Records"]), [])] == [b"new", b"newer"], "values"
+    assert [
+        record.value
+        for record in text_batches.visible(text_batches.decode(topics[new_id]["Records"]), [])
+    ] == [b"new", b"newer"], "values"
     assert cluster[2].stored("t") == ["new", "newer"], "records of the follower"
 
 
@@ -447,27 +595,40 @@ def test_deletion_after_the_death_of_a_follower(ctx):
     cluster.write("t", "a", "b")
     cluster[2].kill9()
     cluster.wait_for("t", isr=[1])
-    response = cluster[1].call("DeleteRecords", wait_s=90, Topics=[{"Name": "t", "Partitions": [{"Offset": 1}]}], TimeoutMs=60000)
+    response = cluster[1].call(
+        "DeleteRecords",
+        wait_s=90,
+        Topics=[{"Name": "t", "Partitions": [{"Offset": 1}]}],
+        TimeoutMs=60000,
+    )
     assert succeeded(first_partition(response))["LowWatermark"] == 1, "low watermark"
 
 
 @pytest.mark.ci
 @pytest.mark.slow
 def test_two_deaths_with_unclean_elections(ctx):
-    """No write is acknowledged without a dead follower before it is fenced, because an unclean election can choose that follower."""
-    cluster = ProductionCluster(ctx, 3, settings={"broker.session.timeout.ms": 60000, "replica.lag.time.max.ms": 60000})
+    """No write is acknowledged without a dead follower before it is fenced, because an unclean
+    election can choose that follower.
+    """
+    cluster = ProductionCluster(
+        ctx, 3, settings={"broker.session.timeout.ms": 60000, "replica.lag.time.max.ms": 60000}
+    )
     cluster.create("t", [1, 2], unclean_leader_election_enable="true")
     cluster.create("clean", [1, 2])
     cluster[2].kill9()
     if ctx.suite.kind == "ottla":
         cluster.wait_for("clean", isr=[1])
-    assert cluster[1].produce("t", text_batches.encode(["v"]), timeout_s=2)["ErrorCode"] == 7, "REQUEST_TIMED_OUT"
+    assert cluster[1].produce("t", text_batches.encode(["v"]), timeout_s=2)["ErrorCode"] == 7, (
+        "REQUEST_TIMED_OUT"
+    )
 
 
 @pytest.mark.ottla
 @pytest.mark.parametrize("min_isr", [2, pytest.param(1, marks=pytest.mark.slow)])
 def test_minimum_isr_is_set_during_an_outage(ctx, min_isr):
-    """An offline partition returns with its last leader. An unchanged value, which the Helm chart sets, keeps all ELRs."""
+    """An offline partition returns with its last leader. An unchanged value, which the Helm chart
+    sets, keeps all ELRs.
+    """
     cluster = ProductionCluster(ctx, 4, settings={"min.insync.replicas": 2})
     cluster.create("offline", [1, 2, 3])
     cluster.create("online", [4, 3])
@@ -475,10 +636,20 @@ def test_minimum_isr_is_set_during_an_outage(ctx, min_isr):
     for node_id in (1, 2, 3):
         cluster[node_id].stop()
     cluster.wait_for("offline", leader=-1, elr=[2, 3])
-    code, output = ottla("config", "set", "broker/default", f"min.insync.replicas={min_isr}", "--yes", "-b", cluster[4].bootstrap)
+    code, output = ottla(
+        "config",
+        "set",
+        "broker/default",
+        f"min.insync.replicas={min_isr}",
+        "--yes",
+        "-b",
+        cluster[4].bootstrap,
+    )
     assert code == 0, output
     cluster.wait_for_metadata()
-    assert cluster.state("online").elr == ([3] if min_isr == 2 else []), "ELR of the partition that has a leader"
+    assert cluster.state("online").elr == ([3] if min_isr == 2 else []), (
+        "ELR of the partition that has a leader"
+    )
     cluster[3].start()
     cluster.wait_for("offline", leader=3)
     cluster[1].start()

@@ -45,14 +45,21 @@ class Server:
     def __init__(self, ctx, port, *command, env=None):
         self.port = port
         with open(ctx.work_dir / ctx.unique("store.log"), "wb") as log:
-            self.process = subprocess.Popen(list(map(str, command)), stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=env)
+            self.process = subprocess.Popen(
+                list(map(str, command)), stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=env
+            )
         ctx.processes.append(self)
         eventually(lambda: self.request("GET", "/"), "the store responds", 60)
 
     def request(self, method, path, body=None):
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
         try:
-            connection.request(method, path, body, {"Authorization": "AWS4-HMAC-SHA256 Credential=id/0/us-east-1/s3/aws4_request"})
+            connection.request(
+                method,
+                path,
+                body,
+                {"Authorization": "AWS4-HMAC-SHA256 Credential=id/0/us-east-1/s3/aws4_request"},
+            )
             response = connection.getresponse()
             return response.status, response.read()
         except OSError as error:
@@ -73,8 +80,12 @@ def s3(ctx):
 
 
 def s3_settings(port):
-    return {"ottla.tiered.url": f"s3://{BUCKET}/prefix", "rsm.config.storage.s3.endpoint.url": f"http://127.0.0.1:{port}",
-            "rsm.config.storage.aws.access.key.id": "id", "rsm.config.storage.aws.secret.access.key": "secret"}
+    return {
+        "ottla.tiered.url": f"s3://{BUCKET}/prefix",
+        "rsm.config.storage.s3.endpoint.url": f"http://127.0.0.1:{port}",
+        "rsm.config.storage.aws.access.key.id": "id",
+        "rsm.config.storage.aws.secret.access.key": "secret",
+    }
 
 
 def minio_settings(ctx):
@@ -87,16 +98,35 @@ def minio_settings(ctx):
 def azure_settings(ctx):
     """Starts Azurite, and returns the settings of a broker that uses it."""
     modules, (port,) = toolchains.node_modules("azurite", HERE / "azurite"), free_ports(1)
-    env = {"PATH": str(Path(shutil.which("node")).parent), "NODE_PATH": str(modules), "AZURITE_ACCOUNTS": f"{AZURE_ACCOUNT}:{AZURE_KEY}"}
-    Server(ctx, port, modules / ".bin" / "azurite-blob", "--blobPort", port, "--inMemoryPersistence", "--skipApiVersionCheck", "--disableTelemetry", env=env)
+    env = {
+        "PATH": str(Path(shutil.which("node")).parent),
+        "NODE_PATH": str(modules),
+        "AZURITE_ACCOUNTS": f"{AZURE_ACCOUNT}:{AZURE_KEY}",
+    }
+    Server(
+        ctx,
+        port,
+        modules / ".bin" / "azurite-blob",
+        "--blobPort",
+        port,
+        "--inMemoryPersistence",
+        "--skipApiVersionCheck",
+        "--disableTelemetry",
+        env=env,
+    )
     connection = f"DefaultEndpointsProtocol=http;AccountName={AZURE_ACCOUNT};AccountKey={AZURE_KEY};BlobEndpoint=http://127.0.0.1:{port}/{AZURE_ACCOUNT}"
     build.run(["node", "-e", CREATE_CONTAINER, connection, BUCKET], env=env)
-    return {"ottla.tiered.url": f"az://{BUCKET}/prefix", "rsm.config.storage.azure.connection.string": connection}
+    return {
+        "ottla.tiered.url": f"az://{BUCKET}/prefix",
+        "rsm.config.storage.azure.connection.string": connection,
+    }
 
 
 class Proxy:
-    """An HTTP proxy for a store. `fault` is called with the method and the path of each request, whose body is then in `last_body`. It can wait, and returns a status for an
-    error response, "damage", "truncate" or None. `bytes_per_second` limits the rate of each body."""
+    """An HTTP proxy for a store. `fault` is called with the method and the path of each request,
+    whose body is then in `last_body`. It can wait, and returns a status for an error response,
+    "damage", "truncate" or None. `bytes_per_second` limits the rate of each body.
+    """
 
     def __init__(self, ctx, target_port):
         self.fault, self.bytes_per_second = lambda method, path: None, None
@@ -120,10 +150,15 @@ class Proxy:
         ctx.processes.append(self)
 
     def forward(self, request, port):
-        body = b"".join(request.rfile.read(end - start) for start, end in self.pieces(int(request.headers.get("Content-Length", 0))))
+        body = b"".join(
+            request.rfile.read(end - start)
+            for start, end in self.pieces(int(request.headers.get("Content-Length", 0)))
+        )
         self.last_body = body
         fault = self.fault(request.command, request.path)
-        status, headers, body = (fault, {}, b"") if isinstance(fault, int) else _send(port, request, body)
+        status, headers, body = (
+            (fault, {}, b"") if isinstance(fault, int) else _send(port, request, body)
+        )
         if fault == "damage":
             body = body[:-1] + bytes([body[-1] ^ 1])
         request.send_response_only(status)
@@ -154,5 +189,9 @@ def _send(port, request, body):
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
     connection.request(request.command, request.path, body, dict(request.headers))
     response = connection.getresponse()
-    headers = {name.title(): value for name, value in response.getheaders() if name.lower() not in ("connection", "transfer-encoding")}
+    headers = {
+        name.title(): value
+        for name, value in response.getheaders()
+        if name.lower() not in ("connection", "transfer-encoding")
+    }
     return response.status, headers, response.read()

@@ -1,4 +1,6 @@
-"""Replicas of tiered topics whose local segments were removed or brought back while their broker was stopped (decision 41)."""
+"""Replicas of tiered topics whose local segments were removed or brought back while their broker
+was stopped (decision 41).
+"""
 
 import shutil
 import time
@@ -8,11 +10,26 @@ import pytest
 from compat.lib import text_batches
 from compat.lib.cluster.requests import ottla, stays
 from compat.lib.harness import eventually, expect, expect_eq
-from compat.system.tiered.tiered import LATEST_TIERED, TIERED, expect_values, offset, three_segments, tier, tiered_cluster, wait_until_remote, write_segments
+from compat.system.tiered.tiered import (
+    LATEST_TIERED,
+    TIERED,
+    expect_values,
+    offset,
+    three_segments,
+    tier,
+    tiered_cluster,
+    wait_until_remote,
+    write_segments,
+)
 
 pytestmark = [pytest.mark.ottla, pytest.mark.ci]
 # Each batch gets a segment, which stays on the disk and is not copied.
-DELAYED = {"remote_storage_enable": "true", "segment_ms": 1, "remote_copy_lag_ms": 3_600_000, "local_retention_ms": -2}
+DELAYED = {
+    "remote_storage_enable": "true",
+    "segment_ms": 1,
+    "remote_copy_lag_ms": 3_600_000,
+    "local_retention_ms": -2,
+}
 
 
 def write_local_segments(cluster, count=4):
@@ -30,7 +47,9 @@ def remove_segments(node, *base_offsets):
 
 
 def restart_without(cluster, removed):
-    """Stops the replicas, removes the segments that `removed` lists for each, and starts them. Broker 1 is the only eligible leader."""
+    """Stops the replicas, removes the segments that `removed` lists for each, and starts them.
+    Broker 1 is the only eligible leader.
+    """
     for node_id in sorted(removed, reverse=True):
         cluster[node_id].stop()
         remove_segments(cluster[node_id], *removed[node_id])
@@ -49,15 +68,22 @@ def health(cluster):
 
 @pytest.mark.parametrize("copied", [0, 2])
 def test_first_segments_are_removed_before_their_copy(ctx, copied):
-    """The leader hands over to the replica that has the records, and returns to the ISR when they are in the store."""
+    """The leader hands over to the replica that has the records, and returns to the ISR when they
+    are in the store.
+    """
     cluster = tiered_cluster(ctx, 3)
     cluster.create("t", [1, 2], **TIERED)
-    values = write_segments(cluster, "t", *([value] for value in text_batches.numbered(copied, "remote")))
+    values = write_segments(
+        cluster, "t", *([value] for value in text_batches.numbered(copied, "remote"))
+    )
     cluster.alter("t", **DELAYED)
     values += write_local_segments(cluster)
     restart_without(cluster, {1: [copied, copied + 1], 2: []})
     cluster.wait_for("t", leader=2, isr=[2])
-    eventually(lambda: f"offsets {copied} to {copied + 1} are neither" in health(cluster)[1], "the health check has the cause")
+    eventually(
+        lambda: f"offsets {copied} to {copied + 1} are neither" in health(cluster)[1],
+        "the health check has the cause",
+    )
     expect_values(cluster, "t", values)
     copy_all(cluster)
     cluster.move("t", [1, 2])
@@ -66,7 +92,9 @@ def test_first_segments_are_removed_before_their_copy(ctx, copied):
 
 
 def test_first_segments_are_removed_from_all_replicas(ctx):
-    """The replica with the most records leads. Records that no replica has are reported, and do not shrink the ISR."""
+    """The replica with the most records leads. Records that no replica has are reported, and do not
+    shrink the ISR.
+    """
     cluster = tiered_cluster(ctx, 3)
     cluster.create("t", [1, 2], **DELAYED)
     values = write_local_segments(cluster)
@@ -75,12 +103,17 @@ def test_first_segments_are_removed_from_all_replicas(ctx):
     copy_all(cluster)
     cluster.move("t", [1, 2])
     expect_values(cluster, "t", values[1:], start=1)
-    eventually(lambda: "has no segment with offset 0" in health(cluster)[1], "the health check has the loss")
+    eventually(
+        lambda: "has no segment with offset 0" in health(cluster)[1],
+        "the health check has the loss",
+    )
     expect_eq(sorted(cluster.state("t").isr), [1, 2])
 
 
 def test_all_segments_are_removed(ctx):
-    """The last leader has an empty log after a clean shutdown. The controller elects the replica that has the records."""
+    """The last leader has an empty log after a clean shutdown. The controller elects the replica
+    that has the records.
+    """
     cluster = tiered_cluster(ctx, 3)
     cluster.create("t", [1, 2], **TIERED)
     values = write_segments(cluster, "t", ["remote"])
@@ -93,7 +126,9 @@ def test_all_segments_are_removed(ctx):
 
 
 def test_empty_leader_waits_for_a_stopped_replica(ctx):
-    """Apache Kafka would elect the empty replica at once. The partition has no leader until the other one returns."""
+    """Apache Kafka would elect the empty replica at once. The partition has no leader until the
+    other one returns.
+    """
     cluster = tiered_cluster(ctx, 4)
     cluster.create("t", [1, 2], **DELAYED)
     values = write_local_segments(cluster)
@@ -108,7 +143,9 @@ def test_empty_leader_waits_for_a_stopped_replica(ctx):
 
 
 def test_producers_continue_with_incomplete_followers(ctx):
-    """An operator frees space on all brokers. The leader hands over, but the ISR does not stay below its minimum."""
+    """An operator frees space on all brokers. The leader hands over, but the ISR does not stay
+    below its minimum.
+    """
     cluster = tiered_cluster(ctx, 4)
     cluster.create("t", [1, 2, 3], min_insync_replicas=2, **DELAYED)
     values = write_local_segments(cluster)
@@ -119,7 +156,9 @@ def test_producers_continue_with_incomplete_followers(ctx):
 
 
 def test_follower_keeps_records_that_the_leader_has_lost(ctx):
-    """The leader has copied the later records while the follower was stopped. The follower's first segments are the only copy."""
+    """The leader has copied the later records while the follower was stopped. The follower's first
+    segments are the only copy.
+    """
     cluster = tiered_cluster(ctx, 4)
     cluster.create("t", [1, 2], **DELAYED)
     values = write_local_segments(cluster)
@@ -129,7 +168,11 @@ def test_follower_keeps_records_that_the_leader_has_lost(ctx):
     copy_all(cluster)
     cluster[2].start()
     cluster.wait_for("t", isr=[1, 2])
-    kept = b"".join(path.read_bytes() for path in cluster[2].log_dirs[0].glob("__quarantine*/**/*") if path.is_file())
+    kept = b"".join(
+        path.read_bytes()
+        for path in cluster[2].log_dirs[0].glob("__quarantine*/**/*")
+        if path.is_file()
+    )
     expect(all(value.encode() in kept for value in values[:2]), "the quarantine lacks the records")
 
 
@@ -140,7 +183,9 @@ def test_gap_is_not_copied_while_a_replica_may_have_it(ctx):
     cluster[2].stop()
     restart_without(cluster, {1: [1]})
     cluster.alter("t", remote_copy_lag_ms=0)
-    eventually(lambda: "has a gap at offset 1" in health(cluster)[1], "the health check has the cause")
+    eventually(
+        lambda: "has a gap at offset 1" in health(cluster)[1], "the health check has the cause"
+    )
     stays(lambda: offset(cluster, "t", LATEST_TIERED) == -1, "nothing is copied", 1)
     cluster[2].start()
     copy_all(cluster)
@@ -161,7 +206,9 @@ def test_gap_of_all_replicas(ctx, replicas):
     expect("offset gap between two segments" in cluster[1].log_text(), "the gap is not logged")
 
 
-@pytest.mark.parametrize(("first", "second"), [([1, 2], [2]), ([1, 2], [1]), ([1, 3], [3]), ([1], [0, 1])], ids=str)
+@pytest.mark.parametrize(
+    ("first", "second"), [([1, 2], [2]), ([1, 2], [1]), ([1, 3], [3]), ([1], [0, 1])], ids=str
+)
 def test_replicas_lack_different_segments(ctx, first, second):
     """Each record that one of the replicas has reaches the store."""
     cluster = tiered_cluster(ctx, 3)
@@ -170,11 +217,17 @@ def test_replicas_lack_different_segments(ctx, first, second):
     restart_without(cluster, {1: first, 2: second})
     copy_all(cluster)
     cluster.move("t", [1, 2])
-    expect_values(cluster, "t", [value for index, value in enumerate(values) if index not in set(first) & set(second)])
+    expect_values(
+        cluster,
+        "t",
+        [value for index, value in enumerate(values) if index not in set(first) & set(second)],
+    )
 
 
 def test_copy_brings_back_old_segments(ctx):
-    """After a copy in two passes, consumers get the records between the old and the new segments from the store."""
+    """After a copy in two passes, consumers get the records between the old and the new segments
+    from the store.
+    """
     cluster = tiered_cluster(ctx)
     node, first_pass = cluster[1], ctx.work_dir / "first-pass"
     cluster.create("t", [1], **DELAYED)
@@ -194,14 +247,19 @@ def test_copy_brings_back_old_segments(ctx):
 
 
 def test_only_replica_is_lost(ctx):
-    """The partition starts again at offset 0, as in Apache Kafka. The health check names the command that recovers the remote records."""
+    """The partition starts again at offset 0, as in Apache Kafka. The health check names the
+    command that recovers the remote records.
+    """
     cluster, values = three_segments(ctx, 1, [1])
     cluster.alter("t", **DELAYED)
     cluster[1].stop()
     shutil.rmtree(cluster[1].replica_dir("t"))
     cluster[1].start()
     cluster.write("t", "new")
-    eventually(lambda: "offsets 0 to 8 of an earlier log" in health(cluster)[1], "the health check has the loss")
+    eventually(
+        lambda: "offsets 0 to 8 of an earlier log" in health(cluster)[1],
+        "the health check has the loss",
+    )
     expect_eq(tier(cluster, "restore", "t", "--as", "recovered")[0], 0)
     expect_values(cluster, "recovered", values)
     expect_values(cluster, "t", ["new"])

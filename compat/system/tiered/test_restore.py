@@ -46,11 +46,20 @@ def restore(cluster, *arguments):
 
 @pytest.mark.parametrize("store", [pytest.param("file", marks=pytest.mark.ci), "s3", "azure"])
 def test_cluster_is_restored(ctx, store):
-    """After the loss of all nodes, a new cluster serves the same records at the same offsets, and continues after them."""
-    settings = {"file": dict, "s3": lambda: stores.s3_settings(stores.s3(ctx).port), "azure": lambda: stores.azure_settings(ctx)}[store]()
+    """After the loss of all nodes, a new cluster serves the same records at the same offsets, and
+    continues after them.
+    """
+    settings = {
+        "file": dict,
+        "s3": lambda: stores.s3_settings(stores.s3(ctx).port),
+        "azure": lambda: stores.azure_settings(ctx),
+    }[store]()
     old = tiered_cluster(ctx, 3, {**settings, "rsm.config.compression.enabled": "true"})
     old.create("t", [1, 2], [2, 3], **TIERED)
-    values, producer = write_segments(old, "t", ["deleted"], numbered(3, "a")), TransactionalProducer(old)
+    values, producer = (
+        write_segments(old, "t", ["deleted"], numbered(3, "a")),
+        TransactionalProducer(old),
+    )
     delete_records(old, "t", 1)
     for replicas, commit in (([2, 3], False), ([3, 1], True)):
         old.move("t", replicas)
@@ -59,7 +68,10 @@ def test_cluster_is_restored(ctx, store):
         wait_until_remote(old, "t")
     old.write("t", "other partition", partition=1)
     eventually(lambda: not old.leader("t", 1).stored("t", 1), "the second partition is remote", 30)
-    eventually(lambda: " 0 to" not in tier(old, "restore", "t", "--dry-run")[1].splitlines()[1], "the deleted segment is gone")
+    eventually(
+        lambda: " 0 to" not in tier(old, "restore", "t", "--dry-run")[1].splitlines()[1],
+        "the deleted segment is gone",
+    )
     records, end = consume(old.leader("t"), "t", 1), offset(old, "t", LATEST)
     destroy(old)
 
@@ -75,20 +87,29 @@ def test_cluster_is_restored(ctx, store):
     new.move("t", [({1, 2, 3} - set(new.state("t").replicas)).pop()])
     expected = [*values[1:], "commit=True", "new", "other partition"]
     # The Java consumer compares the leader epochs of the records with those of the partition.
-    found = ctx.consume("t", len(expected), "--isolation-level", "read_committed", "--group", "g", broker=new[1])
+    found = ctx.consume(
+        "t", len(expected), "--isolation-level", "read_committed", "--group", "g", broker=new[1]
+    )
     expect_eq(sorted(found), sorted(expected))
-    states = [(row["is_in_cluster"], row["missing"]) for row in json.loads(tier(new, "check", "-o", "json")[1])]
+    states = [
+        (row["is_in_cluster"], row["missing"])
+        for row in json.loads(tier(new, "check", "-o", "json")[1])
+    ]
     expect_eq(sorted(states), [(False, []), (True, [])])
 
 
 def test_producers_of_the_lost_cluster(ctx):
-    """A transaction whose marker is lost is aborted. New producers with the same ids lose no record, on any replica."""
+    """A transaction whose marker is lost is aborted. New producers with the same ids lose no
+    record, on any replica.
+    """
     old = tiered_cluster(ctx)
     old.create("t", [1], **TIERED)
     old.append("t", text_batches.encode(["old"], (7000, 0), 0))
     producer = TransactionalProducer(old)
     producer.write("t", "undecided")
-    eventually(lambda: old[1].segments("t")[-1].stem.endswith("02"), "local retention rolls the segment")
+    eventually(
+        lambda: old[1].segments("t")[-1].stem.endswith("02"), "local retention rolls the segment"
+    )
     old.alter("t", local_retention_ms=-2)
     producer.end(True)
     old.alter("t", local_retention_bytes=10)
@@ -116,26 +137,37 @@ def test_drill_beside_the_source(ctx):
         expect_values(cluster, name, values)
     cluster.write("a", "in an empty partition", partition=1)
     cluster.delete("a")
-    eventually(lambda: len(objects(cluster)) == 2 * len(before), "the objects of the first copy are deleted")
+    eventually(
+        lambda: len(objects(cluster)) == 2 * len(before),
+        "the objects of the first copy are deleted",
+    )
     expect_values(cluster, "t", values)
     cluster.delete("t")
-    eventually(lambda: len(objects(cluster)) == len(before), "the objects of the source are deleted")
+    eventually(
+        lambda: len(objects(cluster)) == len(before), "the objects of the source are deleted"
+    )
     restore(cluster, "b", "--as", "c")
     expect_values(cluster, "c", values)
 
 
 def test_interrupted_restore(ctx):
-    """An incomplete topic rejects records. The same command continues, also after the death of the leader."""
+    """An incomplete topic rejects records. The same command continues, also after the death of the
+    leader.
+    """
     proxy = stores.Proxy(ctx, stores.s3(ctx).port)
     settings = stores.s3_settings(proxy.port)
     old, values = three_segments(ctx, store=settings)
     destroy(old)
     new = tiered_cluster(ctx, 3, settings)
-    proxy.fault = lambda method, path: 403 if method == "PUT" and "00000000000000000000-" in path else None
+    proxy.fault = lambda method, path: (
+        403 if method == "PUT" and "00000000000000000000-" in path else None
+    )
     code, output = tier(new, "restore", "t", "-r", 2, "--concurrency", 1)
     expect(code == 1 and "is incomplete" in output, output)
     leader = new.leader("t")
-    expect_eq(leader.produce("t", text_batches.encode(["early"]), 0)["ErrorCode"], MESSAGE_TOO_LARGE)
+    expect_eq(
+        leader.produce("t", text_batches.encode(["early"]), 0)["ErrorCode"], MESSAGE_TOO_LARGE
+    )
     expect_eq(new.offsets("t"), (0, 0))
     expect_in("rejects all records", tier(new, "status")[1])
     expect_in("interrupted restore", tier(new, "restore")[1])
@@ -145,7 +177,14 @@ def test_interrupted_restore(ctx):
     eventually(lambda: tier(new, "restore", "t")[0] == 0, "the restore is finished", 60)
     new.write("t", "new")
     expect_values(new, "t", [*values, "new"])
-    expect(all(row["orphaned"] == [] for row in json.loads(tier(new, "check", "-o", "json")[1]) if row["is_in_cluster"]), "objects are left over")
+    expect(
+        all(
+            row["orphaned"] == []
+            for row in json.loads(tier(new, "check", "-o", "json")[1])
+            if row["is_in_cluster"]
+        ),
+        "objects are left over",
+    )
 
 
 def test_source_expires_during_the_restore(ctx):
@@ -156,7 +195,10 @@ def test_source_expires_during_the_restore(ctx):
     def expire(method, path):
         if method == "PUT" and path.endswith("incomplete"):
             delete_records(cluster, "t", 3)
-            eventually(lambda: " 0 to" not in tier(cluster, "restore", "t", "--dry-run")[1], "the first segment is deleted")
+            eventually(
+                lambda: " 0 to" not in tier(cluster, "restore", "t", "--dry-run")[1],
+                "the first segment is deleted",
+            )
 
     proxy.fault = expire
     expect_in("Restored a part of r", tier(cluster, "restore", "t", "--as", "r")[1])
@@ -166,20 +208,33 @@ def test_source_expires_during_the_restore(ctx):
 
 @pytest.mark.ci
 def test_lost_segment(ctx):
-    """A restore names the offsets of a truncated object, and restores the others. Consumers do not skip the gap."""
+    """A restore names the offsets of a truncated object, and restores the others. Consumers do not
+    skip the gap.
+    """
     cluster, values = three_segments(ctx)
     for path in objects(cluster, "log"):
         if 3 <= int(path.name[:20]) < 6:
             path.write_bytes(path.read_bytes()[:-1])
     code, output = tier(cluster, "restore", "t", "--as", "r")
-    expect(code == 1 and "0 to 2, 6 to 8" in output and "lacks segments before offset 6" in output and "Restored a part of r" in output, output)
+    expect(
+        code == 1
+        and "0 to 2, 6 to 8" in output
+        and "lacks segments before offset 6" in output
+        and "Restored a part of r" in output,
+        output,
+    )
     eventually(lambda: cluster.leader("r").fetch("r", 3)["ErrorCode"] == -1, "the fetch fails")
-    eventually(lambda: "has no segment with offset 3" in tier(cluster, "status", "r")[1], "the status has the gap")
+    eventually(
+        lambda: "has no segment with offset 3" in tier(cluster, "status", "r")[1],
+        "the status has the gap",
+    )
     expect_values(cluster, "r", values[6:], 6)
 
 
 def test_unclean_election_in_the_source(ctx):
-    """Records that an unclean election has discarded do not return, although they have the highest offsets."""
+    """Records that an unclean election has discarded do not return, although they have the highest
+    offsets.
+    """
     cluster, values = after_unclean_election(ctx)
     values += write_segments(cluster, "t", ["new"])
     restore(cluster, "t", "--as", "r", "-r", 2)
@@ -189,7 +244,9 @@ def test_unclean_election_in_the_source(ctx):
     cluster.alter("r", local_retention_ms=1)
     wait_until_remote(cluster, "r")
     delete_records(cluster, "r", 2)
-    stays(lambda: cluster.offsets("r") == (2, 3), "the log does not continue after another segment", 1)
+    stays(
+        lambda: cluster.offsets("r") == (2, 3), "the log does not continue after another segment", 1
+    )
     cluster.delete("r")
     cluster.alter("t", retention_ms=1)
     eventually(lambda: not objects(cluster), "retention also deletes the discarded segments")
@@ -207,20 +264,31 @@ def test_check(ctx):
     expect(code == 0 and f"orphaned: {orphan.relative_to(cluster.root)}" in output, output)
     path.unlink()
     code, output = tier(cluster, "check")
-    expect(code == 1 and f"missing: {path.relative_to(cluster.root)} (offsets 0 to" in output, output)
+    expect(
+        code == 1 and f"missing: {path.relative_to(cluster.root)} (offsets 0 to" in output, output
+    )
     lose_metadata()
     eventually(lambda: "has no segment" in tier(cluster, "status")[1], "the metadata is lost")
     code, output = tier(cluster, "check")
     expect(code == 1 and "metadata is missing" in output and "orphaned" not in output, output)
-    code, output = tier(cluster, "check", "--override", f"ottla.tiered.url=file://{cluster.root}-typo")
+    code, output = tier(
+        cluster, "check", "--override", f"ottla.tiered.url=file://{cluster.root}-typo"
+    )
     expect(code == 2 and not cluster.root.with_name("store-typo").exists(), output)
 
 
 def test_restore_into_the_wrong_store(ctx):
-    """A restore whose objects the brokers cannot find fails, and continues with their store. It leaves no file after the topic's deletion."""
+    """A restore whose objects the brokers cannot find fails, and continues with their store. It
+    leaves no file after the topic's deletion.
+    """
     cluster, values = three_segments(ctx)
     before, backup = objects(cluster), shutil.copytree(cluster.root, ctx.work_dir / "backup")
-    expect_in("The brokers must use", tier(cluster, "restore", "t", "--as", "r", "--override", f"ottla.tiered.url=file://{backup}")[1])
+    expect_in(
+        "The brokers must use",
+        tier(
+            cluster, "restore", "t", "--as", "r", "--override", f"ottla.tiered.url=file://{backup}"
+        )[1],
+    )
     restore(cluster, "t", "--as", "r")
     expect_values(cluster, "r", values)
     cluster.delete("r")
@@ -238,7 +306,10 @@ def test_check_during_copies_and_deletions(ctx):
         if "list-type" in path and "delimiter" not in path and not changes:
             changes.extend(write_segments(cluster, "t", ["new"]))
             delete_records(cluster, "t", 3)
-            eventually(lambda: " 0 to" not in tier(cluster, "restore", "t", "--dry-run")[1], "the first segment is deleted")
+            eventually(
+                lambda: " 0 to" not in tier(cluster, "restore", "t", "--dry-run")[1],
+                "the first segment is deleted",
+            )
 
     proxy.fault = change_before_the_listing
     code, output = tier(cluster, "check")
@@ -247,7 +318,10 @@ def test_check_during_copies_and_deletions(ctx):
 
 def test_wrong_store(ctx):
     """The commands name a missing bucket and a refused connection."""
-    for port, bucket, message in ((stores.s3(ctx).port, "other", "bucket"), (1, "bucket", "Connection refused")):
+    for port, bucket, message in (
+        (stores.s3(ctx).port, "other", "bucket"),
+        (1, "bucket", "Connection refused"),
+    ):
         settings = {**stores.s3_settings(port), "ottla.tiered.url": f"s3://{bucket}"}
         overrides = [f"--override={key}={value}" for key, value in settings.items()]
         for command in (("tier", "restore"), ("check",)):

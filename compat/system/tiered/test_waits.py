@@ -1,4 +1,6 @@
-"""The status commands, the health check and the metrics name the work that waits for the store or for a transaction."""
+"""The status commands, the health check and the metrics name the work that waits for the store or
+for a transaction.
+"""
 
 import threading
 
@@ -6,7 +8,16 @@ import pytest
 
 from compat.lib.cluster.requests import TransactionalProducer, ottla
 from compat.lib.harness import eventually, expect, expect_eq
-from compat.system.tiered.tiered import TIERED, behind_proxy, metric, sample, tier, tiered_cluster, wait_until_remote, write_segments
+from compat.system.tiered.tiered import (
+    TIERED,
+    behind_proxy,
+    metric,
+    sample,
+    tier,
+    tiered_cluster,
+    wait_until_remote,
+    write_segments,
+)
 
 pytestmark = pytest.mark.ottla
 
@@ -18,7 +29,10 @@ def waiting(node, kind):
 def expect_reported(node, kind, text):
     eventually(lambda: waiting(node, kind) == 1, f"the metric has the {kind}", 30)
     for command in (("tier", "status"), ("balance", "status"), ("cluster", "health")):
-        eventually(lambda command=command: text in ottla(*command, "-b", node.bootstrap)[1], f"{command} has the {kind}")
+        eventually(
+            lambda command=command: text in ottla(*command, "-b", node.bootstrap)[1],
+            f"{command} has the {kind}",
+        )
 
 
 @pytest.mark.ci
@@ -48,7 +62,13 @@ def test_store_that_hangs(ctx):
     expect_reported(cluster[1], "copy", "t-0: the copy of a segment on broker 1 has waited")
     is_back.set()
     wait_until_remote(cluster, "t")
-    eventually(lambda: cluster[1].fetch("t", 0)["Records"] and tier(cluster, "status")[1].endswith(" ok\n"), "the status has recovered", 30)
+    eventually(
+        lambda: (
+            cluster[1].fetch("t", 0)["Records"] and tier(cluster, "status")[1].endswith(" ok\n")
+        ),
+        "the status has recovered",
+        30,
+    )
 
 
 def test_new_replica_without_the_store(ctx):

@@ -1,14 +1,16 @@
 #!/usr/bin/env python3
-"""Generates the protocol code that supplements the crate kafka-protocol, from the message schemas in Kafka's clients jar.
+"""Generates the protocol code that supplements the crate kafka-protocol, from the message schemas
+in Kafka's clients jar.
 
     src/protocol/wire/generate.py kafka-clients-4.4.0.jar
     src/protocol/wire/generate.py --check kafka-clients-4.4.0.jar    changes nothing, and fails if the output is not current
 
-The jar is on Maven Central; `compat/lib/kafka-home.sh` downloads it to `compat/target/kafka-home/libs`. The output is:
+The jar is on Maven Central; `compat/lib/kafka-home.sh` downloads it to
+`compat/target/kafka-home/libs`. The output is:
 
 - schema/tables/: the structure of all requests and responses, for the validation of untrusted bytes
-- messages/generated/: the messages that kafka-protocol lacks or has only in older versions, and the list of versions
-  that are encoded like an older one
+- messages/generated/: the messages that kafka-protocol lacks or has only in older versions, and the
+  list of versions that are encoded like an older one
 
 Only facts are taken: field names, types, defaults, and the versions that have them.
 """
@@ -29,13 +31,32 @@ MESSAGES = "messages/generated"
 
 KEYS_PER_TABLE = 20
 MAX = 32767
-WIDTHS = {"bool": 1, "int8": 1, "int16": 2, "uint16": 2, "int32": 4, "uint32": 4, "int64": 8, "float64": 8, "uuid": 16}
-RUST = {"bool": "bool", "float64": "f64", "uuid": "Uuid", "string": "String", "bytes": "Bytes", "records": "Bytes"}
+WIDTHS = {
+    "bool": 1,
+    "int8": 1,
+    "int16": 2,
+    "uint16": 2,
+    "int32": 4,
+    "uint32": 4,
+    "int64": 8,
+    "float64": 8,
+    "uuid": 16,
+}
+RUST = {
+    "bool": "bool",
+    "float64": "f64",
+    "uuid": "Uuid",
+    "string": "String",
+    "bytes": "Bytes",
+    "records": "Bytes",
+}
 RUST |= {name: name.replace("int", "i").replace("ui", "u") for name in WIDTHS if "int" in name}
 
-# The APIs of the share coordinator have common code, so all of them are generated, even if kafka-protocol has some.
+# The APIs of the share coordinator have common code, so all of them are generated, even if
+# kafka-protocol has some.
 ALWAYS = re.compile("ShareGroupState")
-# Structs that are the same in several messages, with the module and name of the type that is used for all of them.
+# Structs that are the same in several messages, with the module and name of the type that is used
+# for all of them.
 SHARED = {
     "StateBatch": ("ottla_base::share", "StateBatch"),
     "AcknowledgeTopic": ("super::share_fetch", "FetchTopic"),
@@ -43,13 +64,24 @@ SHARED = {
 }
 # Tagged fields that only Ottla knows. Apache Kafka ignores them. The tag is `activity::TAG`.
 PRIVATE_FIELDS = {
-    "BrokerHeartbeatRequest": [{"name": "OttlaReplicaReport", "type": "bytes", "versions": "0+", "nullableVersions": "0+", "default": "null",
-                                "taggedVersions": "0+", "tag": 0x4F54}],
+    "BrokerHeartbeatRequest": [
+        {
+            "name": "OttlaReplicaReport",
+            "type": "bytes",
+            "versions": "0+",
+            "nullableVersions": "0+",
+            "default": "null",
+            "taggedVersions": "0+",
+            "tag": 0x4F54,
+        }
+    ],
 }
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--check", action="store_true")
     parser.add_argument("jar", type=zipfile.ZipFile)
     arguments = parser.parse_args()
@@ -59,13 +91,24 @@ def main():
     with tempfile.TemporaryDirectory() as root:
         generate(arguments.jar, pathlib.Path(root))
         for folder in (TABLES, MESSAGES):
-            if subprocess.run(["diff", "-ru", HERE / folder, f"{root}/{folder}"], check=False).returncode != 0:
-                sys.exit(f"src/protocol/wire/{folder} is not current; run this script without --check")
+            if (
+                subprocess.run(
+                    ["diff", "-ru", HERE / folder, f"{root}/{folder}"], check=False
+                ).returncode
+                != 0
+            ):
+                sys.exit(
+                    f"src/protocol/wire/{folder} is not current; run this script without --check"
+                )
 
 
 def generate(jar, root):
     release = re.search(r"version=(\S+)", jar.read("kafka/kafka-version.properties").decode())[1]
-    schemas = [Schema(jar.read(name).decode()) for name in jar.namelist() if re.search("(Request|Response).json$", name)]
+    schemas = [
+        Schema(jar.read(name).decode())
+        for name in jar.namelist()
+        if re.search("(Request|Response).json$", name)
+    ]
     schemas = sorted((s for s in schemas if s.versions), key=lambda s: (s.key, s.kind))
     # A response has the versions of its request, but only the request tells which one is unstable.
     unstable = {s.key for s in schemas if s.has_unstable_version}
@@ -75,7 +118,18 @@ def generate(jar, root):
         folder.mkdir(parents=True)
     write_tables(tables, schemas, release)
     write_messages(messages, schemas, release, unstable)
-    subprocess.run(["rustfmt", "--edition", "2024", "--config-path", HERE.parents[2], tables / "mod.rs", messages / "mod.rs"], check=True)
+    subprocess.run(
+        [
+            "rustfmt",
+            "--edition",
+            "2024",
+            "--config-path",
+            HERE.parents[2],
+            tables / "mod.rs",
+            messages / "mod.rs",
+        ],
+        check=True,
+    )
 
 
 class Schema:
@@ -83,7 +137,9 @@ class Schema:
 
     def __init__(self, text):
         text = re.sub(r"^\s*//.*$", "", text, flags=re.MULTILINE)
-        schema = json.loads(re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.MULTILINE))
+        schema = json.loads(
+            re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.MULTILINE)
+        )
         self.name, self.key, self.kind = schema["name"], schema["apiKey"], schema["type"]
         self.api = self.name.removesuffix("Request").removesuffix("Response")
         self.module = snake_case(self.api)
@@ -91,10 +147,14 @@ class Schema:
         self.flexible = versions(schema.get("flexibleVersions"))
         self.has_unstable_version = schema.get("latestVersionUnstable", False)
         self.fields = schema.get("fields")
-        self.structs = {struct["name"]: struct["fields"] for struct in schema.get("commonStructs", [])}
+        self.structs = {
+            struct["name"]: struct["fields"] for struct in schema.get("commonStructs", [])
+        }
 
     def range(self, field, name="versions"):
-        """Returns a version range of a field, which is empty if it contains none of the versions of the message."""
+        """Returns a version range of a field, which is empty if it contains none of the versions of
+        the message.
+        """
         of_field = versions(field.get(name))
         return of_field if any(version in of_field for version in self.versions) else range(0)
 
@@ -105,7 +165,9 @@ class Schema:
 
     def tagged_fields(self, fields):
         """Returns the names of all tagged fields, including those of nested structs."""
-        names = {snake_case(field["name"]) for field in fields if self.range(field, "taggedVersions")}
+        names = {
+            snake_case(field["name"]) for field in fields if self.range(field, "taggedVersions")
+        }
         return names.union(*(self.tagged_fields(self.fields_of(field) or []) for field in fields))
 
     def encoding(self, version, fields=None):
@@ -148,22 +210,27 @@ def write_tables(folder, schemas, release):
         of_kind = [s for s in schemas if s.kind == kind]
         for first in range(0, of_kind[-1].key + 1, KEYS_PER_TABLE):
             tables.append(f"{kind}s_{first:02}")
-            text = "\n".join(table_row(s) for s in of_kind if first <= s.key < first + KEYS_PER_TABLE)
+            text = "\n".join(
+                table_row(s) for s in of_kind if first <= s.key < first + KEYS_PER_TABLE
+            )
             kinds = ", ".join(used(["Blob", "Code", "Fixed", "List", "Text"], text))
             makers = ", ".join(used(["MAX", "field", "new_message", "record", "rows"], text))
             write(
                 folder / f"{tables[-1]}.rs",
-                f"//! Structure of the {kind}s with API keys {first}-{first + KEYS_PER_TABLE - 1}. Written by `generate.py`.\n\n"
-                f"use crate::schema::Kind::{{{kinds}}};\nuse crate::schema::{{Message, {makers}}};\n\n"
-                f"pub const MESSAGES: &[Message] = &[\n{text}\n];\n",
+                f"//! Structure of the {kind}s with API keys {first}-{first + KEYS_PER_TABLE - 1}."
+                f" Written by `generate.py`.\n\nuse crate::schema::Kind::{{{kinds}}};\nuse"
+                f" crate::schema::{{Message, {makers}}};\n\npub const MESSAGES: &[Message] ="
+                f" &[\n{text}\n];\n",
             )
     write(
         folder / "mod.rs",
-        f"//! Structure of all requests and responses of Apache Kafka {release}. Written by `generate.py`.\n\n"
+        f"//! Structure of all requests and responses of Apache Kafka {release}. Written by"
+        " `generate.py`.\n\n"
         + "".join(f"mod {name};\n" for tables in names.values() for name in tables)
         + "\nuse super::Message;\n"
         + "".join(
-            f"\npub const {kind.upper()}S: &[&[Message]] = &[{', '.join(f'{name}::MESSAGES' for name in tables)}];\n"
+            f"\npub const {kind.upper()}S: &[&[Message]] ="
+            f" &[{', '.join(f'{name}::MESSAGES' for name in tables)}];\n"
             for kind, tables in names.items()
         ),
     )
@@ -196,7 +263,8 @@ def table_field(schema, field):
         out = f"{maker}({head}).of(&[{table_fields(schema, inner)}])"
     nullable = schema.range(field, "nullableVersions")
     if nullable:
-        # A nullable field is nullable up to its last version, so the table contains only the first nullable version.
+        # A nullable field is nullable up to its last version, so the table contains only the first
+        # nullable version.
         assert nullable[-1] in (MAX, present[-1]), field
         out += f".null_from({nullable[0]})"
     tagged = schema.range(field, "taggedVersions")
@@ -227,42 +295,55 @@ def write_messages(folder, schemas, release, unstable):
         last_known, known_fields = known.get(schema.name, (-1, set()))
         last = schema.versions[-1] - (schema.key in unstable)
         later = range(last_known + 1, last + 1)
-        same = last_known >= 0 and all(schema.encoding(v) == schema.encoding(last_known) for v in later)
+        same = last_known >= 0 and all(
+            schema.encoding(v) == schema.encoding(last_known) for v in later
+        )
         # Kafka can add a tagged field without a new version.
         same = same and schema.tagged_fields(schema.fields) <= known_fields
         if not same or ALWAYS.search(schema.name):
             generated.append(schema)
         else:
-            aliases[schema.kind] += [f"({schema.key}, {v}) => {last_known}, // {schema.api}" for v in later]
+            aliases[schema.kind] += [
+                f"({schema.key}, {v}) => {last_known}, // {schema.api}" for v in later
+            ]
     modules = sorted({schema.module for schema in generated})
     for module in modules:
         write_module(folder, module, [schema for schema in generated if schema.module == module])
     names = {schema.name for schema in generated}
     write(
         folder / "mod.rs",
-        f"//! Messages of Apache Kafka {release} that kafka-protocol {crate} lacks or has only in older versions. Written by\n"
-        "//! `generate.py`.\n\n"
+        f"//! Messages of Apache Kafka {release} that kafka-protocol {crate} lacks or has only in"
+        " older versions. Written by\n//! `generate.py`.\n\n"
         + "".join(f"pub mod {module};\n" for module in modules)
         + "\ngenerated_requests! {\n"
         + "".join(
-            f"    {s.key} {s.module} {s.name} => {response_of(s, names)};\n" for s in generated if s.kind == "request"
+            f"    {s.key} {s.module} {s.name} => {response_of(s, names)};\n"
+            for s in generated
+            if s.kind == "request"
         )
         + "}\n\ngenerated_responses! {\n"
         + "".join(f"    {s.key} {s.module} {s.name};\n" for s in generated if s.kind == "response")
         + "}\n"
         + "".join(
-            f"\n/// Returns the latest version in kafka-protocol that has the same {kind} encoding as `version`.\n"
-            f"pub const fn {name}(key: i16, version: i16) -> i16 {{\n"
-            f"    match (key, version) {{\n{chr(10).join(aliases[kind])}\n_ => version,\n}}\n}}\n"
-            for kind, name in (("request", "request_encoded_as"), ("response", "response_encoded_as"))
+            f"\n/// Returns the latest version in kafka-protocol that has the same {kind} encoding"
+            f" as `version`.\npub const fn {name}(key: i16, version: i16) -> i16 {{\n    match"
+            f" (key, version) {{\n{chr(10).join(aliases[kind])}\n_ => version,\n}}\n}}\n"
+            for kind, name in (
+                ("request", "request_encoded_as"),
+                ("response", "response_encoded_as"),
+            )
         ),
     )
 
 
 def kafka_protocol():
-    """Returns the version of the crate, and for each message the last version that it supports and its fields."""
+    """Returns the version of the crate, and for each message the last version that it supports and
+    its fields.
+    """
     command = ["cargo", "metadata", "--format-version", "1", "--manifest-path", HERE / "Cargo.toml"]
-    packages = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)["packages"]
+    packages = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)[
+        "packages"
+    ]
     crate = next(package for package in packages if package["name"] == "kafka-protocol")
     known = {}
     for path in pathlib.Path(crate["manifest_path"]).parent.glob("src/messages/*.rs"):
@@ -281,9 +362,15 @@ def response_of(request, generated):
 def write_module(folder, module, schemas):
     structs = {}
     for schema in schemas:
-        add_struct(schema, schema.name, schema.fields + PRIVATE_FIELDS.get(schema.name, []), structs)
+        add_struct(
+            schema, schema.name, schema.fields + PRIVATE_FIELDS.get(schema.name, []), structs
+        )
     text = "\n".join(structs.values())
-    shared = [(path, name) for path, name in SHARED.values() if last_part(path) != module and used([name], text)]
+    shared = [
+        (path, name)
+        for path, name in SHARED.values()
+        if last_part(path) != module and used([name], text)
+    ]
     imports = "".join(f"use {path}::{name};\n" for path, name in shared)
     first, last = schemas[0].versions[0], schemas[0].versions[-1]
     span = f"version {first}" if first == last else f"versions {first}-{last}"
@@ -302,7 +389,9 @@ def last_part(path):
 
 
 def add_struct(schema, name, fields, structs):
-    """Adds the declaration of a struct to `structs`, followed by those of the structs that it contains."""
+    """Adds the declaration of a struct to `structs`, followed by those of the structs that it
+    contains.
+    """
     first, last = schema.versions[0], schema.versions[-1]
     head = name
     if name == schema.name:
@@ -311,7 +400,9 @@ def add_struct(schema, name, fields, structs):
     fields = [field for field in fields if schema.range(field)]
     lines = "".join(f"        {declaration(schema, field)};\n" for field in fields)
     text = f"    pub struct {head} {{\n{lines}    }}\n"
-    assert structs.setdefault(name, text) == text, f"{schema.name} has another struct {name} than the request"
+    assert structs.setdefault(name, text) == text, (
+        f"{schema.name} has another struct {name} than the request"
+    )
     for field in fields:
         inner, element = schema.fields_of(field), field["type"].removeprefix("[]")
         if inner and last_part(SHARED.get(element, (schema.module,))[0]) == schema.module:
@@ -327,7 +418,11 @@ def declaration(schema, field):
     default = str(field.get("default", "")).lower()
     if nullable:
         # A nullable struct has an additional byte, so it must be nullable in all versions.
-        assert type_name in RUST or field["type"].startswith("[]") or max(first, schema.versions[0]) in nullable, field
+        assert (
+            type_name in RUST
+            or field["type"].startswith("[]")
+            or max(first, schema.versions[0]) in nullable
+        ), field
         out = f"Option<{out}>"
         default = "" if default == "null" else "Some(Default::default())"
     out = f"{name}: {out}"

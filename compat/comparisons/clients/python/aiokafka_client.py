@@ -1,4 +1,6 @@
-"""Runs scenario.py with aiokafka. The scenario is synchronous, so the event loop runs in a separate thread."""
+"""Runs scenario.py with aiokafka. The scenario is synchronous, so the event loop runs in a separate
+thread.
+"""
 
 import asyncio
 import sys
@@ -42,18 +44,29 @@ class AioKafka:
         return len(found["partitions"])
 
     def topic_config(self, topic, key):
-        (answer,) = wait(self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)]))
-        (_, _, _, _, entries), = answer.resources
+        (answer,) = wait(
+            self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)])
+        )
+        ((_, _, _, _, entries),) = answer.resources
         return next(entry[1] for entry in entries if entry[0] == key)
 
     def produce(self, topic, records, codec):
         async def send():
             producer = await self._start(
-                AIOKafkaProducer, acks="all", enable_idempotence=True, linger_ms=50, compression_type=None if codec == "none" else codec)
-            sent = [await producer.send(topic, r.value, r.key, r.partition, r.timestamp_ms, r.headers) for r in records]
+                AIOKafkaProducer,
+                acks="all",
+                enable_idempotence=True,
+                linger_ms=50,
+                compression_type=None if codec == "none" else codec,
+            )
+            sent = [
+                await producer.send(topic, r.value, r.key, r.partition, r.timestamp_ms, r.headers)
+                for r in records
+            ]
             reports = await asyncio.gather(*sent)
             await producer.stop()
             return [(r.partition, r.offset) for r in reports]
+
         return wait(send())
 
     def read(self, topic, partition, count):
@@ -64,11 +77,26 @@ class AioKafka:
             got = [await consumer.getone() for _ in range(count)]
             await consumer.stop()
             return got
-        return [Stored(m.offset, Record(m.partition, m.key, m.value, list(m.headers), m.timestamp)) for m in wait(read())]
+
+        return [
+            Stored(m.offset, Record(m.partition, m.key, m.value, list(m.headers), m.timestamp))
+            for m in wait(read())
+        ]
 
     def member(self, topic, group):
-        return Member(wait(self._start(
-            AIOKafkaConsumer, topic, group_id=group, auto_offset_reset="earliest", enable_auto_commit=False, session_timeout_ms=10_000, heartbeat_interval_ms=300)))
+        return Member(
+            wait(
+                self._start(
+                    AIOKafkaConsumer,
+                    topic,
+                    group_id=group,
+                    auto_offset_reset="earliest",
+                    enable_auto_commit=False,
+                    session_timeout_ms=10_000,
+                    heartbeat_interval_ms=300,
+                )
+            )
+        )
 
     def list_groups(self):
         return {group[0] for group in wait(self.admin.list_consumer_groups())}
@@ -87,7 +115,9 @@ class AioKafka:
 
     def bounds(self, topic, partition):
         at = TopicPartition(topic, partition)
-        return self._ask(lambda consumer: consumer.beginning_offsets([at]))[at], self._ask(lambda consumer: consumer.end_offsets([at]))[at]
+        return self._ask(lambda consumer: consumer.beginning_offsets([at]))[at], self._ask(
+            lambda consumer: consumer.end_offsets([at])
+        )[at]
 
     def _ask(self, question):
         async def ask():
@@ -95,6 +125,7 @@ class AioKafka:
             answer = await question(consumer)
             await consumer.stop()
             return answer
+
         return wait(ask())
 
 

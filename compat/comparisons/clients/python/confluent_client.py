@@ -13,7 +13,9 @@ class Confluent:
         self.admin = AdminClient(self.conf)
 
     def create_topic(self, topic, partitions, config):
-        self.admin.create_topics([NewTopic(topic, partitions, 1, config=config)])[topic].result(WAIT_S)
+        self.admin.create_topics([NewTopic(topic, partitions, 1, config=config)])[topic].result(
+            WAIT_S
+        )
 
     def delete_topic(self, topic):
         self.admin.delete_topics([topic])[topic].result(WAIT_S)
@@ -27,7 +29,15 @@ class Confluent:
         return self.admin.describe_configs([resource])[resource].result(WAIT_S)[key].value
 
     def produce(self, topic, records, codec):
-        producer = Producer(self.conf | {"acks": "all", "enable.idempotence": True, "compression.type": codec, "linger.ms": 50})
+        producer = Producer(
+            self.conf
+            | {
+                "acks": "all",
+                "enable.idempotence": True,
+                "compression.type": codec,
+                "linger.ms": 50,
+            }
+        )
         reports, errors = [], []
 
         def on_delivery(error, message):
@@ -38,21 +48,42 @@ class Confluent:
 
         for r in records:
             producer.produce(
-                topic, r.value, r.key, partition=r.partition, timestamp=r.timestamp_ms, headers=r.headers, on_delivery=on_delivery)
+                topic,
+                r.value,
+                r.key,
+                partition=r.partition,
+                timestamp=r.timestamp_ms,
+                headers=r.headers,
+                on_delivery=on_delivery,
+            )
         left = producer.flush(WAIT_S)
         if left or errors:
             raise AssertionError(f"{left} records not delivered; errors {errors[:3]}")
         return sorted(reports)
 
     def read(self, topic, partition, count):
-        consumer = Consumer(self.conf | {"group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 50})
+        consumer = Consumer(
+            self.conf
+            | {
+                "group.id": "unused",
+                "enable.auto.commit": False,
+                "enable.partition.eof": True,
+                "fetch.wait.max.ms": 50,
+            }
+        )
         consumer.assign([TopicPartition(topic, partition, 0)])
         got = []
         while True:
             message = consumer.poll(WAIT_S)
             if message is None or message.error():
                 break  # the end of the partition, or silence: the comparison tells
-            record = Record(message.partition(), message.key(), message.value(), message.headers(), message.timestamp()[1])
+            record = Record(
+                message.partition(),
+                message.key(),
+                message.value(),
+                message.headers(),
+                message.timestamp()[1],
+            )
             got.append(Stored(message.offset(), record))
         consumer.close()
         return got
@@ -68,7 +99,9 @@ class Confluent:
 
     def describe_group(self, group):
         found = self.admin.describe_consumer_groups([group], request_timeout=WAIT_S)[group].result()
-        if found.state == ConsumerGroupState.STABLE and any(not m.assignment.topic_partitions for m in found.members):
+        if found.state == ConsumerGroupState.STABLE and any(
+            not m.assignment.topic_partitions for m in found.members
+        ):
             raise AssertionError("a member of the stable group is described without partitions")
         return found.state.name, len(found.members)
 
@@ -91,10 +124,16 @@ class Confluent:
 
 class Member:
     def __init__(self, conf, topic, group):
-        self.consumer = Consumer(conf | {
-            "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False,
-            "session.timeout.ms": 10_000, "heartbeat.interval.ms": 300,
-        })
+        self.consumer = Consumer(
+            conf
+            | {
+                "group.id": group,
+                "auto.offset.reset": "earliest",
+                "enable.auto.commit": False,
+                "session.timeout.ms": 10_000,
+                "heartbeat.interval.ms": 300,
+            }
+        )
         self.consumer.subscribe([topic])
 
     def poll(self, count):

@@ -16,9 +16,17 @@ class Member:
 
     def __init__(self, bootstrap, group, topics, **more):
         self.read = []
-        self.consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "group.protocol": "consumer", "auto.offset.reset": "earliest",
-                                  "enable.auto.commit": False, "topic.metadata.refresh.interval.ms": 1000,
-                                  **{key.replace("_", "."): value for key, value in more.items()}})
+        self.consumer = Consumer(
+            {
+                "bootstrap.servers": bootstrap,
+                "group.id": group,
+                "group.protocol": "consumer",
+                "auto.offset.reset": "earliest",
+                "enable.auto.commit": False,
+                "topic.metadata.refresh.interval.ms": 1000,
+                **{key.replace("_", "."): value for key, value in more.items()},
+            }
+        )
         self.consumer.subscribe(topics)
 
     def poll(self):
@@ -29,14 +37,19 @@ class Member:
             self.commit(message)
 
     def commit(self, message):
-        """Commits the offset after a message. Repeats it if the member epoch has changed in the meantime."""
+        """Commits the offset after a message. Repeats it if the member epoch has changed in the
+        meantime.
+        """
         deadline = time.monotonic() + WAIT_S
         while True:
             try:
                 self.consumer.commit(message, asynchronous=False)
                 return
             except KafkaException as refused:
-                if refused.args[0].code() != KafkaError.STALE_MEMBER_EPOCH or time.monotonic() > deadline:
+                if (
+                    refused.args[0].code() != KafkaError.STALE_MEMBER_EPOCH
+                    or time.monotonic() > deadline
+                ):
                     raise
 
     def owns(self):
@@ -105,7 +118,12 @@ class Steps:
         b.close()
         self.send(topic, 4, 40)
         again = self.member("static-g", topic, group_instance_id="b")
-        until("the member is back with its partitions", lambda: again.owns() == owned and a.owns() == others, a, again)
+        until(
+            "the member is back with its partitions",
+            lambda: again.owns() == owned and a.owns() == others,
+            a,
+            again,
+        )
         until("all is read", lambda: count(a, again) >= 40, a, again)
         only_once(40, a, again)
         a.close()
@@ -125,9 +143,14 @@ class Steps:
 
 
 def shared(partitions, *members):
-    """Returns whether every partition has exactly one owner, and the numbers of partitions per member differ by at most one."""
+    """Returns whether every partition has exactly one owner, and the numbers of partitions per
+    member differ by at most one.
+    """
     counts = [len(member.owns()) for member in members]
-    return sum(counts) == len(set().union(*(member.owns() for member in members))) == partitions and max(counts) - min(counts) <= 1
+    return (
+        sum(counts) == len(set().union(*(member.owns() for member in members))) == partitions
+        and max(counts) - min(counts) <= 1
+    )
 
 
 def count(*members):
@@ -137,20 +160,33 @@ def count(*members):
 def only_once(want, *members):
     times = Counter(record for member in members for record in member.read)
     twice = [record for record, n in times.items() if n > 1]
-    assert not twice and len(times) == want, f"{len(times)} records instead of {want}, read more than once: {twice[:10]}"
+    assert not twice and len(times) == want, (
+        f"{len(times)} records instead of {want}, read more than once: {twice[:10]}"
+    )
 
 
 def until(what, condition, *members):
     deadline = time.monotonic() + WAIT_S
     while not condition():
-        assert time.monotonic() < deadline, f"not within {WAIT_S} s: {what}; they have {[sorted(m.owns()) for m in members]}"
+        assert time.monotonic() < deadline, (
+            f"not within {WAIT_S} s: {what}; they have {[sorted(m.owns()) for m in members]}"
+        )
         for member in members:
             member.poll()
 
 
 def main():
     group = Steps(*sys.argv[1:3])
-    sys.exit(steps.run([("share", group.share), ("topics-change", group.topics_change), ("static", group.static), ("resume", group.resume)]))
+    sys.exit(
+        steps.run(
+            [
+                ("share", group.share),
+                ("topics-change", group.topics_change),
+                ("static", group.static),
+                ("resume", group.resume),
+            ]
+        )
+    )
 
 
 if __name__ == "__main__":

@@ -1,4 +1,5 @@
-"""confluent-kafka (librdkafka): replaces the members of a group one by one, from the classic to the consumer protocol and back.
+"""confluent-kafka (librdkafka): replaces the members of a group one by one, from the classic to the
+consumer protocol and back.
 
 Arguments: BOOTSTRAP PREFIX.
 """
@@ -24,8 +25,16 @@ class Group:
 
     def join(self, protocol):
         strategy = {"partition.assignment.strategy": self.strategy} if protocol is CLASSIC else {}
-        consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": self.group, "auto.offset.reset": "earliest", "enable.auto.commit": False,
-                             **protocol, **strategy})
+        consumer = Consumer(
+            {
+                "bootstrap.servers": self.bootstrap,
+                "group.id": self.group,
+                "auto.offset.reset": "earliest",
+                "enable.auto.commit": False,
+                **protocol,
+                **strategy,
+            }
+        )
         consumer.subscribe([self.topic])
         self.members.append(consumer)
         return consumer
@@ -35,8 +44,9 @@ class Group:
         consumer.close()
 
     def share(self, what):
-        """Polls until all members have the same number of partitions and every partition has one owner. A partition must never have
-        two."""
+        """Polls until all members have the same number of partitions and every partition has one
+        owner. A partition must never have two.
+        """
         deadline = time.monotonic() + WAIT_S
         while True:
             for consumer in self.members:
@@ -45,7 +55,10 @@ class Group:
                     raise AssertionError(f"{what}: {message.error()}")
             owned = [{p.partition for p in consumer.assignment()} for consumer in self.members]
             together = sum(map(len, owned))
-            if len(set().union(*owned)) == together == PARTITIONS and len({len(one) for one in owned}) == 1:
+            if (
+                len(set().union(*owned)) == together == PARTITIONS
+                and len({len(one) for one in owned}) == 1
+            ):
                 return
             if time.monotonic() > deadline:
                 raise AssertionError(f"{what}: {owned}")
@@ -77,7 +90,12 @@ def there_and_back(bootstrap, prefix, strategy):
 
 def main():
     bootstrap, prefix, *strategies = sys.argv[1:]
-    sys.exit(steps.run((strategy, partial(there_and_back, bootstrap, prefix, strategy)) for strategy in strategies))
+    sys.exit(
+        steps.run(
+            (strategy, partial(there_and_back, bootstrap, prefix, strategy))
+            for strategy in strategies
+        )
+    )
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
-"""confluent-kafka (librdkafka) over SASL: writes records and reads them back with a group, slowly enough for the login to expire.
+"""confluent-kafka (librdkafka) over SASL: writes records and reads them back with a group, slowly
+enough for the login to expire.
 
-BOOTSTRAP TOPIC MECHANISM USER PASSWORD COUNT SECONDS; prints "ok", or "refused REASON" if the login fails. With OAUTHBEARER, USER is empty
-and PASSWORD is the URL of the token provider.
+BOOTSTRAP TOPIC MECHANISM USER PASSWORD COUNT SECONDS; prints "ok", or "refused REASON" if the login
+fails. With OAUTHBEARER, USER is empty and PASSWORD is the URL of the token provider.
 """
 
 import json
@@ -15,8 +16,10 @@ WAIT_S = 60
 
 
 def token(url):
-    """A token and the expiry time that librdkafka assumes for it. The time is earlier than the real expiry. Otherwise librdkafka sends
-    the old token once more and reconnects within a second, which is too soon for brokers."""
+    """A token and the expiry time that librdkafka assumes for it. The time is earlier than the real
+    expiry. Otherwise librdkafka sends the old token once more and reconnects within a second, which
+    is too soon for brokers.
+    """
     with urllib.request.urlopen(url, data=b"grant_type=client_credentials") as answer:
         given = json.load(answer)
     return given["access_token"], time.time() + given["expires_in"] / 2
@@ -31,7 +34,9 @@ def main(bootstrap, topic, mechanism, user, password, count, seconds):
             refusals.append(error.str())
 
     conf = {
-        "bootstrap.servers": bootstrap, "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": mechanism,
+        "bootstrap.servers": bootstrap,
+        "security.protocol": "SASL_PLAINTEXT",
+        "sasl.mechanism": mechanism,
         "error_cb": on_error,
     }
     if mechanism == "OAUTHBEARER":
@@ -45,10 +50,16 @@ def main(bootstrap, topic, mechanism, user, password, count, seconds):
         return
     failures = []
     for n in range(count):
-        producer.produce(topic, f"{mechanism} {n}", on_delivery=lambda error, _: error and failures.append(str(error)))
+        producer.produce(
+            topic,
+            f"{mechanism} {n}",
+            on_delivery=lambda error, _: error and failures.append(str(error)),
+        )
         producer.poll(pause_s)
     left = producer.flush(WAIT_S)
-    consumer = Consumer(conf | {"group.id": f"{topic}-{mechanism}", "auto.offset.reset": "earliest"})
+    consumer = Consumer(
+        conf | {"group.id": f"{topic}-{mechanism}", "auto.offset.reset": "earliest"}
+    )
     consumer.subscribe([topic])
     read, end = [], time.monotonic() + WAIT_S
     while len(read) < count and time.monotonic() < end:
@@ -58,7 +69,11 @@ def main(bootstrap, topic, mechanism, user, password, count, seconds):
             time.sleep(pause_s)
     consumer.close()
     expected = [f"{mechanism} {n}" for n in range(count)]
-    print("ok" if read == expected and not (failures or left or refusals) else f"read {read[:5]}.., failures {failures[:3]}, {left} left, refusals {refusals[:3]}")
+    print(
+        "ok"
+        if read == expected and not (failures or left or refusals)
+        else f"read {read[:5]}.., failures {failures[:3]}, {left} left, refusals {refusals[:3]}"
+    )
 
 
 main(*sys.argv[1:])

@@ -14,7 +14,8 @@ WAIT_S = 60
 def main(bootstrap, topic, count, *settings):
     errors = []
     conf = {
-        "bootstrap.servers": bootstrap, "error_cb": lambda error: errors.append(f"{error.name()}: {error.str()}"),
+        "bootstrap.servers": bootstrap,
+        "error_cb": lambda error: errors.append(f"{error.name()}: {error.str()}"),
         **dict(setting.split("=", 1) for setting in settings),
     }
     expected = [f"{topic} {n}" for n in range(int(count))]
@@ -25,7 +26,9 @@ def main(bootstrap, topic, count, *settings):
         print(errors[0])
         return
     for value in expected:
-        producer.produce(topic, value, on_delivery=lambda error, _: error and failures.append(str(error)))
+        producer.produce(
+            topic, value, on_delivery=lambda error, _: error and failures.append(str(error))
+        )
     left = producer.flush(WAIT_S)
     consumer = Consumer(conf | {"group.id": f"{topic}-group", "auto.offset.reset": "earliest"})
     consumer.subscribe([topic])
@@ -35,7 +38,11 @@ def main(bootstrap, topic, count, *settings):
         if message is not None and not message.error():
             read.append(message.value().decode())
     consumer.close()
-    print("ok" if read == expected and not (failures or left) else f"read {read[:5]}.., failures {failures[:3]}, {left} left, errors {errors[:3]}")
+    print(
+        "ok"
+        if read == expected and not (failures or left)
+        else f"read {read[:5]}.., failures {failures[:3]}, {left} left, errors {errors[:3]}"
+    )
 
 
 main(*sys.argv[1:])

@@ -1,5 +1,6 @@
-"""confluent-kafka (librdkafka) with transactions. Arguments: BOOTSTRAP PREFIX, or BOOTSTRAP open TOPIC ID to start a transaction and leave
-it open."""
+"""confluent-kafka (librdkafka) with transactions. Arguments: BOOTSTRAP PREFIX, or BOOTSTRAP open
+TOPIC ID to start a transaction and leave it open.
+"""
 
 import os
 import sys
@@ -13,7 +14,14 @@ WAIT_S = 90
 
 
 def producer(bootstrap, transactional_id, **more):
-    made = Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id, "linger.ms": 0, **more})
+    made = Producer(
+        {
+            "bootstrap.servers": bootstrap,
+            "transactional.id": transactional_id,
+            "linger.ms": 0,
+            **more,
+        }
+    )
     made.init_transactions(WAIT_S)
     return made
 
@@ -32,8 +40,17 @@ class Steps:
         return producer(self.bootstrap, f"{self.prefix}-{suffix}")
 
     def consumer(self, group, **more):
-        return Consumer({"bootstrap.servers": self.bootstrap, "group.id": f"{self.prefix}-{group}", "auto.offset.reset": "earliest",
-                         "enable.auto.commit": False, "isolation.level": "read_committed", "enable.partition.eof": True, **more})
+        return Consumer(
+            {
+                "bootstrap.servers": self.bootstrap,
+                "group.id": f"{self.prefix}-{group}",
+                "auto.offset.reset": "earliest",
+                "enable.auto.commit": False,
+                "isolation.level": "read_committed",
+                "enable.partition.eof": True,
+                **more,
+            }
+        )
 
     def committed(self, topic, partitions=1):
         """Returns the committed values of each partition, in order."""
@@ -61,7 +78,10 @@ class Steps:
                 sender.produce(topic, f"{n}", partition=index)
             (sender.commit_transaction if n % 2 == 0 else sender.abort_transaction)(WAIT_S)
         want = [str(n) for n in range(0, 20, 2)]
-        eventually(lambda: self.committed(topic, 3) == [want] * 3, "what is committed is read, and nothing else")
+        eventually(
+            lambda: self.committed(topic, 3) == [want] * 3,
+            "what is committed is read, and nothing else",
+        )
 
     def fenced(self):
         topic, first = self.topic("fenced"), self.producer("fenced")
@@ -81,7 +101,9 @@ class Steps:
         eventually(lambda: self.committed(topic) == [["kept"]], "only the second is read")
 
     def offsets(self):
-        """Copies records between topics and commits the offsets in the same transactions. Some transactions are aborted and repeated."""
+        """Copies records between topics and commits the offsets in the same transactions. Some
+        transactions are aborted and repeated.
+        """
         source, sink, group = self.topic("source"), self.topic("sink"), "mover"
         sender = Producer({"bootstrap.servers": self.bootstrap})
         for n in range(50):
@@ -108,7 +130,10 @@ class Steps:
                 mover.commit_transaction(WAIT_S)
                 moved += len(messages)
         reader.close()
-        eventually(lambda: self.committed(sink) == [[str(n) for n in range(50)]], "every value is moved once")
+        eventually(
+            lambda: self.committed(sink) == [[str(n) for n in range(50)]],
+            "every value is moved once",
+        )
         stands = self.consumer(group).committed([TopicPartition(source, 0)], WAIT_S)[0].offset
         assert stands == 50, f"the group stands at {stands}"
 
@@ -132,7 +157,11 @@ def main():
     if sys.argv[2] == "open":
         leave_open(sys.argv[1], *sys.argv[3:5])
     client = Steps(*sys.argv[1:3])
-    sys.exit(steps.run([("commit", client.commit), ("fenced", client.fenced), ("offsets", client.offsets)]))
+    sys.exit(
+        steps.run(
+            [("commit", client.commit), ("fenced", client.fenced), ("offsets", client.offsets)]
+        )
+    )
 
 
 if __name__ == "__main__":

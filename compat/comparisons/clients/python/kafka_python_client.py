@@ -14,7 +14,9 @@ class KafkaPython:
         self.admin = KafkaAdminClient(**self.conf)
 
     def create_topic(self, topic, partitions, config):
-        self.admin.create_topics({topic: {"num_partitions": partitions, "replication_factor": 1, "configs": config}})
+        self.admin.create_topics(
+            {topic: {"num_partitions": partitions, "replication_factor": 1, "configs": config}}
+        )
 
     def delete_topic(self, topic):
         self.admin.delete_topics([topic])
@@ -26,13 +28,23 @@ class KafkaPython:
         return len(found["partitions"])
 
     def topic_config(self, topic, key):
-        found = self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)], config_filter="all")
+        found = self.admin.describe_configs(
+            [ConfigResource(ConfigResourceType.TOPIC, topic)], config_filter="all"
+        )
         return found["topic"][topic][key]["value"]
 
     def produce(self, topic, records, codec):
         producer = KafkaProducer(
-            **self.conf, acks="all", enable_idempotence=True, linger_ms=50, compression_type=None if codec == "none" else codec)
-        sent = [producer.send(topic, r.value, r.key, r.headers, r.partition, r.timestamp_ms) for r in records]
+            **self.conf,
+            acks="all",
+            enable_idempotence=True,
+            linger_ms=50,
+            compression_type=None if codec == "none" else codec,
+        )
+        sent = [
+            producer.send(topic, r.value, r.key, r.headers, r.partition, r.timestamp_ms)
+            for r in records
+        ]
         producer.flush(WAIT_S)
         reports = [f.get(WAIT_S) for f in sent]
         producer.close(WAIT_S)
@@ -46,7 +58,13 @@ class KafkaPython:
         end, got = consumer.end_offsets([at])[at], []
         while consumer.position(at) < end:
             for message in consumer.poll(WAIT_S * 1000).get(at) or []:
-                record = Record(message.partition, message.key, message.value, list(message.headers), message.timestamp)
+                record = Record(
+                    message.partition,
+                    message.key,
+                    message.value,
+                    list(message.headers),
+                    message.timestamp,
+                )
                 got.append(Stored(message.offset, record))
         consumer.close()
         return got
@@ -78,8 +96,9 @@ class KafkaPython:
         return bounds
 
 
-# If poll() times out during a join, kafka-python 3.0.12 may lose the assignment and send no further requests, not even
-# heartbeats. A member without an assignment therefore polls longer, and a member that receives no records is restarted.
+# If poll() times out during a join, kafka-python 3.0.12 may lose the assignment and send no further
+# requests, not even heartbeats. A member without an assignment therefore polls longer, and a member
+# that receives no records is restarted.
 JOIN_POLL_MS = 3000
 SILENT_S = 20
 
@@ -87,8 +106,14 @@ SILENT_S = 20
 class Member:
     def __init__(self, conf, topic, group):
         self.begin = lambda: KafkaConsumer(
-            topic, **conf, group_id=group, auto_offset_reset="earliest", enable_auto_commit=False,
-            session_timeout_ms=10_000, heartbeat_interval_ms=300)
+            topic,
+            **conf,
+            group_id=group,
+            auto_offset_reset="earliest",
+            enable_auto_commit=False,
+            session_timeout_ms=10_000,
+            heartbeat_interval_ms=300,
+        )
         self.consumer = self.begin()
         self.silent_since = time.time()
 

@@ -1,8 +1,9 @@
 """The scenario that every Python client runs.
 
-`confluent_client.py` and `kafka_python_client.py` each hand an adapter (the methods `run` calls) to `run`, which walks
-through the steps of ../README.md and prints `ok STEP` or `FAIL STEP reason` for each. The programs in other languages
-tell the same story in their own words, so the steps and the records are described in ../README.md.
+`confluent_client.py` and `kafka_python_client.py` each hand an adapter (the methods `run` calls) to
+`run`, which walks through the steps of ../README.md and prints `ok STEP` or `FAIL STEP reason` for
+each. The programs in other languages tell the same story in their own words, so the steps and the
+records are described in ../README.md.
 """
 
 import os
@@ -21,7 +22,9 @@ Stored = namedtuple("Stored", "offset record")
 
 
 def records(count, partitions, base_ms, first=0):
-    """Record i goes to partition i % partitions, one millisecond after record i - 1; sizes vary, one key in ten is null."""
+    """Record i goes to partition i % partitions, one millisecond after record i - 1; sizes vary,
+    one key in ten is null.
+    """
     for i in range(first, first + count):
         yield Record(
             partition=i % partitions,
@@ -36,10 +39,15 @@ def run(adapter, argv):
     """`argv`: BOOTSTRAP PREFIX scenario|before|after. Exits 1 if any step failed."""
     bootstrap, prefix, part = argv[1:4]
     scenario = Scenario(adapter(bootstrap), prefix)
-    steps = {"scenario": scenario.steps(), "before": [("before", scenario.before)], "after": [("after", scenario.after)]}
+    steps = {
+        "scenario": scenario.steps(),
+        "before": [("before", scenario.before)],
+        "after": [("after", scenario.after)],
+    }
     code = run_steps(steps[part])
     sys.stdout.flush()
-    # Some clients have threads that keep running after a failed step. The result is already printed, so exit at once.
+    # Some clients have threads that keep running after a failed step. The result is already
+    # printed, so exit at once.
     os._exit(code)
 
 
@@ -74,7 +82,9 @@ class Scenario:
     def resume(self):
         """A second consumer of the group continues exactly at the committed offsets."""
         topic = f"{self.prefix}-group"
-        rest = self._consume_and_commit(topic, f"{self.prefix}-g", RECORD_COUNT - len(self.first), to_end=True)
+        rest = self._consume_and_commit(
+            topic, f"{self.prefix}-g", RECORD_COUNT - len(self.first), to_end=True
+        )
         want = sorted(r.value for r in records(RECORD_COUNT, 2, self.base_ms))
         equal(sorted(self.first + rest), want, "values before and after the commit")
 
@@ -84,7 +94,11 @@ class Scenario:
         a = self.client.member(topic, group)
         pump_until([a], lambda: len(a.assignment()) == 4, "one member owns all 4 partitions")
         b = self.client.member(topic, group)
-        pump_until([a, b], lambda: len(a.assignment()) == 2 and len(b.assignment()) == 2, "2 partitions each")
+        pump_until(
+            [a, b],
+            lambda: len(a.assignment()) == 2 and len(b.assignment()) == 2,
+            "2 partitions each",
+        )
         equal(a.assignment() | b.assignment(), {0, 1, 2, 3}, "partitions of both members")
         state, members = self.client.describe_group(group)
         equal((state.lower(), members), ("stable", 2), "described group")
@@ -93,7 +107,11 @@ class Scenario:
         self.client.produce(topic, list(records(40, 4, self.base_ms)), "none")
         got = []
         pump_until([a], lambda: len(got) >= 40, "40 records after the take-over", got)
-        equal(sorted(got), sorted(r.value for r in records(40, 4, self.base_ms)), "records after the take-over")
+        equal(
+            sorted(got),
+            sorted(r.value for r in records(40, 4, self.base_ms)),
+            "records after the take-over",
+        )
         a.close()
 
     def groups(self):
@@ -106,10 +124,19 @@ class Scenario:
     def timestamps(self):
         topic = f"{self.prefix}-times"
         self._filled(topic, 2, "none")
-        # Partition 0 contains the records 0, 2, 4, ...: the first one at or after +41 ms is record 42, at offset 21.
+        # Partition 0 contains the records 0, 2, 4, ...: the first one at or after +41 ms is record
+        # 42, at offset 21.
         for partition, time_ms, want in [(0, 41, 21), (1, 41, 20), (0, 0, 0), (1, 199, 99)]:
-            equal(self.client.offset_at(topic, partition, self.base_ms + time_ms), want, f"offset at +{time_ms} ms")
-        equal(self.client.offset_at(topic, 0, self.base_ms + 10_000), None, "offset after the last record")
+            equal(
+                self.client.offset_at(topic, partition, self.base_ms + time_ms),
+                want,
+                f"offset at +{time_ms} ms",
+            )
+        equal(
+            self.client.offset_at(topic, 0, self.base_ms + 10_000),
+            None,
+            "offset after the last record",
+        )
         equal(self.client.bounds(topic, 0), (0, 100), "beginning and end")
 
     def delete(self):
@@ -127,14 +154,23 @@ class Scenario:
         self.client.produce(topic, list(records(100, 2, self.base_ms, first=RECORD_COUNT)), "none")
         state, members = self.client.describe_group(f"{self.prefix}-restart-g")
         equal((state.lower(), members), ("empty", 0), "group after the restart")
-        got = self._consume_and_commit(topic, f"{self.prefix}-restart-g", RECORD_COUNT + 100 - 120, to_end=True)
+        got = self._consume_and_commit(
+            topic, f"{self.prefix}-restart-g", RECORD_COUNT + 100 - 120, to_end=True
+        )
         numbers = sorted(int(v.split()[0].split(b"-")[1]) for v in got)
         equal(len(set(numbers)), 180, "distinct records after the restart")
-        equal([n for n in numbers if n >= RECORD_COUNT], list(range(200, 300)), "records produced after the restart")
+        equal(
+            [n for n in numbers if n >= RECORD_COUNT],
+            list(range(200, 300)),
+            "records produced after the restart",
+        )
 
     def _create(self, topic, partitions):
         self.client.create_topic(topic, partitions, {})
-        wait_until(lambda: self.client.partition_count(topic) == partitions, f"{partitions} partitions of {topic}")
+        wait_until(
+            lambda: self.client.partition_count(topic) == partitions,
+            f"{partitions} partitions of {topic}",
+        )
 
     def _filled(self, topic, partitions, codec):
         self._create(topic, partitions)
@@ -142,7 +178,11 @@ class Scenario:
         acked = self.client.produce(topic, sent, codec)
         for p in range(partitions):
             offsets = [offset for partition, offset in acked if partition == p]
-            equal(offsets, list(range(RECORD_COUNT // partitions)), f"acknowledged offsets of partition {p}")
+            equal(
+                offsets,
+                list(range(RECORD_COUNT // partitions)),
+                f"acknowledged offsets of partition {p}",
+            )
         for p in range(partitions):
             want = [Stored(n, r) for n, r in enumerate(r for r in sent if r.partition == p)]
             equal(self.client.read(topic, p, len(want)), want, f"records of partition {p}")
@@ -150,7 +190,8 @@ class Scenario:
     def _consume_and_commit(self, topic, group, count, to_end=False):
         member = self.client.member(topic, group)
         got = []
-        # Read at most `count` records, because records that are not returned must not be committed either.
+        # Read at most `count` records, because records that are not returned must not be committed
+        # either.
         deadline = time.time() + WAIT_S
         while len(got) < count:
             if time.time() > deadline:
@@ -182,7 +223,9 @@ def wait_until(condition, what):
 
 
 def pump_until(members, condition, what, got=None):
-    """Polls all members in turn until the condition holds. Consumers only take part in a rebalance while they poll."""
+    """Polls all members in turn until the condition holds. Consumers only take part in a rebalance
+    while they poll.
+    """
     deadline = time.time() + WAIT_S
     while not condition():
         if time.time() > deadline:

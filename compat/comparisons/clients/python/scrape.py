@@ -10,4 +10,14 @@ with urllib.request.urlopen(sys.argv[1], timeout=30) as answer:
     text = answer.read().decode()
 for family in text_string_to_metric_families(text):
     for sample in family.samples:
-        print(json.dumps({"family": family.name, "type": family.type, "name": sample.name, "labels": sample.labels, "value": sample.value}))
+        print(
+            json.dumps(
+                {
+                    "family": family.name,
+                    "type": family.type,
+                    "name": sample.name,
+                    "labels": sample.labels,
+                    "value": sample.value,
+                }
+            )
+        )

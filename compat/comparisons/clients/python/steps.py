@@ -4,7 +4,9 @@ import traceback
 
 
 def run(steps):
-    """Runs the functions in order and prints `ok NAME` or `FAIL NAME reason` for each. Returns the exit code."""
+    """Runs the functions in order and prints `ok NAME` or `FAIL NAME reason` for each. Returns the
+    exit code.
+    """
     failed = 0
     for name, step in steps:
         try:

@@ -1,4 +1,6 @@
-"""Starts an image with Testcontainers, and writes and reads a record. Arguments: image, "default" or "kraft", value."""
+"""Starts an image with Testcontainers, and writes and reads a record. Arguments: image, "default"
+or "kraft", value.
+"""
 
 import sys
 import time
@@ -15,7 +17,13 @@ with container:
     producer = KafkaProducer(bootstrap_servers=servers)
     producer.send("first", value.encode()).get(60)
     producer.close()
-    consumer = KafkaConsumer("first", bootstrap_servers=servers, group_id="first", auto_offset_reset="earliest", consumer_timeout_ms=60000)
+    consumer = KafkaConsumer(
+        "first",
+        bootstrap_servers=servers,
+        group_id="first",
+        auto_offset_reset="earliest",
+        consumer_timeout_ms=60000,
+    )
     record = next(consumer)
     print(f"read {(time.monotonic() - start) * 1000:.0f} {record.value.decode()}")
     consumer.close()

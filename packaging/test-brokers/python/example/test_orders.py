@@ -11,18 +11,33 @@ TIMEOUT_S = 60
 
 
 def producer_for(cluster):
-    return Producer({"bootstrap.servers": cluster.bootstrap_servers, "enable.idempotence": True, "retry.backoff.ms": 10})
+    return Producer(
+        {
+            "bootstrap.servers": cluster.bootstrap_servers,
+            "enable.idempotence": True,
+            "retry.backoff.ms": 10,
+        }
+    )
 
 
 def consumer_for(cluster):
-    return Consumer({"bootstrap.servers": cluster.bootstrap_servers, "group.id": "billing", "auto.offset.reset": "earliest",
-                     "enable.auto.commit": False, "fetch.wait.max.ms": 10})
+    return Consumer(
+        {
+            "bootstrap.servers": cluster.bootstrap_servers,
+            "group.id": "billing",
+            "auto.offset.reset": "earliest",
+            "enable.auto.commit": False,
+            "fetch.wait.max.ms": 10,
+        }
+    )
 
 
 def send(producer, value):
     """Returns the offset of the record, or raises its error."""
     reports = []
-    producer.produce(TOPIC, value, on_delivery=lambda error, message: reports.append((error, message)))
+    producer.produce(
+        TOPIC, value, on_delivery=lambda error, message: reports.append((error, message))
+    )
     producer.flush(TIMEOUT_S)
     [(error, message)] = reports
     if error:
@@ -97,7 +112,10 @@ def test_the_producer_follows_the_leader(kafka_cluster):
 
 
 def test_a_cluster_without_the_fixtures():
-    with ottla.Cluster(nodes=2) as cluster, pytest.raises(ottla.OttlaError, match="there is no broker 3"):
+    with (
+        ottla.Cluster(nodes=2) as cluster,
+        pytest.raises(ottla.OttlaError, match="there is no broker 3"),
+    ):
         cluster.kill(3)
     assert not cluster.data_dir.exists()
     with pytest.raises(ottla.OttlaError, match="exited with code 1"):

@@ -25,9 +25,11 @@ class OttlaError(Exception):
 
 
 class Cluster:
-    """Brokers with the ids 1 to `nodes` in a child process. They serve clients when the constructor returns.
+    """Brokers with the ids 1 to `nodes` in a child process. They serve clients when the constructor
+    returns.
 
-    `settings` contains keys of server.properties. The cluster stops and removes its data when it is closed or this process ends.
+    `settings` contains keys of server.properties. The cluster stops and removes its data when it is
+    closed or this process ends.
     """
 
     def __init__(self, nodes=1, settings=None):
@@ -38,7 +40,10 @@ class Cluster:
             line = output.readline()
         if not line:
             self._process.stdin.close()
-            raise OttlaError(f"ottla test-cluster exited with code {self._process.wait()}; the reason is on standard error")
+            raise OttlaError(
+                f"ottla test-cluster exited with code {self._process.wait()}; the reason is on"
+                " standard error"
+            )
         started = json.loads(line)
         self.bootstrap_servers = started["bootstrap_servers"]
         self.control_url = started["control_url"]
@@ -53,20 +58,34 @@ class Cluster:
         self._send("resume", broker=broker)
 
     def kill(self, broker=1):
-        """Ends a broker without a clean shutdown. The other brokers know the new leaders when this returns."""
+        """Ends a broker without a clean shutdown. The other brokers know the new leaders when this
+        returns.
+        """
         self._send("kill", broker=broker)
 
     def restart(self, broker=1):
         """Starts a broker again with the same port and data, and kills it first if it is running."""
         self._send("restart", broker=broker)
 
-    def inject(self, api, *, error=None, delay_ms=None, drop=None, times=None, always=False, broker=None):
+    def inject(
+        self, api, *, error=None, delay_ms=None, drop=None, times=None, always=False, broker=None
+    ):
         """Adds a fault for client requests of an API, such as "Produce".
 
-        Set one of `error` (such as "NOT_ENOUGH_REPLICAS"), `delay_ms` and `drop` ("request" or "response"). The fault applies to one request
-        on any broker, unless `times`, `always` or `broker` is set.
+        Set one of `error` (such as "NOT_ENOUGH_REPLICAS"), `delay_ms` and `drop` ("request" or
+        "response"). The fault applies to one request on any broker, unless `times`, `always` or
+        `broker` is set.
         """
-        self._send("inject", api=api, error=error, delay_ms=delay_ms, drop=drop, times=times, always=always, broker=broker)
+        self._send(
+            "inject",
+            api=api,
+            error=error,
+            delay_ms=delay_ms,
+            drop=drop,
+            times=times,
+            always=always,
+            broker=broker,
+        )
 
     def pending_faults(self):
         """Returns the number of faults that are not used up."""
@@ -77,7 +96,9 @@ class Cluster:
         self._send("clear_faults")
 
     def advance_clock(self, by):
-        """Advances the time for retention, group sessions and transaction timeouts by a `datetime.timedelta`."""
+        """Advances the time for retention, group sessions and transaction timeouts by a
+        `datetime.timedelta`.
+        """
         self._send("advance_clock", ms=round(by.total_seconds() * 1000))
 
     def close(self):

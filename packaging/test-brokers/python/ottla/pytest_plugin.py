@@ -6,7 +6,10 @@ from . import Cluster
 
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "kafka_settings(dict): keys of server.properties for kafka_broker and kafka_cluster")
+    config.addinivalue_line(
+        "markers",
+        "kafka_settings(dict): keys of server.properties for kafka_broker and kafka_cluster",
+    )
 
 
 @pytest.fixture
