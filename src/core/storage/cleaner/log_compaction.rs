@@ -18,11 +18,11 @@ use super::{CleanError, Cleaned, CleanerMemory, CleanerThrottle};
 use crate::batch::{AnyBatch, BatchError, control, visit_records};
 use crate::batch_iter::BatchIter;
 use crate::error::StorageError;
-use crate::log::read::{aborted_txns, index_of};
-use crate::log::{Log, Segments};
+use crate::log::Log;
+use crate::log::read::aborted_txns;
 use crate::offset_map::OffsetMap;
 use crate::reads::Blocking;
-use crate::segment::Segment;
+use crate::segment::{Segment, Segments, index_of};
 use crate::txn_index::AbortedTxn;
 
 pub(super) struct LogCompaction<'a> {

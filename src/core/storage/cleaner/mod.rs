@@ -7,13 +7,11 @@
 //!  ├ transactions    aborted transactions and unneeded markers
 //!  ├ filter          compaction of a single batch
 //!  └ output          the new segment, next to the old ones; log/segment_swap.rs replaces them
-//! compaction_state   compaction state of a log
 //! reconciliation     removes the records that the leader's cleaner has removed
 //! ```
 //! The cleaner threads in `replica/log_maintenance/log_cleaner` call [`next_log`] to select a log,
 //! and [`Job::clean`].
 
-mod compaction_state;
 mod filter;
 mod log_compaction;
 mod output;
@@ -22,14 +20,12 @@ mod reconciliation;
 mod transactions;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::config::LogConfig;
 use crate::dirs::LogDirs;
 use crate::error::StorageError;
-use crate::log::Log;
+use crate::log::{CompactionClaim, Log};
 
-pub(crate) use compaction_state::{CompactionClaim, CompactionState};
 pub(crate) use output::Output;
 pub use plan::Cleanable;
 
@@ -229,21 +225,14 @@ impl Log {
         outcome
     }
 
-    /// First offset that is not compacted yet, or `None` before the first compaction.
-    pub fn cleaned_to(&self) -> Option<i64> {
-        self.cleaning().cleaned_to()
-    }
-
     /// Makes compaction retain tombstones and transaction markers beyond their delete horizon,
     /// until this wall-clock time.
     pub fn retain_tombstones_until(&self, until_ms: i64) {
-        self.cleaning()
-            .retained_until_ms
-            .store(until_ms, Ordering::Release);
+        self.cleaning().retain_tombstones_until(until_ms);
     }
 
     fn retains_tombstones(&self, now_ms: i64) -> bool {
-        now_ms < self.cleaning().retained_until_ms.load(Ordering::Acquire)
+        self.cleaning().retains_tombstones(now_ms)
     }
 
     pub fn is_being_cleaned(&self) -> bool {

@@ -12,10 +12,9 @@ use std::sync::Arc;
 
 use crate::config::LogConfig;
 use crate::error::Result;
-use crate::log::read::index_of;
-use crate::log::{Log, Segments};
+use crate::log::Log;
 use crate::reads::Blocking;
-use crate::segment::{OFFSET_SPAN_MAX, Segment};
+use crate::segment::{OFFSET_SPAN_MAX, Segment, Segments, index_of};
 
 /// The range of a log to compact.
 #[derive(Clone, Copy, Debug, PartialEq)]

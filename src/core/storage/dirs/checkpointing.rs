@@ -8,7 +8,7 @@
 //! The lock of the directory's files is held from reading the offsets to the end of the write, so
 //! older offsets never replace newer ones. Its holder takes no lock of a log.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use ottla_base::TopicPartition;
 
@@ -110,33 +110,27 @@ impl LogDir {
     }
 }
 
-/// Access of a log to the checkpoints of its directory.
-pub(crate) struct DirCheckpoints {
-    dir: Weak<LogDir>,
-    logs: Weak<Logs>,
-}
-
-impl DirCheckpoints {
-    pub(super) fn new(dir: &Arc<LogDir>, logs: &Arc<Logs>) -> Self {
-        Self {
-            dir: Arc::downgrade(dir),
-            logs: Arc::downgrade(logs),
-        }
-    }
-
-    /// Writes the files whose entry for `log` is too high. This also lowers the entries of all
-    /// other truncated logs.
-    pub(crate) fn lower(&self, log: &Log) -> Result<()> {
-        let (Some(dir), Some(logs)) = (self.dir.upgrade(), self.logs.upgrade()) else {
-            return Ok(());
-        };
-        dir.write_checkpoints(&logs, |file| {
-            file.entries.get(log.topic_partition()).copied() > (file.offset_of)(log)
-        })
-    }
-}
-
 impl LogDirs {
+    /// Lets `log` write the files of `dir` whose entry for it is too high. This also lowers the
+    /// entries of all other truncated logs.
+    pub(super) fn register_checkpoints(&self, dir: &Arc<LogDir>, log: &Arc<Log>) {
+        // The log owns the callback, so strong references would form a cycle.
+        let weak_dir = Arc::downgrade(dir);
+        let weak_logs = Arc::downgrade(&self.logs);
+        let weak_log = Arc::downgrade(log);
+
+        log.register_checkpoints(move || {
+            let (Some(dir), Some(logs), Some(log)) =
+                (weak_dir.upgrade(), weak_logs.upgrade(), weak_log.upgrade())
+            else {
+                return Ok(());
+            };
+            dir.write_checkpoints(&logs, |file| {
+                file.entries.get(log.topic_partition()).copied() > (file.offset_of)(&log)
+            })
+        });
+    }
+
     /// Writes all checkpoints of a directory, unless it is offline.
     pub fn checkpoint(&self, dir: &LogDir) -> Result<()> {
         dir.write_checkpoints(&self.logs, |_| true)

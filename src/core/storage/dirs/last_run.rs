@@ -16,16 +16,15 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::Read;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use ottla_base::platform;
 
 use super::{LogDir, LogDirs, meta_properties};
-use crate::disk::Disk;
+use crate::disk::RunRecorder;
 use crate::log::Log;
 
 /// Topic id and partition.
@@ -78,68 +77,34 @@ impl LastRun {
     }
 }
 
-/// Writes the file for the next process. Failures are ignored, because that process can do without
-/// a proof.
-pub(crate) struct RunRecorder {
+/// Writes the file for this process, with the current end offsets of `logs`.
+fn start_recorder(
     lock: Arc<File>,
-    len: AtomicU64,
-}
-
-impl RunRecorder {
-    fn start(lock: Arc<File>, dir: &Path, broker_epoch: i64, logs: &[Arc<Log>]) -> Option<Self> {
-        let header = format!(
-            "{broker_epoch} {} {}\n",
-            origin(&lock)?,
-            properties_version(dir)?
-        );
-        let mut bytes = header.into_bytes();
-        for log in logs {
-            log.run_entry.store(bytes.len() as u64, Ordering::Relaxed);
-            bytes.extend(entry(log));
-        }
-
-        // After a truncation to zero, ext4 would write the file to the disk when it is closed.
-        let len = bytes.len() as u64;
-        if lock
-            .write_all_at(&bytes, 0)
-            .and_then(|()| lock.set_len(len))
-            .is_err()
-        {
-            drop(lock.set_len(0));
-            return None;
-        }
-        Some(Self {
-            lock,
-            len: len.into(),
-        })
+    dir: &Path,
+    broker_epoch: i64,
+    logs: &[Arc<Log>],
+) -> Option<RunRecorder> {
+    let header = format!(
+        "{broker_epoch} {} {}\n",
+        origin(&lock)?,
+        properties_version(dir)?
+    );
+    let mut bytes = header.into_bytes();
+    for log in logs {
+        log.run_entry().set_position(bytes.len() as u64);
+        bytes.extend(entry(log));
     }
-}
 
-impl Disk {
-    /// Removes the proof of this process or of the previous one, because the page cache may have
-    /// dropped writes.
-    pub(crate) fn revoke_last_run(&self) {
-        self.run_recorder.store(None);
-        if let Some(lock) = self.lock_file.get().and_then(Weak::upgrade) {
-            drop(lock.set_len(0));
-        }
-    }
+    RunRecorder::start(lock, &bytes)
 }
 
 impl Log {
     /// Records the log end offset for the next process. Writes to the page cache, like an append.
     pub fn record_end(&self) {
         let recorder = self.disk().run_recorder.load();
-        let Some(recorder) = &*recorder else { return };
-
-        let mut position = self.run_entry.load(Ordering::Relaxed);
-        if position == 0 {
-            position = recorder
-                .len
-                .fetch_add(ENTRY_BYTES as u64, Ordering::Relaxed);
-            self.run_entry.store(position, Ordering::Relaxed);
+        if let Some(recorder) = &*recorder {
+            recorder.write(self.run_entry(), || entry(self));
         }
-        drop(recorder.lock.write_all_at(&entry(self), position));
     }
 }
 
@@ -193,7 +158,7 @@ impl LogDirs {
 
             let recorder = dir
                 .lock_file()
-                .and_then(|lock| RunRecorder::start(lock, dir.path(), broker_epoch, &logs));
+                .and_then(|lock| start_recorder(lock, dir.path(), broker_epoch, &logs));
             dir.disk().run_recorder.store(recorder.map(Arc::new));
 
             // The directory may have failed while the file was written.

@@ -42,11 +42,9 @@ use crate::log::Log;
 use crate::names::{PartitionDirName, file_name, suffixed_dir_name};
 use crate::reads::list;
 
-pub(crate) use checkpointing::DirCheckpoints;
 pub use clean_shutdown::was_closed_cleanly;
 pub use dir::LogDir;
 pub use inspection::Inspection;
-pub(crate) use last_run::RunRecorder;
 pub use load_all::{Assignment, LoadOptions};
 pub use lock::{DirLock, lock_holder};
 pub use meta_properties::{
@@ -161,7 +159,7 @@ impl LogDirs {
 
     fn register_log(&self, log: &Arc<Log>) -> Option<Arc<Log>> {
         if let Some(dir) = self.dir(log.dir_id()) {
-            log.set_checkpoints(DirCheckpoints::new(dir, &self.logs));
+            self.register_checkpoints(dir, log);
         }
         let other = self
             .logs

@@ -7,6 +7,7 @@
 //! succeed.
 
 mod reserve;
+mod run_recorder;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -19,7 +20,6 @@ use nix::errno::Errno;
 use ottla_base::platform;
 use ottla_base::retry::is_out_of_descriptors;
 
-use crate::dirs::RunRecorder;
 use crate::error::{Result, StorageError};
 use crate::log_changes::LogChanges;
 use crate::names::DELETED_SUFFIX;
@@ -27,6 +27,7 @@ use crate::quarantine::QuarantinedFile;
 use crate::reads::read_around_bad_sectors;
 
 pub use reserve::{RESERVE_BYTES, RESERVE_FILE};
+pub(crate) use run_recorder::{RunEntry, RunRecorder};
 
 /// Minimum number of logs for which one sync of the file system is cheaper than syncing their
 /// files.
@@ -119,6 +120,15 @@ impl Disk {
 
     pub(crate) fn report_damage(&self) {
         self.on_damage.get().inspect(|notify| notify());
+    }
+
+    /// Removes the proof of this process or of the previous one, because the page cache may have
+    /// dropped writes.
+    pub(crate) fn revoke_last_run(&self) {
+        self.run_recorder.store(None);
+        if let Some(lock) = self.lock_file.get().and_then(Weak::upgrade) {
+            drop(lock.set_len(0));
+        }
     }
 
     pub fn root(&self) -> &Path {

@@ -8,21 +8,15 @@
 
 use std::io::IoSlice;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use super::end::{End, LastBatch};
+use super::Log;
 use super::roll::fits_without_roll;
-use super::{Log, Writer, limits_of};
+use super::state::{End, LastBatch, Writer};
 use crate::batch::{AnyBatch, BatchError, BatchHeader, TimestampType, ValidBatch, header};
 use crate::config::LogConfig;
 use crate::error::{Result, StorageError};
-use crate::producer_state::{AppendOrigin, BatchMark, Marker, ProducerEntry, ProducerError};
+use crate::producer_state::{AppendOrigin, BatchMark, Marker, ProducerError};
 use crate::segment::{Segment, SegmentLimits};
-
-/// For this long after a failed write, a sequence gap of its producer is answered with a storage
-/// error. The next request of the producer starts only when the other partitions of the failed one
-/// have replicated their batches.
-const FAILED_WRITE_WINDOW_MS: u64 = 300_000;
 
 /// Headers of batches, and the bytes of these batches.
 type Batches<'a> = (&'a [BatchHeader], &'a [u8]);
@@ -107,15 +101,15 @@ impl Log {
         let marker = marker_of(&batch)?;
         let mut writer = self.lock_writer();
         self.prepare_append(&mut writer)
-            .inspect_err(|_| record_failed_write(&mut writer, &batch.header, now_ms))?;
-        let checked = self.check_producer(&writer, &config, &batch.header, marker, origin);
-        if follows_failed_write(&writer, &batch.header, &checked, now_ms) {
+            .inspect_err(|_| writer.record_failed_write(&batch.header, now_ms))?;
+        let checked = writer.check_producer(&config, &batch.header, marker, origin);
+        if writer.follows_failed_write(&batch.header, &checked, now_ms) {
             return Err(AppendError::AfterFailedWrite);
         }
         if let Some(first_time) = checked? {
             return Ok(self.duplicate(&config, &first_time, leader_epoch));
         }
-        let end = self.end.load();
+        let end = self.offsets.end();
         batch.assign_offsets(end.offset, leader_epoch);
         let segment = self.segment_for(
             &mut writer,
@@ -126,17 +120,15 @@ impl Log {
         );
         let head = batch.header_bytes();
         let mut parts = [IoSlice::new(&head), IoSlice::new(&batch.body)];
-        let limits = limits_of(&config);
+        let limits = SegmentLimits::of(&config);
         let headers = std::slice::from_ref(&batch.header);
         segment
             .and_then(|segment| {
                 self.write_batches(&mut writer, limits, &segment, headers, marker, &mut parts)
             })
-            .inspect_err(|_| record_failed_write(&mut writer, &batch.header, now_ms))?;
+            .inspect_err(|_| writer.record_failed_write(&batch.header, now_ms))?;
 
-        if !writer.failed_writes.is_empty() {
-            writer.failed_writes.remove(&batch.header.producer_id);
-        }
+        writer.forget_failed_write(batch.header.producer_id);
         Ok(self.appended(&config, &batch.header))
     }
 
@@ -174,8 +166,7 @@ impl Log {
             self.reset_epochs(first.leader_epoch, first.base_offset)?;
         }
         if self.precedes_removed_epoch(first.leader_epoch) {
-            self.epochs.lock().write()?;
-            self.removed_epoch.store(i64::MIN, Ordering::Release);
+            self.epochs.purge_removed()?;
         }
         let mut rest = (headers.as_slice(), batches);
         while !rest.0.is_empty() {
@@ -222,7 +213,7 @@ impl Log {
     ) -> Result<Batches<'a>, AppendError> {
         let (first, end) = (
             headers.first().ok_or(BatchError::Truncated)?,
-            self.end.load(),
+            self.offsets.end(),
         );
         // A batch may start after the log end offset, because compaction on the leader leaves gaps,
         // but never before it.
@@ -259,7 +250,14 @@ impl Log {
             .split_at_checked(size_bytes)
             .ok_or(BatchError::Truncated)?;
         let parts = &mut [IoSlice::new(bytes)];
-        self.write_batches(writer, limits_of(config), &segment, headers, marker, parts)?;
+        self.write_batches(
+            writer,
+            SegmentLimits::of(config),
+            &segment,
+            headers,
+            marker,
+            parts,
+        )?;
         Ok((other_headers, other_bytes))
     }
 
@@ -290,7 +288,7 @@ impl Log {
         );
         self.record_epoch(first);
         let start = segment.size_bytes();
-        let aborted = writer.producers.aborted_by(first, marker);
+        let aborted = writer.producers().aborted_by(first, marker);
         let written = segment
             .append(
                 parts,
@@ -299,22 +297,20 @@ impl Log {
             )
             .and_then(|()| aborted.map_or(Ok(()), |txn| segment.txn_index().append(&txn)));
         if let Err(error) = written {
-            if let Err(also) =
-                segment.undo_append(start, first.base_offset, &self.damaged_ranges.load())
+            if let Err(also) = segment.undo_append(start, first.base_offset, &self.damage.ranges())
             {
                 self.disk().go_offline(&also);
             }
             return Err(error);
         }
         for header in headers {
-            writer.producers.apply(header, marker);
+            writer.apply(header, marker);
             if header.is_transactional() {
-                writer.verifications.record_written(header);
-                self.publish_first_unstable(&writer.producers);
+                self.offsets.publish_first_unstable(writer.producers());
             }
         }
         let position = segment.size_bytes();
-        self.end.store(End {
+        self.offsets.set_end(End {
             offset: last.next_offset(),
             segment_base: segment.base_offset(),
             position,
@@ -324,30 +320,6 @@ impl Log {
             },
         });
         Ok(())
-    }
-
-    /// Checks producer epoch and sequence. Returns `Some` for a duplicate.
-    fn check_producer(
-        &self,
-        writer: &Writer,
-        config: &LogConfig,
-        header: &BatchHeader,
-        marker: Option<Marker>,
-        origin: AppendOrigin,
-    ) -> Result<Option<BatchMark>, ProducerError> {
-        let is_verified = !config.transaction_verification
-            || writer
-                .verifications
-                .is_guarded_by(header.producer_id, origin.guard());
-        let first_time = writer
-            .producers
-            .check(header, marker, origin, is_verified)?;
-        if first_time.is_none() && origin.is_client() {
-            let entry = writer.producers.get(header.producer_id);
-            let last_sequence = entry.map_or(header::NO_SEQUENCE, ProducerEntry::last_sequence);
-            writer.verifications.check_sequence(header, last_sequence)?;
-        }
-        Ok(first_time)
     }
 
     #[inline]
@@ -364,7 +336,7 @@ impl Log {
     /// Records the leader epoch of a batch if it is new. On the leader, [`Log::assign_epoch`] has
     /// already recorded it.
     fn record_epoch(&self, header: &BatchHeader) {
-        if i64::from(header.leader_epoch) > self.latest_epoch.load(Ordering::Acquire) {
+        if self.epochs.is_new(header.leader_epoch) {
             self.assign_epoch(header.leader_epoch, header.base_offset);
         }
     }
@@ -419,35 +391,6 @@ impl Log {
             flush_due: false,
         }
     }
-}
-
-fn record_failed_write(writer: &mut Writer, header: &BatchHeader, now_ms: i64) {
-    if header.has_producer_id() {
-        writer.failed_writes.insert(header.producer_id, now_ms);
-    }
-}
-
-pub(super) fn is_recent_failure(failed_ms: i64, now_ms: i64) -> bool {
-    now_ms.abs_diff(failed_ms) < FAILED_WRITE_WINDOW_MS
-}
-
-/// Returns whether the batch may have been in flight behind one that could not be written. It must
-/// get a storage error too, for two reasons:
-///
-/// - After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its epoch and resends its unacknowledged
-///   batches in all partitions, which creates duplicates.
-/// - If the failed batch was the producer's first, the log would accept any sequence number and
-///   reorder the batches.
-fn follows_failed_write(
-    writer: &Writer,
-    header: &BatchHeader,
-    checked: &Result<Option<BatchMark>, ProducerError>,
-    now_ms: i64,
-) -> bool {
-    let failed_ms = writer.failed_writes.get(&header.producer_id);
-    failed_ms.is_some_and(|failed_ms| is_recent_failure(*failed_ms, now_ms))
-        && (matches!(checked, Err(ProducerError::OutOfOrderSequence { .. }))
-            || (header.base_sequence > 0 && writer.producers.get(header.producer_id).is_none()))
 }
 
 /// Returns the number of batches before the next epoch reset. A reset must start an append, so that

@@ -2,8 +2,6 @@
 //! are closed, the disk is synced once between the steps, because syncing each file would take
 //! minutes.
 
-use std::sync::atomic::Ordering;
-
 use super::Log;
 use crate::disk::Durability;
 use crate::error::Result;
@@ -28,7 +26,7 @@ impl Log {
         }
         let mut writer = self.lock_writer();
         self.write_snapshot(&mut writer, self.log_end_offset())?;
-        if let Some(active) = self.active() {
+        if let Some(active) = self.segments.active() {
             active.seal()?;
         }
         Ok(true)
@@ -37,11 +35,11 @@ impl Log {
     /// Second step for a single log: syncs the files.
     pub(crate) fn sync_sealed(&self) -> Result<()> {
         let end = self.log_end_offset();
-        if let Some(active) = self.active() {
+        if let Some(active) = self.segments.active() {
             active.sync(true)?;
         }
         self.flush()?;
-        self.epochs.lock().persist(end, Durability::Synced)?;
+        self.epochs.persist(end, Durability::Synced)?;
         self.sync_snapshot(end)?;
         self.dir.sync_new_dir()?;
         self.disk().sync_dir(&self.dir.path())
@@ -51,16 +49,13 @@ impl Log {
     /// disk will be synced.
     pub(crate) fn prepare_sync_of_all(&self) -> Result<()> {
         self.epochs
-            .lock()
-            .persist(self.log_end_offset(), Durability::Unsynced)
+            .persist_current(|| self.log_end_offset(), Durability::Unsynced)
     }
 
     /// Called after the complete disk was synced.
     pub(crate) fn mark_all_synced(&self) {
-        self.indexed_point
-            .fetch_max(self.end.load().segment_base, Ordering::AcqRel);
-        self.recovery_point
-            .fetch_max(self.log_end_offset(), Ordering::AcqRel);
+        let end = self.offsets.end();
+        self.flush_state.advance(end.segment_base, end.offset);
         self.dir.mark_synced();
         self.release();
     }
@@ -70,9 +65,12 @@ impl Log {
     fn is_as_closed(&self) -> bool {
         let end = self.log_end_offset();
         self.dir.is_synced()
-            && self.lock_writer().snapshot_offset >= end
+            && self.lock_writer().snapshot_offset() >= end
             && self.recovery_point() >= end
-            && self.epochs.lock().is_persisted(end)
-            && self.active().is_some_and(|active| active.has_all_indexes())
+            && self.epochs.is_persisted(|| end)
+            && self
+                .segments
+                .active()
+                .is_some_and(|active| active.has_all_indexes())
     }
 }

@@ -15,19 +15,18 @@
 
 use std::io::IoSlice;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use ottla_base::FileSlice;
 
 use super::Log;
-use super::read::{ReadError, index_of, retry_if_deleted};
+use super::read::{ReadError, retry_if_deleted};
 use crate::batch::header::NO_LEADER_EPOCH;
 use crate::batch_iter::{BatchIter, DamagedRange, PositionedBatch};
 use crate::disk::Durability;
 use crate::epoch_cache::EpochStart;
 use crate::error::{Result, StorageError};
 use crate::reads::Blocking;
-use crate::segment::Segment;
+use crate::segment::{Segment, index_of};
 
 /// Position of the leader epoch in a batch.
 const EPOCH_AT: u64 = 12;
@@ -86,7 +85,7 @@ impl Log {
     /// Verifies the cache if the end offset of `epoch` depends on unverified entries. Returns true
     /// if it was rebuilt.
     pub fn verify_epochs(&self, epoch: i32, blocking: Blocking) -> Result<bool> {
-        if i64::from(epoch) >= self.first_verified_epoch.load(Ordering::Acquire) {
+        if self.epochs.is_verified(epoch) {
             return Ok(false);
         }
         blocking.check()?;
@@ -100,7 +99,7 @@ impl Log {
                 return self.rebuild_epochs(&entries).map(|()| true);
             }
         }
-        self.first_verified_epoch.store(i64::MIN, Ordering::Release);
+        self.epochs.mark_verified();
         Ok(false)
     }
 
@@ -224,12 +223,13 @@ impl Log {
     /// Replaces the cache and its file by one entry. Without the file, a recovery could take the
     /// next batch for damage. Blocks.
     pub(super) fn reset_epochs(&self, epoch: i32, start_offset: i64) -> Result<()> {
-        tracing::info!(partition = %self.topic_partition, offset = start_offset, epoch, "leader epochs of the copied log start again");
+        tracing::info!(partition = %self.topic_partition(), offset = start_offset, epoch, "leader epochs of the copied log start again");
         let first = EpochStart {
             epoch,
             start_offset,
         };
-        self.change_epochs(|epochs| epochs.replace(start_offset..i64::MAX, vec![first]))
+        self.epochs
+            .change(|epochs| epochs.replace(start_offset..i64::MAX, vec![first]))
     }
 
     /// Starts the epoch of this leader at the log end. A later epoch in the last batch can only be
@@ -253,20 +253,19 @@ impl Log {
     pub(crate) fn has_unwritten_committed_epoch(&self) -> bool {
         self.recovery_point() > 0
             && !self.is_closed()
-            && !self.epochs.lock().is_persisted(self.high_watermark())
+            && !self.epochs.is_persisted(|| self.high_watermark())
     }
 
     /// Returns whether the append of a batch of `epoch` must first remove a later epoch from
     /// `leader-epoch-checkpoint`, which needs a sync.
     pub fn precedes_removed_epoch(&self, epoch: i32) -> bool {
-        i64::from(epoch) < self.removed_epoch.load(Ordering::Acquire)
+        self.epochs.precedes_removed(epoch)
     }
 
     /// Writes and syncs the epochs of the committed records. Blocks.
     pub(crate) fn write_committed_epochs(&self) -> Result<()> {
         self.epochs
-            .lock()
-            .persist(self.high_watermark(), Durability::Synced)
+            .persist_current(|| self.high_watermark(), Durability::Synced)
     }
 
     /// Returns whether the cache must be rebuilt at startup. If no record follows an epoch reset,
@@ -294,7 +293,7 @@ impl Log {
     /// segment is damaged.
     fn batch_from(&self, offset: i64) -> Result<Option<Located>> {
         let find = || {
-            let (segments, damaged_ranges) = (self.segments.load(), self.damaged_ranges.load());
+            let (segments, damaged_ranges) = (self.segments.load(), self.damage.ranges());
             for segment in segments.iter().skip(index_of(&segments, offset)) {
                 if let Some(found) = segment.find(
                     offset,
@@ -322,7 +321,7 @@ impl Log {
     /// Reads the whole log, and replaces the cache and its file. `checkpointed` are the entries
     /// that no recovery has changed. Blocks.
     pub(super) fn rebuild_epochs(&self, checkpointed: &[EpochStart]) -> Result<()> {
-        tracing::warn!(partition = %self.topic_partition, "rebuilding the leader epoch checkpoint from the batches");
+        tracing::warn!(partition = %self.topic_partition(), "rebuilding the leader epoch checkpoint from the batches");
         let (truncations, end) = (self.truncations(), self.log_end_offset());
         self.check_segments(0..end)?;
         let (mut found, mut damaged) = (Vec::<EpochStart>::new(), Vec::new());
@@ -374,7 +373,7 @@ impl Log {
         {
             let file = segment.open_log()?;
             let mut walk =
-                segment.walk_headers(&file, 0, segment.size_bytes(), &self.damaged_ranges.load());
+                segment.walk_headers(&file, 0, segment.size_bytes(), &self.damage.ranges());
             while let Some(next) = walk.next_header() {
                 let next = next.map_err(|error| segment.walk_failed(error))?;
                 if next.batch.leader_epoch() >= 0
@@ -393,9 +392,10 @@ impl Log {
             damaged
                 .iter()
                 .try_for_each(|(batch, epoch)| self.correct_epoch(batch, *epoch))?;
-            let written =
-                self.change_epochs(|epochs| epochs.replace(self.log_start_offset()..end, found));
-            self.first_verified_epoch.store(i64::MIN, Ordering::Release);
+            let written = self
+                .epochs
+                .change(|epochs| epochs.replace(self.log_start_offset()..end, found));
+            self.epochs.mark_verified();
             written?;
             // At the boundary between two epochs, either the cache or a single batch was wrong. The
             // repair fetches that batch again.
@@ -430,7 +430,7 @@ impl Log {
 
     /// Overwrites the leader epoch of a batch. The log must not be truncated meanwhile.
     fn correct_epoch(&self, (segment, batch): &Located, epoch: i32) -> Result<()> {
-        tracing::warn!(partition = %self.topic_partition, offset = batch.first_offset(), epoch, "correcting the damaged leader epoch of a batch");
+        tracing::warn!(partition = %self.topic_partition(), offset = batch.first_offset(), epoch, "correcting the damaged leader epoch of a batch");
         let (file, path, bytes) = (
             segment.open_log()?,
             segment.log().path(),

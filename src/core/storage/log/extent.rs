@@ -1,12 +1,10 @@
 //! Interface for the scrubber (`replica/scrub`), which reads the files itself.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use super::Log;
-use super::read::index_of;
-use crate::segment::Segment;
+use crate::segment::{Segment, index_of};
 
 /// The contents of a segment at one point in time. Its index files have all entries for them,
 /// unless it is active.
@@ -30,7 +28,7 @@ impl Log {
     /// Returns the offset below which reads may come from files that this process has not written
     /// recently.
     pub fn unchecked_end(&self) -> i64 {
-        self.unchecked_end.load(Ordering::Acquire)
+        self.damage.unchecked_end()
     }
 
     /// Requests a new transaction index for the segment that contains `offset`. Until then, lookups

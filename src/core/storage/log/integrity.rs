@@ -15,26 +15,25 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::Log;
-use super::read::index_of;
 use super::scan::find_damage;
 use crate::batch_iter::{BatchIter, DamagedRange, HEADER_CHUNK_BYTES};
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
 use crate::reads::{Blocking, read_if_exists};
-use crate::segment::Segment;
+use crate::segment::{Segment, index_of};
 
 /// Maximum number of bytes that are read at a time.
 const CHUNK_BYTES_MAX: u64 = 256 << 10;
 /// File in the partition directory with the base offsets of the segments that startup must recover,
 /// one per line. Apache Kafka ignores it.
 pub(super) const DAMAGED_SEGMENTS_FILE_NAME: &str = "damaged-segments";
-/// Line of that file for [`Log::has_skipped_damage`].
+/// Line of that file for [`was_skipped`](super::state::Damage::was_skipped).
 const SKIPPED_DAMAGE_LINE: &str = "incomplete-producer-state";
-/// Start of the lines of that file for [`Log::unsynced_damage`], such as `unsynced=20..25`.
+/// Start of the lines of that file for
+/// [`remaining_unsynced`](super::state::Damage::remaining_unsynced), such as `unsynced=20..25`.
 const UNSYNCED_PREFIX: &str = "unsynced=";
 /// Start of the lines of that file with the base offset and the size of a closed segment, such as
 /// `size=20:4096`.
@@ -45,9 +44,9 @@ const SIZE_PREFIX: &str = "size=";
 pub(super) struct MarkedDamage {
     /// Base offsets of the damaged segments.
     pub segments: BTreeSet<i64>,
-    /// See [`Log::has_skipped_damage`].
+    /// See [`was_skipped`](super::state::Damage::was_skipped).
     pub has_skipped_damage: bool,
-    /// See [`Log::unsynced_damage`].
+    /// See [`remaining_unsynced`](super::state::Damage::remaining_unsynced).
     pub unsynced: Vec<Range<i64>>,
 }
 
@@ -70,7 +69,7 @@ impl Log {
         max_bytes: usize,
         blocking: Blocking,
     ) -> Result<()> {
-        if offset >= self.unchecked_end.load(Ordering::Acquire) {
+        if offset >= self.damage.unchecked_end() {
             return Ok(());
         }
         self.check_read(offset, max_bytes, false, blocking)
@@ -152,7 +151,7 @@ impl Log {
                     .find(
                         offset,
                         segment.size_bytes(),
-                        &self.damaged_ranges.load(),
+                        &self.damage.ranges(),
                         blocking,
                     )?
                     .is_some();
@@ -259,11 +258,7 @@ impl Log {
     }
 
     pub(super) fn damage_in(&self, segment: &Segment) -> Vec<DamagedRange> {
-        let damaged_ranges = self.damaged_ranges.load();
-        let in_segment = damaged_ranges
-            .iter()
-            .filter(|range| range.segment_base == segment.base_offset());
-        in_segment.copied().collect()
+        self.damage.in_segment(segment.base_offset())
     }
 
     /// Returns whether this replica was never compacted.
@@ -276,7 +271,7 @@ impl Log {
     pub(super) fn extent_of(&self, segment: &Segment) -> Option<(u64, i64)> {
         // Read the log end before the segment list, which then contains the next segment if the log
         // has rolled.
-        let (end, segments) = (self.end.load(), self.segments.load());
+        let (end, segments) = (self.offsets.end(), self.segments.load());
         let index = index_of(&segments, segment.base_offset());
         if !std::ptr::eq(Arc::as_ptr(segments.get(index)?), segment) {
             return None;
@@ -350,30 +345,22 @@ impl Log {
         if self.extent_of(segment).is_none() || self.truncations() != truncations {
             return Ok(());
         }
-        let mut damaged_ranges = self.damaged_ranges.load().to_vec();
+        let mut damaged_ranges = self.damage.ranges().to_vec();
         merge(&mut damaged_ranges, segment, found?);
         self.set_damaged_ranges(damaged_ranges);
         segment.integrity().add_checked(0..u64::MAX);
         Ok(())
     }
 
-    /// Returns whether the producer state, its snapshots or the transaction indexes were built
-    /// without the damaged batches.
-    pub(super) fn has_skipped_damage(&self) -> bool {
-        self.has_skipped_damage.load(Ordering::Acquire)
-    }
-
     pub(super) fn record_skipped_damage(&self) {
-        if !self.has_skipped_damage.swap(true, Ordering::AcqRel) {
+        if self.damage.record_skipped() {
             self.try_mark_damaged_segments();
         }
     }
 
     /// Publishes the damaged ranges, and requests their repair. Requires the lock of the log.
     pub(super) fn set_damaged_ranges(&self, damaged_ranges: Vec<DamagedRange>) {
-        if **self.damaged_ranges.load() != damaged_ranges {
-            self.forget_repaired_damage();
-            self.damaged_ranges.store(Arc::new(damaged_ranges));
+        if self.damage.replace_ranges(damaged_ranges) {
             self.disk().log_changes.increment_revision();
             self.try_mark_damaged_segments();
             self.disk().report_damage();
@@ -386,7 +373,7 @@ impl Log {
         if !self.is_closed()
             && let Err(error) = self.mark_damaged_segments()
         {
-            tracing::warn!(partition = %self.topic_partition, %error, "failed to write the list of damaged segments");
+            tracing::warn!(partition = %self.topic_partition(), %error, "failed to write the list of damaged segments");
         }
     }
 
@@ -400,13 +387,13 @@ impl Log {
             return Ok(());
         }
         let bases: BTreeSet<i64> = self
-            .damaged_ranges
-            .load()
+            .damage
+            .ranges()
             .iter()
             .map(|range| range.segment_base)
             .collect();
         let mut lines: Vec<String> = bases.iter().map(|base| format!("{base}\n")).collect();
-        if !lines.is_empty() && self.has_skipped_damage() {
+        if !lines.is_empty() && self.damage.was_skipped() {
             lines.push(format!("{SKIPPED_DAMAGE_LINE}\n"));
         }
         let active_base = self
@@ -420,7 +407,7 @@ impl Log {
                 file_bytes(&self.dir, base)
             ));
         }
-        for Range { start, end } in self.unsynced_damage() {
+        for Range { start, end } in self.damage.remaining_unsynced() {
             lines.push(format!("{UNSYNCED_PREFIX}{start}..{end}\n"));
         }
 
@@ -488,7 +475,8 @@ fn previous_outcome(
 }
 
 /// Reads the file that [`Log::mark_damaged_segments`] has written. An invalid line counts as
-/// [`Log::has_skipped_damage`]. Reads detect the damage of its segment again.
+/// [`was_skipped`](super::state::Damage::was_skipped). Reads detect the damage of its segment
+/// again.
 pub(super) fn marked_damage(partition_dir: &PartitionDir) -> Result<MarkedDamage> {
     let path = partition_dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
     let bytes = read_if_exists(&path)?.unwrap_or_default();

@@ -10,40 +10,34 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use ottla_base::{TopicPartition, Uuid, ids};
-use parking_lot::Mutex;
+use ottla_base::ids;
 
-use super::end::{End, LogEnd};
+use super::Log;
 use super::integrity::{self, MarkedDamage};
 use super::leftovers::finish_interrupted_changes;
 use super::overlap::{Overlaps, hash_of};
 use super::recovery::{Recovery, trusted_count};
+use super::state::{
+    AppendLock, CheckpointEntries, CompactionState, Damage, End, FlushState, Gaps, LeaderEpochs,
+    Offsets, SegmentList, Writer,
+};
 use super::unsynced::is_missing_end;
-use super::{Log, STABLE, Segments, Writer, limits_of};
 use crate::batch_iter::DamagedRange;
-use crate::cleaner::CompactionState;
 use crate::config::LogConfig;
 use crate::deferred_io::DeferredIo;
+use crate::disk::RunEntry;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
-use crate::producer_state::{ProducerState, Verifications};
 use crate::quarantine::{Quarantine, Reason};
 use crate::reads::list;
-use crate::segment::Segment;
+use crate::segment::{Segment, SegmentLimits, Segments};
 
-/// Partition, topic id and directory of a log.
-#[derive(Clone)]
-pub struct LogIdentity {
-    pub topic_partition: TopicPartition,
-    pub topic_id: Uuid,
-    pub dir_id: Uuid,
-}
+pub use super::LogIdentity;
 
 /// Checkpointed state of a log.
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +124,7 @@ impl UnrecoveredLog {
         let names =
             finish_interrupted_changes(&partition_dir, quarantine_of(&partition_dir, &identity))?;
         let files = segment_files(&names);
-        let limits = limits_of(&config);
+        let limits = SegmentLimits::of(&config);
         let bases = bases_of(&files, FileKind::Log);
         let of_segments = files.iter().filter(|(kind, _)| *kind != FileKind::Snapshot);
         let orphans = of_segments
@@ -278,7 +272,7 @@ impl UnrecoveredLog {
         let overlaps = Overlaps {
             dir: &self.dir,
             quarantine: quarantine_of(&self.dir, &self.identity),
-            limits: limits_of(&self.config),
+            limits: SegmentLimits::of(&self.config),
             is_uncompacted: known.is_uncompacted(&self.config),
             now_ms,
         };
@@ -312,10 +306,11 @@ impl UnrecoveredLog {
         }
         tracing::warn!(partition = %self.identity.topic_partition, offsets = ?start..end,
             "first segments are missing; searching the other replicas for their records");
-        let placeholder = match Segment::create(&self.dir, start, limits_of(&self.config), now_ms) {
-            Err(error) if error.is_disk_full() => return Ok(None),
-            created => created?,
-        };
+        let placeholder =
+            match Segment::create(&self.dir, start, SegmentLimits::of(&self.config), now_ms) {
+                Err(error) if error.is_disk_full() => return Ok(None),
+                created => created?,
+            };
         first.map_or(Ok(()), |first| placeholder.date_like(first))?;
         self.segments.insert(0, Arc::new(placeholder));
         Ok(Some(start))
@@ -362,7 +357,8 @@ impl UnrecoveredLog {
                 && !is_metadata_log
                 && end > base.max(log_start)
             {
-                let segment = Segment::create(&self.dir, base, limits_of(&self.config), now_ms)?;
+                let segment =
+                    Segment::create(&self.dir, base, SegmentLimits::of(&self.config), now_ms)?;
                 // Retention uses this time for a segment without records.
                 let dated = segment.open_log()?.set_modified(modified);
                 dated.map_err(StorageError::io("date", &segment.log().path()))?;
@@ -390,7 +386,7 @@ impl UnrecoveredLog {
         end_offset: i64,
         now_ms: i64,
     ) -> Result<Option<Segment>> {
-        let limits = limits_of(&self.config);
+        let limits = SegmentLimits::of(&self.config);
         if segments.is_empty() && end_offset == 0 {
             Ok(Some(Segment::unwritten(&self.dir, limits, now_ms)))
         } else if segments.is_empty() || ends_with_damage(segments, damaged_ranges, end_offset) {
@@ -438,67 +434,51 @@ impl UnrecoveredLog {
         deferred_io: Arc<DeferredIo>,
         now_ms: i64,
     ) -> Arc<Log> {
-        let (local_start, end_offset) = (parts.local_start, parts.end_offset);
-        let end = End::of(&parts.segments, end_offset);
+        let end = End::of(&parts.segments, parts.end_offset);
+        let offsets = Offsets::new(
+            parts.log_start,
+            parts.local_start,
+            known.high_watermark,
+            end,
+        );
+
         // Recovery has rebuilt the indexes of all segments after the trusted ones, and they are not
         // synced yet.
         let first_rebuilt = parts.segments.get(trusted_count(&parts.segments, known));
         let indexed_point = first_rebuilt.map_or(end.segment_base, |segment| segment.base_offset());
-        let latest_epoch = parts
-            .epochs
-            .latest()
-            .map_or(-1, |entry| i64::from(entry.epoch));
-        let unsynced_at_start = known.synced_end(&self.config, &parts)..end_offset;
-        let seeds = Uuid::new_v4().as_u64_pair();
+        let recovery_point = known.recovery_point_at(end.offset);
+        let flush_state = FlushState::new(
+            recovery_point,
+            indexed_point,
+            self.config.flush_messages,
+            now_ms,
+        );
+
+        let unsynced_offsets = known.synced_end(&self.config, &parts)..end.offset;
+        let unchecked_end = parts.unchecked_end();
+        let damage = Damage::new(
+            parts.damaged_ranges,
+            parts.has_skipped_damage,
+            unsynced_offsets,
+            unchecked_end,
+        );
+        let has_lost_end = end.offset < known.recovery_point;
+
         Arc::new_cyclic(|me| Log {
-            suspected_gaps: Mutex::default(),
-            has_gap_between_segments: AtomicBool::new(false),
-            uncompared_gaps: Mutex::default(),
-            has_lost_its_end: end_offset < known.recovery_point,
-            unsynced_at_start,
-            damage_at_start: Mutex::default(),
-            checked_dir_time: Mutex::default(),
-            run_entry: AtomicU64::new(0),
-            loaded_end: AtomicI64::new(end_offset),
-            unchecked_end: AtomicI64::new(parts.unchecked_end()),
-            topic_partition: self.identity.topic_partition,
-            topic_id: self.identity.topic_id,
-            dir_id: self.identity.dir_id,
+            identity: self.identity,
             dir: self.dir,
-            deferred_io,
-            flush_messages: AtomicI64::new(self.config.flush_messages),
             config: ArcSwap::new(self.config),
-            segments: ArcSwap::from_pointee(parts.segments),
-            damaged_ranges: ArcSwap::from_pointee(parts.damaged_ranges),
-            has_skipped_damage: AtomicBool::new(parts.has_skipped_damage),
-            end: LogEnd::new(end),
-            log_start: AtomicI64::new(parts.log_start),
-            local_start: AtomicI64::new(local_start),
-            tiered_end: AtomicI64::new(0),
-            high_watermark: AtomicI64::new(known.high_watermark.clamp(local_start, end_offset)),
-            first_unstable: AtomicI64::new(STABLE),
-            recovery_point: AtomicI64::new(known.recovery_point_at(end_offset)),
-            indexed_point: AtomicI64::new(indexed_point),
-            last_flush_ms: AtomicI64::new(now_ms),
-            truncations: AtomicU64::new(0),
-            checkpoints: OnceLock::new(),
-            has_outdated_checkpoints: AtomicBool::new(false),
-            removed_epoch: AtomicI64::new(parts.removed_epoch.map_or(i64::MIN, i64::from)),
-            closed: AtomicBool::new(false),
-            known_epochs: ArcSwap::new(Arc::clone(parts.epochs.entries())),
-            epochs: Mutex::new(parts.epochs),
-            latest_epoch: AtomicI64::new(latest_epoch),
-            first_verified_epoch: AtomicI64::new(latest_epoch),
-            flushing: Mutex::new(()),
-            writer: Mutex::new(Writer {
-                producers: ProducerState::default(),
-                verifications: Verifications::new(seeds.1),
-                snapshot_offset: 0,
-                jitter_seed: seeds.0,
-                failed_writes: Default::default(),
-                previous_end_offset: end_offset,
-            }),
+            segments: SegmentList::new(parts.segments),
+            offsets,
+            epochs: LeaderEpochs::new(parts.epochs, parts.removed_epoch),
+            append_lock: AppendLock::new(Writer::new(end.offset)),
+            flush_state,
             cleaning: CompactionState::default(),
+            damage,
+            gaps: Gaps::new(has_lost_end),
+            checkpoints: CheckpointEntries::default(),
+            run_entry: RunEntry::default(),
+            deferred_io,
             me: me.clone(),
         })
     }

@@ -5,13 +5,12 @@
 
 use std::ops::{Range, RangeInclusive};
 use std::os::unix::fs::MetadataExt;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::Log;
 use super::integrity::merge;
-use super::read::index_of;
 use super::scan::damaged;
-use super::{Log, Writer};
+use super::state::Writer;
 use crate::batch::AnyBatch;
 use crate::disk::{Durability, with_suffix};
 use crate::error::{Result, StorageError};
@@ -19,7 +18,7 @@ use crate::names::DELETED_SUFFIX;
 use crate::partition_dir::LazyFile;
 use crate::partition_metadata;
 use crate::reads::Blocking;
-use crate::segment::Segment;
+use crate::segment::{Segment, index_of};
 
 /// Changes of a directory within this time may have the same modification time.
 const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(2);
@@ -52,13 +51,13 @@ impl Log {
             .metadata()
             .and_then(|dir| dir.modified())
             .ok();
-        if modified.is_none() || modified != *self.checked_dir_time.lock() {
+        if !self.damage.is_dir_checked(modified) {
             let is_final = |time: &std::time::SystemTime| {
                 time.elapsed().is_ok_and(|age| age > TIMESTAMP_RESOLUTION)
             };
             let modified = modified.filter(is_final);
             self.replace_missing_files()?;
-            *self.checked_dir_time.lock() = modified;
+            self.damage.set_dir_checked(modified);
         }
         Ok(())
     }
@@ -77,7 +76,7 @@ impl Log {
             partition_metadata::write(
                 self.disk(),
                 &self.dir.path(),
-                self.topic_id,
+                self.identity.topic_id,
                 Durability::Synced,
             )?;
         }
@@ -114,7 +113,7 @@ impl Log {
                 segment.date_like(next)?;
             }
             if let Some((_, end_offset)) = self.extent_of(segment).filter(|_| size > 0) {
-                let mut damaged_ranges = self.damaged_ranges.load().to_vec();
+                let mut damaged_ranges = self.damage.ranges().to_vec();
                 damaged_ranges.retain(|range| range.segment_base != segment.base_offset());
                 let lost = damaged(segment, 0..size, segment.base_offset()..end_offset);
                 merge(&mut damaged_ranges, segment, vec![lost]);
@@ -142,11 +141,11 @@ impl Log {
     /// the repair has examined it.
     pub fn missing_segment(&self) -> Option<Range<i64>> {
         let (damaged_ranges, segments, start) = (
-            self.damaged_ranges.load(),
+            self.damage.ranges(),
             self.segments.load(),
             self.local_start_offset(),
         );
-        if damaged_ranges.is_empty() && self.has_gap_between_segments.load(Ordering::Acquire) {
+        if damaged_ranges.is_empty() && self.gaps.has_gap_between_segments() {
             let first = start.max(*self.suspected_gaps()?.start());
             return Some(first..first + 1);
         }
@@ -162,14 +161,14 @@ impl Log {
     /// Returns whether the log ended before its checkpointed recovery point at startup. Its last
     /// segments may have been removed.
     pub fn has_lost_its_end(&self) -> bool {
-        self.has_lost_its_end
+        self.gaps.has_lost_end()
     }
 
     /// Returns the damaged offsets at the start of the log, if only the leader epochs show that it
     /// had them. Their segments were removed with the indexes while the broker was stopped,
     /// possibly on purpose.
     pub fn missing_start(&self) -> Option<Range<i64>> {
-        let (segments, damaged_ranges) = (self.segments.load(), self.damaged_ranges.load());
+        let (segments, damaged_ranges) = (self.segments.load(), self.damage.ranges());
         let first = segments.first().filter(|first| first.is_placeholder())?;
         let range = damaged_ranges
             .first()
@@ -185,7 +184,7 @@ impl Log {
             return Ok(());
         };
         let offset = offset.min(missing.end);
-        self.high_watermark.fetch_max(offset, Ordering::AcqRel);
+        self.offsets.raise_high_watermark(offset);
         if offset < missing.end {
             return self.raise_log_start(&writer, offset);
         }
@@ -196,12 +195,7 @@ impl Log {
     /// gap is no proof of a loss, because the log may have been compacted on another broker, or
     /// under another cleanup policy. Readers skip it meanwhile.
     pub fn suspect_offset_gap(&self, offset: i64) {
-        let mut suspected = self.suspected_gaps.lock();
-        let (first, last) = suspected
-            .take()
-            .map_or((offset, offset), RangeInclusive::into_inner);
-        *suspected = Some(first.min(offset)..=last.max(offset));
-        drop(suspected);
+        self.gaps.suspect(offset);
         self.disk().report_damage();
     }
 
@@ -209,7 +203,7 @@ impl Log {
     /// remote storage first.
     pub(super) fn record_gaps_between_segments(&self, missing: Vec<Range<i64>>) {
         if self.config.load().remote.is_some() {
-            *self.uncompared_gaps.lock() = missing;
+            self.gaps.set_uncompared(missing);
         } else {
             self.suspect_missing_segments(&missing);
         }
@@ -231,9 +225,10 @@ impl Log {
                     .iter()
                     .all(|range| range.next_offset != missing.end)
             {
-                tracing::warn!(partition = %self.topic_partition, offsets = ?missing, "log has an offset gap between two segments");
-                self.has_gap_between_segments.store(true, Ordering::Release);
-                self.suspect_offset_gap(missing.start.max(offsets.start));
+                tracing::warn!(partition = %self.topic_partition(), offsets = ?missing, "log has an offset gap between two segments");
+                self.gaps
+                    .suspect_between_segments(missing.start.max(offsets.start));
+                self.disk().report_damage();
             }
         }
     }
@@ -269,7 +264,7 @@ impl Log {
             && let Some((size, end_offset)) = self.extent_of(segment)
             && (segment.next_offset()?..end_offset) == gap
         {
-            let (mut all, mut own) = (self.damaged_ranges.load().to_vec(), self.damage_in(segment));
+            let (mut all, mut own) = (self.damage.ranges().to_vec(), self.damage_in(segment));
             own.push(damaged(segment, size..size, gap));
             merge(&mut all, segment, own);
             self.set_damaged_ranges(all);
@@ -279,16 +274,12 @@ impl Log {
 
     /// Returns the lowest and the highest offset that [`Log::suspect_offset_gap`] has received.
     pub fn suspected_gaps(&self) -> Option<RangeInclusive<i64>> {
-        self.suspected_gaps.lock().clone()
+        self.gaps.suspected()
     }
 
     /// Forgets the suspected gaps, unless they differ from `examined`.
     pub fn clear_suspected_gaps(&self, examined: &RangeInclusive<i64>) {
-        self.has_gap_between_segments
-            .store(false, Ordering::Release);
-        self.suspected_gaps
-            .lock()
-            .take_if(|suspected| suspected == examined);
+        self.gaps.clear_suspected(examined);
     }
 
     /// Returns the offset gaps of the last segment with any, among the segments that overlap

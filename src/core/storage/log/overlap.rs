@@ -18,9 +18,8 @@ use std::sync::Arc;
 use ottla_base::Uuid;
 use siphasher::sip::SipHasher13;
 
-use super::read::index_of;
+use super::Log;
 use super::scan::Scan;
-use super::{Log, Segments};
 use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, PositionedBatch};
 use crate::disk::with_suffix;
@@ -29,7 +28,7 @@ use crate::names::{DELETED_SUFFIX, FileKind};
 use crate::partition_dir::PartitionDir;
 use crate::quarantine::{Quarantine, Reason};
 use crate::reads::Blocking;
-use crate::segment::{OFFSET_SPAN_MAX, Segment, SegmentLimits};
+use crate::segment::{OFFSET_SPAN_MAX, Segment, SegmentLimits, Segments, index_of};
 
 impl Log {
     /// Returns a hash of the segment list, unless the log has only one segment or needs a repair.
@@ -39,8 +38,8 @@ impl Log {
         let segments = self.segments();
         let is_intact = self.damaged_ranges().is_empty()
             && self.suspected_gaps().is_none()
-            && self.uncompared_gaps.lock().is_empty();
-        (is_intact && segments.len() > 1).then(|| hash_of(self.topic_id, &segments))
+            && !self.gaps.has_uncompared();
+        (is_intact && segments.len() > 1).then(|| hash_of(self.identity.topic_id, &segments))
     }
 }
 

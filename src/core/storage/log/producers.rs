@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::integrity::merge;
-use super::read::index_of;
 use super::scan::find_damage;
-use super::{AppendError, Log, Segments, Writer, load};
+use super::state::Writer;
+use super::{AppendError, Log, load};
 use crate::batch::{AnyBatch, BatchHeader};
 use crate::batch_iter::{BatchIter, DamagedRange, PositionedBatch};
 use crate::error::{Result, StorageError};
@@ -19,7 +19,7 @@ use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::{Marker, ProducerState, TransactionStart, VerificationGuard};
 use crate::reads::Blocking;
-use crate::segment::Segment;
+use crate::segment::{Segment, Segments, index_of};
 use crate::txn_index::AbortedTxn;
 
 /// Files from which the producer state is rebuilt.
@@ -156,7 +156,7 @@ impl Log {
     /// Returns the last offset and epoch of each known producer.
     pub(crate) fn last_records(&self) -> HashMap<i64, LastRecord> {
         let writer = self.lock_writer();
-        let entries = writer.producers.entries();
+        let entries = writer.producers().entries();
         entries
             .map(|entry| {
                 let last = LastRecord {
@@ -176,11 +176,7 @@ impl Log {
         start: &TransactionStart,
         now_ms: i64,
     ) -> Result<Option<VerificationGuard>, AppendError> {
-        let mut writer = self.lock_writer();
-        let begins = writer
-            .producers
-            .starts_transaction(start.producer_id, start.producer_epoch)?;
-        Ok(begins.then(|| writer.verifications.start(start, now_ms)))
+        Ok(self.lock_writer().start_verification(start, now_ms)?)
     }
 
     /// Reads the producer state. Returns `None` if the append lock is not available within
@@ -190,16 +186,14 @@ impl Log {
         timeout: Duration,
         read: impl FnOnce(&ProducerState) -> T,
     ) -> Option<T> {
-        Some(read(&self.writer.try_lock_for(timeout)?.producers))
+        self.append_lock
+            .try_read_for(timeout, |writer| read(writer.producers()))
     }
 
     /// Takes over the pending verifications of `from`, which this log replaces.
     pub fn move_verifications(&self, from: &Log) {
         let mut writer = self.lock_writer();
-        std::mem::swap(
-            &mut writer.verifications,
-            &mut from.lock_writer().verifications,
-        );
+        writer.swap_verifications(&mut from.lock_writer());
     }
 
     /// Ends the open transactions without records, and replaces the producer snapshot at the log
@@ -207,10 +201,10 @@ impl Log {
     pub(crate) fn end_empty_transactions(&self, last_offsets: &HashMap<i64, i64>) -> Result<()> {
         let mut writer = self.lock_writer();
         let has_records = |id, first| last_offsets.get(&id).is_some_and(|last| *last >= first);
-        writer.producers.retain_transactions(has_records);
-        self.publish_first_unstable(&writer.producers);
+        writer.retain_transactions(has_records);
+        self.offsets.publish_first_unstable(writer.producers());
         let end = self.log_end_offset();
-        self.write_producer_snapshot(end, &writer.producers)?;
+        self.write_producer_snapshot(end, writer.producers())?;
         self.sync_snapshot(end)
     }
 
@@ -237,7 +231,7 @@ impl Log {
         snapshots: &mut BTreeSet<i64>,
         offset: i64,
     ) -> Result<()> {
-        let mut damaged_ranges = self.damaged_ranges.load().to_vec();
+        let mut damaged_ranges = self.damage.ranges().to_vec();
         let mut source = Source {
             dir: &self.dir,
             segments: &self.segments.load(),
@@ -250,16 +244,15 @@ impl Log {
             newest = Some(base);
             self.write_producer_snapshot(base, producers)
         })?;
-        writer.snapshot_offset = newest
-            .or_else(|| snapshots.range(..=offset).next_back().copied())
-            .unwrap_or(0);
+        let newest = newest.or_else(|| snapshots.range(..=offset).next_back().copied());
+        writer.set_snapshot_offset(newest.unwrap_or(0));
         self.set_damaged_ranges(damaged_ranges);
         if producers.has_skipped_damage {
             self.record_skipped_damage();
         }
         producers.on_high_watermark(self.high_watermark());
-        self.publish_first_unstable(&producers);
-        writer.producers = producers;
+        self.offsets.publish_first_unstable(&producers);
+        writer.replace_producers(producers);
         Ok(())
     }
 }

@@ -13,13 +13,13 @@ use arc_swap::Guard;
 use bytes::Bytes;
 use ottla_base::FileSlice;
 
-use super::end::End;
-use super::{Log, Segments};
+use super::Log;
+use super::state::End;
 use crate::batch::{AnyBatch, ValidBatch};
 use crate::batch_iter::{DamagedRange, PositionedBatch};
 use crate::error::StorageError;
 use crate::reads::Blocking;
-use crate::segment::Segment;
+use crate::segment::{Segment, Segments, index_of};
 use crate::txn_index::AbortedTxn;
 
 /// Upper limit of a read.
@@ -213,7 +213,7 @@ impl Log {
     fn try_read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
         let offset = options.offset;
         let mut result = self.empty_result(options);
-        let end = self.end.load();
+        let end = self.offsets.end();
         self.check_range(offset, &end)?;
         let bound_offset = match options.bound {
             ReadBound::HighWatermark => result.high_watermark,
@@ -280,7 +280,7 @@ impl Log {
         }
         // The position of the bound is looked up as well.
         self.check_before_read(bound_offset, 0, blocking)?;
-        let damaged_ranges = self.damaged_ranges.load();
+        let damaged_ranges = self.damage.ranges();
         let damage =
             first_unreadable(&damaged_ranges, options).filter(|damage| damage.start < bound_offset);
         let limit = damage.as_ref().map_or(bound_offset, |damage| damage.start);
@@ -378,13 +378,6 @@ pub(super) fn retry_if_deleted<T, E>(
         Err(error) if is_gone(&error) => lookup(),
         other => other,
     }
-}
-
-/// Index of the segment that contains `offset`: the last one whose base offset is not greater.
-pub(crate) fn index_of(segments: &[Arc<Segment>], offset: i64) -> usize {
-    segments
-        .partition_point(|segment| segment.base_offset() <= offset)
-        .saturating_sub(1)
 }
 
 fn locate(

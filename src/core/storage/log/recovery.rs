@@ -20,9 +20,7 @@ use super::epochs::epoch_start;
 use super::leftovers::finish_interrupted_changes;
 use super::load::{Checkpointed, offsets_of};
 use super::producers::{self, replay};
-use super::read::index_of;
 use super::scan::{Scan, Scanned, damaged};
-use super::{Segments, limits_of};
 use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::config::LogConfig;
 use crate::disk::Durability;
@@ -32,7 +30,7 @@ use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::ProducerState;
 use crate::quarantine::{Quarantine, Reason};
-use crate::segment::{Segment, SegmentLimits};
+use crate::segment::{Segment, SegmentLimits, Segments, index_of};
 use crate::txn_index::AbortedTxn;
 
 pub(super) struct Recovery<'a> {
@@ -56,7 +54,7 @@ pub(super) struct Recovery<'a> {
     /// Whether segments or producer snapshots may have been removed.
     pub may_have_removed: bool,
     pub damaged_ranges: Vec<DamagedRange>,
-    /// See [`Log::has_skipped_damage`](super::Log::has_skipped_damage).
+    /// See [`was_skipped`](super::state::Damage::was_skipped).
     pub has_skipped_damage: bool,
     /// End offset of the last processed segment.
     pub end_offset: i64,
@@ -73,7 +71,7 @@ impl<'a> Recovery<'a> {
         Self {
             dir: partition_dir,
             quarantine,
-            limits: limits_of(config),
+            limits: SegmentLimits::of(config),
             epochs,
             is_uncompacted: known.is_uncompacted(config),
             syncs_each_batch: config.flush_messages == 1,

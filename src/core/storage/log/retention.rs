@@ -7,14 +7,13 @@
 #![deny(clippy::indexing_slicing)]
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use super::read::index_of;
-use super::{Log, Segments, Writer};
+use super::Log;
+use super::state::Writer;
 use crate::config::LogConfig;
 use crate::error::Result;
 use crate::reads::Blocking;
-use crate::segment::Segment;
+use crate::segment::{Segment, Segments, index_of};
 
 /// Reason for a failed deletion of records.
 #[derive(Debug, thiserror::Error)]
@@ -166,12 +165,11 @@ impl Log {
         // missing segments.
         if has_copies {
             self.sync_prefix(writer, first_kept.base_offset())?;
-            self.local_start
-                .fetch_max(first_kept.base_offset(), Ordering::AcqRel);
+            self.offsets.raise_local_start(first_kept.base_offset());
         } else {
             self.raise_log_start(writer, first_kept.base_offset())?;
         }
-        self.segments.store(Arc::new(kept.to_vec()));
+        self.segments.set(kept.to_vec());
         self.retain_damaged_ranges(|range| range.segment_base >= first_kept.base_offset());
         self.discard(deletable, now_ms)
     }
@@ -189,12 +187,11 @@ impl Log {
 
     /// Advances the log start offset, which never decreases.
     pub(super) fn raise_log_start(&self, writer: &Writer, to: i64) -> Result<()> {
-        if self.log_start.fetch_max(to, Ordering::AcqRel) >= to {
+        if !self.offsets.raise_log_start(to) {
             return Ok(());
         }
-        self.local_start.fetch_max(to, Ordering::AcqRel);
-        let written = self.change_epochs(|epochs| epochs.truncate_from_start(to));
-        self.publish_first_unstable(&writer.producers);
+        let written = self.epochs.change(|epochs| epochs.truncate_from_start(to));
+        self.offsets.publish_first_unstable(writer.producers());
         match written {
             // If the disk is full, the next flush writes the epoch file. Records of DeleteRecords
             // return after an earlier crash. Retention must work on a full disk to free space.

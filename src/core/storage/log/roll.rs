@@ -7,18 +7,16 @@
 //! synced.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use super::end::{End, LastBatch};
-use super::read::index_of;
-use super::{Log, Writer};
+use super::Log;
+use super::state::{End, LastBatch, Writer};
 use crate::batch::BatchHeader;
 use crate::config::LogConfig;
 use crate::disk::Durability;
 use crate::error::Result;
 use crate::names::FileKind;
 use crate::producer_state::ProducerState;
-use crate::segment::{OFFSET_SPAN_MAX, Segment};
+use crate::segment::{OFFSET_SPAN_MAX, Segment, index_of};
 
 impl Log {
     /// Returns the segment for the next batch: the active one, or a new one if a roll is due.
@@ -30,7 +28,7 @@ impl Log {
         header: &BatchHeader,
         now_ms: i64,
     ) -> Result<Arc<Segment>> {
-        match self.active() {
+        match self.segments.active() {
             Some(active) if !must_roll(writer, config, &active, size_bytes, header, now_ms)? => {
                 Ok(active)
             }
@@ -49,7 +47,7 @@ impl Log {
         base_offset: i64,
         now_ms: i64,
     ) -> Result<Arc<Segment>> {
-        if let Some(active) = self.active()
+        if let Some(active) = self.segments.active()
             && active.base_offset() == base_offset
         {
             return Ok(active);
@@ -76,7 +74,7 @@ impl Log {
     }
 
     fn finish_active(&self, writer: &mut Writer, end: i64) -> Result<()> {
-        if let Some(active) = self.active() {
+        if let Some(active) = self.segments.active() {
             active.seal()?;
             // Release preallocated space even if `preallocate` is off now, because it may have been
             // on when the segment was created.
@@ -92,10 +90,8 @@ impl Log {
             self.limits(),
             now_ms,
         )?);
-        let mut segments = self.segments.load().to_vec();
-        segments.push(Arc::clone(&segment));
-        self.segments.store(Arc::new(segments));
-        self.end.store(End {
+        self.segments.push(Arc::clone(&segment));
+        self.offsets.set_end(End {
             offset: self.log_end_offset(),
             segment_base: base_offset,
             position: 0,
@@ -107,11 +103,11 @@ impl Log {
 
     /// Writes a producer snapshot for `offset`.
     pub(super) fn write_snapshot(&self, writer: &mut Writer, offset: i64) -> Result<()> {
-        if writer.snapshot_offset >= offset {
+        if writer.snapshot_offset() >= offset {
             return Ok(());
         }
-        self.write_producer_snapshot(offset, &writer.producers)?;
-        writer.snapshot_offset = offset;
+        self.write_producer_snapshot(offset, writer.producers())?;
+        writer.set_snapshot_offset(offset);
         Ok(())
     }
 
@@ -134,18 +130,18 @@ impl Log {
 
     /// Syncs the completed segments; called after a roll.
     pub(crate) fn flush_rolled(&self) -> Result<()> {
-        match self.active() {
+        match self.segments.active() {
             Some(active) => self.flush_up_to(active.base_offset()),
             None => Ok(()),
         }
     }
 
     fn flush_up_to(&self, offset: i64) -> Result<()> {
-        if self.is_flushed(offset) {
+        if self.flush_state.is_flushed(offset, &self.offsets) {
             return Ok(());
         }
-        let _flushing = self.flushing.lock();
-        if self.is_flushed(offset) || self.is_deleted() {
+        let _flushing = self.flush_state.lock();
+        if self.flush_state.is_flushed(offset, &self.offsets) || self.is_deleted() {
             return Ok(());
         }
         // Startup does not accept records without their topic id.
@@ -153,12 +149,12 @@ impl Log {
         let from = self.recovery_point();
         // Read the log end before the segment list: if the log rolls in between, the list contains
         // one more segment, but always the one with this log end.
-        let end = self.end.load();
+        let end = self.offsets.end();
         let segments = self.segments.load_full();
         // Sync only the segments before `offset`. Deferred I/O passes the base offset of the active
         // segment, which it does not sync.
         let last = segments.partition_point(|segment| segment.base_offset() < offset);
-        let begin = from.min(self.indexed_point.load(Ordering::Acquire));
+        let begin = from.min(self.flush_state.indexed_point());
         let first = index_of(&segments, begin);
         let mut indexed = begin;
         for (index, segment) in segments.iter().enumerate().take(last).skip(first) {
@@ -172,17 +168,9 @@ impl Log {
         };
         // Recovery does not read the synced batches again, so leader epochs must be durable before
         // the recovery point advances.
-        self.epochs.lock().persist(synced, Durability::Synced)?;
-        self.indexed_point.fetch_max(indexed, Ordering::AcqRel);
-        self.recovery_point.fetch_max(synced, Ordering::AcqRel);
+        self.epochs.persist(synced, Durability::Synced)?;
+        self.flush_state.advance(indexed, synced);
         Ok(())
-    }
-
-    /// Returns whether everything below `offset` is synced. After a roll, the records of the
-    /// completed segment may be synced while its indexes are not.
-    fn is_flushed(&self, offset: i64) -> bool {
-        let indexed = self.indexed_point.load(Ordering::Acquire);
-        self.recovery_point() >= offset && indexed >= self.end.load().segment_base.min(offset)
     }
 
     /// Syncs a segment. Its records below offset `from` are already synced.
@@ -215,12 +203,9 @@ impl Log {
     /// Flushes if `flush.ms` has passed since the last flush. Called by the log manager.
     pub fn flush_if_due(&self, now_ms: i64) -> Result<()> {
         let flush_ms = self.config.load().flush_ms;
-        let last_ms = self.last_flush_ms.load(Ordering::Acquire);
-        // If the clock was set back, the time since the last flush is unknown, so flush now.
-        if now_ms >= last_ms && now_ms.saturating_sub(last_ms) < flush_ms {
+        if !self.flush_state.restart_interval_if_due(flush_ms, now_ms) {
             return Ok(());
         }
-        self.last_flush_ms.store(now_ms, Ordering::Release);
         self.flush()
     }
 
@@ -235,11 +220,11 @@ impl Log {
     /// Like [`Log::release`], unless the log is being written to. Called when the file descriptor
     /// limit is reached.
     pub(crate) fn release_if_idle(&self) {
-        if let Some(_writer) = self.writer.try_lock() {
+        self.append_lock.if_idle(|| {
             for segment in self.segments.load().iter() {
                 segment.release();
             }
-        }
+        });
     }
 
     /// Closes the files of completed segments. A log that rolls often would otherwise keep all of
@@ -262,8 +247,8 @@ impl Log {
         if self.is_closed() {
             return Ok(());
         }
-        let end = self.end.load();
-        let old_end = std::mem::replace(&mut writer.previous_end_offset, end.offset);
+        let end = self.offsets.end();
+        let old_end = writer.replace_previous_end(end.offset);
         for segment in self.segments.load().iter() {
             if segment.base_offset() < end.segment_base.min(old_end) {
                 segment.integrity().set_unchecked(segment.size_bytes());
@@ -273,7 +258,7 @@ impl Log {
             }
             segment.close_files_if_unused()?;
         }
-        self.unchecked_end.fetch_max(old_end, Ordering::AcqRel);
+        self.damage.raise_unchecked_end(old_end);
         Ok(())
     }
 
@@ -332,10 +317,7 @@ fn must_roll(
     if is_full {
         return Ok(active.size_bytes() > 0);
     }
-    let jitter_ms = match config.segment_jitter_ms.min(config.segment_ms) {
-        max if max > 0 => i64::try_from(writer.jitter_seed % max.unsigned_abs()).unwrap_or(0),
-        _ => 0,
-    };
+    let jitter_ms = writer.roll_jitter_ms(config);
     Ok(active.size_bytes() > 0
         && active.age_ms(now_ms, header.max_timestamp)? > config.roll_after_ms() - jitter_ms)
 }

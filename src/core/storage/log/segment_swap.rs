@@ -13,8 +13,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::Log;
 use super::load::offsets_of;
-use super::{Log, Writer};
+use super::state::Writer;
 use crate::cleaner::CleanError;
 use crate::disk::with_suffix;
 use crate::error::Result;
@@ -142,11 +143,8 @@ impl Log {
             drop(segment.txn_index().sanity_check());
             new.push(Arc::new(segment));
         }
-        let mut segments = self.segments.load().to_vec();
-        if let Some(at) = position_of(&segments, old) {
-            segments.splice(at..at + old.len(), new);
-            self.segments.store(Arc::new(segments));
-            let mut damaged_ranges = self.damaged_ranges.load().to_vec();
+        if self.segments.replace(old, new) {
+            let mut damaged_ranges = self.damage.ranges().to_vec();
             damaged_ranges.retain(|range| {
                 old.iter()
                     .all(|segment| segment.base_offset() != range.segment_base)
@@ -164,8 +162,7 @@ impl Log {
         old: &[Arc<Segment>],
         truncations: u64,
     ) -> Result<(), CleanError> {
-        let is_same =
-            self.truncations() == truncations && position_of(&self.segments.load(), old).is_some();
+        let is_same = self.truncations() == truncations && self.segments.has_completed(old);
         if is_same && !self.is_closed() {
             Ok(())
         } else {
@@ -209,16 +206,4 @@ impl Log {
         }
         Ok(())
     }
-}
-
-/// Returns the position of `old` in `segments`, or `None` if the `old` segments are not consecutive
-/// there or include the active segment.
-fn position_of(segments: &[Arc<Segment>], old: &[Arc<Segment>]) -> Option<usize> {
-    let first = old.first()?;
-    let at = segments
-        .iter()
-        .position(|segment| Arc::ptr_eq(segment, first))?;
-    let found = segments.get(at..at + old.len())?;
-    let is_same = found.iter().zip(old).all(|(a, b)| Arc::ptr_eq(a, b));
-    (is_same && at + old.len() < segments.len()).then_some(at)
 }

@@ -13,10 +13,10 @@
 use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use super::read::{aborted_txns, index_of};
-use super::{Log, Writer, producers};
+use super::read::aborted_txns;
+use super::state::Writer;
+use super::{Log, producers};
 use crate::config::LogConfig;
 use crate::disk::Durability;
 use crate::epoch_cache::EpochStart;
@@ -24,6 +24,7 @@ use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::producer_state::ProducerState;
 use crate::reads::{Blocking, read_if_exists};
+use crate::segment::index_of;
 use crate::txn_index::AbortedTxn;
 
 /// A segment that no longer grows, with the state that a copy of it needs.
@@ -51,13 +52,13 @@ impl Log {
     /// Returns the first offset that is on the local disk. Without tiered storage, it is the log
     /// start offset.
     pub fn local_start_offset(&self) -> i64 {
-        self.local_start.load(Ordering::Acquire)
+        self.offsets.local_start()
     }
 
     /// Returns the offset below which remote storage is known to have all records. It is 0 until
     /// [`Log::set_tiered_end`] is called.
     pub fn tiered_end(&self) -> i64 {
-        self.tiered_end.load(Ordering::Acquire)
+        self.offsets.tiered_end()
     }
 
     /// Permits local retention to delete the segments below `offset`. Does nothing if
@@ -66,7 +67,7 @@ impl Log {
     pub fn set_tiered_end(&self, offset: i64, truncations: u64) {
         let _writer = self.lock_writer();
         if self.truncations() == truncations && self.config.load().remote.is_some() {
-            self.tiered_end.store(offset, Ordering::Release);
+            self.offsets.set_tiered_end(offset);
         }
     }
 
@@ -77,7 +78,7 @@ impl Log {
     /// retention, so that readers get the remote records. Such segments are left by a copy of the
     /// directory that deletes no files. The other gaps are passed to the repair.
     pub fn compare_gaps_with_remote(&self, now_ms: i64) -> Result<()> {
-        let gaps = self.uncompared_gaps.lock().clone();
+        let gaps = self.gaps.uncompared();
         if gaps.is_empty() {
             return Ok(());
         }
@@ -93,15 +94,14 @@ impl Log {
             && !self.is_closed()
             && last.next_offset()? <= tiered_end
         {
-            tracing::warn!(partition = %self.topic_partition, offsets = ?gap,
+            tracing::warn!(partition = %self.topic_partition(), offsets = ?gap,
                 "log has an offset gap between two segments; serving the offsets up to its end \
                  from remote storage");
             self.remove_oldest(&writer, true, before.len(), now_ms)?;
-            self.high_watermark
-                .fetch_max(self.local_start_offset(), Ordering::AcqRel);
+            self.offsets.raise_high_watermark(self.local_start_offset());
         }
         self.suspect_missing_segments(&gaps);
-        self.uncompared_gaps.lock().clear();
+        self.gaps.clear_uncompared();
         Ok(())
     }
 
@@ -109,10 +109,9 @@ impl Log {
     /// local batch.
     #[cold]
     pub(super) fn may_be_remote(&self, offsets: Range<i64>) -> bool {
-        let is_skipped = |gap: &Range<i64>| gap.start < offsets.end && offsets.start < gap.end;
         // The comparison raises the local start offset before it clears the gaps.
         self.config.load().remote.is_some()
-            && (self.uncompared_gaps.lock().iter().any(is_skipped)
+            && (self.gaps.overlaps_uncompared(&offsets)
                 || offsets.start < self.local_start_offset())
     }
 
@@ -150,16 +149,16 @@ impl Log {
         let up_to = segments
             .get(..=index_of(&segments, offset))
             .unwrap_or_default();
-        let mut damaged_ranges = self.damaged_ranges.load().to_vec();
+        let mut damaged_ranges = self.damage.ranges().to_vec();
         let producers = producers::at_last_segment(
             &self.dir,
             up_to,
             &mut damaged_ranges,
             true,
-            self.tiered_start(),
+            self.offsets.tiered_start(),
         )?;
         if producers.has_skipped_damage
-            || (self.has_skipped_damage() && self.first_damaged_offset().is_some())
+            || (self.damage.was_skipped() && self.first_damaged_offset().is_some())
         {
             let what = "the producer state is incomplete until the damaged batches are repaired";
             return Err(StorageError::corrupt(&self.path(), what));
@@ -183,7 +182,7 @@ impl Log {
         let log_start = log_start.min(prefix.end_offset);
         self.restart_with(prefix.end_offset, || {
             self.disk().replace(&path, &prefix.producer_snapshot)?;
-            self.change_epochs(|epochs| {
+            self.epochs.change(|epochs| {
                 epochs.replace(log_start..i64::MAX, prefix.epochs.clone())?;
                 epochs.persist(i64::MAX, Durability::Synced)
             })?;
@@ -191,17 +190,12 @@ impl Log {
         })
     }
 
-    /// Returns the log start offset if records before the first segment are in remote storage.
-    pub(super) fn tiered_start(&self) -> Option<i64> {
-        Some(self.log_start_offset()).filter(|start| *start < self.local_start_offset())
-    }
-
     /// Returns whether retention may delete only segments that have a remote copy. If copies are
     /// disabled, the others expire after the remote ones.
     pub(super) fn needs_remote_copies(&self, config: &LogConfig) -> bool {
         config
             .remote
-            .is_some_and(|remote| !remote.is_copy_disabled || self.tiered_start().is_some())
+            .is_some_and(|remote| !remote.is_copy_disabled || self.offsets.tiered_start().is_some())
     }
 
     /// Syncs the state that recovery could no longer rebuild once the segments before `offset` are
@@ -219,7 +213,7 @@ impl Log {
                 .replace(&path, &self.prefix_before(offset)?.producer_snapshot)?;
         }
         self.sync_snapshot(offset)?;
-        match self.epochs.lock().persist(offset, Durability::Synced) {
+        match self.epochs.persist(offset, Durability::Synced) {
             // Retention must work on a full disk. The next flush writes the file.
             Err(error) if error.is_disk_full() => Ok(()),
             persisted => persisted,

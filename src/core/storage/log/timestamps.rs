@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
-use super::read::{index_of, retry_if_deleted};
-use super::{Log, first_damaged_offset};
+use super::Log;
+use super::read::retry_if_deleted;
+use super::state::first_damaged_offset;
 use crate::batch::control::EndTxn;
 use crate::batch::header::NO_LEADER_EPOCH;
 use crate::batch::{self, AnyBatch, BatchError, Codec};
@@ -16,7 +17,7 @@ use crate::batch_iter::{BatchIter, HEADER_CHUNK_BYTES, PositionedBatch};
 use crate::error::{Result, StorageError};
 use crate::producer_state::Marker;
 use crate::reads::Blocking;
-use crate::segment::Segment;
+use crate::segment::{Segment, index_of};
 
 /// Bytes of a large batch that are read first, together with its header. With `LogAppendTime`, all
 /// records have the same timestamp, so the first one is the result.
@@ -54,7 +55,7 @@ impl Log {
             return Ok(found);
         }
         let (damaged_ranges, next) = (
-            self.damaged_ranges.load(),
+            self.damage.ranges(),
             found.map_or(self.log_end_offset(), |found| found.offset),
         );
         let before = damaged_ranges
@@ -168,7 +169,7 @@ impl Log {
         // even if thousands have the same timestamp.
         let older = split.after.map_or(floor, |next| floor.max(next.offset - 1));
         let file = segment.open_log_with(blocking)?;
-        let damaged_ranges = self.damaged_ranges.load();
+        let damaged_ranges = self.damage.ranges();
         let (from, end) = (older.max(log_start - 1), segment.size_bytes());
         let mut walk = segment.batches_after(&file, from, end, &damaged_ranges, blocking)?;
         while let Some(positioned) = walk.next_header() {

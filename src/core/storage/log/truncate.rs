@@ -3,13 +3,11 @@
 #![deny(clippy::indexing_slicing)]
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use super::end::End;
+use super::Log;
 use super::load::offsets_of;
 use super::read::retry_if_deleted;
-use super::{Log, Writer};
-use crate::dirs::DirCheckpoints;
+use super::state::{End, Writer};
 use crate::error::{Result, StorageError};
 use crate::names::{DELETED_SUFFIX, FileKind};
 use crate::quarantine::Reason;
@@ -52,15 +50,17 @@ impl Log {
             )?;
         }
         keep()?;
-        let _no_flush = self.flushing.lock();
+        let _no_flush = self.flush_state.lock();
         let mut writer = self.lock_writer();
         if offset >= self.log_end_offset() {
             // A leader records its epoch before it writes records. If it wrote none, followers of
             // the next leader must not report that epoch.
-            return self.change_epochs(|epochs| epochs.truncate_from_end(self.log_end_offset()));
+            return self
+                .epochs
+                .change(|epochs| epochs.truncate_from_end(self.log_end_offset()));
         }
         self.check_resources(offset)?;
-        self.truncations.fetch_add(1, Ordering::AcqRel);
+        self.segments.count_truncation();
         self.complete_or_offline(self.cut_to(&mut writer, offset))
     }
 
@@ -68,9 +68,7 @@ impl Log {
     /// follower removes committed records only after an unclean election, or if the leader has lost
     /// them. Blocks.
     pub fn keep_committed_records(&self, offset: i64) -> Result<()> {
-        let committed_end = self
-            .high_watermark()
-            .max(self.loaded_end.load(Ordering::Acquire));
+        let committed_end = self.offsets.possibly_committed_end();
         if offset.max(self.local_start_offset()) >= committed_end {
             return Ok(());
         }
@@ -123,7 +121,7 @@ impl Log {
         if let Err(error) = &outcome
             && !self.is_closed()
         {
-            tracing::error!(name: "incomplete_truncation", partition = %self.topic_partition, %error, "failed to complete a truncation");
+            tracing::error!(name: "incomplete_truncation", partition = %self.topic_partition(), %error, "failed to complete a truncation");
             self.disk().go_offline(error);
         }
         outcome
@@ -140,14 +138,14 @@ impl Log {
             return self.restart_at(writer, start, || Ok(start));
         };
         self.lower_bounds(offset);
-        self.segments.store(Arc::new(kept.to_vec()));
+        self.segments.set(kept.to_vec());
         self.unlink_now(cut)?;
         if !cut.is_empty() {
             // Sync the deletions first. Otherwise, a power failure could restore the deleted
             // segments, and recovery would skip the truncated one.
             self.disk().sync_dir(&self.dir.path())?;
         }
-        let end = last.truncate_to(offset, &self.damaged_ranges.load())?;
+        let end = last.truncate_to(offset, &self.damage.ranges())?;
         self.lower_bounds(end);
         self.retain_damaged_ranges(|range| range.next_offset <= end);
         last.sync(true)?;
@@ -157,7 +155,7 @@ impl Log {
     /// Number of truncations so far. If it changes while the log is being cleaned or copied to
     /// another directory, the result is outdated.
     pub fn truncations(&self) -> u64 {
-        self.truncations.load(Ordering::Acquire)
+        self.segments.truncations()
     }
 
     /// Removes all records and starts an empty log at `offset`. Used if the leader has already
@@ -173,10 +171,10 @@ impl Log {
         offset: i64,
         restore: impl FnOnce() -> Result<i64>,
     ) -> Result<()> {
-        let _no_flush = self.flushing.lock();
+        let _no_flush = self.flush_state.lock();
         let mut writer = self.lock_writer();
         self.check_resources(NO_SEGMENT)?;
-        self.truncations.fetch_add(1, Ordering::AcqRel);
+        self.segments.count_truncation();
         self.complete_or_offline(self.restart_at(&mut writer, offset, restore))
     }
 
@@ -202,19 +200,16 @@ impl Log {
         self.dir.sync_new_dir()?;
         // The leader epoch of the record before `offset` is unknown. If an old epoch were kept, the
         // leader would report a diverging epoch.
-        self.epochs.lock().truncate_from_end(0)?;
+        self.epochs.clear_unpublished()?;
         let log_start = restore()?;
-        self.high_watermark.store(offset, Ordering::Release);
-        self.recovery_point.store(offset, Ordering::Release);
-        self.indexed_point.store(offset, Ordering::Release);
+        self.offsets.reset_high_watermark(offset);
+        self.flush_state.reset(offset);
         let segment = Arc::new(Segment::create(&self.dir, offset, self.limits(), 0)?);
-        self.segments.store(Arc::new(vec![segment]));
-        self.local_start.store(offset, Ordering::Release);
-        self.log_start.store(log_start, Ordering::Release);
-        self.tiered_end.store(0, Ordering::Release);
-        self.damaged_ranges.store(Arc::default());
+        self.segments.set(vec![segment]);
+        self.offsets.reset_start(log_start, offset);
+        self.damage.clear_ranges();
         self.disk().log_changes.increment_revision();
-        writer.snapshot_offset = offset;
+        writer.set_snapshot_offset(offset);
 
         self.finish_truncation(writer, offset)
     }
@@ -224,11 +219,11 @@ impl Log {
             self.recovery_point() <= offset,
             "the recovery point must not exceed the log end offset after a truncation"
         );
-        self.end.store(End::of(&self.segments.load(), offset));
-        // The last segment is active again, so the next roll changes its indexes.
-        self.indexed_point
-            .fetch_min(self.end.load().segment_base, Ordering::AcqRel);
-        self.change_epochs(|epochs| epochs.truncate_from_end(offset))?;
+        self.offsets.set_end(End::of(&self.segments.load(), offset));
+        self.flush_state
+            .reopen_segment(self.offsets.end().segment_base);
+        self.epochs
+            .change(|epochs| epochs.truncate_from_end(offset))?;
         self.rebuild_producers(writer, offset)?;
         self.try_mark_damaged_segments();
         self.disk().sync_dir(&self.dir.path())?;
@@ -236,15 +231,19 @@ impl Log {
         Ok(())
     }
 
-    pub(crate) fn set_checkpoints(&self, checkpoints: DirCheckpoints) {
-        self.checkpoints.get_or_init(|| checkpoints);
+    /// Records that the log has entries in the checkpoint files of its log directory. `lower`
+    /// writes those that are too high.
+    pub(crate) fn register_checkpoints(
+        &self,
+        lower: impl Fn() -> Result<()> + Send + Sync + 'static,
+    ) {
+        self.checkpoints.register(lower);
     }
 
     /// Records that the checkpoint entries may be above the log end. Deferred I/O lowers them, or
     /// the next append if it comes first, so logs that are truncated together share the writes.
     pub(crate) fn invalidate_checkpoints(&self) {
-        if self.checkpoints.get().is_some() {
-            self.has_outdated_checkpoints.store(true, Ordering::Release);
+        if self.checkpoints.invalidate() {
             self.disk().log_changes.set_new_high_watermarks();
             self.deferred_io.lower_checkpoints_later(self.me.clone());
         }
@@ -252,7 +251,7 @@ impl Log {
 
     /// Returns whether the next append may have to write and sync checkpoint files.
     pub fn has_outdated_checkpoints(&self) -> bool {
-        self.has_outdated_checkpoints.load(Ordering::Acquire)
+        self.checkpoints.are_outdated()
     }
 
     /// Lowers the checkpoint entries after a truncation, so that the next append need not wait for
@@ -261,7 +260,7 @@ impl Log {
         if self.has_outdated_checkpoints()
             && let Err(error) = self.lower_checkpoints(&self.lock_writer())
         {
-            tracing::error!(partition = %self.topic_partition, %error, "failed to write the checkpoints after a truncation");
+            tracing::error!(partition = %self.topic_partition(), %error, "failed to write the checkpoints after a truncation");
         }
     }
 
@@ -269,22 +268,13 @@ impl Log {
     /// a concurrent truncation.
     #[cold]
     pub(super) fn lower_checkpoints(&self, _writer: &Writer) -> Result<()> {
-        if let Some(checkpoints) = self.checkpoints.get() {
-            checkpoints.lower(self)?;
-        }
-        self.has_outdated_checkpoints
-            .store(false, Ordering::Release);
-        Ok(())
+        self.checkpoints.lower()
     }
 
     fn lower_checkpointed_offsets(&self, offset: i64) {
-        self.high_watermark.fetch_min(offset, Ordering::AcqRel);
-        self.recovery_point.fetch_min(offset, Ordering::AcqRel);
-        self.indexed_point.fetch_min(offset, Ordering::AcqRel);
-        self.log_start.fetch_min(offset, Ordering::AcqRel);
-        self.local_start.fetch_min(offset, Ordering::AcqRel);
-        self.tiered_end.fetch_min(offset, Ordering::AcqRel);
-        self.loaded_end.fetch_min(offset, Ordering::AcqRel);
+        self.offsets.lower_high_watermark(offset);
+        self.flush_state.lower(offset);
+        self.offsets.lower_boundaries(offset);
         self.cleaning.truncated(offset);
     }
 
@@ -292,11 +282,7 @@ impl Log {
     /// removed, so that readers do not access them.
     fn lower_bounds(&self, offset: i64) {
         self.lower_checkpointed_offsets(offset);
-        let end = self.end.load();
-        self.end.store(End {
-            offset: end.offset.min(offset),
-            ..end
-        });
+        self.offsets.lower_end(offset);
     }
 
     /// Remove the latest segments first, so that a crash leaves no gap.

@@ -7,13 +7,15 @@
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use super::read::index_of;
-use super::{Log, Segments};
+use super::Log;
+use super::append::AppendError;
 use crate::batch::control::{EndTxn, end_txn_marker};
 use crate::batch::{HEADER_BYTES, ValidBatch};
 use crate::batch_iter::{BatchIter, DamagedRange};
+use crate::error::StorageError;
+use crate::producer_state::AppendOrigin;
 use crate::quarantine::Reason;
-use crate::{AppendError, AppendOrigin, StorageError};
+use crate::segment::{Segments, index_of};
 
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
@@ -21,13 +23,12 @@ impl Log {
     /// Returns whether a recovery has found the record at `offset` damaged, and it was not known to
     /// be synced at that time.
     pub fn was_unsynced(&self, offset: i64) -> bool {
-        let contains =
-            |range: &DamagedRange| (range.first_offset..range.next_offset).contains(&offset);
-        self.damage_at_start.lock().iter().any(contains)
+        self.damage.was_unsynced(offset)
     }
 
     /// Records the damage that a power failure can have caused. `earlier` has the
-    /// [`Log::unsynced_damage`] of the previous run. Called at the end of recovery. Blocks.
+    /// [`remaining_unsynced`](super::state::Damage::remaining_unsynced) of the previous run. Called
+    /// at the end of recovery. Blocks.
     pub(super) fn record_damage_at_start(&self, earlier: &[Range<i64>]) {
         let mut found = self.damaged_ranges().to_vec();
         found.retain_mut(|range| {
@@ -37,39 +38,12 @@ impl Log {
                 .find(|offsets| offsets.end == range.next_offset);
             let synced_end = same
                 .map_or(i64::MAX, |offsets| offsets.start)
-                .min(self.unsynced_at_start.start);
+                .min(self.damage.unsynced_offsets().start);
 
             range.first_offset = range.first_offset.max(synced_end);
             range.next_offset >= synced_end && self.is_readable(range)
         });
-        *self.damage_at_start.lock() = found;
-    }
-
-    /// Returns the offsets that [were unsynced](Log::was_unsynced) and are still damaged. The next
-    /// start cannot derive them from the recovery point, which passes them with the next flush.
-    pub(super) fn unsynced_damage(&self) -> Vec<Range<i64>> {
-        let current = self.damaged_ranges.load();
-        let is_damaged = |offsets: &Range<i64>| {
-            !offsets.is_empty() && current.iter().any(|range| range.next_offset == offsets.end)
-        };
-
-        let found = self.damage_at_start.lock();
-        found
-            .iter()
-            .map(|range| range.first_offset..range.next_offset)
-            .filter(is_damaged)
-            .collect()
-    }
-
-    /// Forgets the recorded damage that is repaired or removed, so that later damage at the same
-    /// offsets is not dropped.
-    pub(super) fn forget_repaired_damage(&self) {
-        let current = self.damaged_ranges.load();
-        self.damage_at_start.lock().retain(|found| {
-            current.iter().any(|range| {
-                range.first_offset <= found.next_offset && found.first_offset <= range.next_offset
-            })
-        });
+        self.damage.set_unsynced_ranges(found);
     }
 
     /// Removes the damage that a power failure can have caused. The quarantine keeps the truncated
@@ -89,11 +63,13 @@ impl Log {
                 .as_ref()
                 .is_some_and(|start| start.end == range.next_offset);
             let is_deleted = range.first_offset < start_offset && range.next_offset <= start_offset;
-            self.unsynced_at_start.contains(&range.first_offset) && !is_missing_start && !is_deleted
+            self.damage.unsynced_offsets().contains(&range.first_offset)
+                && !is_missing_start
+                && !is_deleted
         };
         // A range that starts with synced records differs from its recorded part.
         let mut found = self.damaged_ranges().to_vec();
-        found.retain(|range| self.damage_at_start.lock().contains(range));
+        found.retain(|range| self.damage.is_unsynced_range(range));
         let dropped: Vec<_> = found.iter().filter(is_unsynced).copied().collect();
 
         // Apache Kafka keeps the segments after one that only ends early. That is safe unless the
@@ -181,7 +157,7 @@ impl Log {
     }
 
     fn report_dropped(&self, first_offset: i64, next_offset: i64) {
-        tracing::warn!(partition = %self.topic_partition, first_offset, last_offset = next_offset - 1,
+        tracing::warn!(partition = %self.topic_partition(), first_offset, last_offset = next_offset - 1,
             "dropped unsynced records after an unclean shutdown; the partition has no other \
              replica");
     }
@@ -202,7 +178,7 @@ impl Log {
         };
         let leader_epoch = self.latest_epoch().unwrap_or(0);
         for producer in open {
-            tracing::warn!(partition = %self.topic_partition, producer_id = producer.producer_id,
+            tracing::warn!(partition = %self.topic_partition(), producer_id = producer.producer_id,
                 first_offset = producer.current_txn_start_offset, "aborting a transaction whose end is lost");
             let marker = end_txn_marker(
                 EndTxn::Abort,

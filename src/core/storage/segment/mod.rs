@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, BatchIterError, DamagedRange, PositionedBatch};
+use crate::config::LogConfig;
 use crate::disk::{Durability, with_suffix};
 use crate::error::{Result, StorageError};
 use crate::names::{DELETED_SUFFIX, FileKind};
@@ -40,6 +41,30 @@ pub(crate) struct SegmentLimits {
     pub index_bytes_max: usize,
     /// Preallocated bytes for the log file, or 0.
     pub reserved_bytes: u64,
+}
+
+impl SegmentLimits {
+    pub fn of(config: &LogConfig) -> Self {
+        Self {
+            index_interval_bytes: config.index_interval_bytes(),
+            index_bytes_max: config.segment_index_bytes(),
+            reserved_bytes: if config.preallocate {
+                config.segment_bytes()
+            } else {
+                0
+            },
+        }
+    }
+}
+
+/// The segments of a log in offset order; never empty.
+pub(crate) type Segments = Vec<Arc<Segment>>;
+
+/// Index of the segment that contains `offset`: the last one whose base offset is not greater.
+pub(crate) fn index_of(segments: &[Arc<Segment>], offset: i64) -> usize {
+    segments
+        .partition_point(|segment| segment.base_offset() <= offset)
+        .saturating_sub(1)
 }
 
 pub struct Segment {

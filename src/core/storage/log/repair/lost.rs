@@ -10,9 +10,10 @@ use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::cleaner::CleanError;
 use crate::error::StorageError;
 use crate::log::ProducerSummary;
-use crate::log::read::{aborted_txns, index_of};
+use crate::log::read::aborted_txns;
 use crate::producer_state::Marker;
 use crate::reads::Blocking;
+use crate::segment::index_of;
 
 /// Marker for a transaction that may have ended in a lost range.
 struct LostMarker {
@@ -99,7 +100,7 @@ impl Rewrite<'_> {
             Err(StorageError::WrongTxnIndex) => None,
             aborted => Some(aborted?),
         };
-        let knows_outcomes = aborted.is_some() && !self.log.has_skipped_damage();
+        let knows_outcomes = aborted.is_some() && !self.log.damage.was_skipped();
         let aborted = aborted.unwrap_or_default();
 
         // If each batch is synced, a power failure removes no acknowledged marker, so the
@@ -120,7 +121,7 @@ impl Rewrite<'_> {
             .filter(|entry| entry.txn_first_offset.is_some())
         {
             let current = writer
-                .producers
+                .producers()
                 .get(entry.producer_id)
                 .and_then(|now| now.txn_first_offset);
             let has_ended = knows_outcomes && current.is_none_or(|first| first >= offsets.start);

@@ -10,21 +10,21 @@ mod lost;
 use std::collections::HashSet;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
-use std::sync::atomic::Ordering;
 
+use super::Log;
 use super::load::offsets_of;
 use super::producers::{self, apply_batch};
-use super::read::index_of;
-use super::{Log, Segments, Writer};
+use super::state::{CompactionClaim, Writer};
 use crate::batch::{AnyBatch, BatchBuilder, BatchOptions, header};
 use crate::batch_iter::{BatchIter, DamagedRange};
-use crate::cleaner::{CleanError, CompactionClaim, Output};
+use crate::cleaner::{CleanError, Output};
 use crate::disk::Durability;
 use crate::epoch_cache::EpochStart;
 use crate::error::StorageError;
 use crate::names::FileKind;
 use crate::producer_state::ProducerState;
 use crate::quarantine::Reason;
+use crate::segment::{Segments, index_of};
 use crate::txn_index::AbortedTxn;
 
 type Result<T> = std::result::Result<T, CleanError>;
@@ -77,7 +77,7 @@ impl Log {
         if self.is_closed() {
             return Err(CleanError::Aborted);
         }
-        if self.end.load().segment_base < offsets.end {
+        if self.offsets.end().segment_base < offsets.end {
             self.roll(&mut writer, self.log_end_offset(), now_ms)?;
         }
         let (segments, truncations) = (self.segments.load_full(), self.truncations());
@@ -96,7 +96,7 @@ impl Log {
             .check_free_space(old.iter().map(|segment| segment.size_bytes()).sum())?;
         self.check_segments(offsets.clone())?;
         let (mut damaged_ranges, up_to_first) = (
-            self.damaged_ranges.load().to_vec(),
+            self.damage.ranges().to_vec(),
             segments.get(..=first).unwrap_or_default(),
         );
         let known = damaged_ranges.clone();
@@ -105,9 +105,9 @@ impl Log {
             up_to_first,
             &mut damaged_ranges,
             true,
-            self.tiered_start(),
+            self.offsets.tiered_start(),
         )?;
-        producers.add_idle_producers(&self.lock_writer().producers);
+        producers.add_idle_producers(self.lock_writer().producers());
 
         let mut found = damaged_ranges.iter().filter(|range| !known.contains(range));
         found.try_for_each(|found| self.rescan(found.segment_base))?;
@@ -150,7 +150,7 @@ impl Log {
     /// Returns the offsets of the segments that are damaged or marked by [`Log::request_rewrite`],
     /// with the requested offsets.
     pub fn segments_to_repair(&self) -> Vec<(Range<i64>, Option<Range<i64>>)> {
-        let (segments, damaged_ranges) = (self.segments.load(), self.damaged_ranges.load());
+        let (segments, damaged_ranges) = (self.segments.load(), self.damage.ranges());
         let damaged = segments.iter().filter_map(|segment| {
             let (base, requested) = (
                 segment.base_offset(),
@@ -384,7 +384,7 @@ impl Rewrite<'_> {
         // Replace the segments last. After a crash, the damage is then still there, and the whole
         // repair is repeated. The producer state also lacks the batches that fill an offset gap.
         let old_bytes: u64 = self.old.iter().map(|segment| segment.size_bytes()).sum();
-        let has_skipped_damage = log.has_skipped_damage()
+        let has_skipped_damage = log.damage.was_skipped()
             || self.has_new_abort()
             || (self.size_bytes > old_bytes && !is_compacted_differently);
         if has_skipped_damage || is_compacted_differently {
@@ -392,7 +392,8 @@ impl Rewrite<'_> {
         }
         if self.has_unknown_epoch {
             let _writer = self.lock_unchanged()?;
-            log.change_epochs(|epochs| epochs.correct(self.offsets(), &self.epochs))?;
+            log.epochs
+                .change(|epochs| epochs.correct(self.offsets(), &self.epochs))?;
         }
         if is_compacted_differently {
             // The cleaner must see all records again. Otherwise, it could remove a tombstone and
@@ -413,7 +414,7 @@ impl Rewrite<'_> {
         log.exchange_kept_segments(&self.old, &kept, &self.bases, self.truncations, self.now_ms)?;
         if is_compacted_differently {
             // A move to another log directory must not combine the old batches with the new ones.
-            log.truncations.fetch_add(1, Ordering::AcqRel);
+            log.segments.count_truncation();
         }
         Ok(self.old.len())
     }
@@ -523,10 +524,10 @@ impl Rewrite<'_> {
             .damaged_ranges()
             .iter()
             .any(|range| !self.offsets.contains(&range.segment_base));
-        log.has_skipped_damage
-            .store(has_other_damage, Ordering::Release);
-        writer.snapshot_offset = writer.snapshot_offset.min(log.end.load().segment_base);
-        writer.producers = producers;
+        log.damage.reset_skipped(has_other_damage);
+        let active_base = log.offsets.end().segment_base;
+        writer.set_snapshot_offset(writer.snapshot_offset().min(active_base));
+        writer.replace_producers(producers);
         log.settle(writer);
         Ok(())
     }

@@ -7,6 +7,7 @@ use super::*;
 use crate::StorageError;
 use crate::batch::Codec;
 use crate::batch::control::EndTxn;
+use crate::segment::Segment;
 
 type Close = fn(&Segment);
 type LookUp = fn(&Log, Blocking) -> Result<String, StorageError>;

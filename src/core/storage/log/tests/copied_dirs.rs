@@ -1,6 +1,7 @@
 //! Tests of directories that an operator or another program has changed, and of the quarantine.
 
 use std::fs;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::damage::{mutate, read_up_to_damage, written};
 use super::integrity::{batch_bytes, damaged_offsets};

@@ -190,6 +190,7 @@ fn invalid_indexes_are_rebuilt_after_a_clean_stop() {
         let (mut bench, _) = written();
         while bench
             .log
+            .segments
             .active()
             .unwrap()
             .offset_index()
@@ -201,7 +202,7 @@ fn invalid_indexes_are_rebuilt_after_a_clean_stop() {
             bench.append(31, &["0123456789"]);
         }
         let end = bench.log.log_end_offset();
-        let active = bench.log.active().unwrap().base_offset();
+        let active = bench.log.segments.active().unwrap().base_offset();
         let mut good = Vec::new();
         restart_with_damage(&mut bench, active, "index", |bytes| {
             good.clone_from(bytes);

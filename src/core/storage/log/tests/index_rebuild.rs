@@ -120,7 +120,7 @@ fn a_truncated_abort_does_not_return_after_a_power_failure() {
     let log = open_with(dir.path(), disk.clone(), Checkpointed::NOTHING).unwrap();
     data(&log, 1, 0, 0).unwrap();
     end(&log, 1, 1, EndTxn::Abort).unwrap();
-    log.active().unwrap().sync(true).unwrap();
+    log.segments.active().unwrap().sync(true).unwrap();
     log.truncate_to(2).unwrap();
     end(&log, 1, 1, EndTxn::Commit).unwrap();
     log.close().unwrap();

@@ -32,7 +32,7 @@ fn a_log_that_is_idle_has_its_entries_in_its_files() {
     append(&bench, 0..10);
     assert_eq!(files(&bench), [vec![], vec![]]);
     let entries = || {
-        let active = bench.log.active().unwrap();
+        let active = bench.log.segments.active().unwrap();
         [
             active.offset_index().size_bytes(),
             active.time_index().size_bytes(),

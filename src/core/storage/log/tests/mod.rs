@@ -30,8 +30,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::end::{End, LastBatch};
 use super::load::Checkpointed;
+use super::state::{End, LastBatch};
 use super::*;
 use crate::batch::{self, BatchBuilder, BatchOptions, ValidBatch};
 use crate::batch_iter::BatchIter;
@@ -445,8 +445,8 @@ fn the_last_batch_is_found_without_the_index_and_only_where_it_is() {
     for n in 0..3 {
         bench.append(n, &["a", "b"]);
     }
-    let end = bench.log.end.load();
-    let segment = bench.log.active().unwrap();
+    let end = bench.log.offsets.end();
+    let segment = bench.log.segments.active().unwrap();
     let found = |offset, end: &End| {
         let options = ReadOptions::new(offset, 1, ReadBound::LogEnd);
         let positioned = read::last_batch(&segment, &options, end.position, end).unwrap();
@@ -465,6 +465,6 @@ fn the_last_batch_is_found_without_the_index_and_only_where_it_is() {
         assert_eq!(found(5, &End { last, ..end }), None);
     }
     bench.log.truncate_to(4).unwrap();
-    assert_eq!(bench.log.end.load().last, LastBatch::UNKNOWN);
+    assert_eq!(bench.log.offsets.end().last, LastBatch::UNKNOWN);
     assert_eq!(read_from(&bench.log, 3, 400, ReadBound::LogEnd).len(), 1);
 }

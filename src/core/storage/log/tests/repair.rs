@@ -9,6 +9,7 @@ use super::transactions::{data, end};
 use super::*;
 use crate::batch::control::EndTxn;
 use crate::cleaner::CleanError;
+use crate::error::StorageError;
 use crate::names::FileKind;
 
 /// Rewrites the segments with these offsets, and drops their damaged records.

@@ -93,10 +93,7 @@ fn a_hole_below_the_log_start_offset_truncates_nothing() {
     let (mut bench, _) = written();
     zero_batch(&bench, 0, 1);
     bench.restart(Checkpointed::NOTHING);
-    bench
-        .log
-        .local_start
-        .store(4, std::sync::atomic::Ordering::Release);
+    bench.log.offsets.raise_local_start(4);
 
     bench.log.drop_unsynced_damage(0, 1000).unwrap();
 

@@ -12,7 +12,8 @@ pub(crate) struct CompactionState {
     /// First offset that is not compacted yet, as in `cleaner-offset-checkpoint`.
     cleaned_to: AtomicI64,
     state: AtomicU8,
-    pub(super) retained_until_ms: AtomicI64,
+    /// Wall-clock time until which tombstones and markers outlive their delete horizon.
+    retained_until_ms: AtomicI64,
 }
 
 impl Default for CompactionState {
@@ -38,6 +39,14 @@ impl CompactionState {
     /// on are not compacted yet.
     pub fn truncated(&self, offset: i64) {
         self.cleaned_to.fetch_min(offset, Ordering::AcqRel);
+    }
+
+    pub fn retain_tombstones_until(&self, until_ms: i64) {
+        self.retained_until_ms.store(until_ms, Ordering::Release);
+    }
+
+    pub fn retains_tombstones(&self, now_ms: i64) -> bool {
+        now_ms < self.retained_until_ms.load(Ordering::Acquire)
     }
 
     pub fn is_idle(&self) -> bool {

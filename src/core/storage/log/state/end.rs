@@ -7,11 +7,11 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering, fence};
 
-use super::Segments;
+use crate::segment::Segments;
 
 /// Log end offset, with segment and position of the next batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct End {
+pub(crate) struct End {
     pub offset: i64,
     pub segment_base: i64,
     pub position: u64,
@@ -35,7 +35,7 @@ impl End {
 
 /// First offset and position of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LastBatch {
+pub(crate) struct LastBatch {
     pub offset: i64,
     pub position: u64,
 }

@@ -1,0 +1,56 @@
+//! Writes the entries of logs to `.lock`. `dirs/last_run.rs` defines their content and reads them
+//! at the next start.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The entry of a log in the file.
+#[derive(Default)]
+pub(crate) struct RunEntry {
+    /// 0 if the log has no entry yet.
+    position: AtomicU64,
+}
+
+impl RunEntry {
+    pub fn set_position(&self, position: u64) {
+        self.position.store(position, Ordering::Relaxed);
+    }
+}
+
+/// Writes the file for the next process. Failures are ignored, because that process can do without
+/// a proof.
+pub(crate) struct RunRecorder {
+    lock: Arc<File>,
+    len: AtomicU64,
+}
+
+impl RunRecorder {
+    /// Replaces the content of the file by `bytes`. After a failure, empties it and returns `None`.
+    pub fn start(lock: Arc<File>, bytes: &[u8]) -> Option<Self> {
+        // After a truncation to zero, ext4 would write the file to the disk when it is closed.
+        let len = bytes.len() as u64;
+        let written = lock.write_all_at(bytes, 0).and_then(|()| lock.set_len(len));
+        if written.is_err() {
+            drop(lock.set_len(0));
+            return None;
+        }
+
+        Some(Self {
+            lock,
+            len: len.into(),
+        })
+    }
+
+    /// Overwrites an entry with the result of `content`. A new entry goes to the end of the file.
+    pub fn write<const N: usize>(&self, entry: &RunEntry, content: impl FnOnce() -> [u8; N]) {
+        let mut position = entry.position.load(Ordering::Relaxed);
+        if position == 0 {
+            position = self.len.fetch_add(N as u64, Ordering::Relaxed);
+            entry.set_position(position);
+        }
+
+        drop(self.lock.write_all_at(&content(), position));
+    }
+}

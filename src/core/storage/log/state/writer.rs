@@ -1,0 +1,261 @@
+//! The append lock, also called the lock of the log, and the state that it protects.
+
+use std::collections::HashMap;
+use std::ops::DerefMut;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ottla_base::{Uuid, poison};
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::batch::{BatchHeader, header};
+use crate::config::LogConfig;
+use crate::disk::Disk;
+use crate::error::StorageError;
+use crate::producer_state::{
+    AppendOrigin, BatchMark, Marker, ProducerEntry, ProducerError, ProducerState, TransactionStart,
+    VerificationGuard, Verifications,
+};
+
+/// For this long after a failed write, a sequence gap of its producer is answered with a storage
+/// error. The next request of the producer starts only when the other partitions of the failed one
+/// have replicated their batches.
+const FAILED_WRITE_WINDOW_MS: u64 = 300_000;
+
+pub(crate) struct AppendLock {
+    writer: Mutex<Writer>,
+    /// Set when the partition is deleted or the log is closed. Appends are then rejected.
+    closed: AtomicBool,
+}
+
+impl AppendLock {
+    pub fn new(writer: Writer) -> Self {
+        Self {
+            writer: Mutex::new(writer),
+            closed: AtomicBool::new(false),
+        }
+    }
+
+    /// Takes the lock. A panic of its holder takes `disk` offline.
+    #[inline]
+    pub fn lock(&self, disk: &Disk) -> impl DerefMut<Target = Writer> {
+        offline_on_panic(self.writer.lock(), disk)
+    }
+
+    /// Like [`Self::lock`]. Returns `None` if the lock is not available within `timeout`.
+    pub fn try_lock_for(
+        &self,
+        disk: &Disk,
+        timeout: Duration,
+    ) -> Option<impl DerefMut<Target = Writer>> {
+        let writer = self.writer.try_lock_for(timeout)?;
+        Some(offline_on_panic(writer, disk))
+    }
+
+    /// Calls `read` under the lock, unless that is not available within `timeout`.
+    pub fn try_read_for<T>(&self, timeout: Duration, read: impl FnOnce(&Writer) -> T) -> Option<T> {
+        let writer = self.writer.try_lock_for(timeout)?;
+        Some(read(&writer))
+    }
+
+    /// Calls `run` under the lock, unless that is held.
+    pub fn if_idle(&self, run: impl FnOnce()) {
+        if let Some(_writer) = self.writer.try_lock() {
+            run();
+        }
+    }
+
+    #[inline]
+    pub fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
+    }
+
+    /// Rejects further appends, and waits for one that is in progress.
+    pub fn close(&self, disk: &Disk) {
+        self.closed.store(true, Ordering::Release);
+        drop(self.lock(disk));
+    }
+}
+
+/// After a panic under the append lock, the files and the state in memory may disagree, so the log
+/// directory goes offline and is recovered at the next start.
+fn offline_on_panic(writer: MutexGuard<'_, Writer>, disk: &Disk) -> impl DerefMut<Target = Writer> {
+    poison::on_panic(writer, move |_: &mut Writer| {
+        disk.go_offline(&StorageError::Directory(
+            "a write to a log panicked".to_owned(),
+        ));
+    })
+}
+
+/// State protected by the append lock. A reference to it proves that the lock is held.
+pub(crate) struct Writer {
+    producers: ProducerState,
+    verifications: Verifications,
+    /// Producers whose last batch the leader failed to write, for example on a full disk, with the
+    /// time of the failure.
+    failed_writes: HashMap<i64, i64>,
+    /// Offset of the latest producer snapshot on disk.
+    snapshot_offset: i64,
+
+    /// Random value that determines how much earlier than `segment.ms` the log rolls, so that not
+    /// all logs roll at the same time.
+    jitter_seed: u64,
+    /// Log end offset at the last call of [`Self::replace_previous_end`].
+    previous_end_offset: i64,
+}
+
+impl Writer {
+    /// Returns the state of a log whose producers are not loaded yet.
+    pub fn new(end_offset: i64) -> Self {
+        let (jitter_seed, guard_seed) = Uuid::new_v4().as_u64_pair();
+        Self {
+            producers: ProducerState::default(),
+            verifications: Verifications::new(guard_seed),
+            failed_writes: HashMap::new(),
+            snapshot_offset: 0,
+            jitter_seed,
+            previous_end_offset: end_offset,
+        }
+    }
+
+    #[inline]
+    pub fn producers(&self) -> &ProducerState {
+        &self.producers
+    }
+
+    pub fn replace_producers(&mut self, producers: ProducerState) {
+        self.producers = producers;
+    }
+
+    /// Checks producer epoch and sequence. Returns `Some` for a duplicate.
+    #[inline]
+    pub fn check_producer(
+        &self,
+        config: &LogConfig,
+        header: &BatchHeader,
+        marker: Option<Marker>,
+        origin: AppendOrigin,
+    ) -> Result<Option<BatchMark>, ProducerError> {
+        let is_verified = !config.transaction_verification
+            || self
+                .verifications
+                .is_guarded_by(header.producer_id, origin.guard());
+        let first_time = self.producers.check(header, marker, origin, is_verified)?;
+
+        if first_time.is_none() && origin.is_client() {
+            let entry = self.producers.get(header.producer_id);
+            let last_sequence = entry.map_or(header::NO_SEQUENCE, ProducerEntry::last_sequence);
+            self.verifications.check_sequence(header, last_sequence)?;
+        }
+        Ok(first_time)
+    }
+
+    /// Applies a written batch to the producer state and to the pending verifications.
+    #[inline]
+    pub fn apply(&mut self, header: &BatchHeader, marker: Option<Marker>) {
+        self.producers.apply(header, marker);
+        if header.is_transactional() {
+            self.verifications.record_written(header);
+        }
+    }
+
+    /// See [`ProducerState::on_high_watermark`].
+    pub fn on_high_watermark(&mut self, high_watermark: i64) {
+        self.producers.on_high_watermark(high_watermark);
+    }
+
+    /// Ends the open transactions for whose producer id and first offset `is_retained` is false.
+    pub fn retain_transactions(&mut self, is_retained: impl Fn(i64, i64) -> bool) {
+        self.producers.retain_transactions(is_retained);
+    }
+
+    /// Removes expired verifications, failed writes and producers. Returns the number of producers.
+    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
+        self.verifications.expire(now_ms, expiration_ms);
+        self.failed_writes
+            .retain(|_, failed_ms| is_recent_failure(*failed_ms, now_ms));
+        self.producers.expire(now_ms, expiration_ms)
+    }
+
+    /// Returns the guard for the first batch of a transaction, or `None` if it is already open.
+    pub fn start_verification(
+        &mut self,
+        start: &TransactionStart,
+        now_ms: i64,
+    ) -> Result<Option<VerificationGuard>, ProducerError> {
+        let begins = self
+            .producers
+            .starts_transaction(start.producer_id, start.producer_epoch)?;
+        Ok(begins.then(|| self.verifications.start(start, now_ms)))
+    }
+
+    pub fn swap_verifications(&mut self, other: &mut Self) {
+        std::mem::swap(&mut self.verifications, &mut other.verifications);
+    }
+
+    pub fn record_failed_write(&mut self, header: &BatchHeader, now_ms: i64) {
+        if header.has_producer_id() {
+            self.failed_writes.insert(header.producer_id, now_ms);
+        }
+    }
+
+    #[inline]
+    pub fn forget_failed_write(&mut self, producer_id: i64) {
+        if !self.failed_writes.is_empty() {
+            self.failed_writes.remove(&producer_id);
+        }
+    }
+
+    /// Returns whether the batch may have been in flight behind one that could not be written.
+    /// `checked` is the result of [`Self::check_producer`]. The batch must get a storage error too,
+    /// for two reasons:
+    ///
+    /// - After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its epoch and resends its
+    ///   unacknowledged batches in all partitions, which creates duplicates.
+    /// - If the failed batch was the producer's first, the log would accept any sequence number and
+    ///   reorder the batches.
+    #[inline]
+    pub fn follows_failed_write(
+        &self,
+        header: &BatchHeader,
+        checked: &Result<Option<BatchMark>, ProducerError>,
+        now_ms: i64,
+    ) -> bool {
+        let Some(&failed_ms) = self.failed_writes.get(&header.producer_id) else {
+            return false;
+        };
+        if !is_recent_failure(failed_ms, now_ms) {
+            return false;
+        }
+
+        matches!(checked, Err(ProducerError::OutOfOrderSequence { .. }))
+            || (header.base_sequence > 0 && self.producers.get(header.producer_id).is_none())
+    }
+
+    /// Returns the offset of the latest producer snapshot on disk.
+    pub fn snapshot_offset(&self) -> i64 {
+        self.snapshot_offset
+    }
+
+    pub fn set_snapshot_offset(&mut self, offset: i64) {
+        self.snapshot_offset = offset;
+    }
+
+    /// Returns how much earlier than `segment.ms` the log rolls.
+    #[inline]
+    pub fn roll_jitter_ms(&self, config: &LogConfig) -> i64 {
+        match config.segment_jitter_ms.min(config.segment_ms) {
+            max if max > 0 => i64::try_from(self.jitter_seed % max.unsigned_abs()).unwrap_or(0),
+            _ => 0,
+        }
+    }
+
+    /// Remembers the log end offset, and returns that of the previous call or of startup.
+    pub fn replace_previous_end(&mut self, end_offset: i64) -> i64 {
+        std::mem::replace(&mut self.previous_end_offset, end_offset)
+    }
+}
+
+fn is_recent_failure(failed_ms: i64, now_ms: i64) -> bool {
+    now_ms.abs_diff(failed_ms) < FAILED_WRITE_WINDOW_MS
+}
