@@ -92,3 +92,18 @@ impl StorageError {
 }
 
 pub type Result<T, E = StorageError> = std::result::Result<T, E>;
+
+/// Reason for an incomplete compaction.
+#[derive(Debug, thiserror::Error)]
+pub enum CleanError {
+    /// The log was closed, deleted or truncated, or the node is shutting down. Segments that were
+    /// already replaced remain valid.
+    #[error("compaction was cancelled")]
+    Aborted,
+    #[error(
+        "log.cleaner.dedupe.buffer.size is too small: {0} bytes cannot hold the keys of one batch"
+    )]
+    BufferTooSmall(usize),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}

@@ -4,27 +4,38 @@
 //! The crate has no async runtime, no clock (the caller passes the time) and no protocol types. All
 //! bytes from disk or clients are untrusted input: invalid data is an error, never a panic.
 //!
+//! The modules form layers, and each imports only from those listed below it:
+//!
 //! ```text
-//! dirs            log directories: locks, identity, checkpoints, parallel loading, creation and deletion of logs
-//!  └ log          one partition: append, read, roll, flush, retention, truncation, recovery
-//!     ├ segment   one `.log` file with its indexes
-//!     │  ├ offset_index, time_index   sparse, memory-mapped (index_file.rs)
-//!     │  └ txn_index                  aborted transactions
-//!     ├ producer_state                sequences, epochs, open transactions, `.snapshot`
-//!     └ epoch_cache                   `leader-epoch-checkpoint`
-//! cleaner         compaction            offset_map      last offset of each key
-//! batch           record batch format   batch_iter      iteration over the batches of a file
-//! disk            writes to disks       deferred_io     work that may block, done later
-//! reads           reads that may be forbidden to block
-//! quarantine      copies of the segment files that repairs and recoveries remove
+//! cleaner              compaction, with `offset_map`: the last offset of each key
+//! dirs                 log directories: locks, identity, checkpoints, loading and creation of logs
+//! log                  one partition: append, read, roll, flush, retention, truncation, recovery
+//!
+//! segment              one `.log` file with its indexes
+//! producer_state       sequences, epochs, open transactions, `.snapshot`
+//! epoch_cache          `leader-epoch-checkpoint`
+//! txn_index            aborted transactions
+//! index_file           sparse, memory-mapped indexes: `offset_index` and `time_index`
+//!
+//! partition_dir        the directory of a log, with `partition_metadata`
+//! checkpoints          the format of checkpoint files
+//! quarantine           copies of the segment files that repairs and recoveries remove
+//! disk                 all writes to disks
+//!
+//! config               topic settings
+//! batch_iter           iteration over the batches of a file
+//! batch                record batch format
+//! reads                reads that may be forbidden to block
+//! names, error         file names and errors
 //! ```
+//! A lower layer reaches a higher one only through callbacks, such as those of a [`disk::Disk`], or
+//! the one with which a log lowers its checkpoint entries.
 
 pub mod batch;
 pub mod batch_iter;
 mod checkpoints;
 pub mod cleaner;
 mod config;
-mod deferred_io;
 pub mod dirs;
 pub mod disk;
 mod epoch_cache;

@@ -14,6 +14,9 @@ pub const CLEANED_SUFFIX: &str = ".cleaned";
 /// Suffix of finished output that has not replaced the old segments yet.
 pub const SWAP_SUFFIX: &str = ".swap";
 
+/// Name of the [quarantine](crate::quarantine) in a log directory.
+pub(crate) const QUARANTINE_DIR_NAME: &str = "__quarantine-0.ottla-stray";
+
 /// Maximum length of a file name.
 const NAME_BYTES_MAX: usize = 255;
 
@@ -133,7 +136,7 @@ fn parse_topic_partition(name: &str) -> Option<TopicPartition> {
 fn is_foreign_but_allowed(name: &str) -> bool {
     matches!(
         name,
-        "remote-log-index-cache" | "lost+found" | crate::quarantine::DIR_NAME
+        "remote-log-index-cache" | "lost+found" | QUARANTINE_DIR_NAME
     )
 }
 

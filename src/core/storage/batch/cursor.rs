@@ -2,7 +2,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
-use super::BatchError;
+use super::error::BatchError;
 
 /// Maximum length of a zigzag varint for `i32` and `i64`. Like Kafka, the reader rejects longer
 /// ones.

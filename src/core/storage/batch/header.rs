@@ -14,6 +14,7 @@
 use crc_fast::{CrcAlgorithm, Digest};
 
 use super::cursor::Cursor;
+pub use super::error::BatchError;
 
 /// Header size of a batch of magic 2.
 pub const HEADER_BYTES: usize = 61;
@@ -37,46 +38,6 @@ const TIMESTAMP_TYPE: i16 = 0x08;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 const DELETE_HORIZON: i16 = 0x40;
-
-/// Reason why bytes are not a valid batch.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BatchError {
-    #[error("batch is truncated")]
-    Truncated,
-    #[error("invalid batch length {0}")]
-    BadLength(i32),
-    #[error("unsupported magic {0}")]
-    UnsupportedMagic(i8),
-    #[error("checksum mismatch")]
-    BadCrc,
-    #[error("the offsets of the batches are out of order")]
-    OffsetsOutOfOrder,
-    #[error("unknown compression codec {0}")]
-    UnknownCodec(i16),
-    #[error("varint is too long for its type")]
-    OverlongVarint,
-    #[error("negative length")]
-    NegativeLength,
-    #[error("record size mismatch")]
-    RecordSize,
-    #[error("record header has no key")]
-    NullHeaderKey,
-    #[error("invalid element count")]
-    BadCount,
-    #[error("unexpected bytes after the last record")]
-    TrailingBytes,
-    #[error("failed to decompress records: {0}")]
-    Decompress(String),
-    #[error("decompressed records exceed {0} bytes")]
-    DecompressedTooLarge(usize),
-    #[error(
-        "a record has {size_bytes} bytes when decompressed; the topic accepts at most {max_bytes} \
-         (max.decompressed.message.bytes)"
-    )]
-    RecordTooLarge { size_bytes: usize, max_bytes: usize },
-    #[error("malformed control record: {0}")]
-    ControlRecord(&'static str),
-}
 
 /// Compression codec: the low three bits of the attributes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -9,8 +9,10 @@ pub mod builder;
 pub mod compression;
 pub mod control;
 mod cursor;
+mod error;
 pub mod header;
 pub mod legacy;
+mod plain_records;
 pub mod record;
 pub mod records;
 mod scan;
@@ -22,12 +24,12 @@ pub use builder::{BatchBuilder, BatchOptions, rewrite};
 pub use compression::{Compression, CompressionType};
 pub use header::{BatchError, BatchHeader, Codec, HEADER_BYTES, TimestampType, crc_is_valid};
 pub use legacy::LegacyHeader;
+pub(crate) use plain_records::PlainRecords;
 pub use record::{Record, RecordHeader, RecordHeaders};
 pub use records::{Records, find_record, records, records_of_front, records_shared};
 pub use validate::{
     RecordError, ValidBatch, ValidationError, ValidationRules, only_batch, validate,
 };
-pub(crate) use views::PlainRecords;
 pub use views::{RecordView, visit_records};
 pub use work_budget::{AtOnce, LongWork, WorkBudget};
 

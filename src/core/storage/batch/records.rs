@@ -142,6 +142,13 @@ impl Iterator for Records {
     }
 }
 
+impl PlainRecords<'_> {
+    pub fn into_records(self) -> Result<Records, BatchError> {
+        let (header, blob) = self.into_parts();
+        Records::of(header, blob.into_owned().into())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::CODECS;

@@ -21,7 +21,8 @@ use crate::batch::{
     self, AnyBatch, BatchError, BatchHeader, LegacyHeader, PlainRecords, Record, RecordView,
     Records, control, header, rewrite, visit_records,
 };
-use crate::log::LastRecord;
+use crate::error::{CleanError, StorageError};
+use crate::log::{LastRecord, Output};
 use crate::offset_map::OffsetMap;
 use crate::txn_index::AbortedTxn;
 
@@ -32,6 +33,27 @@ pub(super) enum BatchRetention {
     Keep,
     Replace(Bytes),
     Drop,
+}
+
+impl BatchRetention {
+    /// Appends the retained part of a batch to `output`. Returns the number of bytes written to the
+    /// disk.
+    pub fn write_to(
+        self,
+        output: &mut Output,
+        batch: &AnyBatch,
+        bytes: &[u8],
+    ) -> Result<u64, CleanError> {
+        match self {
+            Self::Keep => output.push(batch, bytes),
+            Self::Replace(new) => {
+                let new_batch = AnyBatch::parse(&new)
+                    .map_err(|error| StorageError::corrupt(&output.path(), error.to_string()))?;
+                output.push(&new_batch, &new)
+            }
+            Self::Drop => Ok(0),
+        }
+    }
 }
 
 /// Inputs of the compaction of a batch.

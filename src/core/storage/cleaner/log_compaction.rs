@@ -11,19 +11,53 @@ use ottla_base::background;
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
 use super::filter::{BatchRetention, Filter};
-use super::output::Output;
 use super::plan::{self, Cleanable};
 use super::transactions::TransactionsInPass;
-use super::{CleanError, Cleaned, CleanerMemory, CleanerThrottle};
 use crate::batch::{AnyBatch, BatchError, control, visit_records};
 use crate::batch_iter::BatchIter;
-use crate::error::StorageError;
-use crate::log::Log;
+use crate::error::{CleanError, StorageError};
 use crate::log::read::aborted_txns;
+use crate::log::{Log, Output};
 use crate::offset_map::OffsetMap;
 use crate::reads::Blocking;
 use crate::segment::{Segment, Segments, index_of};
 use crate::txn_index::AbortedTxn;
+
+const IO_BUFFER_BYTES_MIN: usize = 4 << 10;
+
+/// Memory limits of a cleaner thread.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct CleanerMemory {
+    /// This thread's share of `log.cleaner.dedupe.buffer.size`.
+    pub dedupe_buffer_bytes: usize,
+    /// `log.cleaner.io.buffer.load.factor`.
+    pub load_factor: f64,
+    /// This thread's share of `log.cleaner.io.buffer.size`. The buffer grows for larger batches.
+    pub io_buffer_bytes: usize,
+}
+
+impl CleanerMemory {
+    /// Size of the read buffer, and of the write buffer.
+    fn buffer_bytes(&self) -> usize {
+        (self.io_buffer_bytes / 2).max(IO_BUFFER_BYTES_MIN)
+    }
+}
+
+/// Throttles and cancels a compaction. Called after the cleaner has read or written this number of
+/// bytes. May block to limit the rate. Returns false to cancel the compaction.
+pub type CleanerThrottle<'a> = &'a dyn Fn(u64) -> bool;
+
+/// Result of a compaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cleaned {
+    pub first_dirty: i64,
+    pub cleaned_to: i64,
+    /// Bytes read to build the offset map.
+    pub bytes_indexed: u64,
+    /// Bytes read to rewrite segments.
+    pub bytes_read: u64,
+    pub bytes_written: u64,
+}
 
 pub(super) struct LogCompaction<'a> {
     log: &'a Log,
@@ -278,7 +312,7 @@ impl<'a> LogCompaction<'a> {
             self.done.bytes_read += bytes.len() as u64;
             is_changed |= retention != BatchRetention::Keep;
             let moved =
-                bytes.len() as u64 + output.push_retained(retention, &positioned.batch, bytes)?;
+                bytes.len() as u64 + retention.write_to(output, &positioned.batch, bytes)?;
             if let Some(txn) = aborted {
                 output.push_aborted(&txn)?;
                 index_entries.push(txn);

@@ -3,18 +3,19 @@
 //!
 //! ```text
 //! plan               selects the range to compact, and groups segments
-//! log_compaction     builds an offset map of the dirty range, then rewrites all segments up to its end
+//! log_compaction     builds an offset map of the dirty range, and rewrites the segments
 //!  ├ transactions    aborted transactions and unneeded markers
-//!  ├ filter          compaction of a single batch
-//!  └ output          the new segment, next to the old ones; log/segment_swap.rs replaces them
+//!  └ filter          compaction of a single batch
 //! reconciliation     removes the records that the leader's cleaner has removed
 //! ```
+//! `log/segment_output.rs` writes the new segment next to the old ones, and `log/segment_swap.rs`
+//! replaces them.
+//!
 //! The cleaner threads in `replica/log_maintenance/log_cleaner` call [`next_log`] to select a log,
 //! and [`Job::clean`].
 
 mod filter;
 mod log_compaction;
-mod output;
 mod plan;
 mod reconciliation;
 mod transactions;
@@ -26,59 +27,9 @@ use crate::dirs::LogDirs;
 use crate::error::StorageError;
 use crate::log::{CompactionClaim, Log};
 
-pub(crate) use output::Output;
+pub use crate::error::CleanError;
+pub use log_compaction::{Cleaned, CleanerMemory, CleanerThrottle};
 pub use plan::Cleanable;
-
-/// Memory limits of a cleaner thread.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct CleanerMemory {
-    /// This thread's share of `log.cleaner.dedupe.buffer.size`.
-    pub dedupe_buffer_bytes: usize,
-    /// `log.cleaner.io.buffer.load.factor`.
-    pub load_factor: f64,
-    /// This thread's share of `log.cleaner.io.buffer.size`. The buffer grows for larger batches.
-    pub io_buffer_bytes: usize,
-}
-
-impl CleanerMemory {
-    /// Size of the read buffer, and of the write buffer.
-    fn buffer_bytes(&self) -> usize {
-        (self.io_buffer_bytes / 2).max(IO_BUFFER_BYTES_MIN)
-    }
-}
-
-const IO_BUFFER_BYTES_MIN: usize = 4 << 10;
-
-/// Throttles and cancels a compaction. Called after the cleaner has read or written this number of
-/// bytes. May block to limit the rate. Returns false to cancel the compaction.
-pub type CleanerThrottle<'a> = &'a dyn Fn(u64) -> bool;
-
-/// Result of a compaction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Cleaned {
-    pub first_dirty: i64,
-    pub cleaned_to: i64,
-    /// Bytes read to build the offset map.
-    pub bytes_indexed: u64,
-    /// Bytes read to rewrite segments.
-    pub bytes_read: u64,
-    pub bytes_written: u64,
-}
-
-/// Reason for an incomplete compaction.
-#[derive(Debug, thiserror::Error)]
-pub enum CleanError {
-    /// The log was closed, deleted or truncated, or the node is shutting down. Segments that were
-    /// already replaced remain valid.
-    #[error("compaction was cancelled")]
-    Aborted,
-    #[error(
-        "log.cleaner.dedupe.buffer.size is too small: {0} bytes cannot hold the keys of one batch"
-    )]
-    BufferTooSmall(usize),
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-}
 
 /// A log claimed by a cleaner thread.
 pub struct Job {

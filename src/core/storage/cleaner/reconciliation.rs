@@ -7,14 +7,12 @@ use std::sync::Arc;
 
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
-use super::CleanError;
 use super::filter::{BatchRetention, convert_legacy};
 use super::log_compaction::unreadable;
-use super::output::Output;
 use crate::batch::{self, AnyBatch, BatchError, rewrite};
 use crate::batch_iter::BatchIter;
-use crate::error::StorageError;
-use crate::log::Log;
+use crate::error::{CleanError, StorageError};
+use crate::log::{Log, Output};
 use crate::quarantine::Reason;
 use crate::reads::Blocking;
 use crate::segment::Segment;
@@ -92,7 +90,7 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
             let retention = retention.map_err(failed)?;
             self.retained.peek().ok_or(CleanError::Aborted)?;
             is_changed |= retention != BatchRetention::Keep;
-            output.push_retained(retention, &positioned.batch, bytes)?;
+            retention.write_to(&mut output, &positioned.batch, bytes)?;
         }
         if !is_changed {
             return Ok(());

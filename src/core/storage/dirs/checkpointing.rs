@@ -12,86 +12,18 @@ use std::sync::Arc;
 
 use ottla_base::TopicPartition;
 
-use super::{LogDir, LogDirs, Logs};
-use crate::checkpoints::{self, CLEANER, HIGH_WATERMARK, LOG_START, Offsets, RECOVERY_POINT};
+use super::checkpoint_file::{CheckpointFile, Logs};
+use super::{LogDir, LogDirs};
+use crate::checkpoints::{CLEANER, HIGH_WATERMARK, LOG_START, Offsets};
 use crate::error::Result;
 use crate::log::Log;
-
-/// A checkpoint file of a log directory.
-pub(super) struct CheckpointFile {
-    name: &'static str,
-    offset_of: fn(&Log) -> Option<i64>,
-    /// The highest entries that the file can contain after a power failure.
-    entries: Offsets,
-    /// Whether this process has written exactly `entries`.
-    is_written: bool,
-}
-
-impl CheckpointFile {
-    pub(super) fn all() -> [Self; 4] {
-        [
-            Self::new(RECOVERY_POINT, |log| Some(log.recovery_checkpoint())),
-            Self::new(HIGH_WATERMARK, |log| Some(log.high_watermark())),
-            Self::new(CLEANER, Log::cleaned_to),
-            Self::new(LOG_START, checkpointed_log_start),
-        ]
-    }
-
-    fn new(name: &'static str, offset_of: fn(&Log) -> Option<i64>) -> Self {
-        Self {
-            name,
-            offset_of,
-            entries: Offsets::new(),
-            is_written: false,
-        }
-    }
-
-    fn write(&mut self, dir: &LogDir, logs: &Logs) -> Result<()> {
-        // A promoted log is added to `logs` before it leaves `promoting`, so reading in this order
-        // cannot miss it.
-        let promoting: Vec<_> = dir.promoting.lock().values().cloned().collect();
-        let logs = logs.read();
-        let own = logs
-            .values()
-            .chain(&promoting)
-            .filter(|log| log.dir_id() == dir.id());
-        let current = own.filter_map(|log| Some((log.topic_partition(), (self.offset_of)(log)?)));
-        if self.is_written
-            && current
-                .clone()
-                .eq(self.entries.iter().map(|(name, offset)| (name, *offset)))
-        {
-            return Ok(());
-        }
-        let offsets: Offsets = current
-            .map(|(name, offset)| (name.clone(), offset))
-            .collect();
-        drop(logs);
-        let written = checkpoints::write_offsets(dir.disk(), &dir.path().join(self.name), &offsets);
-        self.is_written = written.is_ok();
-        match &written {
-            Ok(()) => self.entries = offsets,
-            // The file now has either its old or its new content.
-            Err(error) if error.is_transient() => {
-                for (partition, offset) in offsets {
-                    let entry = self.entries.entry(partition).or_insert(offset);
-                    *entry = offset.max(*entry);
-                }
-            }
-            // The directory has been unmounted, deleted or made inaccessible. Appends to open
-            // segments would still succeed.
-            Err(error) => dir.disk().go_offline(error),
-        }
-        written
-    }
-}
 
 impl LogDir {
     /// Records the entries that a checkpoint file has at startup.
     pub(super) fn set_checkpoint_entries(&self, name: &str, entries: Offsets) {
         let mut files = self.checkpoints.lock();
-        if let Some(file) = files.iter_mut().find(|file| file.name == name) {
-            file.entries = entries;
+        if let Some(file) = files.iter_mut().find(|file| file.name() == name) {
+            file.set_entries(entries);
         }
     }
 
@@ -106,7 +38,7 @@ impl LogDir {
         }
         let mut files = self.checkpoints.lock();
         let mut selected = files.iter_mut().filter(|file| is_selected(file));
-        selected.try_for_each(|file| file.write(self, logs))
+        selected.try_for_each(|file| file.write(self.disk(), self.id(), &self.promoting, logs))
     }
 }
 
@@ -125,9 +57,7 @@ impl LogDirs {
             else {
                 return Ok(());
             };
-            dir.write_checkpoints(&logs, |file| {
-                file.entries.get(log.topic_partition()).copied() > (file.offset_of)(&log)
-            })
+            dir.write_checkpoints(&logs, |file| file.is_too_high(&log))
         });
     }
 
@@ -151,7 +81,7 @@ impl LogDirs {
             Ok(())
         };
         dir.write_checkpoints(&self.logs, |file| {
-            file.name == HIGH_WATERMARK && (has_changed || !file.is_written)
+            file.name() == HIGH_WATERMARK && (has_changed || !file.is_written())
         })
         .and(epochs)
     }
@@ -184,13 +114,13 @@ impl LogDirs {
     /// Writes the log start offsets. If the process crashes before that, records removed by
     /// DeleteRecords reappear.
     pub fn checkpoint_log_starts(&self, dir: &LogDir) -> Result<()> {
-        dir.write_checkpoints(&self.logs, |file| file.name == LOG_START)
+        dir.write_checkpoints(&self.logs, |file| file.name() == LOG_START)
     }
 
     /// Writes the cleaned offsets of the directory that contains `log`.
     pub(crate) fn checkpoint_cleaned(&self, log: &Log) -> Result<()> {
         match self.dir(log.dir_id()) {
-            Some(dir) => dir.write_checkpoints(&self.logs, |file| file.name == CLEANER),
+            Some(dir) => dir.write_checkpoints(&self.logs, |file| file.name() == CLEANER),
             None => Ok(()),
         }
     }
@@ -202,18 +132,6 @@ impl LogDirs {
         partition: &TopicPartition,
         dir: &LogDir,
     ) -> Result<()> {
-        dir.write_checkpoints(&self.logs, |file| file.entries.contains_key(partition))
+        dir.write_checkpoints(&self.logs, |file| file.has_entry(partition))
     }
-}
-
-/// Returns the log start offset if it can differ from the base offset of the first segment.
-fn checkpointed_log_start(log: &Log) -> Option<i64> {
-    let log_start = log.log_start_offset();
-    let first_base = || {
-        log.segments()
-            .first()
-            .map_or(0, |first| first.base_offset())
-    };
-    ((log_start > 0 && log_start > first_base()) || log.config().remote.is_some())
-        .then_some(log_start)
 }

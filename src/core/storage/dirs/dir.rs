@@ -1,6 +1,5 @@
 //! A log directory.
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,14 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 use ottla_base::{TopicPartition, Uuid};
 use parking_lot::Mutex;
 
-use super::checkpointing::CheckpointFile;
+use super::checkpoint_file::{CheckpointFile, Promoting};
 use super::clean_shutdown;
 use super::last_run::LastRun;
 use super::lock::DirLock;
 use super::meta_properties::{ClusterIdentity, MetaProperties, new_directory_id};
 use crate::disk::Disk;
 use crate::error::{Result, StorageError};
-use crate::log::Log;
 use crate::log::load::LogIdentity;
 
 pub struct LogDir {
@@ -35,7 +33,7 @@ pub struct LogDir {
     pub(super) checkpoints: Mutex<[CheckpointFile; 4]>,
     /// Complete future logs that are about to replace their originals. They already have checkpoint
     /// entries.
-    pub(super) promoting: Mutex<HashMap<TopicPartition, Arc<Log>>>,
+    pub(super) promoting: Promoting,
     /// Number of logs in the directory. New logs are created in the directory with the fewest.
     pub(super) log_count: AtomicIsize,
 }
@@ -134,6 +132,19 @@ impl LogDir {
     /// Broker epoch of the last clean shutdown, or −1.
     pub fn broker_epoch(&self) -> i64 {
         self.clean_shutdown.unwrap_or(-1)
+    }
+
+    /// Returns the broker epoch of the previous process, if the directory has all its writes: it
+    /// has shut down cleanly, or the page cache has survived its crash.
+    pub fn previous_broker_epoch(&self) -> Option<i64> {
+        if self.was_clean_shutdown() {
+            return Some(self.broker_epoch());
+        }
+        let run = self
+            .last_run
+            .as_ref()
+            .filter(|run| run.is_proof() && !self.is_offline());
+        run.map(LastRun::broker_epoch)
     }
 
     pub fn is_loaded(&self) -> bool {

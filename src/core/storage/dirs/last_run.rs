@@ -23,7 +23,7 @@ use std::time::UNIX_EPOCH;
 
 use ottla_base::platform;
 
-use super::{LogDir, LogDirs, meta_properties};
+use super::meta_properties;
 use crate::disk::RunRecorder;
 use crate::log::Log;
 
@@ -75,10 +75,23 @@ impl LastRun {
             is_proof,
         })
     }
+
+    pub fn broker_epoch(&self) -> i64 {
+        self.broker_epoch
+    }
+
+    pub fn is_proof(&self) -> bool {
+        self.is_proof
+    }
+
+    /// Returns the recorded end offset of `log`, or 0 if it has no entry.
+    pub fn end_offset(&self, log: &Log) -> i64 {
+        self.end_offsets.get(&key(log)).copied().unwrap_or(0)
+    }
 }
 
 /// Writes the file for this process, with the current end offsets of `logs`.
-fn start_recorder(
+pub(super) fn start_recorder(
     lock: Arc<File>,
     dir: &Path,
     broker_epoch: i64,
@@ -104,67 +117,6 @@ impl Log {
         let recorder = self.disk().run_recorder.load();
         if let Some(recorder) = &*recorder {
             recorder.write(self.run_entry(), || entry(self));
-        }
-    }
-}
-
-impl LogDir {
-    /// Returns the broker epoch of the previous process, if the directory has all its writes: it
-    /// has shut down cleanly, or the page cache has survived its crash.
-    pub fn previous_broker_epoch(&self) -> Option<i64> {
-        if self.was_clean_shutdown() {
-            return Some(self.broker_epoch());
-        }
-        let run = self
-            .last_run
-            .as_ref()
-            .filter(|run| run.is_proof && !self.is_offline());
-        run.map(|run| run.broker_epoch)
-    }
-}
-
-impl LogDirs {
-    /// Returns whether a log lacks records that it had when the previous process crashed, although
-    /// the page cache has survived.
-    pub fn has_changed_since_crash(&self, log: &Log) -> bool {
-        let dir = self
-            .dir(log.dir_id())
-            .filter(|dir| !dir.was_clean_shutdown());
-        let Some(run) = dir.and_then(|dir| dir.last_run.as_ref()) else {
-            return false;
-        };
-
-        let end_offset = run.end_offsets.get(&key(log)).copied().unwrap_or(0);
-        log.log_end_offset() < end_offset || !log.damaged_ranges().is_empty()
-    }
-
-    /// Returns whether a log has all records that it had when the process with `broker_epoch`
-    /// crashed. The result is also true if a backup of that process has overwritten the files in
-    /// place.
-    pub fn appears_intact_since_crash(&self, log: &Log, broker_epoch: i64) -> bool {
-        let dir = self
-            .dir(log.dir_id())
-            .filter(|dir| !dir.was_clean_shutdown());
-        let run = dir.and_then(|dir| dir.last_run.as_ref());
-        run.is_some_and(|run| run.broker_epoch == broker_epoch)
-            && !self.has_changed_since_crash(log)
-    }
-
-    /// Starts to record this run, in which the broker has registered with `broker_epoch`. Blocks.
-    pub fn record_run(&self, broker_epoch: i64) {
-        for dir in self.dirs.iter().filter(|dir| !dir.is_offline()) {
-            let mut logs = self.logs();
-            logs.retain(|log| log.dir_id() == dir.id());
-
-            let recorder = dir
-                .lock_file()
-                .and_then(|lock| start_recorder(lock, dir.path(), broker_epoch, &logs));
-            dir.disk().run_recorder.store(recorder.map(Arc::new));
-
-            // The directory may have failed while the file was written.
-            if dir.is_offline() {
-                dir.disk().revoke_last_run();
-            }
         }
     }
 }

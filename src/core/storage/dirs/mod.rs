@@ -11,9 +11,11 @@
 //! the clean-shutdown files and loads all logs. [`LogDirs::close_cleanly`] leaves everything in the
 //! state that Apache Kafka expects.
 
+mod checkpoint_file;
 mod checkpointing;
 mod clean_shutdown;
 mod closing;
+mod crashes;
 mod creation;
 mod dir;
 mod future;
@@ -35,12 +37,13 @@ use ottla_base::{TopicPartition, Uuid};
 use parking_lot::{Mutex, RwLock};
 
 use crate::config::LogConfig;
-use crate::deferred_io::DeferredIo;
 use crate::disk::Disk;
 use crate::error::{Result, StorageError};
-use crate::log::Log;
+use crate::log::{DeferredIo, Log};
 use crate::names::{PartitionDirName, file_name, suffixed_dir_name};
 use crate::reads::list;
+use checkpoint_file::Logs;
+use subsets::Subset;
 
 pub use clean_shutdown::was_closed_cleanly;
 pub use dir::LogDir;
@@ -51,13 +54,12 @@ pub use meta_properties::{
     ClusterIdentity, IMPORT_JOURNAL, MetaProperties, Owner, new_directory_id,
 };
 
-/// The logs in the order of the checkpoint files.
-type Logs = RwLock<BTreeMap<TopicPartition, Arc<Log>>>;
-
 pub struct LogDirs {
     dirs: Vec<Arc<LogDir>>,
     logs: Arc<Logs>,
-    subsets: subsets::Subsets,
+    compacted: Subset,
+    flushed_by_time: Subset,
+    damaged: Subset,
     /// Copies that will replace logs in other directories (future replicas).
     futures: RwLock<HashMap<TopicPartition, Arc<Log>>>,
     /// Moves between log directories that were in progress when the last process ended.
@@ -120,7 +122,9 @@ impl LogDirs {
         Ok(Self {
             dirs,
             logs,
-            subsets: subsets::Subsets::default(),
+            compacted: Subset::default(),
+            flushed_by_time: Subset::default(),
+            damaged: Subset::default(),
             futures: RwLock::default(),
             interrupted_moves: Mutex::default(),
             preferred_dirs: Mutex::default(),
@@ -155,6 +159,26 @@ impl LogDirs {
     /// Returns all logs in the order of their names.
     pub fn logs(&self) -> Vec<Arc<Log>> {
         self.logs.read().values().cloned().collect()
+    }
+
+    /// Returns the logs whose `cleanup.policy` contains `compact`.
+    pub fn compacted_logs(&self) -> Vec<Arc<Log>> {
+        self.compacted
+            .select(&self.dirs, &self.logs, |log| log.config().cleanup_compact)
+    }
+
+    /// Returns the logs for which `flush.ms` is set.
+    pub fn logs_flushed_by_time(&self) -> Vec<Arc<Log>> {
+        self.flushed_by_time.select(&self.dirs, &self.logs, |log| {
+            log.config().flush_ms < i64::MAX
+        })
+    }
+
+    /// Returns the logs with damaged ranges, which may be below the log start offset.
+    pub fn damaged_logs(&self) -> Vec<Arc<Log>> {
+        self.damaged.select(&self.dirs, &self.logs, |log| {
+            !log.damaged_ranges().is_empty()
+        })
     }
 
     fn register_log(&self, log: &Arc<Log>) -> Option<Arc<Log>> {

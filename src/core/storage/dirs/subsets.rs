@@ -5,62 +5,52 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::LogDirs;
+use super::checkpoint_file::Logs;
+use super::dir::LogDir;
 use crate::log::Log;
 
+/// The logs that satisfy a condition.
 #[derive(Default)]
-pub(super) struct Subsets {
-    compacted: Mutex<Subset>,
-    flushed_by_time: Mutex<Subset>,
-    damaged: Mutex<Subset>,
+pub(super) struct Subset {
+    selection: Mutex<Selection>,
 }
 
 #[derive(Default)]
-struct Subset {
+struct Selection {
     /// Sum of the revisions of all directories before the logs were selected.
     revision: u64,
     logs: Vec<Weak<Log>>,
 }
 
-impl LogDirs {
-    /// Returns the logs whose `cleanup.policy` contains `compact`.
-    pub fn compacted_logs(&self) -> Vec<Arc<Log>> {
-        self.select(&self.subsets.compacted, |log| log.config().cleanup_compact)
-    }
-
-    /// Returns the logs for which `flush.ms` is set.
-    pub fn logs_flushed_by_time(&self) -> Vec<Arc<Log>> {
-        self.select(&self.subsets.flushed_by_time, |log| {
-            log.config().flush_ms < i64::MAX
-        })
-    }
-
-    /// Returns the logs with damaged ranges, which may be below the log start offset.
-    pub fn damaged_logs(&self) -> Vec<Arc<Log>> {
-        self.select(&self.subsets.damaged, |log| {
-            !log.damaged_ranges().is_empty()
-        })
-    }
-
-    /// `is_member` must depend only on state whose changes increment the revision of the log
-    /// directory.
-    fn select(&self, subset: &Mutex<Subset>, is_member: impl Fn(&Log) -> bool) -> Vec<Arc<Log>> {
-        let mut subset = subset.lock();
-        let revision = self
-            .dirs
+impl Subset {
+    /// Returns the members among `logs`. `is_member` must depend only on state whose changes
+    /// increment the revision of the log directory.
+    pub fn select(
+        &self,
+        dirs: &[Arc<LogDir>],
+        logs: &Logs,
+        is_member: impl Fn(&Log) -> bool,
+    ) -> Vec<Arc<Log>> {
+        let mut selection = self.selection.lock();
+        let revision = dirs
             .iter()
             .map(|dir| dir.disk().log_changes.revision())
             .sum();
-        if subset.revision != revision {
-            let all = self.logs.read();
-            let logs = all
+
+        if selection.revision != revision {
+            let all = logs.read();
+            let members = all
                 .values()
                 .filter(|log| is_member(log))
                 .map(Arc::downgrade)
                 .collect();
-            *subset = Subset { revision, logs };
+            *selection = Selection {
+                revision,
+                logs: members,
+            };
         }
-        subset.logs.iter().filter_map(Weak::upgrade).collect()
+
+        selection.logs.iter().filter_map(Weak::upgrade).collect()
     }
 }
 
@@ -99,12 +89,16 @@ mod tests {
     #[test]
     fn only_a_new_revision_causes_a_scan() {
         let node = Node::new(1);
-        let (dirs, subset) = (node.start(), Mutex::default());
+        let dirs = node.start();
+        let subset = Subset::default();
+        let count =
+            |is_member: fn(&Log) -> bool| subset.select(&dirs.dirs, &dirs.logs, is_member).len();
+
         let log = create(&dirs, 0);
-        assert_eq!(dirs.select(&subset, |_| true).len(), 1);
+        assert_eq!(count(|_| true), 1);
         append(&log, 1);
-        assert_eq!(dirs.select(&subset, |_| panic!("scanned again")).len(), 1);
+        assert_eq!(count(|_| panic!("scanned again")), 1);
         create(&dirs, 1);
-        assert_eq!(dirs.select(&subset, |_| true).len(), 2);
+        assert_eq!(count(|_| true), 2);
     }
 }

@@ -6,6 +6,8 @@
 //! restarts. A full disk is the exception: the caller truncates the file, and later writes may
 //! succeed.
 
+pub(crate) mod quarantine_limits;
+pub(crate) mod quarantined_file;
 mod reserve;
 mod run_recorder;
 
@@ -23,8 +25,8 @@ use ottla_base::retry::is_out_of_descriptors;
 use crate::error::{Result, StorageError};
 use crate::log_changes::LogChanges;
 use crate::names::DELETED_SUFFIX;
-use crate::quarantine::QuarantinedFile;
 use crate::reads::read_around_bad_sectors;
+use quarantined_file::QuarantinedFile;
 
 pub use reserve::{RESERVE_BYTES, RESERVE_FILE};
 pub(crate) use run_recorder::{RunEntry, RunRecorder};

@@ -3,6 +3,7 @@
 //! minutes.
 
 use super::Log;
+use super::overlap::hash_of;
 use crate::disk::Durability;
 use crate::error::Result;
 
@@ -58,6 +59,17 @@ impl Log {
         self.flush_state.advance(end.segment_base, end.offset);
         self.dir.mark_synced();
         self.release();
+    }
+
+    /// Returns a hash of the segment list, unless the log has only one segment or needs a repair.
+    /// If the next start finds the same list, it need not read the segments to search for overlaps
+    /// and gaps.
+    pub(crate) fn segments_hash(&self) -> Option<i64> {
+        let segments = self.segments();
+        let is_intact = self.damaged_ranges().is_empty()
+            && self.suspected_gaps().is_none()
+            && !self.gaps.has_uncompared();
+        (is_intact && segments.len() > 1).then(|| hash_of(self.identity.topic_id, &segments))
     }
 
     /// Returns whether the files are already complete and synced, which is the case for most logs

@@ -20,8 +20,9 @@ use ottla_base::FileSlice;
 
 use super::Log;
 use super::read::{ReadError, retry_if_deleted};
+use super::scan::epoch_start;
 use crate::batch::header::NO_LEADER_EPOCH;
-use crate::batch_iter::{BatchIter, DamagedRange, PositionedBatch};
+use crate::batch_iter::{BatchIter, PositionedBatch};
 use crate::disk::Durability;
 use crate::epoch_cache::EpochStart;
 use crate::error::{Result, StorageError};
@@ -45,20 +46,6 @@ pub enum BatchComparison {
 
 /// A batch and its segment.
 type Located = (Arc<Segment>, PositionedBatch);
-
-/// Returns the start offset for an epoch that is not in the cache, and whose first intact batch is
-/// at `offset`. It includes the damaged batches before that one. With the previous epoch, they
-/// could be replaced by the records of a diverged replica.
-pub(super) fn epoch_start(damaged_ranges: &[DamagedRange], offset: i64) -> i64 {
-    let extend = |start, range: &DamagedRange| {
-        if range.next_offset == start {
-            range.first_offset
-        } else {
-            start
-        }
-    };
-    damaged_ranges.iter().rev().fold(offset, extend)
-}
 
 /// Returns whether the checkpoint starts the epoch of a batch with that batch, or starts after it
 /// because of an epoch reset. `previous_offset` is the first offset of the batch before it.

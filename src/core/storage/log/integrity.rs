@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Log;
-use super::scan::find_damage;
+use super::scan::{find_damage, merge};
 use crate::batch_iter::{BatchIter, DamagedRange, HEADER_CHUNK_BYTES};
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
@@ -419,33 +419,6 @@ impl Log {
         }
         Ok(())
     }
-}
-
-/// Replaces the ranges of a segment by the result of a scan. A lost end is kept, because a scan
-/// cannot always detect it.
-pub(super) fn merge(
-    damaged_ranges: &mut Vec<DamagedRange>,
-    segment: &Segment,
-    mut found: Vec<DamagedRange>,
-) {
-    for old in damaged_ranges.extract_if(.., |range| range.segment_base == segment.base_offset()) {
-        match found
-            .iter_mut()
-            .find(|new| new.position <= old.end && old.position <= new.end)
-        {
-            Some(new) => {
-                new.first_undecided_offset =
-                    new.first_undecided_offset.min(old.first_undecided_offset)
-            }
-            None if old.position == old.end => found.push(old),
-            None => {}
-        }
-    }
-    if !found.is_empty() {
-        segment.integrity().distrust_index();
-    }
-    damaged_ranges.append(&mut found);
-    damaged_ranges.sort_by_key(|range| (range.segment_base, range.position));
 }
 
 /// Returns the outcome for a read whose batches are all checked already, otherwise `None`.

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use super::load::{file_names, segment_files};
+use super::listing::{file_names, segment_files};
 use crate::batch_iter::BatchIter;
 use crate::error::{Result, StorageError};
 use crate::names::{CLEANED_SUFFIX, DELETED_SUFFIX, FileKind, SWAP_SUFFIX};

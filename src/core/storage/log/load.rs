@@ -9,96 +9,35 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ottla_base::ids;
 
 use super::Log;
+use super::deferred_io::DeferredIo;
 use super::integrity::{self, MarkedDamage};
 use super::leftovers::finish_interrupted_changes;
+use super::listing::{bases_of, offsets_of, segment_files};
 use super::overlap::{Overlaps, hash_of};
 use super::recovery::{Recovery, trusted_count};
 use super::state::{
     AppendLock, CheckpointEntries, CompactionState, Damage, End, FlushState, Gaps, LeaderEpochs,
     Offsets, SegmentList, Writer,
 };
-use super::unsynced::is_missing_end;
-use crate::batch_iter::DamagedRange;
+use crate::batch::HEADER_BYTES;
+use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::config::LogConfig;
-use crate::deferred_io::DeferredIo;
 use crate::disk::RunEntry;
 use crate::epoch_cache::{self, EpochCache};
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
 use crate::quarantine::{Quarantine, Reason};
-use crate::reads::list;
-use crate::segment::{Segment, SegmentLimits, Segments};
+use crate::segment::{Segment, SegmentLimits, Segments, index_of};
 
 pub use super::LogIdentity;
-
-/// Checkpointed state of a log.
-#[derive(Clone, Copy, Debug)]
-pub struct Checkpointed {
-    /// Whether the log directory was closed cleanly, so that its files need no recovery.
-    pub clean_shutdown: bool,
-    pub recovery_point: i64,
-    pub log_start: i64,
-    pub high_watermark: i64,
-    /// Offset up to which the log was compacted, if it ever was. The topic may no longer be
-    /// compacted.
-    pub cleaned_to: Option<i64>,
-    /// Result of `Log::segments_hash` at the last clean shutdown.
-    pub segments_hash: Option<i64>,
-}
-
-impl Checkpointed {
-    /// State of a log that has no checkpoint entries.
-    pub const NOTHING: Self = Self {
-        clean_shutdown: false,
-        recovery_point: 0,
-        log_start: 0,
-        high_watermark: 0,
-        cleaned_to: None,
-        segments_hash: None,
-    };
-
-    /// Returns the recovery point of a log that was loaded with this end offset.
-    fn recovery_point_at(&self, end_offset: i64) -> i64 {
-        if self.clean_shutdown {
-            end_offset
-        } else {
-            self.recovery_point.min(end_offset)
-        }
-    }
-
-    /// Returns the offset below which the records of a recovered log are known to be synced.
-    fn synced_end(&self, config: &LogConfig, log: &Recovered) -> i64 {
-        if self.clean_shutdown {
-            return i64::MAX;
-        }
-        let checkpointed = match config.flush_messages {
-            1 => self.recovery_point.max(self.high_watermark),
-            _ => self.recovery_point,
-        };
-
-        // A backup of a running node can have copied the checkpoints after the segment.
-        // An earlier run has already classified the damage of a marked segment.
-        let missing_end = log.damaged_ranges.last().filter(|range| {
-            range.next_offset == log.end_offset
-                && !log.marked_segments.contains(&range.segment_base)
-                && is_missing_end(&log.segments, range)
-        });
-        missing_end.map_or(checkpointed, |range| range.first_offset.min(checkpointed))
-    }
-
-    /// See [`Log::is_uncompacted`].
-    pub(super) fn is_uncompacted(&self, config: &LogConfig) -> bool {
-        !config.cleanup_compact && self.cleaned_to.is_none()
-    }
-}
+pub use super::checkpointed::Checkpointed;
 
 /// A log whose files are listed but not checked yet.
 pub struct UnrecoveredLog {
@@ -454,7 +393,7 @@ impl UnrecoveredLog {
             now_ms,
         );
 
-        let unsynced_offsets = known.synced_end(&self.config, &parts)..end.offset;
+        let unsynced_offsets = parts.synced_end(known, &self.config)..end.offset;
         let unchecked_end = parts.unchecked_end();
         let damage = Damage::new(
             parts.damaged_ranges,
@@ -500,6 +439,26 @@ struct Recovered {
 }
 
 impl Recovered {
+    /// Returns the offset below which the records are known to be synced.
+    fn synced_end(&self, known: &Checkpointed, config: &LogConfig) -> i64 {
+        if known.clean_shutdown {
+            return i64::MAX;
+        }
+        let checkpointed = match config.flush_messages {
+            1 => known.recovery_point.max(known.high_watermark),
+            _ => known.recovery_point,
+        };
+
+        // A backup of a running node can have copied the checkpoints after the segment.
+        // An earlier run has already classified the damage of a marked segment.
+        let missing_end = self.damaged_ranges.last().filter(|range| {
+            range.next_offset == self.end_offset
+                && !self.marked_segments.contains(&range.segment_base)
+                && is_missing_end(&self.segments, range)
+        });
+        missing_end.map_or(checkpointed, |range| range.first_offset.min(checkpointed))
+    }
+
     /// Returns the end offset of the last segment that was loaded without recovery.
     fn unchecked_end(&self) -> i64 {
         let is_unchecked = |segment: &Arc<Segment>| segment.integrity().has_unchecked_batches();
@@ -527,34 +486,19 @@ fn ends_with_damage(segments: &Segments, damaged_ranges: &[DamagedRange], end_of
     })
 }
 
-/// Returns the base offsets of all files of one type.
-pub(super) fn offsets_of(partition_dir: &PartitionDir, kind: FileKind) -> Result<BTreeSet<i64>> {
-    Ok(bases_of(
-        &segment_files(&file_names(&partition_dir.path())?),
-        kind,
-    ))
-}
+/// Returns whether the file of `range` only ends early, after an intact batch or inside the next
+/// one, like the copy of a growing file. Damage rarely has this form. A file without a complete
+/// header does not count. Blocks.
+fn is_missing_end(segments: &Segments, range: &DamagedRange) -> bool {
+    let Some(segment) = segments.get(index_of(segments, range.segment_base)) else {
+        return false;
+    };
+    if range.position == 0 && range.end < HEADER_BYTES as u64 {
+        return false;
+    }
 
-pub(super) fn segment_files(names: &[String]) -> BTreeSet<(FileKind, i64)> {
-    names
-        .iter()
-        .filter_map(|name| FileKind::parse(name))
-        .collect()
-}
-
-fn bases_of(names: &BTreeSet<(FileKind, i64)>, of: FileKind) -> BTreeSet<i64> {
-    names
-        .iter()
-        .filter(|(kind, _)| *kind == of)
-        .map(|(_, base)| *base)
-        .collect()
-}
-
-pub(super) fn file_names(dir: &Path) -> Result<Vec<String>> {
-    let names = list(dir)?
-        .into_iter()
-        .map(|entry| entry.file_name().into_string());
-    let mut names: Vec<_> = names.flatten().collect();
-    names.sort();
-    Ok(names)
+    segment.open_log().is_ok_and(|file| {
+        let mut rest = BatchIter::one(&file, range.position, range.end);
+        rest.ends_inside_batch(range.first_offset).unwrap_or(false)
+    })
 }

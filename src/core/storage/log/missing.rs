@@ -8,8 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use super::Log;
-use super::integrity::merge;
-use super::scan::damaged;
+use super::scan::{damaged, merge};
 use super::state::Writer;
 use crate::batch::AnyBatch;
 use crate::disk::{Durability, with_suffix};

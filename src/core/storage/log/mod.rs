@@ -8,22 +8,55 @@
 //! Invariants: log start <= last stable offset <= high watermark <= log end. Everything below the
 //! recovery point is synced. Only the last segment grows.
 //!
-//! Locks: `writer` is held for appends, rolls, truncations and the removal of segments; `epochs`
-//! and the checkpoint files may be locked while `writer` is held. `flushing` is held for a flush,
-//! which also locks `epochs`. Readers take no lock: the segment list is in an `ArcSwap`, offsets
-//! are atomics, and the log end is published consistently (`end::LogEnd`).
+//! # Parts
 //!
-//! A log is created empty or by [`load`]. Reading order: [`append`], [`read`], `timestamps`, `roll`
-//! (and flushing), `close`, `retention`, `truncate`, [`load`], `leftovers`, `overlap`, `recovery`,
-//! `scan`, `integrity`, `missing`, `producers`, `segment_swap`, `repair`, `tiering`.
+//! [`Log`] is composed of the types in `state`, which own their fields:
+//!
+//! ```text
+//! SegmentList         the segments, and the number of truncations
+//! Offsets             log start, high watermark, last stable offset, log end, tiered offsets
+//! LeaderEpochs        the leader epoch cache, with copies for readers
+//! AppendLock          the lock of the log; its Writer has the producer state
+//! FlushState          the recovery point, and the flush lock
+//! CompactionState     the cleaned offset, and the right to compact or repair
+//! Damage, Gaps        damaged ranges, and offsets that are missing without a sign of damage
+//! CheckpointEntries   whether the entries in the checkpoint files must be lowered
+//! ```
+//!
+//! # Layers
+//!
+//! Each layer imports only from those below it. The files are listed in reading order.
+//!
+//! ```text
+//! loading      load
+//! operations   append, read, timestamps, roll (and flushing), close, retention, truncate,
+//!              producers, epochs, tiering, segment_output, segment_swap;
+//!              for damage: integrity, extent, missing, unsynced, repair
+//! Log          this file, and deferred_io
+//! parts        state
+//! files        listing, checkpointed, leftovers, scan, overlap, replay, recovery
+//! ```
+//! The operations are methods of [`Log`] that order the changes of the parts and of the disk. The
+//! lowest layer works on segments and files, before or beside a log. `Log` and `deferred_io` import
+//! each other, because a log adds itself to the queue that later calls it.
+//!
+//! # Locks
+//!
+//! The append lock is held for appends, rolls, truncations and the removal of segments. The leader
+//! epochs and the checkpoint files may be locked while it is held. The flush lock is held for a
+//! flush, which also locks the leader epochs. A truncation takes the flush lock before the append
+//! lock. Readers take no lock: the segment list is in an `ArcSwap`, offsets are atomics, and the
+//! log end is published consistently (`state/end.rs`).
 
 pub mod append;
+mod checkpointed;
 mod close;
-
+mod deferred_io;
 mod epochs;
 mod extent;
 mod integrity;
 mod leftovers;
+mod listing;
 pub mod load;
 mod missing;
 mod overlap;
@@ -31,9 +64,11 @@ mod producers;
 pub mod read;
 mod recovery;
 mod repair;
+mod replay;
 mod retention;
 mod roll;
 mod scan;
+mod segment_output;
 mod segment_swap;
 mod state;
 mod tiering;
@@ -52,7 +87,6 @@ use ottla_base::{TopicPartition, Uuid};
 use crate::batch::ValidationRules;
 use crate::batch_iter::DamagedRange;
 use crate::config::LogConfig;
-use crate::deferred_io::DeferredIo;
 use crate::disk::{Disk, RunEntry};
 use crate::epoch_cache::{self, EpochStart};
 use crate::partition_dir::PartitionDir;
@@ -65,12 +99,14 @@ use state::{
 };
 
 pub use append::{AppendError, AppendInfo};
+pub(crate) use deferred_io::DeferredIo;
 pub use epochs::BatchComparison;
 pub use extent::SegmentExtent;
 pub(crate) use producers::LastRecord;
 pub use read::{AbortedRange, ReadBound, ReadError, ReadOptions, ReadResult};
 pub use repair::Rewrite;
 pub use retention::DeleteRecordsError;
+pub(crate) use segment_output::Output;
 pub(crate) use state::CompactionClaim;
 pub use tiering::{LogPrefix, SealedSegment};
 pub use timestamps::FoundTimestamp;

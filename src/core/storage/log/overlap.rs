@@ -18,7 +18,6 @@ use std::sync::Arc;
 use ottla_base::Uuid;
 use siphasher::sip::SipHasher13;
 
-use super::Log;
 use super::scan::Scan;
 use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, PositionedBatch};
@@ -29,19 +28,6 @@ use crate::partition_dir::PartitionDir;
 use crate::quarantine::{Quarantine, Reason};
 use crate::reads::Blocking;
 use crate::segment::{OFFSET_SPAN_MAX, Segment, SegmentLimits, Segments, index_of};
-
-impl Log {
-    /// Returns a hash of the segment list, unless the log has only one segment or needs a repair.
-    /// If the next start finds the same list, it need not read the segments to search for overlaps
-    /// and gaps.
-    pub(crate) fn segments_hash(&self) -> Option<i64> {
-        let segments = self.segments();
-        let is_intact = self.damaged_ranges().is_empty()
-            && self.suspected_gaps().is_none()
-            && !self.gaps.has_uncompared();
-        (is_intact && segments.len() > 1).then(|| hash_of(self.identity.topic_id, &segments))
-    }
-}
 
 pub(super) fn hash_of(topic_id: Uuid, segments: &Segments) -> i64 {
     let mut hasher = SipHasher13::new();

@@ -1,147 +1,20 @@
-//! Producer state at a given offset, rebuilt from the latest snapshot below it and the following
-//! batches.
+//! The producer state of a log: access for other modules, and its rebuild after a load or a
+//! truncation.
 
 #![deny(clippy::indexing_slicing)]
 
 use std::collections::{BTreeSet, HashMap};
-use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::integrity::merge;
-use super::scan::find_damage;
+use super::listing::offsets_of;
+use super::replay::Source;
 use super::state::Writer;
-use super::{AppendError, Log, load};
-use crate::batch::{AnyBatch, BatchHeader};
-use crate::batch_iter::{BatchIter, DamagedRange, PositionedBatch};
-use crate::error::{Result, StorageError};
+use super::{AppendError, Log};
+use crate::error::Result;
 use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
-use crate::producer_state::{Marker, ProducerState, TransactionStart, VerificationGuard};
-use crate::reads::Blocking;
-use crate::segment::{Segment, Segments, index_of};
-use crate::txn_index::AbortedTxn;
-
-/// Files from which the producer state is rebuilt.
-pub(super) struct Source<'a> {
-    pub dir: &'a PartitionDir,
-    pub segments: &'a [Arc<Segment>],
-    /// The replay adds the damage that it finds.
-    pub damaged_ranges: &'a mut Vec<DamagedRange>,
-    pub log_start: i64,
-    /// Offsets of the snapshots on disk.
-    pub snapshots: &'a mut BTreeSet<i64>,
-}
-
-impl Source<'_> {
-    /// Rebuilds the producer state up to `offset`. Calls `at_segment` at the start of each segment.
-    pub fn producers_at(
-        &mut self,
-        offset: i64,
-        at_segment: impl FnMut(i64, &ProducerState) -> Result<()>,
-    ) -> Result<ProducerState> {
-        let first_base = self.segments.first().map_or(0, |first| first.base_offset());
-        let mut producers = newest_snapshot(
-            self.dir,
-            self.snapshots,
-            first_base.min(self.log_start),
-            offset,
-        )?;
-
-        // A producer whose batches are deleted can still send a retry (KIP-360). Its transaction
-        // must not block the last stable offset, because compaction or damage may have removed the
-        // marker. Its next batch in the log opens it again.
-        if producers.end_offset() <= self.log_start {
-            self.advance(
-                &mut producers,
-                self.log_start.min(offset),
-                offset,
-                |_, _| Ok(()),
-            )?;
-            producers.retain_transactions(|_, _| false);
-            producers.has_skipped_damage = false;
-        }
-
-        self.advance(&mut producers, offset, offset, at_segment)?;
-        Ok(producers)
-    }
-
-    /// Applies the batches from the end of `producers` up to `offset`. The last segment ends at
-    /// `log_end`.
-    fn advance(
-        &mut self,
-        producers: &mut ProducerState,
-        offset: i64,
-        log_end: i64,
-        mut at_segment: impl FnMut(i64, &ProducerState) -> Result<()>,
-    ) -> Result<()> {
-        let from = producers.end_offset();
-        for (index, segment) in self
-            .segments
-            .iter()
-            .enumerate()
-            .skip(index_of(self.segments, from))
-        {
-            // A snapshot at `offset` needs no replay, which would fail if the segment before it is
-            // damaged.
-            if segment.base_offset().max(from) >= offset {
-                break;
-            }
-            if segment.base_offset() > from {
-                at_segment(segment.base_offset(), producers)?;
-            }
-            let end_offset = self
-                .segments
-                .get(index + 1)
-                .map_or(log_end, |next| next.base_offset());
-            self.replay(segment, end_offset, offset, producers)?;
-        }
-        producers.set_end_offset(offset);
-        Ok(())
-    }
-
-    /// Applies the batches of a segment that `producers` lacks. The replay reads only headers, so
-    /// unchecked batches are scanned first.
-    fn replay(
-        &mut self,
-        segment: &Segment,
-        end_offset: i64,
-        until: i64,
-        producers: &mut ProducerState,
-    ) -> Result<()> {
-        let size = segment.size_bytes();
-        let mut replay_rest = |damaged_ranges: &[DamagedRange]| {
-            let from = producers.end_offset();
-            let first = segment.find(from, size, damaged_ranges, Blocking::Allowed)?;
-            let start = first
-                .filter(|_| from > segment.base_offset())
-                .map_or(0, |first| first.position);
-            first.map_or(Ok(()), |_| {
-                replay_around(
-                    segment,
-                    start..size,
-                    until,
-                    damaged_ranges,
-                    producers,
-                    &mut Vec::new(),
-                )
-            })
-        };
-        if !segment.integrity().has_unchecked_batches() {
-            match replay_rest(self.damaged_ranges) {
-                Err(error) if error.is_damage() => {}
-                replayed => return replayed,
-            }
-        }
-        merge(
-            self.damaged_ranges,
-            segment,
-            find_damage(segment, size, end_offset, false)?,
-        );
-        segment.integrity().add_checked(0..u64::MAX);
-        replay_rest(self.damaged_ranges)
-    }
-}
+use crate::producer_state::{ProducerState, TransactionStart, VerificationGuard};
+use crate::segment::Segments;
 
 /// Data of a producer that compaction must preserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -221,7 +94,7 @@ impl Log {
 
     /// Rebuilds the producer state for the log end `offset`.
     pub(super) fn rebuild_producers(&self, writer: &mut Writer, offset: i64) -> Result<()> {
-        let mut snapshots = load::offsets_of(&self.dir, FileKind::Snapshot)?;
+        let mut snapshots = offsets_of(&self.dir, FileKind::Snapshot)?;
         self.build_producers(writer, &mut snapshots, offset)
     }
 
@@ -257,112 +130,6 @@ impl Log {
     }
 }
 
-/// Applies a batch to the producer state. Returns the transaction that it aborts. `bytes` is only
-/// needed for control batches.
-pub(super) fn apply_batch(
-    producers: &mut ProducerState,
-    header: &BatchHeader,
-    bytes: &[u8],
-) -> Option<AbortedTxn> {
-    let marker = Marker::of(header, bytes)
-        .inspect_err(
-            |error| tracing::warn!(offset = header.base_offset, %error, "skipped invalid control batch"),
-        )
-        .ok()?;
-    let aborted = producers.aborted_by(header, marker);
-    producers.apply(header, marker);
-    aborted
-}
-
-/// Applies the batches at `positions` that end before the offset `until`, and adds the aborted
-/// transactions to `aborts`.
-pub(super) fn replay(
-    segment: &Segment,
-    positions: Range<u64>,
-    until: i64,
-    producers: &mut ProducerState,
-    aborts: &mut Vec<AbortedTxn>,
-    mut on_batch: impl FnMut(&PositionedBatch) -> Result<()>,
-) -> Result<()> {
-    if positions.is_empty() {
-        return Ok(());
-    }
-    let (file, failed) = (segment.open_log()?, |error| segment.walk_failed(error));
-    let mut walk = BatchIter::headers(&file, positions.start, positions.end);
-    while let Some(positioned) = walk.next_header().transpose().map_err(failed)?
-        && positioned.batch.last_offset() < until
-    {
-        on_batch(&positioned)?;
-        if let AnyBatch::Current(header) = positioned.batch {
-            let needed_bytes = if header.is_control() {
-                header.size_bytes()
-            } else {
-                0
-            };
-            let bytes = walk.front(&positioned, needed_bytes).map_err(failed)?;
-            aborts.extend(apply_batch(producers, &header, bytes));
-        }
-    }
-    Ok(())
-}
-
-/// Like [`replay`], for positions that may contain damaged ranges.
-pub(super) fn replay_around(
-    segment: &Segment,
-    mut positions: Range<u64>,
-    until: i64,
-    damaged_ranges: &[DamagedRange],
-    producers: &mut ProducerState,
-    aborts: &mut Vec<AbortedTxn>,
-) -> Result<()> {
-    let start = positions.start;
-    let is_ahead = |range: &&DamagedRange| {
-        range.segment_base == segment.base_offset() && range.position >= start
-    };
-    for range in damaged_ranges.iter().filter(is_ahead) {
-        let intact = positions.start..range.position;
-        replay(segment, intact, until, producers, aborts, |_| Ok(()))?;
-        if range.first_offset >= until {
-            return Ok(());
-        }
-        (positions.start, producers.has_skipped_damage) = (range.end, true);
-    }
-    replay(segment, positions, until, producers, aborts, |_| Ok(()))
-}
-
-/// Loads the latest valid snapshot from `start` to `end`; without one, the state is empty at
-/// `start`. Removes invalid snapshots and those beyond the end of the log.
-fn newest_snapshot(
-    partition_dir: &PartitionDir,
-    snapshots: &mut BTreeSet<i64>,
-    start: i64,
-    end: i64,
-) -> Result<ProducerState> {
-    while let Some(offset) = snapshots.last().copied() {
-        let path = partition_dir.file(FileKind::Snapshot, offset);
-        if offset > end {
-            partition_dir.disk.remove(&path)?;
-            snapshots.remove(&offset);
-            continue;
-        }
-        if offset < start {
-            break;
-        }
-        let bytes = std::fs::read(&path).map_err(StorageError::io("read", &path))?;
-        match ProducerState::from_snapshot(&bytes, offset) {
-            Ok(producers) => return Ok(producers),
-            Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "discarded invalid producer snapshot");
-                partition_dir.disk.remove(&path)?;
-                snapshots.remove(&offset);
-            }
-        }
-    }
-    let mut producers = ProducerState::default();
-    producers.set_end_offset(start);
-    Ok(producers)
-}
-
 /// Removes snapshots that are not needed. Valid ones have the base offset of a segment, or the log
 /// end offset of the last shutdown.
 fn remove_stray_snapshots(
@@ -387,30 +154,4 @@ fn remove_stray_snapshots(
         }
     }
     Ok(())
-}
-
-/// Returns the producer state at the start of the last of `segments`.
-///
-/// If that segment `is_synced`, later snapshots are kept: unlike a replay, they include the effects
-/// of damaged batches. `tiered_start` is the log start offset of a log with remote segments, whose
-/// first snapshot has the producer state after them.
-pub(super) fn at_last_segment(
-    partition_dir: &PartitionDir,
-    segments: &[Arc<Segment>],
-    damaged_ranges: &mut Vec<DamagedRange>,
-    is_synced: bool,
-    tiered_start: Option<i64>,
-) -> Result<ProducerState> {
-    let base_of =
-        |segment: Option<&Arc<Segment>>| segment.map_or(0, |segment| segment.base_offset());
-    let mut snapshots = load::offsets_of(partition_dir, FileKind::Snapshot)?;
-    snapshots.retain(|offset| !is_synced || *offset <= base_of(segments.last()));
-    let mut source = Source {
-        dir: partition_dir,
-        segments,
-        damaged_ranges,
-        log_start: base_of(segments.first()).min(tiered_start.unwrap_or(i64::MAX)),
-        snapshots: &mut snapshots,
-    };
-    source.producers_at(base_of(segments.last()), |_, _| Ok(()))
 }

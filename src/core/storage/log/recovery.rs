@@ -16,11 +16,11 @@ use std::collections::BTreeSet;
 use std::io::{Seek, SeekFrom};
 use std::sync::Arc;
 
-use super::epochs::epoch_start;
+use super::checkpointed::Checkpointed;
 use super::leftovers::finish_interrupted_changes;
-use super::load::{Checkpointed, offsets_of};
-use super::producers::{self, replay};
-use super::scan::{Scan, Scanned, damaged};
+use super::listing::offsets_of;
+use super::replay::{at_last_segment, replay};
+use super::scan::{Scan, Scanned, damaged, epoch_start};
 use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::config::LogConfig;
 use crate::disk::Durability;
@@ -119,7 +119,7 @@ impl<'a> Recovery<'a> {
                     segments.get(..=index).unwrap_or_default(),
                     base < self.unclean_from,
                 );
-                self.producers = producers::at_last_segment(
+                self.producers = at_last_segment(
                     self.dir,
                     before,
                     &mut self.damaged_ranges,

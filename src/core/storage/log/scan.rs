@@ -388,3 +388,44 @@ pub(super) fn find_damage(
     }
     Ok(damaged_ranges)
 }
+
+/// Returns the start offset for an epoch that is not in the cache, and whose first intact batch is
+/// at `offset`. It includes the damaged batches before that one. With the previous epoch, they
+/// could be replaced by the records of a diverged replica.
+pub(super) fn epoch_start(damaged_ranges: &[DamagedRange], offset: i64) -> i64 {
+    let extend = |start, range: &DamagedRange| {
+        if range.next_offset == start {
+            range.first_offset
+        } else {
+            start
+        }
+    };
+    damaged_ranges.iter().rev().fold(offset, extend)
+}
+
+/// Replaces the ranges of a segment by the result of a scan. A lost end is kept, because a scan
+/// cannot always detect it.
+pub(super) fn merge(
+    damaged_ranges: &mut Vec<DamagedRange>,
+    segment: &Segment,
+    mut found: Vec<DamagedRange>,
+) {
+    for old in damaged_ranges.extract_if(.., |range| range.segment_base == segment.base_offset()) {
+        match found
+            .iter_mut()
+            .find(|new| new.position <= old.end && old.position <= new.end)
+        {
+            Some(new) => {
+                new.first_undecided_offset =
+                    new.first_undecided_offset.min(old.first_undecided_offset)
+            }
+            None if old.position == old.end => found.push(old),
+            None => {}
+        }
+    }
+    if !found.is_empty() {
+        segment.integrity().distrust_index();
+    }
+    damaged_ranges.append(&mut found);
+    damaged_ranges.sort_by_key(|range| (range.segment_base, range.position));
+}

@@ -14,11 +14,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::Log;
-use super::load::offsets_of;
+use super::listing::offsets_of;
 use super::state::Writer;
-use crate::cleaner::CleanError;
 use crate::disk::with_suffix;
-use crate::error::Result;
+use crate::error::{CleanError, Result};
 use crate::names::{CLEANED_SUFFIX, FileKind, SWAP_SUFFIX};
 use crate::segment::Segment;
 

@@ -14,9 +14,10 @@ use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::Log;
 use super::read::aborted_txns;
+use super::replay::at_last_segment;
 use super::state::Writer;
-use super::{Log, producers};
 use crate::config::LogConfig;
 use crate::disk::Durability;
 use crate::epoch_cache::EpochStart;
@@ -150,7 +151,7 @@ impl Log {
             .get(..=index_of(&segments, offset))
             .unwrap_or_default();
         let mut damaged_ranges = self.damage.ranges().to_vec();
-        let producers = producers::at_last_segment(
+        let producers = at_last_segment(
             &self.dir,
             up_to,
             &mut damaged_ranges,

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::Log;
-use super::load::offsets_of;
+use super::listing::offsets_of;
 use super::read::retry_if_deleted;
 use super::state::{End, Writer};
 use crate::error::{Result, StorageError};

@@ -9,13 +9,12 @@ use std::os::unix::fs::FileExt;
 
 use super::Log;
 use super::append::AppendError;
+use crate::batch::ValidBatch;
 use crate::batch::control::{EndTxn, end_txn_marker};
-use crate::batch::{HEADER_BYTES, ValidBatch};
-use crate::batch_iter::{BatchIter, DamagedRange};
+use crate::batch_iter::DamagedRange;
 use crate::error::StorageError;
 use crate::producer_state::AppendOrigin;
 use crate::quarantine::Reason;
-use crate::segment::{Segments, index_of};
 
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
@@ -192,21 +191,4 @@ impl Log {
 
         Ok(self.flush()?)
     }
-}
-
-/// Returns whether the file of `range` only ends early, after an intact batch or inside the next
-/// one, like the copy of a growing file. Damage rarely has this form. A file without a complete
-/// header does not count. Blocks.
-pub(super) fn is_missing_end(segments: &Segments, range: &DamagedRange) -> bool {
-    let Some(segment) = segments.get(index_of(segments, range.segment_base)) else {
-        return false;
-    };
-    if range.position == 0 && range.end < HEADER_BYTES as u64 {
-        return false;
-    }
-
-    segment.open_log().is_ok_and(|file| {
-        let mut rest = BatchIter::one(&file, range.position, range.end);
-        rest.ends_inside_batch(range.first_offset).unwrap_or(false)
-    })
 }

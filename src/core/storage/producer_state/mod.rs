@@ -12,12 +12,14 @@
 //! batches.
 
 mod entry;
+mod error;
 mod snapshot;
 mod verification;
 
 use std::collections::{BTreeMap, HashMap};
 
-pub use entry::{AppendOrigin, BatchMark, Marker, ProducerEntry, ProducerError};
+pub use entry::{AppendOrigin, BatchMark, Marker, ProducerEntry};
+pub use error::ProducerError;
 pub use snapshot::{SnapshotError, decode as decode_snapshot, only_open_transactions};
 pub(crate) use verification::Verifications;
 pub use verification::{TransactionStart, VerificationGuard};

@@ -12,7 +12,8 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use super::{BatchHeader, ProducerError};
+use super::error::ProducerError;
+use crate::batch::BatchHeader;
 
 /// Maximum number of producers with a pending verification per partition. Without a limit, clients
 /// could fill the memory by using arbitrary producer ids.

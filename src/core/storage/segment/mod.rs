@@ -5,6 +5,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+mod checks;
 mod integrity;
 mod lookup;
 

@@ -5,11 +5,13 @@ use std::io::{self, BufRead, BufReader};
 use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
 
+use super::copy::{BUFFER_BYTES, copy_into};
+
 /// Compressing this many bytes takes about 20 microseconds.
 const PIECE_BYTES: usize = 512;
 
 pub(super) fn decoder(blob: &[u8]) -> impl BufRead + '_ {
-    BufReader::with_capacity(super::BUFFER_BYTES, MultiGzDecoder::new(blob))
+    BufReader::with_capacity(BUFFER_BYTES, MultiGzDecoder::new(blob))
 }
 
 pub(super) fn encode(level: Option<i32>, from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
@@ -17,5 +19,5 @@ pub(super) fn encode(level: Option<i32>, from: &mut dyn BufRead) -> io::Result<V
         Some(level @ 1..=9) => flate2::Compression::new(level),
         _ => flate2::Compression::default(),
     };
-    super::copy_into(from, GzEncoder::new(Vec::new(), level), PIECE_BYTES)?.finish()
+    copy_into(from, GzEncoder::new(Vec::new(), level), PIECE_BYTES)?.finish()
 }

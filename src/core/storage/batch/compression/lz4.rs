@@ -6,6 +6,8 @@ use std::io::{self, BufRead};
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
+use super::copy::{BUFFER_BYTES, copy_into};
+
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// Size of the frame descriptor without its optional content size and its checksum.
 const DESCRIPTOR_BYTES: usize = 2;
@@ -133,7 +135,7 @@ pub(super) fn encode(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
         .block_size(BlockSize::Max64KB)
         .block_mode(BlockMode::Independent);
     let encoder = FrameEncoder::with_frame_info(frame, Vec::new());
-    super::copy_into(from, encoder, super::BUFFER_BYTES)?
+    copy_into(from, encoder, BUFFER_BYTES)?
         .finish()
         .map_err(io::Error::other)
 }

@@ -6,24 +6,21 @@
 
 #![deny(clippy::indexing_slicing)]
 
+mod copy;
 mod gzip;
 mod limit;
 mod lz4;
 mod snappy;
 mod zstd;
 
-use std::io::{self, BufRead, Write};
-
-use ottla_base::background;
+use std::io::{self, BufRead};
 
 use super::{BatchError, Codec};
+use copy::copy_into;
 use limit::Limited;
 
 pub use self::zstd::reject_legacy_frames;
 pub(crate) use lz4::{check_frame as check_lz4_frame, repair_descriptor as repair_lz4_descriptor};
-
-/// Buffer size for decompressed data.
-const BUFFER_BYTES: usize = 32 << 10;
 
 /// A codec with its level; `None` for the default level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,17 +85,6 @@ pub fn compress(to: Compression, from: &mut dyn BufRead) -> Result<Vec<u8>, Batc
         Codec::Zstd => zstd::encode(to.level, from),
     };
     compressed.map_err(|error| stream_error(&error))
-}
-
-/// Background work may yield its core after each `piece_bytes`.
-fn copy_into<W: Write>(from: &mut dyn BufRead, mut to: W, piece_bytes: usize) -> io::Result<W> {
-    while let Some(piece) = from.fill_buf()?.chunks(piece_bytes).next() {
-        let len = piece.len();
-        to.write_all(piece)?;
-        from.consume(len);
-        background::yield_if_due();
-    }
-    Ok(to)
 }
 
 /// Converts an error of a decompressing stream.

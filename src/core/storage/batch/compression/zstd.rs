@@ -11,6 +11,8 @@ use ::zstd::zstd_safe::{
     MAGICNUMBER, OutBuffer, find_frame_compressed_size, get_error_name,
 };
 
+use super::copy::{BUFFER_BYTES, copy_into};
+
 /// Maximum window size as a power of two: 128 MiB, the default limit of zstd and Kafka. The
 /// operating system allocates the window's memory only as it is filled, so the limit of the
 /// decompressed size also limits memory use.
@@ -41,7 +43,7 @@ pub(super) fn decoder(blob: &[u8]) -> io::Result<impl BufRead + '_> {
         input: InBuffer::around(blob),
         output_bytes: 0,
     };
-    Ok(BufReader::with_capacity(super::BUFFER_BYTES, decoder))
+    Ok(BufReader::with_capacity(BUFFER_BYTES, decoder))
 }
 
 struct Decoder<'a> {
@@ -111,7 +113,7 @@ pub(super) fn encode(level: Option<i32>, from: &mut dyn BufRead) -> io::Result<V
         encoder.set_pledged_src_size(Some(start.len() as u64))?;
     }
     encoder.write_all(&start)?;
-    let compressed = super::copy_into(from, encoder, super::BUFFER_BYTES)?.finish()?;
+    let compressed = copy_into(from, encoder, BUFFER_BYTES)?.finish()?;
     ENCODER.set(Some(context).filter(|context| context.sizeof() <= KEPT_BYTES_MAX));
     Ok(compressed)
 }
@@ -131,7 +133,7 @@ mod tests {
             (3, SHORT_BYTES_MAX),
             (9, 0),
             (-5, 2 * SHORT_BYTES_MAX),
-            (3, super::super::BUFFER_BYTES),
+            (3, BUFFER_BYTES),
         ] {
             let plain: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
             let frame = encode(Some(level), &mut plain.as_slice()).unwrap();

@@ -12,15 +12,15 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 
 use super::Log;
-use super::load::offsets_of;
-use super::producers::{self, apply_batch};
+use super::listing::offsets_of;
+use super::replay::{apply_batch, at_last_segment, replay_around};
+use super::segment_output::Output;
 use super::state::{CompactionClaim, Writer};
 use crate::batch::{AnyBatch, BatchBuilder, BatchOptions, header};
 use crate::batch_iter::{BatchIter, DamagedRange};
-use crate::cleaner::{CleanError, Output};
 use crate::disk::Durability;
 use crate::epoch_cache::EpochStart;
-use crate::error::StorageError;
+use crate::error::{CleanError, StorageError};
 use crate::names::FileKind;
 use crate::producer_state::ProducerState;
 use crate::quarantine::Reason;
@@ -100,7 +100,7 @@ impl Log {
             segments.get(..=first).unwrap_or_default(),
         );
         let known = damaged_ranges.clone();
-        let mut producers = producers::at_last_segment(
+        let mut producers = at_last_segment(
             &self.dir,
             up_to_first,
             &mut damaged_ranges,
@@ -457,7 +457,7 @@ impl Rewrite<'_> {
                 .fold(base, i64::min);
             let mut replay_from = |position, producers: &mut ProducerState| {
                 let (size, _) = log.extent_of(segment).ok_or(CleanError::Aborted)?;
-                producers::replay_around(
+                replay_around(
                     segment,
                     position..size,
                     i64::MAX,

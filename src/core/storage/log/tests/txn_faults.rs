@@ -77,7 +77,7 @@ fn state_from_batches(log: &Log) -> (ProducerState, Vec<AbortedTxn>) {
             let batch::AnyBatch::Current(header) = positioned.batch else {
                 unreachable!()
             };
-            aborted.extend(producers::apply_batch(&mut state, &header, batch));
+            aborted.extend(replay::apply_batch(&mut state, &header, batch));
         }
     }
     (state, aborted)

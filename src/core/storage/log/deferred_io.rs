@@ -10,9 +10,9 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use super::Log;
 use crate::disk::{Disk, SYNC_ALL_FROM};
 use crate::error::Result;
-use crate::log::Log;
 
 /// Delay before a deletion is repeated. Deleting a directory fails if there are no file
 /// descriptors.

@@ -4,12 +4,11 @@
 #![deny(clippy::indexing_slicing)]
 
 use std::io::IoSlice;
+use std::path::PathBuf;
 
-use super::CleanError;
-use super::filter::BatchRetention;
-use crate::batch::{AnyBatch, BatchError};
-use crate::error::StorageError;
-use crate::log::Log;
+use super::Log;
+use crate::batch::AnyBatch;
+use crate::error::{CleanError, StorageError};
 use crate::names::{CLEANED_SUFFIX, FileKind};
 use crate::segment::{Segment, SegmentLimits};
 use crate::txn_index::AbortedTxn;
@@ -60,23 +59,9 @@ impl Output {
         self.write()
     }
 
-    /// Like [`Output::push`], for the part of the batch that is retained.
-    pub(super) fn push_retained(
-        &mut self,
-        retention: BatchRetention,
-        batch: &AnyBatch,
-        bytes: &[u8],
-    ) -> Result<u64, CleanError> {
-        match retention {
-            BatchRetention::Keep => self.push(batch, bytes),
-            BatchRetention::Replace(new) => {
-                let invalid = |error: BatchError| {
-                    StorageError::corrupt(&self.segment.log().path(), error.to_string())
-                };
-                self.push(&AnyBatch::parse(&new).map_err(invalid)?, &new)
-            }
-            BatchRetention::Drop => Ok(0),
-        }
+    /// Returns the path of the `.log` file.
+    pub fn path(&self) -> PathBuf {
+        self.segment.log().path()
     }
 
     pub fn push_aborted(&self, txn: &AbortedTxn) -> Result<(), CleanError> {

@@ -1,0 +1,128 @@
+//! One checkpoint file of a log directory, with the entries that it may have on disk.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use ottla_base::{TopicPartition, Uuid};
+use parking_lot::{Mutex, RwLock};
+
+use crate::checkpoints::{self, CLEANER, HIGH_WATERMARK, LOG_START, Offsets, RECOVERY_POINT};
+use crate::disk::Disk;
+use crate::error::Result;
+use crate::log::Log;
+
+/// The logs in the order of the checkpoint files.
+pub(super) type Logs = RwLock<BTreeMap<TopicPartition, Arc<Log>>>;
+
+/// The future logs of a directory that are about to replace their originals.
+pub(super) type Promoting = Mutex<HashMap<TopicPartition, Arc<Log>>>;
+
+/// A checkpoint file of a log directory.
+pub(super) struct CheckpointFile {
+    name: &'static str,
+    offset_of: fn(&Log) -> Option<i64>,
+    /// The highest entries that the file can contain after a power failure.
+    entries: Offsets,
+    /// Whether this process has written exactly `entries`.
+    is_written: bool,
+}
+
+impl CheckpointFile {
+    pub(super) fn all() -> [Self; 4] {
+        [
+            Self::new(RECOVERY_POINT, |log| Some(log.recovery_checkpoint())),
+            Self::new(HIGH_WATERMARK, |log| Some(log.high_watermark())),
+            Self::new(CLEANER, Log::cleaned_to),
+            Self::new(LOG_START, checkpointed_log_start),
+        ]
+    }
+
+    fn new(name: &'static str, offset_of: fn(&Log) -> Option<i64>) -> Self {
+        Self {
+            name,
+            offset_of,
+            entries: Offsets::new(),
+            is_written: false,
+        }
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        self.name
+    }
+
+    pub(super) fn is_written(&self) -> bool {
+        self.is_written
+    }
+
+    /// Records the entries that the file has at startup.
+    pub(super) fn set_entries(&mut self, entries: Offsets) {
+        self.entries = entries;
+    }
+
+    pub(super) fn has_entry(&self, partition: &TopicPartition) -> bool {
+        self.entries.contains_key(partition)
+    }
+
+    /// Returns whether the entry for `log` is above its current offset.
+    pub(super) fn is_too_high(&self, log: &Log) -> bool {
+        self.entries.get(log.topic_partition()).copied() > (self.offset_of)(log)
+    }
+
+    /// Writes the offsets of the logs in the directory `dir_id`, unless the file already has them.
+    pub(super) fn write(
+        &mut self,
+        disk: &Disk,
+        dir_id: Uuid,
+        promoting: &Promoting,
+        logs: &Logs,
+    ) -> Result<()> {
+        // A promoted log is added to `logs` before it leaves `promoting`, so reading in this order
+        // cannot miss it.
+        let promoting: Vec<_> = promoting.lock().values().cloned().collect();
+        let logs = logs.read();
+        let own = logs
+            .values()
+            .chain(&promoting)
+            .filter(|log| log.dir_id() == dir_id);
+        let current = own.filter_map(|log| Some((log.topic_partition(), (self.offset_of)(log)?)));
+        if self.is_written
+            && current
+                .clone()
+                .eq(self.entries.iter().map(|(name, offset)| (name, *offset)))
+        {
+            return Ok(());
+        }
+        let offsets: Offsets = current
+            .map(|(name, offset)| (name.clone(), offset))
+            .collect();
+        drop(logs);
+        let written = checkpoints::write_offsets(disk, &disk.root().join(self.name), &offsets);
+        self.is_written = written.is_ok();
+        match &written {
+            Ok(()) => self.entries = offsets,
+            // The file now has either its old or its new content.
+            Err(error) if error.is_transient() => {
+                for (partition, offset) in offsets {
+                    let entry = self.entries.entry(partition).or_insert(offset);
+                    *entry = offset.max(*entry);
+                }
+            }
+            // The directory has been unmounted, deleted or made inaccessible. Appends to open
+            // segments would still succeed.
+            Err(error) => disk.go_offline(error),
+        }
+        written
+    }
+}
+
+/// Returns the log start offset if it can differ from the base offset of the first segment.
+fn checkpointed_log_start(log: &Log) -> Option<i64> {
+    let log_start = log.log_start_offset();
+    let first_base = || {
+        log.segments()
+            .first()
+            .map_or(0, |first| first.base_offset())
+    };
+    ((log_start > 0 && log_start > first_base()) || log.config().remote.is_some())
+        .then_some(log_start)
+}

@@ -1,0 +1,177 @@
+//! Checks the index entries and the maximum timestamp of a segment against its batches, if its
+//! [`Integrity`] does not trust them.
+
+#![deny(clippy::indexing_slicing)]
+
+use std::fs::File;
+use std::sync::atomic::Ordering;
+
+use super::Segment;
+use super::integrity::Integrity;
+use crate::batch::AnyBatch;
+use crate::batch_iter::{BatchIter, BatchIterError};
+use crate::error::{Result, StorageError};
+use crate::index_file::{Entry, Split};
+use crate::offset_index::OffsetPosition;
+use crate::reads::Blocking;
+use crate::time_index::TimestampOffset;
+
+impl Segment {
+    pub(crate) fn integrity(&self) -> &Integrity {
+        &self.integrity
+    }
+
+    /// Returns whether an offset index entry points to a batch that starts at or before its offset.
+    /// Older versions of Apache Kafka write one entry for several batches, so the batch may also
+    /// end before that offset.
+    pub(crate) fn is_valid_entry(&self, entry: OffsetPosition, blocking: Blocking) -> Result<bool> {
+        if !self.integrity.has_unchecked_index() {
+            return Ok(true);
+        }
+        let batch = self.batch_at(u64::from(entry.position), self.size_bytes(), blocking)?;
+        Ok(batch.is_some_and(|positioned| match positioned.batch {
+            AnyBatch::Current(header) => {
+                (self.base_offset..=entry.offset).contains(&header.base_offset)
+            }
+            // The entry may contain the first offset of a compressed message set, whose header has
+            // only the last one.
+            AnyBatch::Legacy(header) => (self.base_offset
+                ..=self.base_offset.saturating_add(i32::MAX.into()))
+                .contains(&header.offset),
+        }))
+    }
+
+    /// Returns whether another process has removed a file. Blocks.
+    pub(crate) fn has_missing_file(&self) -> bool {
+        ((self.size_bytes() > 0 || self.has_some_index()) && !self.log.exists())
+            || self.offset_index.is_missing()
+            || self.time_index.is_missing()
+            || (!self.txn_index.is_empty() && !self.txn_index.file().exists())
+    }
+
+    /// Replaces a missing offset index or time index by an empty one, and requests a rebuild.
+    /// Requires the lock of the log.
+    pub(crate) fn replace_missing_indexes(&self) -> Result<()> {
+        if self.offset_index.is_missing() {
+            self.offset_index.clear()?;
+            self.report_damaged_index();
+        }
+        if self.time_index.is_missing() {
+            self.time_index.clear()?;
+            self.report_damaged_index();
+        }
+        Ok(())
+    }
+
+    /// Returns whether the segment has neither records nor indexes. Unless it is the active one, it
+    /// stands for [missing segments](crate::Log::missing_start).
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.size_bytes() == 0 && !self.has_some_index()
+    }
+
+    /// Gives the log file the modification time of another one. Retention uses that time for a
+    /// segment without records.
+    pub(crate) fn date_like(&self, other: &Self) -> Result<()> {
+        let modified = other
+            .log
+            .path()
+            .metadata()
+            .and_then(|other| other.modified());
+        let file = self.open_log()?;
+        let dated = modified.and_then(|modified| file.set_modified(modified));
+        dated.map_err(StorageError::io("date", &self.log.path()))
+    }
+
+    pub(super) fn report_damaged_index(&self) {
+        if self
+            .integrity
+            .request_rewrite(self.base_offset..self.base_offset)
+        {
+            tracing::warn!(segment = %self.log.path().display(), "index does not match the segment; rebuilding it");
+            self.dir.disk.report_damage();
+        }
+    }
+
+    /// Passes on the result of an index lookup. If the index is truncated, requests a new one and
+    /// returns no entries, so that the caller iterates from the start of the segment.
+    pub(crate) fn unless_truncated<E>(
+        &self,
+        found: Result<Split<E>>,
+        blocking: Blocking,
+    ) -> Result<Split<E>> {
+        let Err(StorageError::Corrupt { .. }) = found else {
+            return found;
+        };
+        self.report_damaged_index();
+        blocking.check()?;
+        Ok(Split {
+            count: 0,
+            before: None,
+            after: None,
+        })
+    }
+
+    /// Prevents the use of the transaction index, and requests a new one.
+    pub(crate) fn reject_txn_index(&self) {
+        self.txn_index.is_wrong.store(true, Ordering::Release);
+        self.report_damaged_index();
+    }
+
+    /// Compares the maximum timestamp in the time index with the batches, and corrects it in
+    /// memory. The index has no checksum, and retention would delete the segment too early if the
+    /// timestamp were too low. Blocks.
+    pub(crate) fn check_largest_timestamp(&self) -> Result<()> {
+        if !self.integrity.has_unchecked_timestamp() {
+            return Ok(());
+        }
+        let indexed = self.largest_timestamp(Blocking::Allowed)?;
+        let file = self.open_log()?;
+        let walk = self.batches_after(
+            &file,
+            indexed.offset - 1,
+            self.size_bytes(),
+            &[],
+            Blocking::Allowed,
+        )?;
+        let mut actual = self.largest_timestamp_from(&file, walk.position())?;
+        if actual.timestamp != indexed.timestamp {
+            actual = self.largest_timestamp_from(&file, 0)?;
+        }
+        let mut tail = self.tail.lock();
+        if actual.timestamp > self.largest(&mut tail)?.timestamp {
+            tail.largest = Some(actual);
+            self.report_damaged_index();
+        }
+        self.integrity.mark_timestamp_checked();
+        Ok(())
+    }
+
+    /// Returns the maximum timestamp of the batches from `position` up to the first damaged one.
+    fn largest_timestamp_from(&self, file: &File, position: u64) -> Result<TimestampOffset> {
+        let mut largest = TimestampOffset::start(self.base_offset);
+        let mut walk = BatchIter::batches(file, position, self.size_bytes());
+        loop {
+            match walk.next_complete() {
+                Some(Ok((positioned, _))) => largest.raise_to(&positioned.batch),
+                None | Some(Err(BatchIterError::Batch { .. })) => return Ok(largest),
+                Some(Err(error)) => return Err(self.walk_failed(error)),
+            }
+        }
+    }
+
+    /// Returns whether an index refers to an offset from `first` up to `end`. If the last batch
+    /// ends before such an offset, the file has lost batches. The missing offsets alone prove
+    /// nothing, because compaction removes offsets. Neither does an index that is damaged itself.
+    pub(crate) fn indexes_refer_to(&self, first: i64, end: i64) -> Result<bool> {
+        let unless_damaged = |found| match found {
+            Err(StorageError::Corrupt { .. }) => Ok(false),
+            found => found,
+        };
+        let missing = first..end;
+        let by_offset = (self.offset_index.last())
+            .map(|last| last.position > 0 && missing.contains(&last.offset));
+        let by_time = (self.time_index.last())
+            .map(|last| last.timestamp > 0 && missing.contains(&last.offset));
+        Ok(unless_damaged(by_offset)? || unless_damaged(by_time)?)
+    }
+}
