@@ -278,9 +278,9 @@ class ToolProcess(Beside):
         self.process = subprocess.Popen(
             command,
             stdin=subprocess.PIPE if stdin else subprocess.DEVNULL,
-            stdout=open(self.out_path, "wb"),
-            stderr=open(self.err_path, "wb"),
-        )  # noqa: SIM115
+            stdout=open(self.out_path, "wb"),  # noqa: SIM115
+            stderr=open(self.err_path, "wb"),  # noqa: SIM115
+        )
 
     @property
     def out(self):

@@ -167,8 +167,8 @@ class Member(Beside):
             command,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
-            stderr=open(self.log, "wb"),
-        )  # noqa: SIM115
+            stderr=open(self.log, "wb"),  # noqa: SIM115
+        )
 
     def assigned(self):
         rebalances = re.findall(

@@ -87,9 +87,9 @@ class Load(Beside):
         self.process = subprocess.Popen(
             command,
             stdin=subprocess.PIPE,
-            stdout=open(self.out_path, "wb"),
-            stderr=open(ctx.work_dir / "load.err", "wb"),
-        )  # noqa: SIM115
+            stdout=open(self.out_path, "wb"),  # noqa: SIM115
+            stderr=open(ctx.work_dir / "load.err", "wb"),  # noqa: SIM115
+        )
         ctx.processes.append(self)
         self.steps = 0
         self.recreated = 0

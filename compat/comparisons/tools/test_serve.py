@@ -138,10 +138,10 @@ def test_zero_config(ctx):
             f"listeners=PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller_port}",
         ],
         cwd=ctx.work_dir,
-        stdout=open(log_path, "wb"),
+        stdout=open(log_path, "wb"),  # noqa: SIM115
         stderr=subprocess.STDOUT,
         stdin=subprocess.DEVNULL,
-    )  # noqa: SIM115
+    )
     try:
         eventually(
             lambda: serves(port), f"it serves; see {log_path}", timeout_s=10, interval_s=0.02

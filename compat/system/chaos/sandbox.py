@@ -60,7 +60,7 @@ class Sandbox:
             return Report.load(self.directory / "report.json")
         return Report(
             findings=[
-                "the run ended without a report:"
+                "the run ended without a report:"  # noqa: ISC004
                 f" {(self.directory / 'run.log').read_text()[-3000:]}"
             ]
         )

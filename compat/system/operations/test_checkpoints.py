@@ -61,10 +61,10 @@ def test_damaged_file(ctx, victim, stop):
         eventually(
             lambda: (
                 "t 0 1" in (directory / "../log-start-offset-checkpoint").read_text()
-                or damage is not DAMAGES[0]
+                or damage is not DAMAGES[0]  # noqa: B023
             ),
             "the checkpoint",
-        )  # noqa: B023
+        )
         if victim == "leader":
             cluster[2].stop()
         values.append(f"w{index}")
