@@ -12,10 +12,13 @@ export PACKAGES := env("PACKAGES", justfile_directory() / "target/packages")
 help:
     @just --list --unsorted
 
-# Format the Rust code and the Markdown files, and apply ruff's fixes to the Python code.
+# Format the code of all languages and the Markdown files, and apply ruff's fixes to the Python code.
 fmt:
     cargo fmt --all
     ruff check --fix
+    ruff format
+    git ls-files '*.js' '*.ts' '*.css' ':!*/vendor/*' | xargs prettier --write --log-level warn
+    git ls-files '*.java' | xargs google-java-format --replace
     rumdl fmt
 
 # Run all static checks.
@@ -24,7 +27,11 @@ check: lint book generated types clippy doc
 # Check the format, the Python code, and the licences and sources of the dependencies.
 lint:
     cargo fmt --all --check
+    .ci/check-rustfmt
     ruff check
+    ruff format --check
+    git ls-files '*.js' '*.ts' '*.css' ':!*/vendor/*' | xargs prettier --check
+    git ls-files '*.java' | xargs google-java-format --dry-run --set-exit-if-changed
     cargo deny --locked check licenses bans sources
 
 # Check the format of the Markdown files, build the book in target/book, and check the links and anchors of both.

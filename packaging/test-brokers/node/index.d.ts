@@ -1,7 +1,16 @@
-/** Starts brokers with the ids 1 to `nodes` in a child process. `settings` contains keys of server.properties. */
-export function startCluster(options?: { nodes?: number; settings?: Record<string, string | number | boolean> }): Promise<Cluster>;
+/**
+ * Starts brokers with the ids 1 to `nodes` in a child process. `settings` contains keys of
+ * server.properties.
+ */
+export function startCluster(options?: {
+  nodes?: number;
+  settings?: Record<string, string | number | boolean>;
+}): Promise<Cluster>;
 
-/** Set one of `error`, `delayMs` and `drop`. The fault applies to one request on any broker, unless `times`, `always` or `broker` is set. */
+/**
+ * Set one of `error`, `delayMs` and `drop`. The fault applies to one request on any broker, unless
+ * `times`, `always` or `broker` is set.
+ */
 export interface Fault {
   /** Name of an error code, such as "NOT_ENOUGH_REPLICAS". */
   error?: string;
@@ -24,7 +33,9 @@ export interface Cluster {
   pause(broker?: number): Promise<void>;
   /** Continues a paused broker. */
   resume(broker?: number): Promise<void>;
-  /** Ends a broker without a clean shutdown. Resolves when the other brokers know the new leaders. */
+  /**
+   * Ends a broker without a clean shutdown. Resolves when the other brokers know the new leaders.
+   */
   kill(broker?: number): Promise<void>;
   /** Starts a broker again with the same port and data, and kills it first if it is running. */
   restart(broker?: number): Promise<void>;

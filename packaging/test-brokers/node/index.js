@@ -1,4 +1,5 @@
-// A Kafka-compatible broker or cluster for tests, with fault injection. index.d.ts documents the interface.
+// A Kafka-compatible broker or cluster for tests, with fault injection. index.d.ts documents the
+// interface.
 "use strict";
 
 const { spawn } = require("node:child_process");
@@ -10,16 +11,25 @@ const BINARY = path.join(__dirname, "bin", "ottla");
 
 function startCluster({ nodes = 1, settings = {} } = {}) {
   const overrides = Object.entries(settings).map(([key, value]) => `--override=${key}=${value}`);
-  const child = spawn(BINARY, ["test-cluster", `--nodes=${nodes}`, ...overrides], { stdio: ["pipe", "pipe", "inherit"] });
-  const exited = new Promise((resolve) => child.once("exit", (code, signal) => resolve(code ?? signal)));
+  const child = spawn(BINARY, ["test-cluster", `--nodes=${nodes}`, ...overrides], {
+    stdio: ["pipe", "pipe", "inherit"],
+  });
+  const exited = new Promise((resolve) =>
+    child.once("exit", (code, signal) => resolve(code ?? signal)),
+  );
   return new Promise((resolve, reject) => {
     child.once("error", reject);
-    exited.then((code) => reject(new Error(`ottla test-cluster exited with code ${code}; the reason is on standard error`)));
+    exited.then((code) =>
+      reject(
+        new Error(`ottla test-cluster exited with code ${code}; the reason is on standard error`),
+      ),
+    );
     let line = "";
     child.stdout.setEncoding("utf8").on("data", (chunk) => {
       line += chunk;
       if (!line.endsWith("\n")) return;
-      // A cluster that is never closed must not keep this process alive. It ends when the process closes the pipe.
+      // A cluster that is never closed must not keep this process alive. It ends when the process
+      // closes the pipe.
       for (const handle of [child, child.stdin, child.stdout]) handle.unref();
       resolve(new Cluster(child, exited, JSON.parse(line)));
     });

@@ -1,8 +1,11 @@
-// Subscribes to a topic that does not exist yet, as the first start of a service does. Arguments: broker, topic.
+// Subscribes to a topic that does not exist yet, as the first start of a service does. Arguments:
+// broker, topic.
 const { Kafka, logLevel } = require("kafkajs");
 
 async function main(broker, topic) {
-  const consumer = new Kafka({ brokers: [broker], logLevel: logLevel.NOTHING }).consumer({ groupId: topic });
+  const consumer = new Kafka({ brokers: [broker], logLevel: logLevel.NOTHING }).consumer({
+    groupId: topic,
+  });
   await consumer.connect();
   try {
     await consumer.subscribe({ topic });

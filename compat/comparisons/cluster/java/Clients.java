@@ -7,20 +7,27 @@ import org.apache.kafka.common.serialization.StringSerializer;
 
 /** Factory for the clients of one cluster. */
 record Clients(String bootstrap) {
-    KafkaProducer<String, String> producer(Map<String, Object> more) {
-        return new KafkaProducer<>(with(more), new StringSerializer(), new StringSerializer());
-    }
+  KafkaProducer<String, String> producer(Map<String, Object> more) {
+    return new KafkaProducer<>(with(more), new StringSerializer(), new StringSerializer());
+  }
 
-    /** Returns a read_committed consumer without automatic commits. */
-    KafkaConsumer<String, String> consumer(Map<String, Object> more) {
-        Map<String, Object> settings = with(more);
-        settings.putAll(Map.of("enable.auto.commit", false, "auto.offset.reset", "earliest", "isolation.level", "read_committed"));
-        return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
-    }
+  /** Returns a read_committed consumer without automatic commits. */
+  KafkaConsumer<String, String> consumer(Map<String, Object> more) {
+    Map<String, Object> settings = with(more);
+    settings.putAll(
+        Map.of(
+            "enable.auto.commit",
+            false,
+            "auto.offset.reset",
+            "earliest",
+            "isolation.level",
+            "read_committed"));
+    return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
+  }
 
-    private Map<String, Object> with(Map<String, Object> more) {
-        Map<String, Object> settings = new HashMap<>(more);
-        settings.put("bootstrap.servers", bootstrap);
-        return settings;
-    }
+  private Map<String, Object> with(Map<String, Object> more) {
+    Map<String, Object> settings = new HashMap<>(more);
+    settings.put("bootstrap.servers", bootstrap);
+    return settings;
+  }
 }

@@ -24,102 +24,170 @@ import org.apache.kafka.snapshot.Snapshots;
 
 /** The methods that BrokerServer and ControllerServer have in common. */
 abstract class ServerView implements View {
-    final Node node;
-    private Properties defaultConfig = new Properties();
-    private Properties nodeConfig = new Properties();
-    private List<NodeMetrics.Sample> lastSamples;
-    private Metrics metrics;
+  final Node node;
+  private Properties defaultConfig = new Properties();
+  private Properties nodeConfig = new Properties();
+  private List<NodeMetrics.Sample> lastSamples;
+  private Metrics metrics;
 
-    ServerView(SharedServer shared) {
-        node = CurrentTest.node(shared);
+  ServerView(SharedServer shared) {
+    node = CurrentTest.node(shared);
+  }
+
+  /** Includes the dynamic configuration in the node's metadata. */
+  public synchronized KafkaConfig config() {
+    var configs = node.metadata.image().configs();
+    Properties defaults =
+        configs.configProperties(new ConfigResource(ConfigResource.Type.BROKER, ""));
+    Properties own =
+        configs.configProperties(
+            new ConfigResource(ConfigResource.Type.BROKER, String.valueOf(node.id)));
+    if (!defaults.equals(defaultConfig)) {
+      defaultConfig = defaults;
+      node.config.dynamicConfig().updateDefaultConfig(defaults, false);
     }
-
-    /** Includes the dynamic configuration in the node's metadata. */
-    public synchronized KafkaConfig config() {
-        var configs = node.metadata.image().configs();
-        Properties defaults = configs.configProperties(new ConfigResource(ConfigResource.Type.BROKER, ""));
-        Properties own = configs.configProperties(new ConfigResource(ConfigResource.Type.BROKER, String.valueOf(node.id)));
-        if (!defaults.equals(defaultConfig)) {
-            defaultConfig = defaults;
-            node.config.dynamicConfig().updateDefaultConfig(defaults, false);
-        }
-        if (!own.equals(nodeConfig)) {
-            nodeConfig = own;
-            node.config.dynamicConfig().updateBrokerConfig(node.id, own, false);
-        }
-        return node.config;
+    if (!own.equals(nodeConfig)) {
+      nodeConfig = own;
+      node.config.dynamicConfig().updateBrokerConfig(node.id, own, false);
     }
+    return node.config;
+  }
 
-    public void awaitShutdown() { }
-    public String logIdent() { return ""; }
-    public String clusterId() { return node.shared.clusterId(); }
-    public KRaftMetadataCache metadataCache() { return StandIn.forwarding(KRaftMetadataCache.class, node.metadata::cache); }
-    public View quotaManagers() { return new QuotasView(node); }
+  public void awaitShutdown() {}
 
-    /** Threads that share a scrape also share its registry. */
-    public Metrics metrics() {
-        List<NodeMetrics.Sample> samples = node.metrics.scrape("kafka_server_");
-        synchronized (this) {
-            if (samples != lastSamples) {
-                lastSamples = samples;
-                metrics = MetricViews.kafkaMetrics(node, samples);
-            }
-            return metrics;
-        }
+  public String logIdent() {
+    return "";
+  }
+
+  public String clusterId() {
+    return node.shared.clusterId();
+  }
+
+  public KRaftMetadataCache metadataCache() {
+    return StandIn.forwarding(KRaftMetadataCache.class, node.metadata::cache);
+  }
+
+  public View quotaManagers() {
+    return new QuotasView(node);
+  }
+
+  /** Threads that share a scrape also share its registry. */
+  public Metrics metrics() {
+    List<NodeMetrics.Sample> samples = node.metrics.scrape("kafka_server_");
+    synchronized (this) {
+      if (samples != lastSamples) {
+        lastSamples = samples;
+        metrics = MetricViews.kafkaMetrics(node, samples);
+      }
+      return metrics;
     }
+  }
 
-    public Optional<Plugin<Authorizer>> authorizerPlugin() {
-        return Optional.of(node).filter(Node::hasAuthorizer)
-            .map(present -> Plugin.wrapInstance(StandIn.of(Authorizer.class, new AuthorizerView(node)), null, "authorizer.class.name"));
-    }
+  public Optional<Plugin<Authorizer>> authorizerPlugin() {
+    return Optional.of(node)
+        .filter(Node::hasAuthorizer)
+        .map(
+            present ->
+                Plugin.wrapInstance(
+                    StandIn.of(Authorizer.class, new AuthorizerView(node)),
+                    null,
+                    "authorizer.class.name"));
+  }
 
-    public View socketServer() {
-        return new View() {
-            public int boundPort(ListenerName listener) { return node.listeners.port(listener.value()); }
-            public KafkaConfig config() { return ServerView.this.config(); }
-            public View connectionQuotas() { return new QuotasView.Connections(ServerView.this); }
+  public View socketServer() {
+    return new View() {
+      public int boundPort(ListenerName listener) {
+        return node.listeners.port(listener.value());
+      }
 
-            /** All clients of a test have the same address. */
-            public int connectionCount(InetAddress client) {
-                return (int) node.metrics.value("kafka_server_socket_server_metrics_connection_count", Map.of());
-            }
+      public KafkaConfig config() {
+        return ServerView.this.config();
+      }
+
+      public View connectionQuotas() {
+        return new QuotasView.Connections(ServerView.this);
+      }
+
+      /** All clients of a test have the same address. */
+      public int connectionCount(InetAddress client) {
+        return (int)
+            node.metrics.value("kafka_server_socket_server_metrics_connection_count", Map.of());
+      }
+    };
+  }
+
+  public View sharedServer() {
+    View loader =
+        new View() {
+          public long lastAppliedOffset() {
+            return node.metadata.appliedOffset().orElse(-1);
+          }
         };
-    }
+    return new View() {
+      public Object metaPropsEnsemble() {
+        return node.shared.metaPropsEnsemble();
+      }
 
-    public View sharedServer() {
-        View loader = new View() {
-            public long lastAppliedOffset() { return node.metadata.appliedOffset().orElse(-1); }
-        };
-        return new View() {
-            public Object metaPropsEnsemble() { return node.shared.metaPropsEnsemble(); }
-            public KafkaConfig brokerConfig() { return config(); }
-            public KafkaConfig controllerConfig() { return config(); }
-            public View raftManager() { return ServerView.this.raftManager(); }
-            public View loader() { return node.isAlive() ? loader : null; }
-        };
-    }
+      public KafkaConfig brokerConfig() {
+        return config();
+      }
 
-    public View raftManager() {
-        View log = new View() {
-            public LogOffsetMetadata endOffset() { return new LogOffsetMetadata(node.metadata.logEndOffset()); }
-            public Optional<?> latestSnapshot() { return latestSnapshotId().map(id -> FileRawSnapshotReader.open(node.metadata.logDir().toPath(), id)); }
+      public KafkaConfig controllerConfig() {
+        return config();
+      }
 
-            public Optional<OffsetAndEpoch> latestSnapshotId() {
-                return LogView.files(node.metadata.logDir(), ".*\\.checkpoint").max(Comparator.naturalOrder())
-                    .flatMap(file -> Snapshots.parse(file.toPath())).map(SnapshotPath::snapshotId);
-            }
+      public View raftManager() {
+        return ServerView.this.raftManager();
+      }
+
+      public View loader() {
+        return node.isAlive() ? loader : null;
+      }
+    };
+  }
+
+  public View raftManager() {
+    View log =
+        new View() {
+          public LogOffsetMetadata endOffset() {
+            return new LogOffsetMetadata(node.metadata.logEndOffset());
+          }
+
+          public Optional<?> latestSnapshot() {
+            return latestSnapshotId()
+                .map(id -> FileRawSnapshotReader.open(node.metadata.logDir().toPath(), id));
+          }
+
+          public Optional<OffsetAndEpoch> latestSnapshotId() {
+            return LogView.files(node.metadata.logDir(), ".*\\.checkpoint")
+                .max(Comparator.naturalOrder())
+                .flatMap(file -> Snapshots.parse(file.toPath()))
+                .map(SnapshotPath::snapshotId);
+          }
         };
-        View client = new View() {
-            public LeaderAndEpoch leaderAndEpoch() {
-                int leader = (int) node.metrics.value("kafka_server_raftmetrics_current_leader", Map.of());
-                int epoch = (int) node.metrics.value("kafka_server_raftmetrics_current_epoch", Map.of());
-                return new LeaderAndEpoch(leader < 0 ? OptionalInt.empty() : OptionalInt.of(leader), epoch);
-            }
+    View client =
+        new View() {
+          public LeaderAndEpoch leaderAndEpoch() {
+            int leader =
+                (int) node.metrics.value("kafka_server_raftmetrics_current_leader", Map.of());
+            int epoch =
+                (int) node.metrics.value("kafka_server_raftmetrics_current_epoch", Map.of());
+            return new LeaderAndEpoch(
+                leader < 0 ? OptionalInt.empty() : OptionalInt.of(leader), epoch);
+          }
         };
-        return new View() {
-            public View raftLog() { return log; }
-            public View client() { return client; }
-            public void shutdown() { node.stop(); }
-        };
-    }
+    return new View() {
+      public View raftLog() {
+        return log;
+      }
+
+      public View client() {
+        return client;
+      }
+
+      public void shutdown() {
+        node.stop();
+      }
+    };
+  }
 }

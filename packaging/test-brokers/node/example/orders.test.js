@@ -12,14 +12,19 @@ const topic = "orders";
 /** Starts a cluster and a producer that both end with the test. */
 async function start(t, options) {
   const cluster = await startCluster(options);
-  const kafka = new Kafka({ brokers: cluster.brokers, logLevel: logLevel.NOTHING, retry: { initialRetryTime: 20, retries: 12 } });
+  const kafka = new Kafka({
+    brokers: cluster.brokers,
+    logLevel: logLevel.NOTHING,
+    retry: { initialRetryTime: 20, retries: 12 },
+  });
   const [producer, admin] = [kafka.producer(), kafka.admin()];
   t.after(async () => {
     await Promise.all([producer.disconnect(), admin.disconnect()]);
     await cluster.close();
   });
   await producer.connect();
-  const send = async (value) => Number((await producer.send({ topic, messages: [{ value }] }))[0].baseOffset);
+  const send = async (value) =>
+    Number((await producer.send({ topic, messages: [{ value }] }))[0].baseOffset);
   return { cluster, admin, send };
 }
 

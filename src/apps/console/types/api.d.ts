@@ -1,4 +1,7 @@
-/** The global namespace `Api`: each schema of `docs/console-api.json`, and the input and output of each route. */
+/**
+ * The global namespace `Api`: each schema of `docs/console-api.json`, and the input and output of
+ * each route.
+ */
 
 import type { paths } from "./generated/api.ts";
 
@@ -10,7 +13,9 @@ type Lines<T> = { content: { "application/x-ndjson": T } };
 
 /** The operation of each path, which is relative to `api/v1/`. */
 type Routes = {
-  [P in keyof paths as P extends `/${infer Path}` ? Path : never]: NonNullable<paths[P]["get" | "post"]>;
+  [P in keyof paths as P extends `/${infer Path}` ? Path : never]: NonNullable<
+    paths[P]["get" | "post"]
+  >;
 };
 export type Path = keyof Routes;
 type PathsWith<T> = { [P in Path]: Routes[P] extends T ? P : never }[Path];
@@ -21,19 +26,30 @@ export type GetPath = Exclude<Path, PostPath | StreamPath>;
 
 /** Only the names of parameters are checked, because most values come from the URL of the page. */
 export type Parameters<P extends Path> = AsQuery<NonNullable<Routes[P]["parameters"]["query"]>>;
-type AsQuery<T> = [T] extends [never] ? Record<string, never> : { [Name in keyof T]: Query[string] };
+type AsQuery<T> = [T] extends [never]
+  ? Record<string, never>
+  : { [Name in keyof T]: Query[string] };
 
 export type Body<P extends Path> = Routes[P] extends { requestBody: Json<infer T> } ? T : never;
-export type Output<P extends Path> = Routes[P] extends { responses: { 200: Json<infer T> } } ? T : never;
-export type Line<P extends Path> = Routes[P] extends { responses: { 200: Lines<infer T> } } ? T : never;
+export type Output<P extends Path> = Routes[P] extends { responses: { 200: Json<infer T> } }
+  ? T
+  : never;
+export type Line<P extends Path> = Routes[P] extends { responses: { 200: Lines<infer T> } }
+  ? T
+  : never;
 export type Item<P extends Path> = Extract<Line<P>, { item: unknown }>["item"];
 
 type Changes = {
-  [P in Path as P extends `changes/${infer Name}/apply` ? Name : never]: Body<P> extends { change: infer T }
+  [P in Path as P extends `changes/${infer Name}/apply` ? Name : never]: Body<P> extends {
+    change: infer T;
+  }
     ? T
     : never;
 };
 export type ChangeName = keyof Changes;
 
-/** Requires the optional fields too. TypeScript allows unknown fields in results, so it would miss a renamed one. */
+/**
+ * Requires the optional fields too. TypeScript allows unknown fields in results, so it would miss a
+ * renamed one.
+ */
 export type Change<Name extends ChangeName> = Required<Changes[Name]>;

@@ -55,5 +55,9 @@ interface Window {
 }
 
 declare module "*/htm.module.js" {
-  export default function htm(this: unknown, strings: TemplateStringsArray, ...values: unknown[]): JSX.Element;
+  export default function htm(
+    this: unknown,
+    strings: TemplateStringsArray,
+    ...values: unknown[]
+  ): JSX.Element;
 }

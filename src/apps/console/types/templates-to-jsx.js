@@ -1,8 +1,10 @@
 /**
- * Copies the modules of `web/` to `generated/web/`, with JSX in place of the markup in each `html` template.
+ * Copies the modules of `web/` to `generated/web/`, with JSX in place of the markup in each `html`
+ * template.
  *
- * TypeScript treats a template as text. In JSX, it checks the props of components and infers the parameters of
- * callbacks. The copies are only checked and never run. They keep the line numbers of the originals.
+ * TypeScript treats a template as text. In JSX, it checks the props of components and infers the
+ * parameters of callbacks. The copies are only checked and never run. They keep the line numbers of
+ * the originals.
  */
 
 import fs from "node:fs";
@@ -31,7 +33,8 @@ function toJsx(markup) {
 function convertTemplate(template) {
   const spans = template.templateSpans ?? [];
   const markup =
-    (template.head ?? template).rawText + spans.map((span, i) => `\0${i}\0${span.literal.rawText}`).join("");
+    (template.head ?? template).rawText +
+    spans.map((span, i) => `\0${i}\0${span.literal.rawText}`).join("");
   const expressions = spans.map((span) => convert(span).slice(0, -span.literal.getWidth()));
   return `\`\${<>${toJsx(markup).replace(PLACEHOLDER, (_, i) => expressions[i])}</>}\``;
 }
@@ -53,7 +56,10 @@ function convert(node) {
 fs.rmSync("generated/web", { recursive: true, force: true });
 for (const name of fs.readdirSync("../web", { recursive: true })) {
   if (!name.endsWith(".js") || name.startsWith("vendor")) continue;
-  const [source, copy] = [fs.readFileSync(path.join("../web", name), "utf8"), path.join("generated/web", name)];
+  const [source, copy] = [
+    fs.readFileSync(path.join("../web", name), "utf8"),
+    path.join("generated/web", name),
+  ];
   fs.mkdirSync(path.dirname(copy), { recursive: true });
   fs.writeFileSync(copy, convert(ts.createSourceFile(name, source, ts.ScriptTarget.Latest, true)));
 }

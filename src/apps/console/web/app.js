@@ -50,7 +50,10 @@ function App() {
   useLayoutEffect(start, []);
   document.documentElement.dataset.theme = theme.use();
   if (!current) {
-    return error && html`<main class="centered"><${ErrorState} error=${error} onRetry=${start} level="1" /></main>`;
+    return (
+      error &&
+      html`<main class="centered"><${ErrorState} error=${error} onRetry=${start} level="1" /></main>`
+    );
   }
   if (!current.user || segments[0] === "login") {
     return html`<main class="centered"><${Lazy} load=${loadLogin} /></main>`;

@@ -1,4 +1,6 @@
-/** Screens, tabs and search results of the console. A new one needs one line here and one module. */
+/**
+ * Screens, tabs and search results of the console. A new one needs one line here and one module.
+ */
 
 import { href } from "./lib/route.js";
 import { session } from "./lib/session.js";
@@ -15,7 +17,9 @@ import { session } from "./lib/session.js";
  * @property {(session: Api.SessionView) => boolean} [when] Hides the sidebar entry if false.
  */
 
-/** @typedef {{id: string, label: string, load: Loader, when?: (session: Api.SessionView) => boolean}} Tab */
+/**
+ * @typedef {{id: string, label: string, load: Loader, when?: (session: Api.SessionView) => boolean}} Tab
+ */
 
 /**
  * `#/` opens the screen with the path "", or else the first one.
@@ -23,9 +27,21 @@ import { session } from "./lib/session.js";
  */
 export const screens = [
   { path: "", label: "Overview", icon: "overview", load: () => import("./screens/overview.js") },
-  { path: "topics", label: "Topics", icon: "topic", section: "Data", load: () => import("./screens/topics.js") },
+  {
+    path: "topics",
+    label: "Topics",
+    icon: "topic",
+    section: "Data",
+    load: () => import("./screens/topics.js"),
+  },
   { path: "topics/:topic/:tab?", load: () => import("./screens/topic.js") },
-  { path: "groups", label: "Groups", icon: "group", section: "Data", load: () => import("./screens/groups.js") },
+  {
+    path: "groups",
+    label: "Groups",
+    icon: "group",
+    section: "Data",
+    load: () => import("./screens/groups.js"),
+  },
   { path: "groups/:group", load: () => import("./screens/group.js") },
   {
     path: "clients/:tab?",
@@ -106,8 +122,16 @@ export const topicTabs = [
  */
 export const clusterTabs = [
   { id: "brokers", label: "Brokers", load: () => import("./screens/cluster/brokers.js") },
-  { id: "reassignments", label: "Reassignments", load: () => import("./screens/cluster/reassignments.js") },
-  { id: "transactions", label: "Transactions", load: () => import("./screens/cluster/transactions.js") },
+  {
+    id: "reassignments",
+    label: "Reassignments",
+    load: () => import("./screens/cluster/reassignments.js"),
+  },
+  {
+    id: "transactions",
+    label: "Transactions",
+    load: () => import("./screens/cluster/transactions.js"),
+  },
   { id: "quorum", label: "Quorum", load: () => import("./screens/cluster/quorum.js") },
   { id: "features", label: "Features", load: () => import("./screens/cluster/features.js") },
 ];
@@ -139,7 +163,10 @@ export const searchKinds = {
       return href(["cluster", "brokers", id, "settings"], { filter: name });
     },
   },
-  client: { icon: "client", href: (name, _, principal) => href(["clients"], { principal, client_id: name }) },
+  client: {
+    icon: "client",
+    href: (name, _, principal) => href(["clients"], { principal, client_id: name }),
+  },
   topic_setting: {
     icon: "settings",
     href: (name, [screen, topic]) =>

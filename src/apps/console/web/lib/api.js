@@ -8,11 +8,17 @@ import { session } from "./session.js";
  * @typedef {{items: T[], total: number, offset: number, omissions?: Api.Omission[]}} Page
  */
 
-/** Without a limit, a connection that is silently lost would stop the polling, and old figures would look current. */
+/**
+ * Without a limit, a connection that is silently lost would stop the polling, and old figures would
+ * look current.
+ */
 const READ_TIMEOUT_MS = 35_000;
 const KEEP_ALIVE_INTERVAL_MS = 60_000;
 
-/** A failed request. `code` is the API's error code, or `network` if no response of the node arrived. */
+/**
+ * A failed request. `code` is the API's error code, or `network` if no response of the node
+ * arrived.
+ */
 export class ApiError extends Error {
   /** @param {Partial<Omit<Api.Error, "code">> & {code: Api.ErrorCode | "network"}} error */
   constructor({ code, message, kafka_error = null, retry_after_s = null }) {
@@ -23,7 +29,8 @@ export class ApiError extends Error {
   }
 }
 
-const networkError = (message = "The node does not respond.") => new ApiError({ code: "network", message });
+const networkError = (message = "The node does not respond.") =>
+  new ApiError({ code: "network", message });
 
 /** Converts the API's error object. After the end of a session, it also brings up the login. */
 function apiError(/** @type {Api.Error} */ error) {
@@ -38,9 +45,14 @@ function apiError(/** @type {Api.Error} */ error) {
  * @returns {Promise<Response>}
  */
 async function send(path, { query = {}, body, signal }, isRetry = false) {
-  const headers = { "Content-Type": "application/json", "X-CSRF-Token": session.get()?.csrf_token ?? "" };
+  const headers = {
+    "Content-Type": "application/json",
+    "X-CSRF-Token": session.get()?.csrf_token ?? "",
+  };
   const init = body === undefined ? {} : { method: "POST", headers, body: JSON.stringify(body) };
-  const response = await fetch(`api/v1/${path}${queryString(query)}`, { ...init, signal }).catch(() => null);
+  const response = await fetch(`api/v1/${path}${queryString(query)}`, { ...init, signal }).catch(
+    () => null,
+  );
   if (!response) throw networkError();
   if (response.ok) return response;
   /** @type {Api.Error | undefined} */
@@ -55,20 +67,30 @@ async function send(path, { query = {}, body, signal }, isRetry = false) {
 }
 
 /** @param {Response} response */
-const json = (response) => response.json().catch(() => Promise.reject(networkError("The response is incomplete.")));
+const json = (response) =>
+  response.json().catch(() => Promise.reject(networkError("The response is incomplete.")));
 
-/** @type {<P extends Api.GetPath>(path: P, query?: Api.Parameters<P>, signal?: AbortSignal) => Promise<Api.Output<P>>} */
+/**
+ * @type {<P extends Api.GetPath>(path: P, query?: Api.Parameters<P>, signal?: AbortSignal) => Promise<Api.Output<P>>}
+ */
 export function get(path, query, signal) {
   const timeout = AbortSignal.timeout(READ_TIMEOUT_MS);
-  return send(path, { query, signal: signal ? AbortSignal.any([signal, timeout]) : timeout }).then(json);
+  return send(path, { query, signal: signal ? AbortSignal.any([signal, timeout]) : timeout }).then(
+    json,
+  );
 }
 
-/** @type {<P extends Api.PostPath>(path: P, body: Api.Body<P>, signal?: AbortSignal) => Promise<Api.Output<P>>} */
+/**
+ * @type {<P extends Api.PostPath>(path: P, body: Api.Body<P>, signal?: AbortSignal) => Promise<Api.Output<P>>}
+ */
 export const post = (path, body, signal) => send(path, { body, signal }).then(json);
 
 export const loadSession = async () => session.set(await get("session"));
 
-/** Reports the user's input to the node. Other requests do not extend the session, because pages poll. */
+/**
+ * Reports the user's input to the node. Other requests do not extend the session, because pages
+ * poll.
+ */
 export function keepSessionAlive() {
   let reportedMs = -Infinity;
   const report = () => {
@@ -83,7 +105,8 @@ export function keepSessionAlive() {
 }
 
 /**
- * Reads a stream of JSON lines and yields the items of each chunk. Throws unless the stream's last line is `end`.
+ * Reads a stream of JSON lines and yields the items of each chunk. Throws unless the stream's last
+ * line is `end`.
  * @template {Api.StreamPath} P
  * @param {P} path
  * @param {{query?: Api.Parameters<P>, body?: Api.Body<P>, signal?: AbortSignal}} options

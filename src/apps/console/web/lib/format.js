@@ -1,4 +1,7 @@
-/** Formatting and parsing of numbers, sizes, durations and times. Exact values never pass through `Number`. */
+/**
+ * Formatting and parsing of numbers, sizes, durations and times. Exact values never pass through
+ * `Number`.
+ */
 
 import { zone } from "./store.js";
 
@@ -9,22 +12,26 @@ const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignific
 const rounded = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 
 /** All digits: "9,007,199,254,740,993". */
-export const integer = (/** @type {Numeric} */ n) => whole.format(typeof n === "string" ? BigInt(n) : n);
+export const integer = (/** @type {Numeric} */ n) =>
+  whole.format(typeof n === "string" ? BigInt(n) : n);
 
 /** Three significant digits: "1.24M". */
-export const compact = (/** @type {Numeric} */ n) => short.format(typeof n === "string" ? BigInt(n) : n);
+export const compact = (/** @type {Numeric} */ n) =>
+  short.format(typeof n === "string" ? BigInt(n) : n);
 
 /** A rate with at most one decimal: "0.7/s", "1.24K/s". */
 export const rate = (/** @type {number} */ perSecond) =>
   perSecond > 0 && perSecond < 0.05 ? "<0.1/s" : `${compact(Math.round(perSecond * 10) / 10)}/s`;
 
 /** @type {(n: Numeric, one: string, many?: string) => string} */
-export const plural = (n, one, many = `${one}s`) => `${integer(n)} ${String(n) === "1" ? one : many}`;
+export const plural = (n, one, many = `${one}s`) =>
+  `${integer(n)} ${String(n) === "1" ? one : many}`;
 
 export const percent = (/** @type {number} */ ratio) => `${Math.round(ratio * 100)}%`;
 
 /** Approximate quotient, for the length of a bar. It is 0 if `total` is 0. */
-export const ratio = (/** @type {Numeric} */ part, /** @type {Numeric} */ total) => Number(part) / Number(total) || 0;
+export const ratio = (/** @type {Numeric} */ part, /** @type {Numeric} */ total) =>
+  Number(part) / Number(total) || 0;
 
 /** Rounded size in binary units: "1.24 GiB". */
 export function bytes(/** @type {Numeric} */ size) {
@@ -39,23 +46,29 @@ export function duration(/** @type {Numeric} */ durationMs) {
   const ms = Number(durationMs);
   const units = { year: 31536e6, day: 864e5, hour: 36e5, minute: 6e4, second: 1e3 };
   const [unit, unitMs] = Object.entries(units).find(([, unitMs]) => Math.abs(ms) >= unitMs) ?? [];
-  return unit && unitMs ? plural(Math.round((ms / unitMs) * 10) / 10, unit) : `${rounded.format(ms)} ms`;
+  return unit && unitMs
+    ? plural(Math.round((ms / unitMs) * 10) / 10, unit)
+    : `${rounded.format(ms)} ms`;
 }
 
 const pad = (/** @type {number} */ n, digits = 2) => String(n).padStart(digits, "0");
 
 /** Offset of the chosen time zone at a time, in minutes east of UTC. */
-const offsetMinutes = (/** @type {number} */ ms) => (zone.get() === "utc" ? 0 : -new Date(ms).getTimezoneOffset());
+const offsetMinutes = (/** @type {number} */ ms) =>
+  zone.get() === "utc" ? 0 : -new Date(ms).getTimezoneOffset();
 
 /** Name of the chosen time zone at a time: "UTC", "UTC+5:30". */
 export function zoneName(timeMs = Date.now()) {
   const offset = offsetMinutes(timeMs);
   const [hours, minutes] = [Math.trunc(Math.abs(offset) / 60), Math.abs(offset) % 60];
-  return offset ? `UTC${offset < 0 ? "−" : "+"}${hours}${minutes ? `:${pad(minutes)}` : ""}` : "UTC";
+  return offset
+    ? `UTC${offset < 0 ? "−" : "+"}${hours}${minutes ? `:${pad(minutes)}` : ""}`
+    : "UTC";
 }
 
 /**
- * Splits a time in the chosen zone. Returns null before 1970 and after 9999, which producers can set as timestamps.
+ * Splits a time in the chosen zone. Returns null before 1970 and after 9999, which producers can
+ * set as timestamps.
  * @param {Numeric} timeMs
  */
 export function timeParts(timeMs) {
@@ -65,8 +78,12 @@ export function timeParts(timeMs) {
   return { date, clock, millis, zone: zoneName(ms), iso: new Date(ms).toISOString() };
 }
 
-/** Converts the value of a `datetime-local` input, in the chosen zone, to milliseconds since the epoch. */
-export const parseTime = (/** @type {string} */ text) => String(Date.parse(zone.get() === "utc" ? `${text}Z` : text));
+/**
+ * Converts the value of a `datetime-local` input, in the chosen zone, to milliseconds since the
+ * epoch.
+ */
+export const parseTime = (/** @type {string} */ text) =>
+  String(Date.parse(zone.get() === "utc" ? `${text}Z` : text));
 
 /** The names of each unit include those that `duration` writes. */
 const DURATION_UNITS = Object.fromEntries(
@@ -94,20 +111,29 @@ export function settingHint(/** @type {string} */ name) {
 }
 
 /**
- * Replaces a duration or size with its number: "7d" becomes "604800000". The cluster validates all other text.
+ * Replaces a duration or size with its number: "7d" becomes "604800000". The cluster validates all
+ * other text.
  * @param {string} name
  * @param {string} text
  */
 export function parseSetting(name, text) {
   if (name.startsWith("retention.") && text.trim().toLowerCase() === "unlimited") return "-1";
-  const units = isDuration(name) ? DURATION_UNITS : isSize(name) ? { ...SIZE_UNITS, ...BINARY_UNITS } : {};
-  const [, digits, fraction = "", unit] = /^(\d+)(?:\.(\d+))?\s*([a-z]+)$/.exec(text.trim().toLowerCase()) ?? [];
+  const units = isDuration(name)
+    ? DURATION_UNITS
+    : isSize(name)
+      ? { ...SIZE_UNITS, ...BINARY_UNITS }
+      : {};
+  const [, digits, fraction = "", unit] =
+    /^(\d+)(?:\.(\d+))?\s*([a-z]+)$/.exec(text.trim().toLowerCase()) ?? [];
   const factor = Object.entries(units).find(([key]) => key.toLowerCase() === unit)?.[1];
-  return factor ? String((BigInt(digits + fraction) * factor) / 10n ** BigInt(fraction.length)) : text.trim();
+  return factor
+    ? String((BigInt(digits + fraction) * factor) / 10n ** BigInt(fraction.length))
+    : text.trim();
 }
 
 /**
- * Explains the value of a duration or size setting: "7 days", "1 GiB", "unlimited". Returns null for other settings.
+ * Explains the value of a duration or size setting: "7 days", "1 GiB", "unlimited". Returns null
+ * for other settings.
  * @param {string} name
  * @param {string | null} value
  */

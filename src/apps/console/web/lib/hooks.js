@@ -18,7 +18,10 @@ import { createStore } from "./store.js";
  */
 
 const RECONNECT_MS = 5000;
-/** Failures that may end without an action of the user. Other failures discard the data, such as a deleted ACL. */
+/**
+ * Failures that may end without an action of the user. Other failures discard the data, such as a
+ * deleted ACL.
+ */
 const TRANSIENT = ["network", "unavailable", "too_many_requests", "internal"];
 
 const visible = createStore(!document.hidden);
@@ -30,7 +33,8 @@ const generation = createStore(0);
 export const reloadAll = () => generation.set(generation.get() + 1);
 
 /**
- * Loads `path`, and again `everyMs` after each response while the tab is visible. A null path loads nothing.
+ * Loads `path`, and again `everyMs` after each response while the tab is visible. A null path loads
+ * nothing.
  * @template {Api.GetPath} P
  * @param {P | null} path
  * @param {Api.Parameters<P>} [query]
@@ -39,7 +43,9 @@ export const reloadAll = () => generation.set(generation.get() + 1);
  */
 export function useApi(path, query, { everyMs } = {}) {
   const url = path && path + queryString(query ?? {});
-  const [state, setState] = useState(/** @type {{url?: string | null, data?: Api.Output<P>, error?: ApiError}} */ ({}));
+  const [state, setState] = useState(
+    /** @type {{url?: string | null, data?: Api.Output<P>, error?: ApiError}} */ ({}),
+  );
   const [attempt, setAttempt] = useState(0);
   const isPaused = !visible.use() && everyMs !== undefined;
   useEffect(() => {
@@ -53,7 +59,11 @@ export function useApi(path, query, { everyMs } = {}) {
         (error) => ({ data: undefined, error }),
       );
       if (abort.signal.aborted) return;
-      setState((old) => ({ url, error, data: old.url === url && TRANSIENT.includes(error?.code) ? old.data : data }));
+      setState((old) => ({
+        url,
+        error,
+        data: old.url === url && TRANSIENT.includes(error?.code) ? old.data : data,
+      }));
       if (everyMs && !isPaused) timer = setTimeout(load, everyMs);
     };
     load();
@@ -85,7 +95,9 @@ export function useApi(path, query, { everyMs } = {}) {
  */
 export function useStream(path, options) {
   const { query, body, isLive = false } = options;
-  /** @typedef {{status: "idle" | "open" | "ended" | "cancelled" | "failed", error?: ApiError}} State */
+  /**
+   * @typedef {{status: "idle" | "open" | "ended" | "cancelled" | "failed", error?: ApiError}} State
+   */
   const [state, setState] = useState(/** @type {State} */ ({ status: "idle" }));
   const [attempt, setAttempt] = useState(0);
   const [cancelled, setCancelled] = useState("");

@@ -1,4 +1,7 @@
-/** JSON parser for record data. Unlike `JSON.parse`, it keeps all digits, the order of keys and duplicate keys. */
+/**
+ * JSON parser for record data. Unlike `JSON.parse`, it keeps all digits, the order of keys and
+ * duplicate keys.
+ */
 
 /**
  * @typedef {object} JsonNode
@@ -25,7 +28,10 @@ export const unquote = (/** @type {string} */ text) =>
       hex ? String.fromCharCode(parseInt(hex, 16)) : (ESCAPED[char] ?? char),
     );
 
-/** Replaces escape sequences such as `\u00fc` by their characters. Invisible characters stay escaped. */
+/**
+ * Replaces escape sequences such as `\u00fc` by their characters. Invisible characters stay
+ * escaped.
+ */
 export const withCharacters = (/** @type {string} */ json) =>
   json.replace(/\\\\|\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u[\da-f]{4}/gi, (escape) => {
     const character = unquote(`"${escape}"`);
@@ -34,7 +40,9 @@ export const withCharacters = (/** @type {string} */ json) =>
 
 /** Replaces control characters, except white space, by their symbols such as ␛. */
 export const withSymbols = (/** @type {string} */ text) =>
-  text.replace(/[\0-\x08\x0b\x0c\x0e-\x1f]/g, (control) => String.fromCharCode(0x2400 + control.charCodeAt(0)));
+  text.replace(/[\0-\x08\x0b\x0c\x0e-\x1f]/g, (control) =>
+    String.fromCharCode(0x2400 + control.charCodeAt(0)),
+  );
 
 /**
  * Returns null if `source` is not JSON, or is nested more than 128 levels deep.
@@ -47,7 +55,8 @@ export function parseJson(source) {
     pattern.lastIndex = position;
     return pattern.test(source) && ((position = pattern.lastIndex), true);
   };
-  const accept = (/** @type {string} */ char) => skip(SPACE) && source[position] === char && ++position > 0;
+  const accept = (/** @type {string} */ char) =>
+    skip(SPACE) && source[position] === char && ++position > 0;
 
   /** @returns {JsonNode | null} */
   function value(/** @type {number} */ depth) {
@@ -56,7 +65,8 @@ export function parseJson(source) {
     /** @type {(kind: JsonNode["kind"], entries?: JsonNode["entries"]) => JsonNode} */
     const node = (kind, entries) => ({ kind, text: source.slice(start, position), entries });
     if (accept('"')) {
-      // One pattern for the whole string would overflow the stack of the regular expression engine on large values.
+      // One pattern for the whole string would overflow the stack of the regular expression engine
+      // on large values.
       while (skip(UNESCAPED) && skip(ESCAPE));
       return source[position++] === '"' ? node("string") : null;
     }
@@ -88,6 +98,10 @@ export function parseJson(source) {
  * @param {(string | number)[]} path
  */
 export function fieldExpression(root, path) {
-  const isIdentifier = (/** @type {string} */ key) => /^[A-Za-z_]\w*$/.test(key) && !/^(in|true|false|null)$/.test(key);
-  return root + path.map((key) => (isIdentifier(String(key)) ? `.${key}` : `[${JSON.stringify(key)}]`)).join("");
+  const isIdentifier = (/** @type {string} */ key) =>
+    /^[A-Za-z_]\w*$/.test(key) && !/^(in|true|false|null)$/.test(key);
+  return (
+    root +
+    path.map((key) => (isIdentifier(String(key)) ? `.${key}` : `[${JSON.stringify(key)}]`)).join("")
+  );
 }

@@ -1,8 +1,8 @@
 /**
  * Preact, its hooks and the `html` template tag.
  *
- * The ES module build of the hooks imports the bare name "preact", which needs an import map and thereby an inline
- * script. `index.html` therefore loads the UMD builds, which define two globals.
+ * The ES module build of the hooks imports the bare name "preact", which needs an import map and
+ * thereby an inline script. `index.html` therefore loads the UMD builds, which define two globals.
  */
 
 import htm from "../vendor/htm/htm.module.js";
@@ -10,7 +10,8 @@ import htm from "../vendor/htm/htm.module.js";
 const { preact, preactHooks } = window;
 
 export const { h, render } = preact;
-export const { useEffect, useErrorBoundary, useId, useLayoutEffect, useMemo, useRef, useState } = preactHooks;
+export const { useEffect, useErrorBoundary, useId, useLayoutEffect, useMemo, useRef, useState } =
+  preactHooks;
 
 export const html = htm.bind(h);
 
@@ -24,6 +25,8 @@ export const classes = (/** @type {unknown[]} */ ...names) => names.filter(Boole
 export function stylesheet(href) {
   return new Promise((onload, reject) => {
     const onerror = () => reject(new Error(`Failed to load ${href}.`));
-    document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href, onload, onerror }));
+    document.head.append(
+      Object.assign(document.createElement("link"), { rel: "stylesheet", href, onload, onerror }),
+    );
   });
 }

@@ -14,7 +14,10 @@ function decode(/** @type {string} */ segment) {
 
 function read() {
   const [, path = "", query = ""] = /^#\/([^?]*)\??(.*)$/s.exec(location.hash) ?? [];
-  return { segments: path ? path.split("/").map(decode) : [], query: Object.fromEntries(new URLSearchParams(query)) };
+  return {
+    segments: path ? path.split("/").map(decode) : [],
+    query: Object.fromEntries(new URLSearchParams(query)),
+  };
 }
 
 const route = createStore(read());
@@ -29,7 +32,9 @@ export const useRoute = route.use;
  */
 export function queryString(query) {
   const present = Object.entries(query).filter(([, value]) => value != null && value !== false);
-  return present.length ? `?${new URLSearchParams(present.map(([key, value]) => [key, String(value)]))}` : "";
+  return present.length
+    ? `?${new URLSearchParams(present.map(([key, value]) => [key, String(value)]))}`
+    : "";
 }
 
 /**
@@ -37,7 +42,8 @@ export function queryString(query) {
  * @param {(string | number)[]} segments
  * @param {Query} [query]
  */
-export const href = (segments, query = {}) => `#/${segments.map(encodeURIComponent).join("/")}${queryString(query)}`;
+export const href = (segments, query = {}) =>
+  `#/${segments.map(encodeURIComponent).join("/")}${queryString(query)}`;
 
 /**
  * Opens a link that `href` has returned.
@@ -49,7 +55,8 @@ export function navigate(link, { replace = false } = {}) {
 }
 
 /**
- * Changes query parameters of the current URL; null removes one. Only `push` adds an entry to the browser's history.
+ * Changes query parameters of the current URL; null removes one. Only `push` adds an entry to the
+ * browser's history.
  * @param {Query} changes
  */
 export function setQuery(changes, { push = false } = {}) {

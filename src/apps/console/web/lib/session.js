@@ -9,5 +9,6 @@ export const session = createStore(/** @type {Api.SessionView | null} */ (null))
 export const useSession = () => /** @type {Api.SessionView} */ (session.use());
 
 /** Returns the configured name, or one from the cluster id. The id is unknown before the login. */
-export const clusterName = (/** @type {Api.SessionView["node"]} */ { cluster_name: name, cluster_id: id }) =>
-  name || (id && `Cluster ${id.slice(0, 8)}`);
+export const clusterName = (
+  /** @type {Api.SessionView["node"]} */ { cluster_name: name, cluster_id: id },
+) => name || (id && `Cluster ${id.slice(0, 8)}`);

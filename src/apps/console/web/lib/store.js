@@ -37,7 +37,8 @@ export function createStore(value) {
 function createPreference(name, choices) {
   const key = `ottla.${name}`;
   const store = createStore(choices[0]);
-  // Browsers that block site data throw on each access. The choice then lasts until the page is closed.
+  // Browsers that block site data throw on each access. The choice then lasts until the page is
+  // closed.
   try {
     const saved = localStorage.getItem(key);
     if (saved !== null && choices.includes(saved)) store.set(saved);

@@ -44,7 +44,10 @@ function affected(/** @type {Api.Obstacle} */ { partitions, examples }) {
 
 /** @returns {Problem[]} */
 function findings(/** @type {Api.Balance} */ { driver, driver_error: error, blocked }) {
-  const ofDriver = { href: driver === null ? href(["cluster"]) : brokerHref(driver), area: "Broker" };
+  const ofDriver = {
+    href: driver === null ? href(["cluster"]) : brokerHref(driver),
+    area: "Broker",
+  };
   /** @type {Lookup<string, typeof ofDriver>} */
   const links = {
     "foreign-move": { href: href(["cluster", "reassignments"]), area: "Reassignments" },
@@ -54,9 +57,15 @@ function findings(/** @type {Api.Balance} */ { driver, driver_error: error, bloc
   const problems = obstacles.map((obstacle) => {
     const [tone, title] = REASONS[obstacle.reason] ?? ["warn", obstacle.reason];
     const cause = html`<${Doc} text=${obstacle.message} />${affected(obstacle)}`;
-    return { tone, title, cause, ...(links[obstacle.reason] ?? { href: href(["cluster"]), area: "Cluster" }) };
+    return {
+      tone,
+      title,
+      cause,
+      ...(links[obstacle.reason] ?? { href: href(["cluster"]), area: "Cluster" }),
+    };
   });
-  const title = driver === null ? "No broker runs the balancer" : `The balancer on broker ${driver} fails`;
+  const title =
+    driver === null ? "No broker runs the balancer" : `The balancer on broker ${driver} fails`;
   /** @type {Problem} */
   const failure = { tone: "bad", title, cause: error, ...ofDriver };
   return error ? [failure, ...problems] : problems;
@@ -67,8 +76,11 @@ function State({ balance }) {
   if (balance.driver_error) return html`<${Badge} tone="bad">Failing<//>`;
   if (balance.is_paused) return html`<${Badge} tone="warn">Paused<//>`;
   if (balance.remaining_moves > 0) return html`<${Badge} tone="info">Moving<//>`;
-  if (findings(balance).some(({ tone }) => tone === "bad")) return html`<${Badge} tone="bad">Blocked<//>`;
-  return balance.is_idle ? html`<${Badge} tone="good">Idle<//>` : html`<${Badge} tone="warn">Waiting<//>`;
+  if (findings(balance).some(({ tone }) => tone === "bad"))
+    return html`<${Badge} tone="bad">Blocked<//>`;
+  return balance.is_idle
+    ? html`<${Badge} tone="good">Idle<//>`
+    : html`<${Badge} tone="warn">Waiting<//>`;
 }
 
 /** @param {{balance: Api.Balance, denied: Denial}} props */

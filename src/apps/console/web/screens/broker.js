@@ -9,7 +9,12 @@ import { Action } from "../ui/dialog.js";
 import { Empty, Loaded, Notice } from "../ui/feedback.js";
 import { PageHeader, Stat, Stats, Tabs } from "../ui/page.js";
 import { Badge, Time } from "../ui/value.js";
-import { BeginMaintenance, CancelDecommission, Decommission, EndMaintenance } from "./balance/changes.js";
+import {
+  BeginMaintenance,
+  CancelDecommission,
+  Decommission,
+  EndMaintenance,
+} from "./balance/changes.js";
 import {
   BrokerState,
   Pending,
@@ -42,7 +47,8 @@ function LastScrub({ repairs }) {
 function Figures({ broker, reports, health }) {
   const report = reports.data?.reports[0];
   const uptime =
-    report?.started_ms && `Running for ${duration(Math.max(1000, Date.now() - Number(report.started_ms)))}`;
+    report?.started_ms &&
+    `Running for ${duration(Math.max(1000, Date.now() - Number(report.started_ms)))}`;
   const verdict = health.data && stopVerdict(broker.id, health.data);
   const elsewhere = broker.electable > 0 && `${integer(broker.electable)} more after an election`;
   return html`<${Stats}>
@@ -61,7 +67,9 @@ function Figures({ broker, reports, health }) {
 
 /** @param {TabProps} props */
 function Unregister({ broker: { id, replicas }, denied }) {
-  const inUse = replicas > 0 && `Broker ${id} still has ${plural(replicas, "replica")}. Decommission it instead.`;
+  const inUse =
+    replicas > 0 &&
+    `Broker ${id} still has ${plural(replicas, "replica")}. Decommission it instead.`;
   return html`<${Action} id="unregister" icon="trash" text="Unregister" denied=${denied("alter") ?? inUse}>
     <${ChangeDialog} name="unregister-broker" title="Unregister broker" change=${() => ({ broker: id })}
       done="Unregistered broker ${id}." onApplied=${() => navigate(href(["cluster"]), { replace: true })} />

@@ -1,4 +1,7 @@
-/** The applications of the cluster and its refusals. With a principal and a client id in the URL, one application. */
+/**
+ * The applications of the cluster and its refusals. With a principal and a client id in the URL,
+ * one application.
+ */
 
 import { html } from "../lib/preact.js";
 import { useRoute } from "../lib/route.js";

@@ -14,7 +14,9 @@ function Figures({ brokers, controller, partitions, moving }) {
   const sum = (/** @type {"out_of_sync" | "electable" | "replicas"} */ field) =>
     brokers.reduce((total, broker) => total + broker[field], 0);
   const fenced = brokers.filter(({ state }) => state === "fenced").length;
-  const hasFailure = brokers.some(({ state, directives }) => state === "fenced" && !directives?.maintenance_until_ms);
+  const hasFailure = brokers.some(
+    ({ state, directives }) => state === "fenced" && !directives?.maintenance_until_ms,
+  );
   const racks = new Set(brokers.map(({ rack }) => rack).filter(Boolean)).size;
   const [behind, electable] = [sum("out_of_sync"), sum("electable")];
   const placement = racks ? `In ${plural(racks, "rack")}` : "No racks";

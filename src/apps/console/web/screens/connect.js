@@ -24,10 +24,16 @@ const COLUMNS = {
   name: {
     label: "Name",
     sort: "name",
-    cell: (row) => html`<a href=${href(["connect", row.cluster, row.name])}>${row.name}</a>${failure(row)}`,
+    cell: (row) =>
+      html`<a href=${href(["connect", row.cluster, row.name])}>${row.name}</a>${failure(row)}`,
   },
   plainName: { label: "Name", cell: (row) => html`${row.name}${failure(row)}` },
-  state: { label: "State", sort: "state", isBesideName: true, cell: (row) => html`<${State} state=${row.state} />` },
+  state: {
+    label: "State",
+    sort: "state",
+    isBesideName: true,
+    cell: (row) => html`<${State} state=${row.state} />`,
+  },
   cluster: { label: "Cluster", sort: "cluster", cell: (row) => row.cluster },
   type: {
     label: "Type",
@@ -43,14 +49,17 @@ const COLUMNS = {
   lag: {
     label: "Lag",
     isNumeric: true,
-    cell: (row) => (row.type === "sink" ? html`<${Count} value=${row.lag} />` : html`<span class="soft">–</span>`),
+    cell: (row) =>
+      row.type === "sink" ? html`<${Count} value=${row.lag} />` : html`<span class="soft">–</span>`,
   },
   topics: { label: "Topics", cell: (row) => html`<${Topics} connector=${row} max=${2} />` },
 };
 
 function NotConfigured() {
   const candidates = useApi("topics", { filter: "status" }).data?.items ?? [];
-  const compacted = candidates.filter((topic) => topic.cleanup_policy?.includes("compact") ?? true).slice(0, 5);
+  const compacted = candidates
+    .filter((topic) => topic.cleanup_policy?.includes("compact") ?? true)
+    .slice(0, 5);
   return html`
     <${PageHeader} title="Connect" />
     <div class="table"><${Empty} icon="connect" title="No Connect cluster is configured">
@@ -61,7 +70,8 @@ function NotConfigured() {
         compacted.length > 0 &&
         html`<p class="section">Without a URL, the console can show the states in a cluster's status topic:</p>
         <div class="row">${compacted.map(
-          ({ name }) => html`<a class="button" href=${href(["connect"], { status_topic: name })}>${name}</a>`,
+          ({ name }) =>
+            html`<a class="button" href=${href(["connect"], { status_topic: name })}>${name}</a>`,
         )}</div>`
       }
     <//></div>`;
@@ -72,7 +82,10 @@ function FromStatusTopic({ topic }) {
   const list = useList();
   const resource = useApi("connect/status-topic", { topic }, { everyMs: 15_000 });
   const { plainName, state, tasks, topics } = COLUMNS;
-  const columns = [plainName, state, tasks, topics].map((column) => ({ ...column, sort: undefined }));
+  const columns = [plainName, state, tasks, topics].map((column) => ({
+    ...column,
+    sort: undefined,
+  }));
   return html`
     <${PageHeader} title=${topic} crumbs=${[{ label: "Connect", href: href(["connect"]) }]}
       status=${html`<${Badge}>read-only<//>`} />
@@ -100,9 +113,19 @@ function Connectors() {
   const list = useList({ sort: "state" });
   const resource = useApi("connectors", list.query, { everyMs: 5000 });
   const clusters = resource.data?.clusters ?? [];
-  const editable = clusters.filter((cluster) => !cluster.edit_denied).map((cluster) => cluster.name);
+  const editable = clusters
+    .filter((cluster) => !cluster.edit_denied)
+    .map((cluster) => cluster.name);
   const { name, state, cluster, type, tasks, lag, topics } = COLUMNS;
-  const columns = [name, state, ...(clusters.length > 1 ? [cluster] : []), type, tasks, lag, topics];
+  const columns = [
+    name,
+    state,
+    ...(clusters.length > 1 ? [cluster] : []),
+    type,
+    tasks,
+    lag,
+    topics,
+  ];
   return html`
     <${PageHeader} title="Connect" status=${resource.data && html`<${Badge}>${integer(resource.data.total)}<//>`}>
       ${

@@ -28,8 +28,12 @@ function Failure({ instances }) {
   const { causes } = instances[0];
   const [root, ...outer] = causes;
   const tasks = instances.map(({ task }) => task).filter((task) => task !== null);
-  const subject = tasks.length ? `${tasks.length > 1 ? "Tasks" : "Task"} ${tasks.join(", ")}` : "The connector";
-  const trace = causes.map((cause) => `${heading(cause)}\n${cause.frames.replace(/^/gm, "  ")}`).join("\nLed to: ");
+  const subject = tasks.length
+    ? `${tasks.length > 1 ? "Tasks" : "Task"} ${tasks.join(", ")}`
+    : "The connector";
+  const trace = causes
+    .map((cause) => `${heading(cause)}\n${cause.frames.replace(/^/gm, "  ")}`)
+    .join("\nLed to: ");
   return html`<section class="failure bad">
     <div class="row spread">
       <h2>${subject} failed${root?.exception && `: ${simpleName(root.exception)}`}</h2>
@@ -52,7 +56,9 @@ function Failure({ instances }) {
 function Failures({ instances }) {
   const failed = instances.filter(({ state }) => state === "failed");
   const cause = (/** @type {Api.InstanceView} */ { causes: [root] }) => root && heading(root);
-  const groups = [...new Set(failed.map(cause))].map((text) => failed.filter((other) => cause(other) === text));
+  const groups = [...new Set(failed.map(cause))].map((text) =>
+    failed.filter((other) => cause(other) === text),
+  );
   return html`${groups.slice(0, FAILURES_MAX).map((group) => html`<${Failure} instances=${group} />`)}
     ${groups.length > FAILURES_MAX && html`<p class="soft">The tasks below list the other causes.</p>`}`;
 }
@@ -66,7 +72,10 @@ function Figures({ connector, instances, offsets }) {
     ["Class", html`<code>${connector.class}</code>`],
     [isSink ? "Reads" : "Writes", html`<${Topics} connector=${connector} />`],
     group && ["Consumer group", html`<a href=${href(["groups", group])}>${group}</a>`],
-    deadLetters && ["Dead-letter topic", html`<a href=${href(["topics", deadLetters])}>${deadLetters}</a>`],
+    deadLetters && [
+      "Dead-letter topic",
+      html`<a href=${href(["topics", deadLetters])}>${deadLetters}</a>`,
+    ],
   ];
   return html`
     <${Stats}>
@@ -90,7 +99,9 @@ function Figures({ connector, instances, offsets }) {
 /** @param {TabProps} props */
 function Actions({ connector, instances, operate_denied: denied }) {
   const state = instances[0]?.state;
-  /** @type {(action: Parameters<typeof Operate>[0]["action"], rest?: {kind: "primary"}) => Children} */
+  /**
+   * @type {(action: Parameters<typeof Operate>[0]["action"], rest?: {kind: "primary"}) => Children}
+   */
   const button = (action, rest) =>
     html`<${Operate} key=${action} connector=${connector} action=${action} denied=${denied} ...${rest} />`;
   return [
@@ -104,12 +115,18 @@ function Actions({ connector, instances, operate_denied: denied }) {
 /** @param {{cluster: string, connector: string, tab?: string}} props */
 export default function Connector({ cluster, connector, tab }) {
   const resource = useApi("connector", { cluster, connector }, { everyMs: 3000 });
-  const needsOffsets = resource.data && (resource.data.connector.type === "sink" || tab === "offsets");
-  const offsets = useApi(needsOffsets ? "connector/offsets" : null, { cluster, connector }, { everyMs: 10_000 });
+  const needsOffsets =
+    resource.data && (resource.data.connector.type === "sink" || tab === "offsets");
+  const offsets = useApi(
+    needsOffsets ? "connector/offsets" : null,
+    { cluster, connector },
+    { everyMs: 10_000 },
+  );
   /** @type {TabProps | undefined} */
   const props = resource.data && { ...resource.data, offsets };
   const status =
-    props && html`<${State} state=${props.connector.state} /><${Badge}>${capitalized(props.connector.type)}<//>`;
+    props &&
+    html`<${State} state=${props.connector.state} /><${Badge}>${capitalized(props.connector.type)}<//>`;
   return html`
     <${PageHeader} title=${connector} crumbs=${[{ label: "Connect", href: href(["connect"]) }]} status=${status}>
       ${props && html`<${Actions} ...${props} />`}

@@ -16,7 +16,9 @@ const COLUMNS = [
   {
     label: "State",
     cell: (broker) =>
-      broker.is_fenced ? html`<${Badge} tone="bad">Fenced<//>` : html`<${Status} tone="good">Active<//>`,
+      broker.is_fenced
+        ? html`<${Badge} tone="bad">Fenced<//>`
+        : html`<${Status} tone="good">Active<//>`,
   },
   { label: "Rack", cell: ({ rack }) => rack ?? html`<span class="soft">not set</span>` },
   {

@@ -10,7 +10,13 @@ import { History, perSecond } from "../ui/history.js";
 import { Icon } from "../ui/icon.js";
 import { PageHeader, Stat, Stats } from "../ui/page.js";
 import { Count, Duration, Unknown } from "../ui/value.js";
-import { DeleteGroup, DeleteOffsets, ResetOffsets, skipAction, SkipRecord } from "./group/changes.js";
+import {
+  DeleteGroup,
+  DeleteOffsets,
+  ResetOffsets,
+  skipAction,
+  SkipRecord,
+} from "./group/changes.js";
 import {
   Absent,
   expiresSoon,
@@ -31,7 +37,11 @@ import { Members, Partitions, Rebalances, recordLink } from "./group/tables.js";
 
 /** @type {import("../ui/history.js").Chart[]} */
 const CHARTS = [
-  { title: "Lag in records", metrics: { group_lag: "Lag" }, marks: { group_rebalances: "Rebalance" } },
+  {
+    title: "Lag in records",
+    metrics: { group_lag: "Lag" },
+    marks: { group_rebalances: "Rebalance" },
+  },
   {
     title: "Records per second",
     metrics: { group_end_offsets: "Written", group_committed_offsets: "Read" },
@@ -41,8 +51,10 @@ const CHARTS = [
 
 /** @type {Lookup<Api.Diagnosis["verdict"], string>} */
 const ADVICE = {
-  reading: "The lag counts from the last commit, so it includes records that the consumers have already fetched.",
-  not_committing: "Either the application commits this rarely, or it hangs while its client prefetches.",
+  reading:
+    "The lag counts from the last commit, so it includes records that the consumers have already fetched.",
+  not_committing:
+    "Either the application commits this rarely, or it hangs while its client prefetches.",
   blocked: "Consumers with read_committed cannot continue until the transaction is aborted.",
   waiting: "Consumers with read_committed continue when the transaction commits or aborts.",
   rebalancing: "Frequent rebalances mean that members restart, or exceed max.poll.interval.ms.",
@@ -55,12 +67,17 @@ const UNSAMPLED =
 const hasKafkaCoordinator = (/** @type {Details} */ { omissions, coordinator }) =>
   omissions.some((omission) => omission.broker === coordinator && omission.code === "unsupported");
 
-const denial = (/** @type {Details} */ { group, operations }, /** @type {"Read" | "Delete"} */ operation) =>
-  !operations.includes(operation.toLowerCase()) && `You lack the permission ${operation} on group ${group.name}.`;
+const denial = (
+  /** @type {Details} */ { group, operations },
+  /** @type {"Read" | "Delete"} */ operation,
+) =>
+  !operations.includes(operation.toLowerCase()) &&
+  `You lack the permission ${operation} on group ${group.name}.`;
 
 /** Returns false if several partitions have stopped, and nothing points to one of their records. */
 const suspectsRecord = (/** @type {Api.Diagnosis} */ diagnosis) =>
-  diagnosis.verdict === "stuck" && (diagnosis.cause === "refetching" || diagnosis.stuck_partitions === 1);
+  diagnosis.verdict === "stuck" &&
+  (diagnosis.cause === "refetching" || diagnosis.stuck_partitions === 1);
 
 function scalingAdvice(/** @type {Details} */ { members, partitions }) {
   const assigned = partitions.filter(({ member }) => member !== null).length;
@@ -93,12 +110,15 @@ function adviceFor(/** @type {Details} */ details) {
 function nextSteps(/** @type {Details} */ details) {
   const { diagnosis } = details.group;
   /** @type {(to: string, text: string, icon: IconName) => Children} */
-  const link = (to, text, icon) => html`<a class="button" href=${to}><${Icon} name=${icon} />${text}</a>`;
+  const link = (to, text, icon) =>
+    html`<a class="button" href=${to}><${Icon} name=${icon} />${text}</a>`;
   switch (diagnosis.verdict) {
     case "stuck": {
       const { topic, partition, offset } = diagnosis;
       if (!suspectsRecord(diagnosis)) return undefined;
-      const row = details.partitions.find((row) => row.topic === topic && row.partition === partition);
+      const row = details.partitions.find(
+        (row) => row.topic === topic && row.partition === partition,
+      );
       const open = link(recordLink(topic, partition, offset), "Open the record", "search");
       // Skipping a later record would also skip the uncommitted records before it.
       if ((row?.first_unread ?? row?.offset) !== offset) return open;
@@ -115,7 +135,11 @@ function nextSteps(/** @type {Details} */ details) {
     case "throttled":
       return link(href(["access", "quotas"]), "Show quotas", "access");
     case "skewed":
-      return link(href(["topics", diagnosis.topic, "partitions"]), "Show the topic's partitions", "topic");
+      return link(
+        href(["topics", diagnosis.topic, "partitions"]),
+        "Show the topic's partitions",
+        "topic",
+      );
   }
 }
 
@@ -137,16 +161,22 @@ function Explanation(details) {
 
 /** @param {Details} details */
 function Retention({ group, partitions }) {
-  const tone = Number(group.deleted) > 0 ? "bad" : expiresSoon(group) && !keepsUp(group) ? "warn" : undefined;
+  const tone =
+    Number(group.deleted) > 0 ? "bad" : expiresSoon(group) && !keepsUp(group) ? "warn" : undefined;
   /** @type {(value: Children, detail?: string) => Children} */
-  const stat = (value, detail) => html`<${Stat} label="Until retention" detail=${detail} tone=${tone}>${value}<//>`;
-  if (tone === "bad") return stat("Passed", `${plural(group.deleted ?? 0, "unread record")} deleted`);
+  const stat = (value, detail) =>
+    html`<${Stat} label="Until retention" detail=${detail} tone=${tone}>${value}<//>`;
+  if (tone === "bad")
+    return stat("Passed", `${plural(group.deleted ?? 0, "unread record")} deleted`);
   if (group.expires_in_ms === "0") return stat("Now", "Unread records may be deleted");
   const time = group.expires_in_ms && html`<${Duration} value=${group.expires_in_ms} />`;
-  if (group.has_size_limit) return stat(time ? html`≤ ${time}` : "By size", "A size limit also deletes records");
+  if (group.has_size_limit)
+    return stat(time ? html`≤ ${time}` : "By size", "A size limit also deletes records");
   if (time) return stat(time, "Then unread records are lost");
   if (group.lag === "0") return stat(html`<${Absent} />`, "No unread records");
-  const unknown = partitions.find((one) => one.offset !== null && one.lag !== "0" && one.expiry === null);
+  const unknown = partitions.find(
+    (one) => one.offset !== null && one.lag !== "0" && one.expiry === null,
+  );
   if (!unknown && group.lag !== null) return stat("Unlimited", "The topics have no time limit");
   return stat(html`<${Unknown} reason=${unknown?.expiry_error ?? unknown?.time_lag_error} />`);
 }
@@ -154,15 +184,29 @@ function Retention({ group, partitions }) {
 /** @param {Details} details */
 function Figures(details) {
   const { group, partitions, dead_letters: deadLetters } = details;
-  const { verdict, trend, catch_up_ms: catchUpMs, known_lag: knownLag, unknown_partitions: unknown } = group.diagnosis;
+  const {
+    verdict,
+    trend,
+    catch_up_ms: catchUpMs,
+    known_lag: knownLag,
+    unknown_partitions: unknown,
+  } = group.diagnosis;
   const known = `${integer(partitions.length - unknown)} of ${plural(partitions.length, "partition")}`;
   const records =
-    group.type === "share" ? "Unread or in flight" : verdict === "reading" ? "Uncommitted records" : "Unread records";
-  const lagDetail = group.lag === null && knownLag !== null ? `${compact(knownLag)} in ${known}` : records;
+    group.type === "share"
+      ? "Unread or in flight"
+      : verdict === "reading"
+        ? "Uncommitted records"
+        : "Unread records";
+  const lagDetail =
+    group.lag === null && knownLag !== null ? `${compact(knownLag)} in ${known}` : records;
   const reason = partitions.find((partition) => partition.time_lag_error)?.time_lag_error;
-  const rates = trend && `${rate(trend.written_per_second)} written, ${rate(trend.read_per_second)} read`;
+  const rates =
+    trend && `${rate(trend.written_per_second)} written, ${rate(trend.read_per_second)} read`;
   const trendDetail = catchUpMs && !keepsUp(group) ? `Catches up in ${duration(catchUpMs)}` : rates;
-  const queue = deadLetters?.topic && html`<a href=${href(["topics", deadLetters.topic])}>${deadLetters.topic}</a>`;
+  const queue =
+    deadLetters?.topic &&
+    html`<a href=${href(["topics", deadLetters.topic])}>${deadLetters.topic}</a>`;
   return html`<${Stats}>
     <${Stat} label="Lag" detail=${lagDetail}><${Lag} value=${group.lag} isCompacted=${group.has_compacted_lag} /><//>
     <${Stat} label="Time lag" detail=${reason ? `Unknown: ${reason}` : `Age of the oldest ${verdict === "reading" ? "uncommitted" : "unread"} record`}>
@@ -179,9 +223,15 @@ function Figures(details) {
 
 /** @param {Details} details */
 const Description = ({ group, coordinator, assignor }) => html`
-  ${[`${group.type[0].toUpperCase()}${group.type.slice(1)} group`, group.state, assignor && `assignor ${assignor}`]
+  ${[
+    `${group.type[0].toUpperCase()}${group.type.slice(1)} group`,
+    group.state,
+    assignor && `assignor ${assignor}`,
+  ]
     .filter(Boolean)
-    .join(" · ")}${" · coordinated by "}<a href=${href(["cluster", "brokers", coordinator])}>broker ${coordinator}</a>`;
+    .join(
+      " · ",
+    )}${" · coordinated by "}<a href=${href(["cluster", "brokers", coordinator])}>broker ${coordinator}</a>`;
 
 /** @param {Details} details */
 const Actions = (details) => html`
@@ -198,11 +248,14 @@ const Actions = (details) => html`
 
 /** @param {{group: string}} props */
 export default function Group({ group: name }) {
-  const resource = /** @type {Resource<Details>} */ (useApi("group", { group: name }, { everyMs: 5000 }));
+  const resource = /** @type {Resource<Details>} */ (
+    useApi("group", { group: name }, { everyMs: 5000 })
+  );
   const details = resource.data;
   // Brokers do not sample share groups, and a user without the permission already sees a notice.
   const hasHistory =
-    details?.group.type !== "share" && !details?.omissions.some((omission) => omission.subject === "history");
+    details?.group.type !== "share" &&
+    !details?.omissions.some((omission) => omission.subject === "history");
   return html`
     <${PageHeader} title=${name} crumbs=${[{ label: "Groups", href: href(["groups"]) }]}
       status=${details && html`<${Verdict} group=${details.group} />`}

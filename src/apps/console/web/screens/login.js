@@ -1,4 +1,6 @@
-/** The login. It appears in place of any screen, so the user continues at the same URL afterwards. */
+/**
+ * The login. It appears in place of any screen, so the user continues at the same URL afterwards.
+ */
 
 import { post } from "../lib/api.js";
 import { useTitle } from "../lib/hooks.js";
@@ -36,14 +38,18 @@ export default function Login() {
   };
   const withPassword = (/** @type {FormEvent} */ event) => {
     event.preventDefault();
-    const { username, password } = /** @type {Fields} */ (Object.fromEntries(new FormData(event.currentTarget)));
+    const { username, password } = /** @type {Fields} */ (
+      Object.fromEntries(new FormData(event.currentTarget))
+    );
     attempt("password", async () => {
       session.set(await post("login", { username, password }));
       navigate(returnTo, { replace: true });
     });
   };
   const withOidc = () =>
-    attempt("oidc", async () => location.assign((await post("login/oidc", { return_to: returnTo })).url));
+    attempt("oidc", async () =>
+      location.assign((await post("login/oidc", { return_to: returnTo })).url),
+    );
 
   const isOffered = login.password || login.oidc;
   return html`<div class="login">

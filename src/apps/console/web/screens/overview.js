@@ -1,4 +1,7 @@
-/** The front page: problems, key figures, charts and the busiest topics. Each source has its own request. */
+/**
+ * The front page: problems, key figures, charts and the busiest topics. Each source has its own
+ * request.
+ */
 
 import { bytes, integer, percent, plural, rate, ratio } from "../lib/format.js";
 import { useApi } from "../lib/hooks.js";
@@ -15,7 +18,13 @@ import { Problems } from "../ui/problems.js";
 import { Table } from "../ui/table.js";
 import { Badge, Bar, Bytes, Count, Unknown } from "../ui/value.js";
 import { CHARTS } from "./cluster/charts.js";
-import { diskTone, diskUsage, fullestDisk, healthFindings, reportFindings } from "./cluster/findings.js";
+import {
+  diskTone,
+  diskUsage,
+  fullestDisk,
+  healthFindings,
+  reportFindings,
+} from "./cluster/findings.js";
 import { Pending, useHealth, useReports } from "./cluster/summary.js";
 import { Connection } from "./overview/connection.js";
 import { connectorFindings, groupFindings, refusalFindings } from "./overview/findings.js";
@@ -44,9 +53,13 @@ const source = (subject, resource, findings) => ({
   problems: resource.data ? findings(resource.data) : [],
 });
 
-const subjects = (/** @type {Source[]} */ sources) => conjunction.format(sources.map(({ subject }) => subject));
+const subjects = (/** @type {Source[]} */ sources) =>
+  conjunction.format(sources.map(({ subject }) => subject));
 
-/** Says which checks are incomplete, so that an empty list of problems is not mistaken for a healthy cluster. */
+/**
+ * Says which checks are incomplete, so that an empty list of problems is not mistaken for a healthy
+ * cluster.
+ */
 function limitations(/** @type {Source[]} */ sources) {
   const notes = sources.flatMap(({ subject, resource: { data, error } }) => [
     ...(error ? [`Failed to check ${subject}. ${error.message}`] : []),
@@ -92,7 +105,8 @@ function Findings({ sources, problems, health }) {
  * @param {Resource<Api.ConnectorList> | false} props.connectors
  */
 function Figures({ health, reports, groups, connectors }) {
-  const pending = (/** @type {Resource<unknown>} */ resource) => html`<${Pending} resource=${resource} />`;
+  const pending = (/** @type {Resource<unknown>} */ resource) =>
+    html`<${Pending} resource=${resource} />`;
   const fenced = health.data?.fenced_brokers;
   const disks = reports.data?.reports.flatMap((report) => report.disks ?? []) ?? [];
   const disk = fullestDisk(disks);
@@ -121,7 +135,9 @@ function Figures({ health, reports, groups, connectors }) {
 function topicColumns(/** @type {Api.TopicRow[]} */ topics) {
   const highest = Math.max(0, ...topics.map((topic) => topic.records_per_second ?? 0));
   const records = (/** @type {Api.TopicRow} */ { records_per_second: value }) =>
-    value === null ? html`<${Unknown} />` : html`<${Bar} ratio=${ratio(value, highest)}>${rate(value)}<//>`;
+    value === null
+      ? html`<${Unknown} />`
+      : html`<${Bar} ratio=${ratio(value, highest)}>${rate(value)}<//>`;
   const traffic = (/** @type {Api.TopicRow} */ { bytes_per_second: value }) =>
     value === null ? html`<${Unknown} />` : bytesPerSecond(Math.ceil(value));
   /** @type {(id: string, field: "producers" | "groups") => (topic: Api.TopicRow) => Children} */
@@ -134,7 +150,11 @@ function topicColumns(/** @type {Api.TopicRow[]} */ topics) {
     { label: "Topic", cell: ({ name }) => html`<a href=${href(["topics", name])}>${name}</a>` },
     { label: "Records", isNumeric: true, cell: records },
     { label: "Written", isNumeric: true, cell: traffic },
-    { label: "Size", isNumeric: true, cell: (topic) => html`<${Bytes} value=${topic.size_bytes} />` },
+    {
+      label: "Size",
+      isNumeric: true,
+      cell: (topic) => html`<${Bytes} value=${topic.size_bytes} />`,
+    },
     { label: "Producers", isNumeric: true, isOptional: true, cell: tab("producers", "producers") },
     { label: "Groups", isNumeric: true, isOptional: true, cell: tab("consumers", "groups") },
   ];
@@ -154,9 +174,13 @@ function BusiestTopics({ empty }) {
   const lacksRates = busiest.data?.omissions.some((omission) => omission.code === "unsupported");
   const largest = useApi(lacksRates ? "topics" : null, { ...LARGEST_TOPICS, limit: 8 }, POLL);
   const { data, error, reload } = lacksRates ? largest : busiest;
-  const [title, order] = lacksRates ? ["Largest topics", LARGEST_TOPICS] : ["Busiest topics", BUSIEST_TOPICS];
+  const [title, order] = lacksRates
+    ? ["Largest topics", LARGEST_TOPICS]
+    : ["Busiest topics", BUSIEST_TOPICS];
   const all = html`<a class="button" href=${href(["topics"], order)}>All topics</a>`;
-  const placeholder = error ? html`<${ErrorState} error=${error} onRetry=${reload} level="3" />` : html`<${Loading} />`;
+  const placeholder = error
+    ? html`<${ErrorState} error=${error} onRetry=${reload} level="3" />`
+    : html`<${Loading} />`;
   return html`<${Section} title=${title} actions=${all}>
     ${
       data

@@ -15,18 +15,28 @@ import { levelName, NoRegistry, typeName } from "./schema/version.js";
 
 /** @type {Column<Api.SubjectRow>[]} */
 const COLUMNS = [
-  { label: "Subject", sort: "name", cell: ({ name }) => html`<a href=${href(["schemas", name])}>${name}</a>` },
+  {
+    label: "Subject",
+    sort: "name",
+    cell: ({ name }) => html`<a href=${href(["schemas", name])}>${name}</a>`,
+  },
   {
     label: "Type",
     isBesideName: true,
     cell: ({ type }) => (type ? html`<${Badge}>${typeName(type)}<//>` : html`<${Unknown} />`),
   },
-  { label: "Latest version", isNumeric: true, cell: ({ version }) => html`<${Integer} value=${version} />` },
+  {
+    label: "Latest version",
+    isNumeric: true,
+    cell: ({ version }) => html`<${Integer} value=${version} />`,
+  },
   { label: "Schema id", isNumeric: true, cell: ({ id }) => id ?? html`<${Unknown} />` },
   {
     label: "Topic",
     cell: ({ topic }) =>
-      topic ? html`<a href=${href(["topics", topic])}>${topic}</a>` : html`<span class="soft">–</span>`,
+      topic
+        ? html`<a href=${href(["topics", topic])}>${topic}</a>`
+        : html`<span class="soft">–</span>`,
   },
 ];
 

@@ -17,7 +17,10 @@ import { formatted, levelName, LEVELS, References, typeName } from "./schema/ver
 /** @typedef {{subject: string, selected: Api.SubjectDetails}} Props */
 
 /** @param {Props} props */
-function Figures({ subject, selected: { version, versions, id, compatibility, topic, references, change_denied } }) {
+function Figures({
+  subject,
+  selected: { version, versions, id, compatibility, topic, references, change_denied },
+}) {
   const { level, is_default: isDefault } = compatibility;
   const edit = html`<${Action} id="compatibility" kind="quiet" icon="edit" label="Edit the compatibility level"
     denied=${change_denied}><${SetCompatibility} subject=${subject} current=${isDefault ? null : level} /><//>`;
@@ -44,7 +47,10 @@ function Text({ subject, selected: { version, versions, schema } }) {
   const other = useApi(compare ? "subject" : null, { subject, version: compare });
   const options = (/** @type {number[]} */ numbers) =>
     numbers.map((number) => ({ value: String(number), label: `Version ${number}` })).reverse();
-  const others = [{ value: "", label: "Nothing" }, ...options(versions.filter((other) => other !== version))];
+  const others = [
+    { value: "", label: "Nothing" },
+    ...options(versions.filter((other) => other !== version)),
+  ];
   const show = (/** @type {FieldEvent} */ { currentTarget: { value } }) =>
     setQuery({ version: value, ...(value === compare && { compare: null }) });
   const text = formatted(schema);

@@ -28,12 +28,15 @@ function tabProps(/** @type {Api.TopicDetails} */ { topic, partitions, operation
   const aclName = (/** @type {string} */ operation) =>
     operation.replace(/(?:^|_)(.)/g, (_, letter) => letter.toUpperCase());
   const denied = (/** @type {string} */ operation) =>
-    operations.includes(operation) ? null : `You lack the permission ${aclName(operation)} on topic ${topic.name}.`;
+    operations.includes(operation)
+      ? null
+      : `You lack the permission ${aclName(operation)} on topic ${topic.name}.`;
   return { topic, partitions, denied };
 }
 
 /** @param {{label: string, hint?: string | null, children: Children}} props */
-const Figure = ({ label, hint, children }) => html`<div title=${hint}><dt>${label}</dt><dd>${children}</dd></div>`;
+const Figure = ({ label, hint, children }) =>
+  html`<div title=${hint}><dt>${label}</dt><dd>${children}</dd></div>`;
 
 /**
  * The retention is a field. Enter opens the dialog with the preview of the entered value.
@@ -77,10 +80,23 @@ const Figures = ({ topic, denied, remote }) => html`<dl class="topic-figures">
   <${RetentionFigure} key=${topic.name} topic=${topic} denied=${denied} />
 </dl>`;
 
-/** @type {{id: string, icon: IconName, text: string, needs?: string, Form: (props: {topic: Api.TopicSummary}) => Children}[]} */
+/**
+ * @type {{id: string, icon: IconName, text: string, needs?: string, Form: (props: {topic: Api.TopicSummary}) => Children}[]}
+ */
 const ACTIONS = [
-  { id: "add-partitions", icon: "plus", text: "Add partitions", needs: "alter", Form: AddPartitions },
-  { id: "replication-factor", icon: "cluster", text: "Change the replication factor", Form: SetReplicationFactor },
+  {
+    id: "add-partitions",
+    icon: "plus",
+    text: "Add partitions",
+    needs: "alter",
+    Form: AddPartitions,
+  },
+  {
+    id: "replication-factor",
+    icon: "cluster",
+    text: "Change the replication factor",
+    Form: SetReplicationFactor,
+  },
   { id: "trim", icon: "trim", text: "Trim", needs: "delete", Form: TrimTopic },
   { id: "delete", icon: "trash", text: "Delete", needs: "delete", Form: DeleteTopic },
 ];
@@ -93,13 +109,15 @@ function Actions({ topic, denied }) {
   const [isOpen, setOpen] = useState(false);
   const menu = useRef(/** @type {HTMLElement | null} */ (null));
   const [{ dialog }, { read_only_reason }] = [useRoute().query, useSession()];
-  const reason = (/** @type {string | undefined} */ needs) => read_only_reason ?? (needs && denied(needs));
+  const reason = (/** @type {string | undefined} */ needs) =>
+    read_only_reason ?? (needs && denied(needs));
   const Form = ACTIONS.find(({ id, needs }) => id === dialog && !reason(needs))?.Form;
   useEffect(() => {
     const abort = new AbortController();
     const leave = (/** @type {Event} */ { target }) =>
       menu.current?.contains(/** @type {Node} */ (target)) || setOpen(false);
-    for (const type of ["pointerdown", "keyup"]) document.addEventListener(type, leave, { signal: abort.signal });
+    for (const type of ["pointerdown", "keyup"])
+      document.addEventListener(type, leave, { signal: abort.signal });
     return () => abort.abort();
   }, []);
   const close = (/** @type {string | null} */ dialog) => {
@@ -112,7 +130,12 @@ function Actions({ topic, denied }) {
       ${
         isOpen &&
         html`<div>${ACTIONS.map(
-          ({ id, icon, text, needs }) => html`<${Button} kind="quiet" icon=${icon} aria-haspopup="dialog"
+          ({
+            id,
+            icon,
+            text,
+            needs,
+          }) => html`<${Button} kind="quiet" icon=${icon} aria-haspopup="dialog"
         denied=${reason(needs)} onClick=${() => close(id)}>${text}<//>`,
         )}</div>`
       }
@@ -126,7 +149,8 @@ export default function Topic({ topic: name, tab }) {
   const props = resource.data && tabProps(resource.data);
   const remote = resource.data?.remote;
   const status =
-    props && html`<${Health} topic=${props.topic} />${props.topic.is_internal && html`<${Badge}>internal<//>`}`;
+    props &&
+    html`<${Health} topic=${props.topic} />${props.topic.is_internal && html`<${Badge}>internal<//>`}`;
   return html`
     <${PageHeader} title=${name} crumbs=${[{ label: "Topics", href: href(["topics"]) }]} status=${status}>
       ${props && html`<${Figures} ...${props} remote=${remote} /><${Actions} ...${props} />`}

@@ -15,14 +15,20 @@ import { Absent } from "./group/summary.js";
 import { CreateTopic } from "./topic/changes.js";
 import { Health, Retention, sizeLimit } from "./topic/summary.js";
 
-function writeRate(/** @type {Api.TopicRow} */ { records_per_second: records, bytes_per_second: size }) {
+function writeRate(
+  /** @type {Api.TopicRow} */ { records_per_second: records, bytes_per_second: size },
+) {
   if (records === null || size === null) return html`<${Unknown} />`;
   if (records === 0) return html`<span class="soft">idle</span>`;
   return html`<span class="number" title="${bytes(size)}/s">${rate(records)}</span>`;
 }
 
 /** A number of producers or groups, as a link to their tab. */
-function clients(/** @type {Api.TopicRow} */ topic, /** @type {number | null} */ count, /** @type {string} */ tab) {
+function clients(
+  /** @type {Api.TopicRow} */ topic,
+  /** @type {number | null} */ count,
+  /** @type {string} */ tab,
+) {
   if (count === null) return html`<${Unknown} />`;
   if (count === 0) return html`<${Absent} />`;
   return html`<a class="figure" href=${href(["topics", topic.name, tab])} aria-label="${count} ${tab} of ${topic.name}">
@@ -53,7 +59,12 @@ function columns(link) {
       isBesideName: true,
       cell: (topic) => html`<${Health} topic=${topic} />`,
     },
-    { label: "Partitions", sort: "partitions", isNumeric: true, cell: (topic) => integer(topic.partitions) },
+    {
+      label: "Partitions",
+      sort: "partitions",
+      isNumeric: true,
+      cell: (topic) => integer(topic.partitions),
+    },
     {
       label: "Replicas",
       sort: "replication_factor",
@@ -61,7 +72,12 @@ function columns(link) {
       isExtra: true,
       cell: (topic) => topic.replication_factor,
     },
-    { label: "Records", isNumeric: true, isOptional: true, cell: (topic) => html`<${Count} value=${topic.records} />` },
+    {
+      label: "Records",
+      isNumeric: true,
+      isOptional: true,
+      cell: (topic) => html`<${Count} value=${topic.records} />`,
+    },
     {
       label: "Size",
       sort: "size_bytes",
@@ -75,7 +91,12 @@ function columns(link) {
       isNumeric: true,
       cell: (topic) => clients(topic, topic.producers, "producers"),
     },
-    { label: "Groups", sort: "groups", isNumeric: true, cell: (topic) => clients(topic, topic.groups, "consumers") },
+    {
+      label: "Groups",
+      sort: "groups",
+      isNumeric: true,
+      cell: (topic) => clients(topic, topic.groups, "consumers"),
+    },
     { label: "Max. lag", sort: "lag_max", isNumeric: true, cell: largestLag },
     { label: "Retention", isOptional: true, cell: retention },
   ];
@@ -90,7 +111,11 @@ const NoTopics = () =>
 export default function Topics() {
   const { internal, setting } = useRoute().query;
   const list = useList({ sort: "name" });
-  const topics = useApi("topics", { ...list.query, internal: internal === "true" }, { everyMs: 5000 });
+  const topics = useApi(
+    "topics",
+    { ...list.query, internal: internal === "true" },
+    { everyMs: 5000 },
+  );
   const link = (/** @type {string} */ name) =>
     setting ? href(["topics", name, "settings"], { filter: setting }) : href(["topics", name]);
   const dismiss = html`<${Button} kind="quiet" icon="close" label="Dismiss"

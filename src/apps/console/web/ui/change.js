@@ -1,4 +1,7 @@
-/** The dialog of every change: a form, the node's preview of the current input, and the confirmation. */
+/**
+ * The dialog of every change: a form, the node's preview of the current input, and the
+ * confirmation.
+ */
 
 import { post } from "../lib/api.js";
 import { reloadAll } from "../lib/hooks.js";
@@ -18,20 +21,28 @@ const PREVIEW_DELAY_MS = 300;
 const PROPAGATION_MS = 1000;
 
 /**
- * Returns the preview of `draft`, a change as JSON. Until `isCurrent`, the result belongs to an earlier draft.
+ * Returns the preview of `draft`, a change as JSON. Until `isCurrent`, the result belongs to an
+ * earlier draft.
  * @param {Api.ChangeName} name
  * @param {string} draft
  * @param {unknown} retryKey
  */
 function usePreview(name, draft, retryKey) {
-  const [state, setState] = useState(/** @type {{draft?: string, preview?: Api.PreviewBody, error?: Error}} */ ({}));
+  const [state, setState] = useState(
+    /** @type {{draft?: string, preview?: Api.PreviewBody, error?: Error}} */ ({}),
+  );
   const [attempt, setAttempt] = useState(0);
   useEffect(() => {
     if (!draft) return setState({});
     const abort = new AbortController();
-    const finish = (/** @type {typeof state} */ result) => abort.signal.aborted || setState({ draft, ...result });
+    const finish = (/** @type {typeof state} */ result) =>
+      abort.signal.aborted || setState({ draft, ...result });
     const load = () =>
-      post(`changes/${name}/preview`, { change: JSON.parse(draft), confirm: null }, abort.signal).then(
+      post(
+        `changes/${name}/preview`,
+        { change: JSON.parse(draft), confirm: null },
+        abort.signal,
+      ).then(
         (preview) => finish({ preview }),
         (error) => finish({ error }),
       );
@@ -106,7 +117,9 @@ export function ChangeDialog({
   const [draft, setDraft] = useState("");
   const [inputError, setInputError] = useState("");
   const [typed, setTyped] = useState("");
-  const [outcome, setOutcome] = useState(/** @type {{draft?: string, isBusy?: boolean, error?: Error}} */ ({}));
+  const [outcome, setOutcome] = useState(
+    /** @type {{draft?: string, isBusy?: boolean, error?: Error}} */ ({}),
+  );
   const { preview, error, isCurrent, retry } = usePreview(name, draft, retryKey);
   const read = () => {
     if (!form.current) return;

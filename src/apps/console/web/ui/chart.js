@@ -1,4 +1,7 @@
-/** The time-series chart. `index.html` loads uPlot as a global, because its ES module is twice as large. */
+/**
+ * The time-series chart. `index.html` loads uPlot as a global, because its ES module is twice as
+ * large.
+ */
 
 import { compact, timeParts, zoneName } from "../lib/format.js";
 import { html, stylesheet, useEffect, useRef, useState } from "../lib/preact.js";
@@ -22,8 +25,13 @@ import { Unknown } from "./value.js";
 const HEIGHT = 180;
 const CHARACTER_PX = 6.5;
 const RIGHT_PADDING_PX = 4;
-/** Distances between the labels of the time axis. Those of uPlot lack 2 minutes, which leaves young charts with one label. */
-const TIME_STEPS_MS = [10, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200].map((s) => s * 1000);
+/**
+ * Distances between the labels of the time axis. Those of uPlot lack 2 minutes, which leaves young
+ * charts with one label.
+ */
+const TIME_STEPS_MS = [10, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200].map(
+  (s) => s * 1000,
+);
 /** Distances between the labels of an axis of bytes, which are round in binary units. */
 const BYTE_STEPS = [0, 1, 2, 3, 4, 5].flatMap((unit) =>
   [1, 2, 5, 10, 20, 50, 128, 256, 512].map((n) => n * 1024 ** unit),
@@ -33,7 +41,9 @@ const darkScheme = matchMedia("(prefers-color-scheme: dark)");
 /** @type {Promise<Window["uPlot"]> | undefined} */
 let library;
 const loadLibrary = () =>
-  (library ??= stylesheet(import.meta.resolve("../vendor/uplot/uPlot.min.css")).then(() => window.uPlot));
+  (library ??= stylesheet(import.meta.resolve("../vendor/uplot/uPlot.min.css")).then(
+    () => window.uPlot,
+  ));
 
 /**
  * Resolves a colour token for the canvas, which does not understand `light-dark()`.
@@ -103,7 +113,9 @@ function drawMarks({ ctx, bbox, valToPos }, marks, stroke) {
  */
 function isolatedPoints(plot, seriesIndex) {
   const values = /** @type {(number | null)[]} */ (plot.data[seriesIndex]);
-  return values.flatMap((value, at) => (value != null && values[at - 1] == null && values[at + 1] == null ? [at] : []));
+  return values.flatMap((value, at) =>
+    value != null && values[at - 1] == null && values[at + 1] == null ? [at] : [],
+  );
 }
 
 /**
@@ -135,14 +147,25 @@ function plotOptions(uPlot, element, latest, onCursor) {
     legend: { show: false },
     tzDate: (ms) => (zone.get() === "utc" ? uPlot.tzDate(new Date(ms), "Etc/UTC") : new Date(ms)),
     cursor: { y: false, drag: { x: Boolean(latest.current.onRange), setScale: false } },
-    scales: { y: { range: (_, min, max) => uPlot.rangeNum(Math.min(0, min ?? 0), max || 1, 0.1, true) } },
+    scales: {
+      y: { range: (_, min, max) => uPlot.rangeNum(Math.min(0, min ?? 0), max || 1, 0.1, true) },
+    },
     axes: [
-      { ...axis, size: 26, gap: 9, space: 64, incrs: TIME_STEPS_MS, grid: { show: false }, values: timeLabels },
+      {
+        ...axis,
+        size: 26,
+        gap: 9,
+        space: 64,
+        incrs: TIME_STEPS_MS,
+        grid: { show: false },
+        values: timeLabels,
+      },
       {
         ...axis,
         space: 34,
         ...(latest.current.format(1024).includes("KiB") && { incrs: BYTE_STEPS }),
-        size: (_, labels) => 12 + CHARACTER_PX * Math.max(3, ...(labels ?? []).map((label) => label.length)),
+        size: (_, labels) =>
+          12 + CHARACTER_PX * Math.max(3, ...(labels ?? []).map((label) => label.length)),
         grid: { stroke: colour(element, "line"), width: 1 },
         values: valueLabels,
       },
@@ -153,7 +176,12 @@ function plotOptions(uPlot, element, latest, onCursor) {
         stroke: colour(element, `series-${index % 6}`),
         fill: series.length <= 2 ? fade(element, `series-${index}`) : undefined,
         width: 1.75,
-        points: { show: false, size: 5, fill: colour(element, `series-${index % 6}`), filter: isolatedPoints },
+        points: {
+          show: false,
+          size: 5,
+          fill: colour(element, `series-${index % 6}`),
+          filter: isolatedPoints,
+        },
       })),
     ],
     hooks: {
@@ -165,10 +193,19 @@ function plotOptions(uPlot, element, latest, onCursor) {
 }
 
 /**
- * The legend shows the newest values, or those under the pointer. The arrow keys also move through the values.
+ * The legend shows the newest values, or those under the pointer. The arrow keys also move through
+ * the values.
  * @param {ChartProps} props
  */
-export function TimeChart({ title, timesMs, series, format = compact, marks = [], isLoading, onRange }) {
+export function TimeChart({
+  title,
+  timesMs,
+  series,
+  format = compact,
+  marks = [],
+  isLoading,
+  onRange,
+}) {
   const element = useRef(/** @type {HTMLElement | null} */ (null));
   const [plot, setPlot] = useState(/** @type {Plot | null} */ (null));
   const [cursor, setCursor] = useState(/** @type {number | null} */ (null));
@@ -181,8 +218,12 @@ export function TimeChart({ title, timesMs, series, format = compact, marks = []
     const abort = new AbortController();
     /** @type {Plot | undefined} */
     let created;
-    const resize = new ResizeObserver(() => created?.setSize({ width: target.clientWidth, height: HEIGHT }));
-    darkScheme.addEventListener("change", () => setDark(darkScheme.matches), { signal: abort.signal });
+    const resize = new ResizeObserver(() =>
+      created?.setSize({ width: target.clientWidth, height: HEIGHT }),
+    );
+    darkScheme.addEventListener("change", () => setDark(darkScheme.matches), {
+      signal: abort.signal,
+    });
     const create = (/** @type {Window["uPlot"]} */ uPlot) => {
       if (abort.signal.aborted) return;
       created = new uPlot(plotOptions(uPlot, target, latest, setCursor), undefined, target);

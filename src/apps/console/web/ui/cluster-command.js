@@ -13,13 +13,18 @@ const CALL = /'[^']*'|"[^"]*"|\\.|(^|[|&;] )(?=ottla )/gm;
 export const useListeners = () =>
   (useApi("node").data?.listeners ?? []).map((listener) => ({
     ...listener,
-    bootstrap_servers: listener.bootstrap_servers.map((address) => address.replace(/^:/, `${location.hostname}:`)),
+    bootstrap_servers: listener.bootstrap_servers.map((address) =>
+      address.replace(/^:/, `${location.hostname}:`),
+    ),
   }));
 
 /** @param {{text: string}} props */
 export function ClusterCommand({ text }) {
   const address = useListeners()[0]?.bootstrap_servers[0] ?? DEFAULT_ADDRESS;
-  const variable = address === DEFAULT_ADDRESS ? "" : `OTTLA_BROKERS=${address.replace(/[^\w.:[\]-]/g, "\\$&")} `;
-  const addressed = text.replace(CALL, (match, separator) => (separator === undefined ? match : match + variable));
+  const variable =
+    address === DEFAULT_ADDRESS ? "" : `OTTLA_BROKERS=${address.replace(/[^\w.:[\]-]/g, "\\$&")} `;
+  const addressed = text.replace(CALL, (match, separator) =>
+    separator === undefined ? match : match + variable,
+  );
   return html`<${Command} text=${addressed} />`;
 }

@@ -4,7 +4,16 @@ import { html } from "../lib/preact.js";
 import { clusterName, useSession } from "../lib/session.js";
 
 /** @type {Lookup<string, number>} */
-const HUES = { red: 25, orange: 55, yellow: 100, green: 145, teal: 190, blue: 255, purple: 305, pink: 350 };
+const HUES = {
+  red: 25,
+  orange: 55,
+  yellow: 100,
+  green: 145,
+  teal: 190,
+  blue: 255,
+  purple: 305,
+  pink: 350,
+};
 
 /** Returns a hue between green and purple, because red and yellow would look like a problem. */
 const hueOf = (/** @type {string} */ id) =>

@@ -3,7 +3,9 @@
 import { plural } from "../lib/format.js";
 import { h, html, useMemo } from "../lib/preact.js";
 
-/** @typedef {{text: string, number?: number, change?: "ins" | "del"}} Line A deleted line has no number. */
+/**
+ * @typedef {{text: string, number?: number, change?: "ins" | "del"}} Line A deleted line has no number.
+ */
 
 /** Larger texts are compared only by their common start and end. */
 const COMPARISONS_MAX = 4_000_000;
@@ -17,19 +19,26 @@ const CONTEXT_LINES = 4;
  * @param {string[]} nextLines
  */
 function compare(oldLines, nextLines) {
-  const [old, next] = [oldLines, nextLines].map((lines) => lines.map((line) => line.replace(/,$/, "")));
+  const [old, next] = [oldLines, nextLines].map((lines) =>
+    lines.map((line) => line.replace(/,$/, "")),
+  );
   let [start, oldEnd, nextEnd] = [0, old.length, next.length];
   while (start < oldEnd && start < nextEnd && old[start] === next[start]) start++;
-  while (oldEnd > start && nextEnd > start && old[oldEnd - 1] === next[nextEnd - 1]) (oldEnd--, nextEnd--);
+  while (oldEnd > start && nextEnd > start && old[oldEnd - 1] === next[nextEnd - 1])
+    (oldEnd--, nextEnd--);
   const width = nextEnd - start + 1;
   const size = (oldEnd - start + 1) * width;
-  // `common[at(i, j)]` is the length of the longest common subsequence of the lines from `i` and `j` on.
+  // `common[at(i, j)]` is the length of the longest common subsequence of the lines from `i` and
+  // `j` on.
   const common = new Uint16Array(size <= COMPARISONS_MAX ? size : 0);
-  const at = (/** @type {number} */ i, /** @type {number} */ j) => (i - start) * width + (j - start);
+  const at = (/** @type {number} */ i, /** @type {number} */ j) =>
+    (i - start) * width + (j - start);
   for (let i = oldEnd - 1; common.length && i >= start; i--) {
     for (let j = nextEnd - 1; j >= start; j--) {
       common[at(i, j)] =
-        old[i] === next[j] ? common[at(i + 1, j + 1)] + 1 : Math.max(common[at(i + 1, j)], common[at(i, j + 1)]);
+        old[i] === next[j]
+          ? common[at(i + 1, j + 1)] + 1
+          : Math.max(common[at(i + 1, j)], common[at(i, j + 1)]);
     }
   }
   /** @type {Line[]} */
@@ -70,7 +79,9 @@ export function Diff({ old, text, label }) {
   const lines = useMemo(() => {
     const all = compare(old.split("\n"), text.split("\n"));
     const isNearChange = all.map((_, index) =>
-      all.slice(Math.max(0, index - CONTEXT_LINES), index + CONTEXT_LINES + 1).some((line) => line.change),
+      all
+        .slice(Math.max(0, index - CONTEXT_LINES), index + CONTEXT_LINES + 1)
+        .some((line) => line.change),
     );
     return all.flatMap((line, index) =>
       isNearChange[index] ? line : isNearChange[index - 1] === false ? [] : { text: "⋯" },

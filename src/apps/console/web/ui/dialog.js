@@ -22,7 +22,8 @@ export function Dialog({ label, kind = "sheet", onClose, children }) {
     // Closing the dialog before its removal returns the focus to the element that opened it.
     return () => dialog?.close();
   }, []);
-  const click = (/** @type {ClickEvent} */ event) => kind !== "sheet" && event.target === element.current && onClose();
+  const click = (/** @type {ClickEvent} */ event) =>
+    kind !== "sheet" && event.target === element.current && onClose();
   const close = (/** @type {{target: Element}} */ event) => event.target.isConnected && onClose();
   return html`<dialog ref=${element} class=${kind} aria-label=${label} onClose=${close} onClick=${click}>
     ${children}${kind === "panel" && html`<${Toasts} />`}</dialog>`;
@@ -32,8 +33,8 @@ export function Dialog({ label, kind = "sheet", onClose, children }) {
 export const closeAction = () => setQuery({ dialog: null });
 
 /**
- * A button for a change. Its children, usually a `ChangeDialog`, are rendered while the URL has `dialog=ID`.
- * Other props go to `Button`. A read-only console denies every action.
+ * A button for a change. Its children, usually a `ChangeDialog`, are rendered while the URL has
+ * `dialog=ID`. Other props go to `Button`. A read-only console denies every action.
  * @param {{id: string, text?: string} & import("./button.js").ButtonProps} props
  */
 export function Action({ id, text, denied, children, ...rest }) {

@@ -4,7 +4,9 @@ import { h, html, useEffect, useErrorBoundary, useState } from "../lib/preact.js
 import { Button } from "./button.js";
 import { Icon } from "./icon.js";
 
-/** @param {{tone?: "info" | "good" | "warn" | "bad", title?: string, action?: Children, children?: Children}} props */
+/**
+ * @param {{tone?: "info" | "good" | "warn" | "bad", title?: string, action?: Children, children?: Children}} props
+ */
 export const Notice = ({ tone = "info", title, action, children }) =>
   html`<div class="notice ${tone}" role=${tone === "bad" ? "alert" : "status"}>
     <${Icon} name=${tone} />
@@ -47,7 +49,9 @@ const ERRORS = {
   unavailable: ["cluster", "The cluster is unavailable"],
 };
 
-/** @param {{error: {message: string, code?: string}, onRetry?: () => void, level?: string}} props */
+/**
+ * @param {{error: {message: string, code?: string}, onRetry?: () => void, level?: string}} props
+ */
 export function ErrorState({ error, onRetry, level }) {
   const [icon, title] = ERRORS[error.code ?? ""] ?? ["bad", "Failed to load this page"];
   return html`<div role="alert"><${Empty} icon=${icon} title=${title} level=${level}>
@@ -63,7 +67,8 @@ export const Loading = ({ lines = 6 }) =>
   </div>`;
 
 /**
- * Renders the result of `useApi`: the placeholder, the error, or the omissions followed by `children(data)`.
+ * Renders the result of `useApi`: the placeholder, the error, or the omissions followed by
+ * `children(data)`.
  * @template {object & {omissions?: Api.Omission[]}} T
  * @param {{resource: Resource<T>, children: (data: T) => Children}} props
  */
@@ -79,7 +84,8 @@ export function Loaded({ resource: { data, error, reload }, children }) {
 const components = new WeakMap();
 
 /**
- * Loads a module and renders its default export. An exception in it affects only this part of the page.
+ * Loads a module and renders its default export. An exception in it affects only this part of the
+ * page.
  * @param {{load: import("../registry.js").Loader, props?: object | null}} props `load` must be the same function each time.
  */
 export function Lazy({ load, props }) {

@@ -1,4 +1,7 @@
-/** Form fields with a label and a hint. Other props go to the input element, and the browser validates it. */
+/**
+ * Form fields with a label and a hint. Other props go to the input element, and the browser
+ * validates it.
+ */
 
 import { timeParts, zoneName } from "../lib/format.js";
 import { classes, html, useId } from "../lib/preact.js";
@@ -23,7 +26,8 @@ function Labelled({ tag: Tag, label, hint, isCode, children, ...rest }) {
 export const Field = (props) => html`<${Labelled} tag="input" ...${VERBATIM} ...${props} />`;
 
 /** @param {FieldProps} props */
-export const TextArea = (props) => html`<${Labelled} tag="textarea" rows="3" ...${VERBATIM} ...${props} />`;
+export const TextArea = (props) =>
+  html`<${Labelled} tag="textarea" rows="3" ...${VERBATIM} ...${props} />`;
 
 /**
  * A field for a non-negative 64-bit integer. It is a text input, because number inputs round.
@@ -43,7 +47,9 @@ export function TimeField({ label, defaultMs, ...rest }) {
     defaultValue=${parts ? `${parts.date}T${parts.clock}` : undefined} ...${rest} />`;
 }
 
-/** @param {FieldProps & {options: {value: string, label: string}[], defaultValue?: string | null}} props */
+/**
+ * @param {FieldProps & {options: {value: string, label: string}[], defaultValue?: string | null}} props
+ */
 export const Select = ({ options, defaultValue, ...rest }) =>
   html`<${Labelled} tag="select" ...${rest}>
     ${options.map(

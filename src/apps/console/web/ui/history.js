@@ -1,4 +1,7 @@
-/** Charts of the route `history`. The URL parameter `range` selects the last hour or the last day for all of them. */
+/**
+ * Charts of the route `history`. The URL parameter `range` selects the last hour or the last day
+ * for all of them.
+ */
 
 import { bytes, compact } from "../lib/format.js";
 import { useApi } from "../lib/hooks.js";
@@ -43,7 +46,8 @@ function lines(series, metrics) {
 }
 
 /**
- * Omits the time before the first value of a chart, so that a young series is not a dot at the right edge.
+ * Omits the time before the first value of a chart, so that a young series is not a dot at the
+ * right edge.
  * @param {Api.History["times_ms"]} timesMs
  * @param {ReturnType<typeof lines>} series
  */
@@ -51,7 +55,10 @@ function fromFirstValue(timesMs, series) {
   const first = timesMs.findIndex((_, step) => series.some(({ values }) => values[step] != null));
   if (first < 0) return { timesMs: [], series: [] };
   const start = Math.max(0, Math.min(first, timesMs.length - STEPS_MIN));
-  return { timesMs: timesMs.slice(start), series: series.map((one) => ({ ...one, values: one.values.slice(start) })) };
+  return {
+    timesMs: timesMs.slice(start),
+    series: series.map((one) => ({ ...one, values: one.values.slice(start) })),
+  };
 }
 
 function events(
@@ -68,7 +75,8 @@ function events(
 }
 
 /**
- * A section with charts and the switch for their range. One request loads all charts, with at most 8 metrics.
+ * A section with charts and the switch for their range. One request loads all charts, with at most
+ * 8 metrics.
  * @param {object} props
  * @param {Chart[]} props.charts
  * @param {string} [props.title]
@@ -78,8 +86,14 @@ function events(
  */
 export function History({ charts, title = "History", subject, broker, hidesOmissions }) {
   const range = useRoute().query.range === "day" ? "day" : "hour";
-  const metrics = [...new Set(charts.flatMap((chart) => Object.keys({ ...chart.metrics, ...chart.marks })))].join();
-  const { data, error } = useApi("history", { metrics, subject, broker, range }, { everyMs: REFRESH_MS });
+  const metrics = [
+    ...new Set(charts.flatMap((chart) => Object.keys({ ...chart.metrics, ...chart.marks }))),
+  ].join();
+  const { data, error } = useApi(
+    "history",
+    { metrics, subject, broker, range },
+    { everyMs: REFRESH_MS },
+  );
   const history = data ?? { series: [], times_ms: [] };
   const ranges = html`<${Segmented} label="Time range" options=${RANGES} value=${range}
     onChange=${(value) => setQuery({ range: value === "day" ? value : null })} />`;

@@ -1,4 +1,7 @@
-/** A JSON document as a tree whose fields can be clicked. Numbers are shown exactly as they are written. */
+/**
+ * A JSON document as a tree whose fields can be clicked. Numbers are shown exactly as they are
+ * written.
+ */
 
 import { integer, plural } from "../lib/format.js";
 import { parseJson, withCharacters, withSymbols } from "../lib/json.js";
@@ -7,7 +10,9 @@ import { Button, CopyButton } from "./button.js";
 import { Icon } from "./icon.js";
 
 /** @typedef {import("../lib/json.js").JsonNode} JsonNode */
-/** @typedef {{actions: FieldAction[], selected: JsonNode | null, select: (node: JsonNode | null) => void}} Tree */
+/**
+ * @typedef {{actions: FieldAction[], selected: JsonNode | null, select: (node: JsonNode | null) => void}} Tree
+ */
 /** @typedef {{node: JsonNode, path: JsonField["path"], tree: Tree}} NodeProps */
 /** @typedef {JsonNode & {path: (string | number)[]}} JsonField */
 
@@ -58,13 +63,17 @@ function Entries({ node: { entries = [] }, path, tree }) {
 
 /** @param {NodeProps} props */
 function Entry({ node, path, tree }) {
-  const [isOpen, setOpen] = useState(path.length < OPEN_DEPTH_MAX && node.text.length <= OPEN_LENGTH_MAX);
+  const [isOpen, setOpen] = useState(
+    path.length < OPEN_DEPTH_MAX && node.text.length <= OPEN_LENGTH_MAX,
+  );
   const size = node.entries?.length ?? 0;
   const name = String(path.at(-1)).slice(0, TEXT_STEP) || '""';
   const field = { ...node, path };
   const isSelected = tree.selected === node;
   const summary =
-    node.kind === "array" ? `[${size ? plural(size, "item") : ""}]` : `{${size ? plural(size, "field") : ""}}`;
+    node.kind === "array"
+      ? `[${size ? plural(size, "item") : ""}]`
+      : `{${size ? plural(size, "field") : ""}}`;
   return html`<li>
     <div class="json-line">
       ${

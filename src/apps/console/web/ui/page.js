@@ -10,7 +10,8 @@ import { Icon } from "./icon.js";
 /** @typedef {import("../registry.js").Tab} Tab */
 
 /**
- * The heading of a screen, which also sets the title of the browser tab. The children are its buttons.
+ * The heading of a screen, which also sets the title of the browser tab. The children are its
+ * buttons.
  * @param {object} props
  * @param {string} props.title
  * @param {{label: string, href: string}[]} [props.crumbs] The screens above this one.
@@ -42,7 +43,9 @@ export function PageHeader({ title, crumbs, status, description, children }) {
  */
 export const Stats = ({ children }) => html`<dl class="stats">${children}</dl>`;
 
-/** @param {{label: Children, detail?: Children, action?: Children, tone?: Tone, children: Children}} props */
+/**
+ * @param {{label: Children, detail?: Children, action?: Children, tone?: Tone, children: Children}} props
+ */
 export const Stat = ({ label, detail, action, tone, children }) =>
   html`<div class=${classes("stat", tone)}>
     <dt>${label}</dt>
@@ -67,7 +70,9 @@ export function Tabs({ label, tabs, base, current, props }) {
   return html`
     <nav class="tabs" aria-label=${label} ref=${nav}>
       ${offered.map(
-        (tab) => html`<a href=${href([...base, tab.id])} aria-current=${tab === active ? "page" : undefined}>
+        (
+          tab,
+        ) => html`<a href=${href([...base, tab.id])} aria-current=${tab === active ? "page" : undefined}>
         ${tab.label}
       </a>`,
       )}
@@ -79,7 +84,9 @@ export function Tabs({ label, tabs, base, current, props }) {
     }`;
 }
 
-/** @param {{title: string, description?: Children, actions?: Children, children: Children}} props */
+/**
+ * @param {{title: string, description?: Children, actions?: Children, children: Children}} props
+ */
 export const Section = ({ title, description, actions, children }) =>
   html`<section class="stack section">
     <div class="row spread">

@@ -14,12 +14,18 @@ import { Icon } from "./icon.js";
 const SEARCH_DELAY_MS = 100;
 const SUBJECTS_MAX = 5;
 
-/** Subjects have their own request and come last, so a slow registry neither delays nor moves the other results. */
+/**
+ * Subjects have their own request and come last, so a slow registry neither delays nor moves the
+ * other results.
+ */
 function useSubjects(/** @type {string} */ q) {
   const path = useSession().features.schema_registry && q ? "subjects" : null;
   const { data, isLoading } = useApi(path, { filter: q, limit: SUBJECTS_MAX });
   const items = path && !isLoading && data ? data.items : [];
-  return { items: items.map(({ name }) => ({ kind: "subject", name, detail: "Schema subject" })), isLoading };
+  return {
+    items: items.map(({ name }) => ({ kind: "subject", name, detail: "Schema subject" })),
+    isLoading,
+  };
 }
 
 /** @param {{entries: import("../registry.js").Screen[], onClose: () => void}} props */
@@ -34,7 +40,12 @@ export function Palette({ entries, onClose }) {
   const results = [
     ...entries
       .filter(({ label }) => label?.toLowerCase().includes(text.trim().toLowerCase()))
-      .map(({ label, icon, path }) => ({ name: label, detail: "Page", icon, link: href([path.split("/")[0]]) })),
+      .map(({ label, icon, path }) => ({
+        name: label,
+        detail: "Page",
+        icon,
+        link: href([path.split("/")[0]]),
+      })),
     ...[...(q && data ? data.items : []), ...subjects.items]
       .filter(({ kind }) => Object.hasOwn(searchKinds, kind))
       .map((item) => ({
@@ -49,7 +60,10 @@ export function Palette({ entries, onClose }) {
     onClose();
     navigate(result.link);
   };
-  useEffect(() => void document.getElementById(`result-${active}`)?.scrollIntoView({ block: "nearest" }), [active]);
+  useEffect(
+    () => void document.getElementById(`result-${active}`)?.scrollIntoView({ block: "nearest" }),
+    [active],
+  );
   // Enter waits for the results of the whole input.
   useEffect(() => {
     if (!isSubmitted || isPending) return;
@@ -81,7 +95,10 @@ export function Palette({ entries, onClose }) {
     <${Omissions} omissions=${data?.omissions} />
     <ul id="results" role="listbox" aria-label="Results" hidden=${results.length === 0}>
       ${results.map(
-        (result, index) => html`<li id="result-${index}" role="option" aria-selected=${index === active}
+        (
+          result,
+          index,
+        ) => html`<li id="result-${index}" role="option" aria-selected=${index === active}
         onPointerMove=${() => setPosition(index)} onClick=${() => open(result)}>
         <${Icon} name=${result.icon} /><span>${result.name}</span><small>${result.detail}</small>
       </li>`,

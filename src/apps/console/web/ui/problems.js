@@ -17,7 +17,9 @@ import { Icon } from "./icon.js";
  * @param {{problems: Problem[], children?: Children}} props
  */
 export function Problems({ problems, children }) {
-  const sorted = ["bad", "warn"].flatMap((tone) => problems.filter((problem) => problem.tone === tone));
+  const sorted = ["bad", "warn"].flatMap((tone) =>
+    problems.filter((problem) => problem.tone === tone),
+  );
   return html`<ul class="problems" aria-label="Problems">
     ${sorted.map(
       ({ tone, title, cause, href, area }) => html`<li class=${tone}>

@@ -1,4 +1,7 @@
-/** The frame around every screen: a sidebar, which becomes a drawer on a phone, and the quick search. */
+/**
+ * The frame around every screen: a sidebar, which becomes a drawer on a phone, and the quick
+ * search.
+ */
 
 import { post } from "../lib/api.js";
 import { html, useEffect, useState } from "../lib/preact.js";
@@ -25,7 +28,8 @@ const ZONES = [
   { value: "utc", label: "UTC" },
 ];
 
-const Brand = () => html`<a class="brand" href="#/"><img src="mark.svg" alt="" width="24" height="24" />Ottla</a>`;
+const Brand = () =>
+  html`<a class="brand" href="#/"><img src="mark.svg" alt="" width="24" height="24" />Ottla</a>`;
 
 function Account() {
   const { user, login, read_only_reason: readOnlyReason } = useSession();
@@ -50,7 +54,9 @@ function Account() {
   </div>`;
 }
 
-/** @param {{entries: import("../registry.js").Screen[], onSearch: () => void, onClose?: () => void}} props */
+/**
+ * @param {{entries: import("../registry.js").Screen[], onSearch: () => void, onClose?: () => void}} props
+ */
 function Sidebar({ entries, onSearch, onClose }) {
   const { node } = useSession();
   const current = useRoute().segments[0] ?? "";
@@ -93,10 +99,13 @@ export function Shell({ children }) {
   const isBroker = current.node.is_broker;
   const [overlay, setOverlay] = useState(/** @type {"menu" | "search" | null} */ (null));
   const [close, search] = [() => setOverlay(null), () => setOverlay("search")];
-  const entries = screens.filter((screen) => isBroker && screen.label && (screen.when?.(current) ?? true));
+  const entries = screens.filter(
+    (screen) => isBroker && screen.label && (screen.when?.(current) ?? true),
+  );
   useEffect(() => {
     const keydown = (/** @type {KeyboardEvent} */ event) => {
-      if (!isBroker || !(event.ctrlKey || event.metaKey) || event.key?.toLowerCase() !== "k") return;
+      if (!isBroker || !(event.ctrlKey || event.metaKey) || event.key?.toLowerCase() !== "k")
+        return;
       event.preventDefault();
       setOverlay((open) => (open === "search" ? null : "search"));
     };

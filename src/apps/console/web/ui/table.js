@@ -44,7 +44,10 @@ export function useList({ sort, order = "asc", limit = 50, prefix = "" } = {}) {
     offset: /^\d{1,9}$/.test(offset) ? Number(offset) : 0,
     limit,
   });
-  /** Changes URL parameters of the list, and returns to the first page unless `changes` has an offset. */
+  /**
+   * Changes URL parameters of the list, and returns to the first page unless `changes` has an
+   * offset.
+   */
   const set = (/** @type {Query} */ changes) => {
     const entries = Object.entries({ offset: null, ...changes });
     setQuery(Object.fromEntries(entries.map(([key, value]) => [prefix + key, value || null])));
@@ -62,7 +65,9 @@ export function useList({ sort, order = "asc", limit = 50, prefix = "" } = {}) {
  * @returns {import("../lib/api.js").Page<T>}
  */
 export function localPage({ query: { filter, sort, order, offset, limit } }, rows, columns, text) {
-  const found = rows.filter((row) => !filter || !text || text(row).toLowerCase().includes(filter.toLowerCase()));
+  const found = rows.filter(
+    (row) => !filter || !text || text(row).toLowerCase().includes(filter.toLowerCase()),
+  );
   const value = columns.find((column) => column.sort === sort)?.value;
   const compare = (/** @type {Numeric | null} */ a, /** @type {Numeric | null} */ b) => {
     if (a === null || b === null) return Number(a === null) - Number(b === null);

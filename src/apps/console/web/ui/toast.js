@@ -1,4 +1,7 @@
-/** Short messages in a corner of the page. A panel has its own copy; other dialogs cover them, and show a `Notice` instead. */
+/**
+ * Short messages in a corner of the page. A panel has its own copy; other dialogs cover them, and
+ * show a `Notice` instead.
+ */
 
 import { html } from "../lib/preact.js";
 import { createStore } from "../lib/store.js";
@@ -8,7 +11,8 @@ const VISIBLE_MS = 6000;
 const toasts = createStore(/** @type {{id: number, text: string, tone: Tone}[]} */ ([]));
 let lastId = 0;
 
-const dismiss = (/** @type {number} */ id) => toasts.set(toasts.get().filter((other) => other.id !== id));
+const dismiss = (/** @type {number} */ id) =>
+  toasts.set(toasts.get().filter((other) => other.id !== id));
 
 /**
  * Shows a message. An error stays until the user dismisses it.

@@ -1,6 +1,14 @@
 /** Single values. Each component shows null as "unknown". */
 
-import { bytes, compact, duration, explainSetting, integer, plural, timeParts } from "../lib/format.js";
+import {
+  bytes,
+  compact,
+  duration,
+  explainSetting,
+  integer,
+  plural,
+  timeParts,
+} from "../lib/format.js";
 import { classes, html } from "../lib/preact.js";
 import { zone } from "../lib/store.js";
 
@@ -10,11 +18,15 @@ import { zone } from "../lib/store.js";
 /** @param {{reason?: string | null}} props */
 export const Unknown = ({ reason }) => html`<span class="unknown" title=${reason}>unknown</span>`;
 
-/** @type {(format: (value: Numeric) => string, title?: (value: Numeric) => string) => (props: {value: Value}) => Children} */
+/**
+ * @type {(format: (value: Numeric) => string, title?: (value: Numeric) => string) => (props: {value: Value}) => Children}
+ */
 const formatted =
   (format, title) =>
   ({ value }) =>
-    value == null ? html`<${Unknown} />` : html`<span class="number" title=${title?.(value)}>${format(value)}</span>`;
+    value == null
+      ? html`<${Unknown} />`
+      : html`<span class="number" title=${title?.(value)}>${format(value)}</span>`;
 
 /** An exact integer, such as an offset. */
 export const Integer = formatted(integer);
@@ -32,7 +44,8 @@ export function Time({ ms, hasMillis }) {
   zone.use();
   if (ms == null) return html`<${Unknown} />`;
   const parts = timeParts(ms);
-  if (!parts) return html`<span class="soft">${String(ms) === "-1" ? "no timestamp" : `${ms} ms`}</span>`;
+  if (!parts)
+    return html`<span class="soft">${String(ms) === "-1" ? "no timestamp" : `${ms} ms`}</span>`;
   return html`<time datetime=${parts.iso} title=${parts.iso}>
     <span class="date">${parts.date} </span>${parts.clock}${hasMillis && `.${parts.millis}`} <small>${parts.zone}</small>
   </time>`;
@@ -52,7 +65,8 @@ export function SettingValue({ name, value }) {
  * Documentation of a setting, in which backticks enclose code.
  * @param {{text: string}} props
  */
-export const Doc = ({ text }) => text.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+export const Doc = ({ text }) =>
+  text.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
 
 /**
  * A label. With a tone, it is a status.
@@ -65,7 +79,8 @@ export const Badge = ({ tone, title, children }) =>
  * A status without a background, for the normal state in a long table.
  * @param {{tone?: Tone, children: Children}} props
  */
-export const Status = ({ tone, children }) => html`<span class=${classes("status", tone)}>${children}</span>`;
+export const Status = ({ tone, children }) =>
+  html`<span class=${classes("status", tone)}>${children}</span>`;
 
 /**
  * A bar for usage or skew. The children state the value as text.
@@ -91,12 +106,16 @@ export function Bar({ ratio, mark, tone, children }) {
  * @param {{values: Value[], label: string, tone?: Tone}} props `label` describes the trend to screen readers.
  */
 export function Sparkline({ values, label, tone }) {
-  const top = values.reduce((/** @type {number} */ top, value) => Math.max(top, Number(value ?? 0)), 0) || 1;
+  const top =
+    values.reduce((/** @type {number} */ top, value) => Math.max(top, Number(value ?? 0)), 0) || 1;
   /** @type {number[][][]} */
   const runs = [[]];
   values.forEach((value, index) => {
     if (value == null) runs.push([]);
-    else runs.at(-1)?.push([(index / (values.length - 1 || 1)) * 100, 23 - (Number(value) / top) * 22]);
+    else
+      runs
+        .at(-1)
+        ?.push([(index / (values.length - 1 || 1)) * 100, 23 - (Number(value) / top) * 22]);
   });
   const drawn = runs.filter((run) => run.length);
   const line = drawn.map((run) => `M${run.join("L")}h0`).join("");

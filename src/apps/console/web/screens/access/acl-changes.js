@@ -12,7 +12,8 @@ import { operationName, typeOptions, userName } from "./parts.js";
 const PREFIX_HINT = "A name that ends with * is a prefix.";
 
 /**
- * Returns a grant for a name, or for a prefix if `text` ends with `*`. The node expands `produce` and `consume`.
+ * Returns a grant for a name, or for a prefix if `text` ends with `*`. The node expands `produce`
+ * and `consume`.
  * @type {(type: Api.ResourceType, text: string, ...operations: string[]) => Grant}
  */
 function grant(type, text, ...operations) {
@@ -23,12 +24,14 @@ function grant(type, text, ...operations) {
 }
 
 /** @type {(type: Api.ResourceType, text: string | undefined, operation: string) => Grant[]} */
-const optionalGrant = (type, text, operation) => (text?.trim() ? [grant(type, text.trim(), operation)] : []);
+const optionalGrant = (type, text, operation) =>
+  text?.trim() ? [grant(type, text.trim(), operation)] : [];
 /**
  * @param {string} text
  * @param {string} operation
  */
-const topicGrants = (text, operation) => text.split(",").flatMap((name) => optionalGrant("topic", name, operation));
+const topicGrants = (text, operation) =>
+  text.split(",").flatMap((name) => optionalGrant("topic", name, operation));
 
 /** @param {Attributes} props */
 const Topics = (props) =>
@@ -44,7 +47,9 @@ const OperationChoice = ({ operations, isChecked }) =>
     )}
   </div>`;
 
-/** @param {{access: Api.AccessSummary, topic?: string, type: Api.ResourceType, onType: (type: Api.ResourceType) => void}} props */
+/**
+ * @param {{access: Api.AccessSummary, topic?: string, type: Api.ResourceType, onType: (type: Api.ResourceType) => void}} props
+ */
 const CustomFields = ({ access, topic, type, onType }) => html`
   <div class="pair">
     <${Select} label="Permission" name="permission"
@@ -58,13 +63,18 @@ const CustomFields = ({ access, topic, type, onType }) => html`
   ${type !== "cluster" && html`<${Field} label="Name" name="name" required defaultValue=${topic} hint=${PREFIX_HINT} />`}
   <${OperationChoice} operations=${[...(access.resource_types[type] ?? []), "all"]} />`;
 
-/** @type {Record<string, {label: string, Fields: typeof CustomFields, grants: (fields: Fields, form: FormData) => Grant[]}>} */
+/**
+ * @type {Record<string, {label: string, Fields: typeof CustomFields, grants: (fields: Fields, form: FormData) => Grant[]}>}
+ */
 const PRESETS = {
   consumer: {
     label: "Consumer",
     Fields: ({ topic }) => html`<${Topics} defaultValue=${topic} />
       <${Field} label="Group" name="group" placeholder="billing" hint="Empty for a consumer without a group." />`,
-    grants: ({ topics, group }) => [...topicGrants(topics, "consume"), ...optionalGrant("group", group, "consume")],
+    grants: ({ topics, group }) => [
+      ...topicGrants(topics, "consume"),
+      ...optionalGrant("group", group, "consume"),
+    ],
   },
   producer: {
     label: "Producer",
@@ -95,7 +105,13 @@ const PRESETS = {
     Fields: CustomFields,
     grants: ({ type, name = "" }, form) =>
       form.has("operations")
-        ? [grant(/** @type {Api.ResourceType} */ (type), name.trim(), ...form.getAll("operations").map(String))]
+        ? [
+            grant(
+              /** @type {Api.ResourceType} */ (type),
+              name.trim(),
+              ...form.getAll("operations").map(String),
+            ),
+          ]
         : [],
   },
 };
@@ -134,9 +150,14 @@ export function Allow({ question }) {
   const { principal, operation, resource_type: type, resource: name = "", host } = question;
   const [scope, setScope] = useState(/** @type {string} */ (operation));
   const { data: answer } = useApi("acls/check", { ...question, host: host || null });
-  // A client stops at its first denial, which is usually Describe. A role also covers its next requests.
+  // A client stops at its first denial, which is usually Describe. A role also covers its next
+  // requests.
   const roles = [
-    { value: "produce", label: "Everything that a producer needs", fits: ["describe", "write", "create"] },
+    {
+      value: "produce",
+      label: "Everything that a producer needs",
+      fits: ["describe", "write", "create"],
+    },
     { value: "consume", label: "Everything that a consumer needs", fits: ["describe", "read"] },
   ];
   /** @type {Record<string, Api.ResourceType[]>} */
@@ -178,7 +199,9 @@ export function Allow({ question }) {
 export function DeleteAcls({ rule }) {
   const hasChoice = rule.operations.length > 1;
   const change = (/** @type {Fields} */ _, /** @type {FormData} */ form) => {
-    const operations = hasChoice ? /** @type {Api.Operation[]} */ (form.getAll("operations")) : rule.operations;
+    const operations = hasChoice
+      ? /** @type {Api.Operation[]} */ (form.getAll("operations"))
+      : rule.operations;
     return operations.length ? { ...rule, operations } : null;
   };
   return html`<${ChangeDialog} name="delete-acls" title="Delete ACLs" change=${change}

@@ -8,10 +8,26 @@ import { Action } from "../../ui/dialog.js";
 import { Empty, Loaded, Notice } from "../../ui/feedback.js";
 import { Filter, Table, useList } from "../../ui/table.js";
 import { Allow, CreateAcls, DeleteAcls } from "./acl-changes.js";
-import { denied, NoAuthorizer, Operations, Principal, Resource, resourceText, userName, words } from "./parts.js";
+import {
+  denied,
+  NoAuthorizer,
+  Operations,
+  Principal,
+  Resource,
+  resourceText,
+  userName,
+  words,
+} from "./parts.js";
 
 const ruleKey = (/** @type {Api.AclRule} */ { principal, permission, resource, host }) =>
-  JSON.stringify([principal, permission, resource.resource_type, resource.pattern_type, resource.name, host]);
+  JSON.stringify([
+    principal,
+    permission,
+    resource.resource_type,
+    resource.pattern_type,
+    resource.name,
+    host,
+  ]);
 
 /**
  * Other props go to `Table`.
@@ -26,7 +42,11 @@ export function RuleTable({ access, ...rest }) {
   };
   /** @type {Column<Api.AclRule>[]} */
   const columns = [
-    { label: "User", sort: "principal", cell: ({ principal }) => html`<${Principal} principal=${principal} />` },
+    {
+      label: "User",
+      sort: "principal",
+      cell: ({ principal }) => html`<${Principal} principal=${principal} />`,
+    },
     {
       label: "Resource",
       sort: "resource",
@@ -34,7 +54,10 @@ export function RuleTable({ access, ...rest }) {
       cell: (rule) => html`<${Resource} pattern=${rule.resource} />`,
     },
     { label: "Operations", cell: (rule) => html`<${Operations} rule=${rule} />` },
-    { label: "From", cell: ({ host }) => (host === "*" ? html`<span class="soft">any host</span>` : host) },
+    {
+      label: "From",
+      cell: ({ host }) => (host === "*" ? html`<span class="soft">any host</span>` : host),
+    },
     { label: "Actions", isAction: true, cell: remove },
   ];
   return html`<${Table} caption="ACLs" columns=${columns} rowKey=${ruleKey} ...${rest} />`;
@@ -53,10 +76,12 @@ export const NoAcls = ({ access, isSelection }) =>
 
 /** @param {Record<"principal" | "resource_type" | "resource", string | null>} props */
 function Selection({ principal, resource_type: type, resource }) {
-  const clear = () => setQuery({ principal: null, resource_type: null, resource: null, operation: null, host: null });
+  const clear = () =>
+    setQuery({ principal: null, resource_type: null, resource: null, operation: null, host: null });
   const subjects = [
     principal && `user ${userName(principal)}`,
-    type && (resource || type === "cluster" ? resourceText(type, resource ?? "") : `${words(type)}s`),
+    type &&
+      (resource || type === "cluster" ? resourceText(type, resource ?? "") : `${words(type)}s`),
   ];
   return html`<${Notice} action=${html`<${Button} kind="quiet" icon="close" label="Show all ACLs" onClick=${clear} />`}>
     ACLs that apply to <strong>${subjects.filter(Boolean).join(" and ")}</strong>.${" "}
@@ -74,7 +99,11 @@ export default function Acls({ access }) {
     resource: (resource_type !== "cluster" && resource) || null,
   };
   const isSelection = Boolean(principal || resource_type);
-  const acls = useApi(access.has_authorizer ? "acls" : null, { ...list.query, ...selection }, { everyMs: 10_000 });
+  const acls = useApi(
+    access.has_authorizer ? "acls" : null,
+    { ...list.query, ...selection },
+    { everyMs: 10_000 },
+  );
   if (!access.has_authorizer) return html`<${NoAuthorizer} />`;
   const question = /** @type {import("./parts.js").Question} */ ({
     principal,

@@ -28,7 +28,10 @@ const Rules = ({ rules }) =>
   </ul>`;
 
 /** @param {{question: import("./parts.js").Question, answer: Api.AccessCheck}} props */
-export function Explanation({ question: { principal, operation, resource_type, resource, host }, answer }) {
+export function Explanation({
+  question: { principal, operation, resource_type, resource, host },
+  answer,
+}) {
   const { decision, is_allowed, acls, other_hosts } = answer;
   const what = `${operationName(operation)} on ${resourceText(resource_type, resource)}${host ? ` from ${host}` : ""}`;
   return html`<${Notice} tone=${is_allowed ? "good" : "warn"}

@@ -13,10 +13,15 @@ import { denied, NoAuthorizer, operationName, typeOptions } from "./parts.js";
 
 const INPUT_DELAY_MS = 200;
 
-/** @param {{access: Api.AccessSummary, topic?: string}} props With a topic, the resource is fixed. */
+/**
+ * @param {{access: Api.AccessSummary, topic?: string}} props With a topic, the resource is fixed.
+ */
 export function CheckForm({ access, topic }) {
   const { query } = useRoute();
-  const type = !topic && Object.hasOwn(access.resource_types, query.resource_type) ? query.resource_type : "topic";
+  const type =
+    !topic && Object.hasOwn(access.resource_types, query.resource_type)
+      ? query.resource_type
+      : "topic";
   /** @type {string[]} */
   const operations = access.resource_types[/** @type {Api.ResourceType} */ (type)] ?? [];
   const input = {
@@ -34,7 +39,8 @@ export function CheckForm({ access, topic }) {
   const answer = isComplete && !isLoading ? data : undefined;
   const bind = (/** @type {string} */ name, value = query[name] ?? "") => ({
     value,
-    onInput: (/** @type {FieldEvent} */ event) => setQuery({ [name]: event.currentTarget.value || null }),
+    onInput: (/** @type {FieldEvent} */ event) =>
+      setQuery({ [name]: event.currentTarget.value || null }),
   });
   return html`<div class="card stack">
     <div class="fields inline">
@@ -59,5 +65,7 @@ export function CheckForm({ access, topic }) {
 
 /** @param {{access: Api.AccessSummary}} props */
 export default function Check({ access }) {
-  return access.has_authorizer ? html`<${CheckForm} access=${access} />` : html`<${NoAuthorizer} />`;
+  return access.has_authorizer
+    ? html`<${CheckForm} access=${access} />`
+    : html`<${NoAuthorizer} />`;
 }

@@ -6,7 +6,9 @@ import { Command } from "../../ui/button.js";
 import { Empty } from "../../ui/feedback.js";
 import { Badge } from "../../ui/value.js";
 
-/** @typedef {{principal: string, operation: Api.Operation, resource_type: Api.ResourceType, resource: string, host?: string}} Question */
+/**
+ * @typedef {{principal: string, operation: Api.Operation, resource_type: Api.ResourceType, resource: string, host?: string}} Question
+ */
 
 /** "alter_configs" becomes "AlterConfigs", as in Kafka's documentation. */
 export const operationName = (/** @type {string} */ name) =>
@@ -15,16 +17,20 @@ export const operationName = (/** @type {string} */ name) =>
 /** "transactional_id" becomes "transactional id". */
 export const words = (/** @type {string} */ name) => name.replaceAll("_", " ");
 
-export const capitalized = (/** @type {string} */ text) => text.charAt(0).toUpperCase() + text.slice(1);
+export const capitalized = (/** @type {string} */ text) =>
+  text.charAt(0).toUpperCase() + text.slice(1);
 
 export const userName = (/** @type {string} */ principal) => principal.replace(/^User:/, "");
 
 /** @type {(type: string, name: string) => string} */
-export const resourceText = (type, name) => (type === "cluster" ? "the cluster" : `${words(type)} ${name}`);
+export const resourceText = (type, name) =>
+  type === "cluster" ? "the cluster" : `${words(type)} ${name}`;
 
 /** @type {(access: Api.AccessSummary, operation: Api.Operation) => string | null} */
 export const denied = ({ operations }, operation) =>
-  operations.includes(operation) ? null : `You lack the permission ${operationName(operation)} on the cluster.`;
+  operations.includes(operation)
+    ? null
+    : `You lack the permission ${operationName(operation)} on the cluster.`;
 
 /** @type {(access: Api.AccessSummary) => {value: string, label: string}[]} */
 export const typeOptions = (access) =>

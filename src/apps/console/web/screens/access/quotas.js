@@ -12,7 +12,9 @@ import { Field, Select } from "../../ui/form.js";
 import { Filter, Table, useList } from "../../ui/table.js";
 import { capitalized, denied, userName } from "./parts.js";
 
-/** @typedef {Record<string, string | null>} Entity Names by `user`, `client_id` and `ip`. Null is the default. */
+/**
+ * @typedef {Record<string, string | null>} Entity Names by `user`, `client_id` and `ip`. Null is the default.
+ */
 
 const INPUT_DELAY_MS = 200;
 
@@ -35,16 +37,38 @@ const perSecond = (/** @type {number} */ value) => `${value}/s`;
 
 /** @type {Record<string, {label: string, hint: string, format: (value: number) => string}>} */
 const LIMITS = {
-  producer_byte_rate: { label: "Produce", hint: "Bytes per second, such as 10MiB.", format: byteRate },
-  consumer_byte_rate: { label: "Fetch", hint: "Bytes per second, such as 10MiB.", format: byteRate },
-  request_percentage: { label: "Request time", hint: "Percent of one thread.", format: (value) => `${value}%` },
-  controller_mutation_rate: { label: "Partition changes", hint: "Created or deleted per second.", format: perSecond },
-  connection_creation_rate: { label: "Connections", hint: "New connections per second.", format: perSecond },
+  producer_byte_rate: {
+    label: "Produce",
+    hint: "Bytes per second, such as 10MiB.",
+    format: byteRate,
+  },
+  consumer_byte_rate: {
+    label: "Fetch",
+    hint: "Bytes per second, such as 10MiB.",
+    format: byteRate,
+  },
+  request_percentage: {
+    label: "Request time",
+    hint: "Percent of one thread.",
+    format: (value) => `${value}%`,
+  },
+  controller_mutation_rate: {
+    label: "Partition changes",
+    hint: "Created or deleted per second.",
+    format: perSecond,
+  },
+  connection_creation_rate: {
+    label: "Connections",
+    hint: "New connections per second.",
+    format: perSecond,
+  },
 };
 
 const entityText = (/** @type {Entity} */ entity) =>
   Object.entries(entity)
-    .map(([kind, name]) => (name === null ? `all other ${KINDS[kind].many}` : `${KINDS[kind].one} ${name}`))
+    .map(([kind, name]) =>
+      name === null ? `all other ${KINDS[kind].many}` : `${KINDS[kind].one} ${name}`,
+    )
     .join(", ");
 
 /**
@@ -69,11 +93,17 @@ function SetQuota({ initial, isFixed }) {
   const query = JSON.stringify(Object.fromEntries(kinds.map((kind) => [kind, names[kind] ?? ""])));
   const { data } = useApi("quotas", JSON.parse(useDebounced(query, INPUT_DELAY_MS)));
   const current = data?.items[0]?.limits ?? {};
-  const offered = Object.keys(LIMITS).filter((name) => (name === "connection_creation_rate") === (scope === "ip"));
+  const offered = Object.keys(LIMITS).filter(
+    (name) => (name === "connection_creation_rate") === (scope === "ip"),
+  );
   const change = () => {
     const parse = (/** @type {string} */ name) => parseLimit(name, edits[name]);
-    const changed = offered.filter((name) => name in edits && parse(name) !== (current[name] ?? null));
-    return changed.length ? { entity, limits: Object.fromEntries(changed.map((name) => [name, parse(name)])) } : null;
+    const changed = offered.filter(
+      (name) => name in edits && parse(name) !== (current[name] ?? null),
+    );
+    return changed.length
+      ? { entity, limits: Object.fromEntries(changed.map((name) => [name, parse(name)])) }
+      : null;
   };
   const nameField = (
     /** @type {string} */ kind,
@@ -109,7 +139,10 @@ function name({ entity }) {
 /** @type {(quota: Api.Quota, reason: string | null) => Children} */
 function actions({ entity, limits }, reason) {
   const [key, text] = [JSON.stringify(entity), entityText(entity)];
-  const removal = () => ({ entity, limits: Object.fromEntries(Object.keys(limits).map((name) => [name, null])) });
+  const removal = () => ({
+    entity,
+    limits: Object.fromEntries(Object.keys(limits).map((name) => [name, null])),
+  });
   return html`
     <${Action} id="edit:${key}" kind="quiet" icon="edit" label="Edit the quota of ${text}" denied=${reason}>
       <${SetQuota} initial=${entity} isFixed /><//>

@@ -10,7 +10,11 @@ import { NoAuthorizer } from "./parts.js";
 
 /** @param {{list: List, topic?: string}} props */
 export function AclRefusalTable({ list, topic }) {
-  const refusals = useApi("refusals", { ...list.query, topic, only_denials: "true" }, { everyMs: 5000 });
+  const refusals = useApi(
+    "refusals",
+    { ...list.query, topic, only_denials: "true" },
+    { everyMs: 5000 },
+  );
   const empty = html`<${Empty} icon="good" title="No request has lacked a permission" level=${topic ? "3" : "2"}>
     <p>Each broker remembers its last 1,000 refusals until it restarts.</p><//>`;
   return html`<${Loaded} resource=${refusals}>${(page) => html`

@@ -20,14 +20,27 @@ const COLUMNS = [
   },
   {
     label: "Renewers",
-    cell: ({ renewers }) => renewers.map(userName).join(", ") || html`<span class="soft">none</span>`,
+    cell: ({ renewers }) =>
+      renewers.map(userName).join(", ") || html`<span class="soft">none</span>`,
   },
-  { label: "Expires", sort: "expires_ms", isWide: true, cell: (token) => html`<${Time} ms=${token.expires_ms} />` },
-  { label: "Renewable until", isOptional: true, cell: (token) => html`<${Time} ms=${token.max_ms} />` },
+  {
+    label: "Expires",
+    sort: "expires_ms",
+    isWide: true,
+    cell: (token) => html`<${Time} ms=${token.expires_ms} />`,
+  },
+  {
+    label: "Renewable until",
+    isOptional: true,
+    cell: (token) => html`<${Time} ms=${token.max_ms} />`,
+  },
   {
     label: "Actions",
     isAction: true,
-    cell: ({ id, may_expire }) => html`<${Action} id="expire:${id}" kind="quiet" icon="trash" label="Expire token ${id}"
+    cell: ({
+      id,
+      may_expire,
+    }) => html`<${Action} id="expire:${id}" kind="quiet" icon="trash" label="Expire token ${id}"
       denied=${!may_expire && "Only the owner and the renewers can expire a token."}>
       <${ChangeDialog} name="expire-token" title="Expire token" change=${() => ({ token: id })} done="Expired token ${id}." />
     <//>`,

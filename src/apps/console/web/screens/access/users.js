@@ -39,14 +39,22 @@ function quotaLink({ principal }) {
 
 /** @type {(reason: string | null) => Column<Api.UserRow>[]} */
 const columns = (reason) => [
-  { label: "User", sort: "principal", cell: ({ principal }) => html`<${Principal} principal=${principal} />` },
+  {
+    label: "User",
+    sort: "principal",
+    cell: ({ principal }) => html`<${Principal} principal=${principal} />`,
+  },
   {
     label: "Login",
     isWide: true,
-    cell: ({ mechanisms }) => mechanisms.join(", ") || html`<span class="soft">Not managed here</span>`,
+    cell: ({ mechanisms }) =>
+      mechanisms.join(", ") || html`<span class="soft">Not managed here</span>`,
   },
   { label: "ACLs", sort: "acls", isNumeric: true, cell: ({ acls }) => integer(acls) },
-  { label: "Activity", cell: ({ principal }) => html`<a href=${href(["clients"], { principal })}>Clients</a>` },
+  {
+    label: "Activity",
+    cell: ({ principal }) => html`<a href=${href(["clients"], { principal })}>Clients</a>`,
+  },
   { label: "Quota", cell: quotaLink },
   {
     label: "Actions",

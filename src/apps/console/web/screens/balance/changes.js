@@ -40,7 +40,9 @@ function amount(suffix, text, problem) {
 }
 
 const rateOf = (/** @type {Fields} */ { rate = "" }) =>
-  rate.trim() ? amount(".bytes", rate.replace(/\/s\s*$/, ""), "Enter a rate such as 100MiB.") : null;
+  rate.trim()
+    ? amount(".bytes", rate.replace(/\/s\s*$/, ""), "Enter a rate such as 100MiB.")
+    : null;
 
 const RateField = () =>
   html`<${Field} label="Maximum rate" name="rate" placeholder="Default"
@@ -82,7 +84,10 @@ export const Automate = ({ enabled }) =>
     change=${(_, form) => ({ kinds: form.getAll("kind").map(String) })}>
     <div class="choices" role="group" aria-label="Work that starts without a request">
       ${Object.entries(KINDS).map(
-        ([kind, [name, effect]]) => html`<${Checkbox} name="kind" value=${kind} defaultChecked=${enabled.includes(kind)}
+        ([
+          kind,
+          [name, effect],
+        ]) => html`<${Checkbox} name="kind" value=${kind} defaultChecked=${enabled.includes(kind)}
           label=${html`<strong>${name}.</strong> ${effect}`} />`,
       )}
     </div>
@@ -113,7 +118,11 @@ export function BeginMaintenance({ broker }) {
   const problem = "Enter a duration such as 30min or 8h.";
   const change = (/** @type {Fields} */ fields) => {
     if (/^[\d\s]*$/.test(fields.duration)) throw new Error(problem);
-    return { broker, duration_ms: amount(".ms", fields.duration, problem), allows_unavailable: "allow" in fields };
+    return {
+      broker,
+      duration_ms: amount(".ms", fields.duration, problem),
+      allows_unavailable: "allow" in fields,
+    };
   };
   return html`<${ChangeDialog} name="begin-maintenance" title="Begin maintenance" submit="Begin" change=${change}
     done="Broker ${broker} can be stopped.">

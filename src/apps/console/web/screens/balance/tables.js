@@ -9,7 +9,9 @@ import { Badge, Bar, Bytes, Status } from "../../ui/value.js";
 import { brokerHref, brokerLinks } from "../cluster/findings.js";
 
 /** @typedef {Column<Api.BrokerBalance>} BrokerColumn */
-/** @typedef {Pick<Api.Move, "topic" | "partition" | "from" | "to"> & Partial<Api.Move>} AnyMove Running or planned. */
+/**
+ * @typedef {Pick<Api.Move, "topic" | "partition" | "from" | "to"> & Partial<Api.Move>} AnyMove Running or planned.
+ */
 
 const BROKERS_PER_PAGE = 15;
 const MOVES_PER_PAGE = 10;
@@ -77,7 +79,9 @@ function deviation(broker, tolerance) {
 }
 
 /** @returns {BrokerColumn[]} */
-function brokerColumns(/** @type {Api.Balance} */ { brokers, throttles, tolerance_percent: tolerance }) {
+function brokerColumns(
+  /** @type {Api.Balance} */ { brokers, throttles, tolerance_percent: tolerance },
+) {
   /** @type {BrokerColumn} */
   const rack = {
     label: "Rack",
@@ -110,7 +114,8 @@ function brokerColumns(/** @type {Api.Balance} */ { brokers, throttles, toleranc
     ...(isThrottled ? [throttle] : []),
     figure("Deviation", "deviation_percent", signed, {
       isWide: true,
-      value: ({ state, before }) => (state === "active" ? Math.abs(before.deviation_percent) : null),
+      value: ({ state, before }) =>
+        state === "active" ? Math.abs(before.deviation_percent) : null,
       cell: (broker) => deviation(broker, tolerance),
     }),
   ];
@@ -120,7 +125,9 @@ function brokerColumns(/** @type {Api.Balance} */ { brokers, throttles, toleranc
 export function Brokers({ balance }) {
   const { brokers, remaining_moves: moves } = balance;
   const isLong = brokers.length > BROKERS_PER_PAGE;
-  const first = isLong ? { sort: "deviation_percent", order: /** @type {const} */ ("desc") } : { sort: "broker" };
+  const first = isLong
+    ? { sort: "deviation_percent", order: /** @type {const} */ ("desc") }
+    : { sort: "broker" };
   const [list, columns] = [useList({ ...first, limit: BROKERS_PER_PAGE }), brokerColumns(balance)];
   const meaning =
     "The deviation names the figure that is farthest from the broker's share: −50% leaders means half as many leaders as its share.";
@@ -150,7 +157,8 @@ function destination(/** @type {AnyMove} */ { from, to, dirs = [], cause }) {
 const MOVE_COLUMNS = [
   {
     label: "Partition",
-    cell: ({ topic, partition }) => html`<a href=${href(["topics", topic, "partitions"])}>${topic}-${partition}</a>`,
+    cell: ({ topic, partition }) =>
+      html`<a href=${href(["topics", topic, "partitions"])}>${topic}-${partition}</a>`,
   },
   { label: "From", cell: ({ from, to }) => links(without(from, to)) },
   { label: "To", cell: destination },
@@ -173,7 +181,11 @@ const RUNNING_COLUMNS = [
 const PLANNED_COLUMNS = [
   ...MOVE_COLUMNS,
   { label: "Cause", cell: ({ cause }) => CAUSES[cause] ?? cause },
-  { label: "To copy", isNumeric: true, cell: (move) => html`<${Bytes} value=${move.copied_bytes} />` },
+  {
+    label: "To copy",
+    isNumeric: true,
+    cell: (move) => html`<${Bytes} value=${move.copied_bytes} />`,
+  },
 ];
 
 /**
@@ -187,7 +199,10 @@ function Moves({ title, prefix, columns, moves: { items, total } }) {
     html`The first ${integer(items.length)} of ${integer(total)}. <code>ottla balance status -o json</code> lists all.`;
   // The list shrinks while its last page is open.
   const lastOffset = Math.floor((items.length - 1) / MOVES_PER_PAGE) * MOVES_PER_PAGE;
-  const shown = { ...list, query: { ...list.query, offset: Math.min(list.query.offset, lastOffset) } };
+  const shown = {
+    ...list,
+    query: { ...list.query, offset: Math.min(list.query.offset, lastOffset) },
+  };
   return html`<${Section} title=${title} description=${description}>
     <${Table} caption=${title} columns=${columns} rowKey=${({ topic, partition }) => `${topic}-${partition}`}
       list=${shown} page=${localPage(shown, items, columns)} />

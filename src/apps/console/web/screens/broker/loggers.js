@@ -10,7 +10,10 @@ import { Filter, localPage, Table, useList } from "../../ui/table.js";
 import { Badge } from "../../ui/value.js";
 
 const ROOT = "root";
-const LEVELS = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"].map((value) => ({ value, label: value }));
+const LEVELS = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"].map((value) => ({
+  value,
+  label: value,
+}));
 const INHERIT = { value: "", label: "Inherit from the parent logger" };
 
 /** @param {{broker: number, logger: Api.Logger}} props */
@@ -30,7 +33,9 @@ const level = ({ level }) =>
 /** @param {import("../broker.js").TabProps} props */
 export default function Loggers({ broker, denied }) {
   const list = useList();
-  const edit = (/** @type {Api.Logger} */ logger) => html`<${Action} id="level:${logger.name}" kind="quiet" icon="edit"
+  const edit = (
+    /** @type {Api.Logger} */ logger,
+  ) => html`<${Action} id="level:${logger.name}" kind="quiet" icon="edit"
     label="Change the level of ${logger.name}" denied=${denied("alter_configs")}>
     <${SetLevel} broker=${broker.id} logger=${logger} /><//>`;
   /** @type {Column<Api.Logger>[]} */

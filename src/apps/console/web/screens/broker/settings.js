@@ -15,10 +15,16 @@ import { Badge, Doc, SettingValue } from "../../ui/value.js";
  * In order of precedence.
  * @type {Record<string, string>}
  */
-const SOURCES = { broker: "This broker", cluster: "All brokers", file: "Config file", default: "Default" };
+const SOURCES = {
+  broker: "This broker",
+  cluster: "All brokers",
+  file: "Config file",
+  default: "Default",
+};
 const BOOLEANS = ["true", "false"].map((value) => ({ value, label: value }));
 
-const isDynamic = (/** @type {Api.BrokerSetting} */ { source }) => source === "broker" || source === "cluster";
+const isDynamic = (/** @type {Api.BrokerSetting} */ { source }) =>
+  source === "broker" || source === "cluster";
 
 /** @param {Api.BrokerSetting} setting */
 function value(setting) {
@@ -47,7 +53,9 @@ function EditSetting({ broker, setting }) {
   const current = setting.value ?? "";
   const change = (/** @type {Fields} */ { value }) => {
     const next = isReset ? null : parseSetting(name, value);
-    return next === current ? null : { broker: scope === "broker" ? broker : null, settings: { [name]: next } };
+    return next === current
+      ? null
+      : { broker: scope === "broker" ? broker : null, settings: { [name]: next } };
   };
   const scopes = [
     { value: "cluster", label: "All brokers" },
@@ -94,7 +102,8 @@ export default function Settings({ broker, denied }) {
   const columns = [
     {
       label: "Setting",
-      cell: ({ name, doc }) => html`<code>${name}</code>${doc && html`<small><${Doc} text=${doc} /></small>`}`,
+      cell: ({ name, doc }) =>
+        html`<code>${name}</code>${doc && html`<small><${Doc} text=${doc} /></small>`}`,
     },
     { label: "Value", isWide: true, cell: value },
     { label: "Source", isOptional: true, cell: source },
@@ -104,7 +113,9 @@ export default function Settings({ broker, denied }) {
     const wanted = settings.filter(
       ({ source, scope }) => (!changed || source !== "default") && (!editable || scope !== "none"),
     );
-    const rows = Object.keys(SOURCES).flatMap((source) => wanted.filter((setting) => setting.source === source));
+    const rows = Object.keys(SOURCES).flatMap((source) =>
+      wanted.filter((setting) => setting.source === source),
+    );
     return localPage(list, rows, columns, ({ name, doc }) => `${name} ${doc ?? ""}`);
   };
   return html`

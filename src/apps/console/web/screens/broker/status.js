@@ -12,15 +12,25 @@ import { Table } from "../../ui/table.js";
 import { Badge, Bar, Bytes, Integer, Status, Time } from "../../ui/value.js";
 import { CancelDecommission, Decommission } from "../balance/changes.js";
 import { CHARTS } from "../cluster/charts.js";
-import { certificateLeftMs, certificateTone, healthFindings, reportFindings } from "../cluster/findings.js";
+import {
+  certificateLeftMs,
+  certificateTone,
+  healthFindings,
+  reportFindings,
+} from "../cluster/findings.js";
 import { DiskBar } from "../cluster/summary.js";
 
 /** @typedef {Api.Directory & {isDraining?: boolean}} Disk */
 
-const DISK_CHART = { title: "Free disk space", metrics: { disk_usable_bytes: "Free" }, format: bytes };
+const DISK_CHART = {
+  title: "Free disk space",
+  metrics: { disk_usable_bytes: "Free" },
+  format: bytes,
+};
 
 function diskState(/** @type {Disk} */ { state, isDraining }) {
-  if (isDraining && ["online", "cordoned"].includes(state)) return html`<${Badge} tone="info">Decommissioning<//>`;
+  if (isDraining && ["online", "cordoned"].includes(state))
+    return html`<${Badge} tone="info">Decommissioning<//>`;
   if (state === "online") return html`<${Status} tone="good">Online<//>`;
   if (state === "cordoned") return html`<${Badge} title="Accepts no new replicas">Cordoned<//>`;
   return html`<${Badge} tone="bad" title=${state}>Failed<//>`;
@@ -30,7 +40,11 @@ function diskState(/** @type {Disk} */ { state, isDraining }) {
 const DISK_COLUMNS = [
   { label: "Log directory", cell: ({ path }) => html`<code>${path}</code>` },
   { label: "State", isBesideName: true, cell: diskState },
-  { label: "Replicas", isNumeric: true, cell: ({ replicas }) => html`<${Integer} value=${replicas} />` },
+  {
+    label: "Replicas",
+    isNumeric: true,
+    cell: ({ replicas }) => html`<${Integer} value=${replicas} />`,
+  },
   { label: "Size", isNumeric: true, cell: (disk) => html`<${Bytes} value=${disk.used_bytes} />` },
   { label: "Free", isNumeric: true, cell: (disk) => html`<${Bytes} value=${disk.free_bytes} />` },
   { label: "Disk", isNumeric: true, cell: (disk) => html`<${DiskBar} disk=${disk} />` },
@@ -46,7 +60,10 @@ const DISK_COLUMNS = [
 
 /** @param {{disks: Api.Directory[]} & import("../broker.js").TabProps} props */
 function Disks({ disks, broker: { id, directives }, deniedBalancing: denied }) {
-  const rows = disks.map((disk) => ({ ...disk, isDraining: directives?.draining_dirs.includes(disk.path) }));
+  const rows = disks.map((disk) => ({
+    ...disk,
+    isDraining: directives?.draining_dirs.includes(disk.path),
+  }));
   const action = (/** @type {Disk} */ { path, isDraining }) =>
     isDraining
       ? html`<${Action} id="keep:${path}" kind="quiet" icon="close" label="Cancel the decommission of ${path}"
@@ -61,11 +78,16 @@ function Disks({ disks, broker: { id, directives }, deniedBalancing: denied }) {
 /** @returns {Column<Api.TopicUsage>[]} */
 const topicColumns = (/** @type {string} */ largestBytes) => [
   { label: "Topic", cell: ({ topic }) => html`<a href=${href(["topics", topic])}>${topic}</a>` },
-  { label: "Replicas", isNumeric: true, cell: ({ replicas }) => html`<${Integer} value=${replicas} />` },
+  {
+    label: "Replicas",
+    isNumeric: true,
+    cell: ({ replicas }) => html`<${Integer} value=${replicas} />`,
+  },
   {
     label: "Size",
     isNumeric: true,
-    cell: (row) => html`<${Bar} ratio=${ratio(row.bytes, largestBytes)}><${Bytes} value=${row.bytes} /><//>`,
+    cell: (row) =>
+      html`<${Bar} ratio=${ratio(row.bytes, largestBytes)}><${Bytes} value=${row.bytes} /><//>`,
   },
 ];
 

@@ -8,15 +8,30 @@ import { Loaded } from "../../ui/feedback.js";
 import { Facts, PageHeader, Section, Stat, Stats } from "../../ui/page.js";
 import { localPage, Table, useList } from "../../ui/table.js";
 import { Badge, Count, Time, Unknown } from "../../ui/value.js";
-import { Ago, clientName, commas, Hints, None, Problems, throughput, TopicLink, WRITE_COLUMNS } from "./cells.js";
+import {
+  Ago,
+  clientName,
+  commas,
+  Hints,
+  None,
+  Problems,
+  throughput,
+  TopicLink,
+  WRITE_COLUMNS,
+} from "./cells.js";
 import { RefusalTable } from "./refusals.js";
 import { Telemetry } from "./telemetry.js";
 
 /** @type {typeof WRITE_COLUMNS} */
 const WRITES = [
-  { label: "Topic", cell: ({ writes }) => html`<${TopicLink} topic=${writes.topic} tab="producers" />` },
+  {
+    label: "Topic",
+    cell: ({ writes }) => html`<${TopicLink} topic=${writes.topic} tab="producers" />`,
+  },
   // The hints and the throttle time are above the table.
-  ...WRITE_COLUMNS.map((column) => (column.label === "Problems" ? { ...column, label: "Errors" } : column)),
+  ...WRITE_COLUMNS.map((column) =>
+    column.label === "Problems" ? { ...column, label: "Errors" } : column,
+  ),
 ];
 
 /** @type {Column<Api.Reads>[]} */
@@ -29,8 +44,15 @@ const READS = [
     value: (row) => row.bytes_per_second,
     cell: (row) => throughput(row.bytes_per_second),
   },
-  { label: "Behind the log end", isNumeric: true, cell: (row) => html`<${Count} value=${row.lag_max} />` },
-  { label: "Isolation", cell: (row) => (row.is_share_group ? "set by the share group" : row.isolation.join(", ")) },
+  {
+    label: "Behind the log end",
+    isNumeric: true,
+    cell: (row) => html`<${Count} value=${row.lag_max} />`,
+  },
+  {
+    label: "Isolation",
+    cell: (row) => (row.is_share_group ? "set by the share group" : row.isolation.join(", ")),
+  },
   { label: "Last fetch", isOptional: true, cell: (row) => html`<${Ago} ms=${row.last_seen_ms} />` },
   { label: "Errors", isWide: true, cell: (row) => html`<${Problems} row=${row} />` },
 ];
@@ -49,7 +71,12 @@ const INSTANCES = [
  * @param {{title: string, rows: T[], columns: Column<T>[], rowKey: (row: T) => string}} props
  */
 function Rows({ title, rows, columns, rowKey }) {
-  const list = useList({ sort: "rate", order: "desc", limit: 10, prefix: `${title.toLowerCase()}_` });
+  const list = useList({
+    sort: "rate",
+    order: "desc",
+    limit: 10,
+    prefix: `${title.toLowerCase()}_`,
+  });
   if (rows.length === 0) return null;
   return html`<${Section} title=${title}>
     <${Table} caption=${title} columns=${columns} rowKey=${rowKey} list=${list} page=${localPage(list, rows, columns)} />
@@ -73,13 +100,21 @@ function Figures({ application, latencyMs }) {
 
 /** @param {{application: Api.ApplicationWithHints}} props */
 function Identity({ application }) {
-  const groups = application.groups.map((group) => html`<a href=${href(["groups", group])}>${group}</a>`);
+  const groups = application.groups.map(
+    (group) => html`<a href=${href(["groups", group])}>${group}</a>`,
+  );
   const versions = Object.entries(application.oldest_versions).map(
     ([api, version]) => html`<span class="chip">${api} v${version}</span>`,
   );
   const items = [
-    ["Principal", html`${application.principal} <span class="meaning">verified by the broker</span>`],
-    ["Client id", html`${clientName(application.client_id)} <span class="meaning">chosen by the client</span>`],
+    [
+      "Principal",
+      html`${application.principal} <span class="meaning">verified by the broker</span>`,
+    ],
+    [
+      "Client id",
+      html`${clientName(application.client_id)} <span class="meaning">chosen by the client</span>`,
+    ],
     ["Groups", groups.length ? commas(groups) : html`<${None} />`],
     ["First seen", html`<${Time} ms=${application.first_seen_ms} />`],
     ["Last seen", html`<${Time} ms=${application.last_seen_ms} />`],
@@ -108,7 +143,8 @@ export default function Application({ principal, clientId }) {
   const status =
     application &&
     html`<${Badge} tone=${isConnected ? "good" : undefined}>${isConnected ? "Connected" : "Not connected"}<//>`;
-  // A quota applies to one exact client id, so an application with several is limited through its user.
+  // A quota applies to one exact client id, so an application with several is limited through its
+  // user.
   const ids = new Set(application?.instances.map((instance) => instance.client_id));
   const quota = {
     dialog: "set",

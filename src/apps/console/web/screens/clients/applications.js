@@ -7,16 +7,31 @@ import { Button } from "../../ui/button.js";
 import { ClusterCommand } from "../../ui/cluster-command.js";
 import { Empty, Loaded } from "../../ui/feedback.js";
 import { Filter, Table, useList } from "../../ui/table.js";
-import { Ago, application, commas, None, Problems, software, throughput, TopicLink } from "./cells.js";
+import {
+  Ago,
+  application,
+  commas,
+  None,
+  Problems,
+  software,
+  throughput,
+  TopicLink,
+} from "./cells.js";
 
-function traffic(/** @type {Api.Traffic} */ { bytes_per_second, topics, topic_count }, /** @type {string} */ tab) {
+function traffic(
+  /** @type {Api.Traffic} */ { bytes_per_second, topics, topic_count },
+  /** @type {string} */ tab,
+) {
   if (topic_count === 0) return html`<${None} />`;
   const more = topic_count - topics.length;
   return html`${commas(topics.map((topic) => html`<${TopicLink} topic=${topic} tab=${tab} />`))}
     ${more > 0 && ` and ${more} more`}<small>${throughput(bytes_per_second)}</small>`;
 }
 
-/** The console reads nearly every topic, for searches and for the time lag. The page of the client names the topics. */
+/**
+ * The console reads nearly every topic, for searches and for the time lag. The page of the client
+ * names the topics.
+ */
 const reads = (/** @type {Api.ApplicationRow} */ { client_id, reads }) =>
   client_id === "ottla-console" && reads.topic_count > 0
     ? html`<span class="soft">for this console</span><small>${throughput(reads.bytes_per_second)}</small>`
@@ -26,7 +41,12 @@ const reads = (/** @type {Api.ApplicationRow} */ { client_id, reads }) =>
 const COLUMNS = [
   { label: "Client id", sort: "name", cell: application },
   { label: "Software", cell: software },
-  { label: "Writes", sort: "writes", order: "desc", cell: (row) => traffic(row.writes, "producers") },
+  {
+    label: "Writes",
+    sort: "writes",
+    order: "desc",
+    cell: (row) => traffic(row.writes, "producers"),
+  },
   { label: "Reads", sort: "reads", order: "desc", cell: reads },
   {
     label: "Last seen",
@@ -39,7 +59,8 @@ const COLUMNS = [
     label: "Problems",
     sort: "problems",
     order: "desc",
-    cell: (row) => html`<${Problems} row=${row} throttleMs=${row.throttle_ms} hints=${row.hints} />`,
+    cell: (row) =>
+      html`<${Problems} row=${row} throttleMs=${row.throttle_ms} hints=${row.hints} />`,
   },
 ];
 
@@ -52,7 +73,11 @@ const NoClients = () =>
 export default function Applications() {
   const { principal, client_id } = useRoute().query;
   const list = useList({ sort: "problems", order: "desc" });
-  const clients = useApi("clients", { ...list.query, principal: principal || null, client_id }, { everyMs: 5000 });
+  const clients = useApi(
+    "clients",
+    { ...list.query, principal: principal || null, client_id },
+    { everyMs: 5000 },
+  );
   /** @type {(name: string, label: string, value?: string) => Children} */
   const restriction = (name, label, value) =>
     value &&

@@ -20,8 +20,12 @@ const RECENT_MS = 10 * 60_000;
 
 export const None = () => html`<span class="soft">none</span>`;
 
-/** A client id for display. Null is the sum of the clients that did not fit into the table of a broker. */
-export const clientName = (/** @type {string | null} */ id) => (id === null ? "(other)" : id || "(no client id)");
+/**
+ * A client id for display. Null is the sum of the clients that did not fit into the table of a
+ * broker.
+ */
+export const clientName = (/** @type {string | null} */ id) =>
+  id === null ? "(other)" : id || "(no client id)";
 
 /** Joins elements with commas. */
 export const commas = (/** @type {Children[]} */ items) =>
@@ -34,7 +38,9 @@ export const TopicLink = ({ topic, tab }) =>
     : html`<a href=${href(tab ? ["topics", topic, tab] : ["topics", topic])}>${topic}</a>`;
 
 /** The link to an application, above its principal. */
-export const application = (/** @type {Api.ApplicationRow | Api.Producer} */ { principal, client_id }) =>
+export const application = (
+  /** @type {Api.ApplicationRow | Api.Producer} */ { principal, client_id },
+) =>
   html`${
     principal === null || client_id === null
       ? clientName(client_id)
@@ -42,7 +48,9 @@ export const application = (/** @type {Api.ApplicationRow | Api.Producer} */ { p
   }<small>${principal ?? "(other principals)"}</small>`;
 
 /** The client libraries of an application, above the number of its instances. */
-export const software = (/** @type {Api.ApplicationRow | Api.Producer} */ { software, instances }) =>
+export const software = (
+  /** @type {Api.ApplicationRow | Api.Producer} */ { software, instances },
+) =>
   html`${software.length ? software.slice(0, 2).join(", ") : html`<${Unknown} reason="The client does not send it." />`}
     ${software.length > 2 && ` and ${software.length - 2} more`}<small>${plural(instances, "instance")}</small>`;
 
@@ -65,15 +73,32 @@ export function Ago({ ms }) {
 export function Problems({ row, throttleMs = 0, hints = [] }) {
   const isRecent = Date.now() - Number(row.last_error_ms) < RECENT_MS;
   const counts =
-    typeof row.errors === "number" ? (row.errors ? [plural(row.errors, "error")] : []) : errorCounts(row.errors);
-  const retries = typeof row.retries === "number" ? row.retries : Object.values(row.retries).reduce((a, b) => a + b, 0);
-  const reason = typeof row.retries === "number" ? "Usual after a leader change" : errorCounts(row.retries).join(", ");
+    typeof row.errors === "number"
+      ? row.errors
+        ? [plural(row.errors, "error")]
+        : []
+      : errorCounts(row.errors);
+  const retries =
+    typeof row.retries === "number"
+      ? row.retries
+      : Object.values(row.retries).reduce((a, b) => a + b, 0);
+  const reason =
+    typeof row.retries === "number"
+      ? "Usual after a leader change"
+      : errorCounts(row.retries).join(", ");
   const kinds = new Map(hints.map((hint) => [hint.kind, hint.evidence]));
   const badges = [
     ...("is_refused" in row && row.is_refused ? [html`<${Badge} tone="bad">Refused<//>`] : []),
-    ...counts.map((text) => (isRecent ? html`<${Badge} tone="bad">${text}<//>` : html`<${Badge}>${text} earlier<//>`)),
-    ...(throttleMs ? [html`<${Badge} tone="warn" title="For ${duration(throttleMs)} in total">Throttled<//>`] : []),
-    ...[...kinds].map(([kind, evidence]) => html`<${Badge} tone="warn" title=${evidence}>${HINTS[kind] ?? kind}<//>`),
+    ...counts.map((text) =>
+      isRecent ? html`<${Badge} tone="bad">${text}<//>` : html`<${Badge}>${text} earlier<//>`,
+    ),
+    ...(throttleMs
+      ? [html`<${Badge} tone="warn" title="For ${duration(throttleMs)} in total">Throttled<//>`]
+      : []),
+    ...[...kinds].map(
+      ([kind, evidence]) =>
+        html`<${Badge} tone="warn" title=${evidence}>${HINTS[kind] ?? kind}<//>`,
+    ),
   ];
   return html`${badges.length ? html`<span class="chips">${badges}</span>` : html`<${Status} tone="good">None<//>`}
     ${retries > 0 && html`<small title=${reason}>${compact(retries)} ${retries === 1 ? "retry" : "retries"}</small>`}`;
@@ -85,7 +110,11 @@ const errorCounts = (/** @type {Record<string, number>} */ errors) =>
 /** @param {{hints: Api.Hint[], prefix?: string}} props */
 export const Hints = ({ hints, prefix = "" }) =>
   hints.map(
-    ({ kind, evidence, advice }) => html`<${Notice} tone="warn" title="${prefix}${HINTS[kind] ?? kind}:">
+    ({
+      kind,
+      evidence,
+      advice,
+    }) => html`<${Notice} tone="warn" title="${prefix}${HINTS[kind] ?? kind}:">
       ${evidence}. ${advice}<//>`,
   );
 
@@ -94,10 +123,16 @@ const rate = (/** @type {number} */ perSecond) =>
 
 export const throughput = (/** @type {number} */ perSecond) => bytesPerSecond(Math.ceil(perSecond));
 
-function settings(/** @type {Api.Writes} */ { acks, compression, is_transactional, is_idempotent }) {
+function settings(
+  /** @type {Api.Writes} */ { acks, compression, is_transactional, is_idempotent },
+) {
   if (acks.length === 0) return html`<${Unknown} reason="No batch was written." />`;
   const codecs = compression.map((codec) => (codec === "none" ? "uncompressed" : codec));
-  const guarantee = is_transactional ? "transactional" : is_idempotent ? "idempotent" : "not idempotent";
+  const guarantee = is_transactional
+    ? "transactional"
+    : is_idempotent
+      ? "idempotent"
+      : "not idempotent";
   return html`acks=${acks.map((value) => (value < 0 ? "all" : value)).join("/")}, ${codecs.join("/")}
     <small>${guarantee}</small>`;
 }

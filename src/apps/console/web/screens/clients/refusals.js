@@ -14,7 +14,8 @@ const snakeCase = (/** @type {string} */ name) => name.replace(/(?<=.)[A-Z]/g, "
 
 function resource(/** @type {Extract<Api.RefusalCause, {kind: "acl"}>} */ { resource, name }) {
   if (resource === "cluster") return "the cluster";
-  const link = resource === "topic" ? html`<${TopicLink} topic=${name} />` : html`<code>${name}</code>`;
+  const link =
+    resource === "topic" ? html`<${TopicLink} topic=${name} />` : html`<code>${name}</code>`;
   return html`${resource.replace("_", " ")} ${link}`;
 }
 
@@ -22,7 +23,10 @@ function resource(/** @type {Extract<Api.RefusalCause, {kind: "acl"}>} */ { reso
 function explain(/** @type {Api.RefusalCause} */ cause) {
   switch (cause.kind) {
     case "acl":
-      return [html`Lacks the permission ${cause.operation} on ${resource(cause)}`, "Denied by the ACLs"];
+      return [
+        html`Lacks the permission ${cause.operation} on ${resource(cause)}`,
+        "Denied by the ACLs",
+      ];
     case "sasl":
       return ["Login failed", cause.reason];
     case "tls":
@@ -32,7 +36,10 @@ function explain(/** @type {Api.RefusalCause} */ cause) {
     case "connection_limit":
       return ["Connection limit reached", cause.reason];
     case "record_too_large":
-      return [html`Batch too large for topic <${TopicLink} topic=${cause.topic} />`, "Exceeds max.message.bytes"];
+      return [
+        html`Batch too large for topic <${TopicLink} topic=${cause.topic} />`,
+        "Exceeds max.message.bytes",
+      ];
     case "request_too_large":
       return ["Request too large", `The limit is ${bytes(cause.bytes_max)}`];
     default:
@@ -44,7 +51,8 @@ function explain(/** @type {Api.RefusalCause} */ cause) {
 function Remedy({ refusal: { cause, client, is_allowed_now } }) {
   const isReadOnly = Boolean(useSession().read_only_reason);
   /** @type {(text: string, segments: string[], query?: Query) => Children} */
-  const link = (text, segments, query) => html`<a class="button" href=${href(segments, query)}>${text}</a>`;
+  const link = (text, segments, query) =>
+    html`<a class="button" href=${href(segments, query)}>${text}</a>`;
   if (is_allowed_now) return html`<${Badge} tone="good">Allowed now<//>`;
   if (cause.kind === "acl" && client.principal && !isReadOnly) {
     return link("Allow", ["access", "acls"], {
@@ -80,8 +88,18 @@ const COLUMNS = [
     cell: ({ client, brokers }) => html`${client.host}
       <small>${client.listener}, ${brokers.length > 1 ? "brokers" : "broker"} ${brokers.join(", ")}</small>`,
   },
-  { label: "Count", sort: "count", isNumeric: true, cell: ({ count }) => html`<${Count} value=${count} />` },
-  { label: "Last", sort: "last", order: "desc", cell: ({ last_ms }) => html`<${Ago} ms=${last_ms} />` },
+  {
+    label: "Count",
+    sort: "count",
+    isNumeric: true,
+    cell: ({ count }) => html`<${Count} value=${count} />`,
+  },
+  {
+    label: "Last",
+    sort: "last",
+    order: "desc",
+    cell: ({ last_ms }) => html`<${Ago} ms=${last_ms} />`,
+  },
   { label: "Remedy", isAction: true, cell: (refusal) => html`<${Remedy} refusal=${refusal} />` },
 ];
 

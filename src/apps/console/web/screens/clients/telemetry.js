@@ -1,4 +1,7 @@
-/** The metrics that the instances of an application push (KIP-714), and the subscription that requests them. */
+/**
+ * The metrics that the instances of an application push (KIP-714), and the subscription that
+ * requests them.
+ */
 
 import { compact, duration, percent } from "../../lib/format.js";
 import { html } from "../../lib/preact.js";
@@ -10,7 +13,8 @@ import { Time } from "../../ui/value.js";
 import { Ago, clientName } from "./cells.js";
 
 /**
- * Label and format by the name of a metric without its role and its suffix `.avg`, `.max` or `.total`.
+ * Label and format by the name of a metric without its role and its suffix `.avg`, `.max` or
+ * `.total`.
  * @type {Record<string, [string, (value: number) => string]>}
  */
 const METRICS = {
@@ -35,7 +39,10 @@ function facts(/** @type {Api.Telemetry["metrics"]} */ metrics) {
     const [value, max] = [find(".avg") ?? find(".total") ?? find(""), find(".max")];
     if (value === undefined) return [];
     return [
-      [label, html`${format(value)} ${max !== undefined && html`<span class="meaning">max. ${format(max)}</span>`}`],
+      [
+        label,
+        html`${format(value)} ${max !== undefined && html`<span class="meaning">max. ${format(max)}</span>`}`,
+      ],
     ];
   });
 }
@@ -54,7 +61,8 @@ function state(
   /** @type {Api.Collection} */ { denied, until_ms },
 ) {
   const isSupported = "GetTelemetrySubscriptions" in oldest_versions;
-  const unsupported = "This client sends no telemetry. It needs the Java client 3.7 or librdkafka 2.5, or newer.";
+  const unsupported =
+    "This client sends no telemetry. It needs the Java client 3.7 or librdkafka 2.5, or newer.";
   if (until_ms === null)
     return telemetry.length ? null : (denied ?? (isSupported ? "Not collected yet." : unsupported));
   const waiting = isSupported ? "The first metrics can take 5 minutes." : unsupported;
@@ -63,7 +71,8 @@ function state(
 
 /** @param {Pick<Api.ApplicationDetails, "application" | "collection">} props */
 export function Telemetry({ application, collection }) {
-  const change = () => (application.client_id === null ? null : { client_id: application.client_id });
+  const change = () =>
+    application.client_id === null ? null : { client_id: application.client_id };
   const action =
     collection.until_ms === null
       ? html`<${Action} id="collect" icon="play" text="Collect for 15 minutes" denied=${collection.denied}>

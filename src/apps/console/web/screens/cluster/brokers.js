@@ -1,4 +1,7 @@
-/** The list of brokers. Versions, disks and the health check arrive separately, because they wait for the brokers. */
+/**
+ * The list of brokers. Versions, disks and the health check arrive separately, because they wait
+ * for the brokers.
+ */
 
 import { html } from "../../lib/preact.js";
 import { Omissions, Loaded } from "../../ui/feedback.js";
@@ -8,7 +11,15 @@ import { Table } from "../../ui/table.js";
 import { Badge, Bytes, Integer, Status } from "../../ui/value.js";
 import { CHARTS } from "./charts.js";
 import { brokerHref, fullestDisk, healthFindings, reportFindings } from "./findings.js";
-import { BrokerState, DiskBar, Pending, productName, stopVerdict, useHealth, useReports } from "./summary.js";
+import {
+  BrokerState,
+  DiskBar,
+  Pending,
+  productName,
+  stopVerdict,
+  useHealth,
+  useReports,
+} from "./summary.js";
 
 const NONE = html`<span class="soft">–</span>`;
 
@@ -19,7 +30,9 @@ function safeToStop(/** @type {Api.Broker} */ broker, /** @type {Resource<Api.He
   return html`<span title=${reason}><${Status} tone=${tone}>${answer}<//></span>`;
 }
 
-/** @type {(cluster: Api.Brokers, reports: Resource<Api.Reports>, health: Resource<Api.Health>) => Column<Api.Broker>[]} */
+/**
+ * @type {(cluster: Api.Brokers, reports: Resource<Api.Reports>, health: Resource<Api.Health>) => Column<Api.Broker>[]}
+ */
 function columns({ controller }, reports, health) {
   /**
    * Makes a cell from the report of a broker. `show` returns nothing if the report lacks the value.
@@ -30,7 +43,8 @@ function columns({ controller }, reports, health) {
     return (report && show(report)) || html`<${Pending} resource=${reports} />`;
   };
   const size = (/** @type {Api.BrokerReport} */ { disks }) =>
-    disks && html`<${Bytes} value=${disks.reduce((sum, disk) => sum + BigInt(disk.used_bytes), 0n)} />`;
+    disks &&
+    html`<${Bytes} value=${disks.reduce((sum, disk) => sum + BigInt(disk.used_bytes), 0n)} />`;
   const usage = (/** @type {Api.BrokerReport} */ { disks }) => {
     const disk = fullestDisk(disks ?? []);
     return disk && html`<${DiskBar} disk=${disk} />`;
@@ -52,7 +66,11 @@ function columns({ controller }, reports, health) {
       isOptional: true,
       cell: ({ replicas }) => html`<${Integer} value=${replicas} />`,
     },
-    { label: "Leaders", isNumeric: true, cell: ({ leaders }) => html`<${Integer} value=${leaders} />` },
+    {
+      label: "Leaders",
+      isNumeric: true,
+      cell: ({ leaders }) => html`<${Integer} value=${leaders} />`,
+    },
     { label: "Size", isNumeric: true, isOptional: true, cell: reported(size) },
     { label: "Disk", isNumeric: true, cell: reported(usage) },
     { label: "Safe to stop?", cell: (broker) => safeToStop(broker, health) },

@@ -19,18 +19,22 @@ const MEANINGS = {
 
 function state(/** @type {Api.FeatureRow} */ { level, max }) {
   if (level === 0) return html`<${Status}>Off<//>`;
-  return level < max ? html`<${Badge} tone="info">Upgrade available<//>` : html`<${Status} tone="good">Latest<//>`;
+  return level < max
+    ? html`<${Badge} tone="info">Upgrade available<//>`
+    : html`<${Status} tone="good">Latest<//>`;
 }
 
 /** @type {Column<Api.FeatureRow>[]} */
 const COLUMNS = [
   {
     label: "Feature",
-    cell: ({ name }) => html`<code>${name}</code>${MEANINGS[name] && html`<small>${MEANINGS[name]}</small>`}`,
+    cell: ({ name }) =>
+      html`<code>${name}</code>${MEANINGS[name] && html`<small>${MEANINGS[name]}</small>`}`,
   },
   {
     label: "Level",
-    cell: ({ level, level_name: name }) => html`${level}${name && html`${" "}<span class="meaning">${name}</span>`}`,
+    cell: ({ level, level_name: name }) =>
+      html`${level}${name && html`${" "}<span class="meaning">${name}</span>`}`,
   },
   { label: "Supported here", cell: ({ min, max }) => `${min} to ${max}` },
   { label: "State", cell: state },

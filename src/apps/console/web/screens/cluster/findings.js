@@ -7,7 +7,10 @@ import { href } from "../../lib/route.js";
 /** @typedef {Problem & {nodes: number[]}} Finding */
 
 const DAY_MS = 864e5;
-const DISK_LIMITS = { bad: { usage: 0.97, leftMs: DAY_MS }, warn: { usage: 0.9, leftMs: 7 * DAY_MS } };
+const DISK_LIMITS = {
+  bad: { usage: 0.97, leftMs: DAY_MS },
+  warn: { usage: 0.9, leftMs: 7 * DAY_MS },
+};
 const CERTIFICATE_LIMITS_MS = { bad: 7 * DAY_MS, warn: 30 * DAY_MS };
 
 export const brokerHref = (/** @type {number} */ id, /** @type {string[]} */ ...tab) =>
@@ -23,14 +26,21 @@ export const brokerLinks = (/** @type {number[]} */ ids) =>
 /** @type {Record<string, [Problem["tone"], string, string]>} */
 const PARTITION_KINDS = {
   offline: ["bad", "offline", "No reads and writes, because no in-sync replica is available on"],
-  under_min_isr: ["bad", "below min.insync.replicas", "Writes with acks=all fail. Replicas are out of sync on"],
+  under_min_isr: [
+    "bad",
+    "below min.insync.replicas",
+    "Writes with acks=all fail. Replicas are out of sync on",
+  ],
   under_replicated: ["warn", "under-replicated", "Replicas are out of sync on"],
 };
 
 /** @type {Record<string, (id?: number) => [Problem["tone"], string]>} */
 const NODE_KINDS = {
   no_controller: () => ["bad", "The cluster has no active controller"],
-  controller: (id) => ["warn", id === undefined ? "A controller is unreachable" : `Controller ${id} is not in sync`],
+  controller: (id) => [
+    "warn",
+    id === undefined ? "A controller is unreachable" : `Controller ${id} is not in sync`,
+  ],
   fenced: (id) => ["bad", `Broker ${id} is fenced`],
   unresponsive: (id) => ["bad", `Broker ${id} does not respond`],
   unwritable_dir: (id) => ["bad", `A disk of broker ${id} accepts no writes`],
@@ -44,7 +54,8 @@ const NODE_KINDS = {
   scrub_overdue: (id) => ["warn", `The scrub of broker ${id} is overdue`],
 };
 
-const link = (/** @type {string} */ topic) => href(["topics", topic, "partitions"], { problems: true });
+const link = (/** @type {string} */ topic) =>
+  href(["topics", topic, "partitions"], { problems: true });
 
 const partitionsTitle = (/** @type {Api.ProblemRow} */ { kind, partitions }) =>
   `${plural(partitions, "partition")} ${partitions === 1 ? "is" : "are"} ${PARTITION_KINDS[kind][1]}`;
@@ -70,7 +81,9 @@ function ofPartitions(/** @type {Api.ProblemRow} */ row) {
     title: partitionsTitle(row),
     cause: html`${cause} ${nodes.length === 1 ? "broker" : "brokers"} ${brokerLinks(nodes)}.${" "}
       Affects ${topicLinks(row)}.`,
-    href: isOneTopic ? link(topics[0]) : href(["topics"], { sort: "under_replicated", order: "desc", internal: true }),
+    href: isOneTopic
+      ? link(topics[0])
+      : href(["topics"], { sort: "under_replicated", order: "desc", internal: true }),
     area: isOneTopic ? "Topic" : "Topics",
   };
 }
@@ -109,7 +122,9 @@ export function diskTone(/** @type {Api.Directory} */ disk) {
 
 /** @returns {Api.Directory | undefined} */
 export const fullestDisk = (/** @type {Api.Directory[]} */ disks) =>
-  disks.filter((disk) => diskUsage(disk) !== null).sort((a, b) => Number(diskUsage(b)) - Number(diskUsage(a)))[0];
+  disks
+    .filter((disk) => diskUsage(disk) !== null)
+    .sort((a, b) => Number(diskUsage(b)) - Number(diskUsage(a)))[0];
 
 export const certificateLeftMs = (/** @type {Api.Certificate} */ { expiry_ms: expiryMs }) =>
   Number(expiryMs) - Date.now();
@@ -117,10 +132,16 @@ export const certificateLeftMs = (/** @type {Api.Certificate} */ { expiry_ms: ex
 /** @returns {"bad" | "warn" | undefined} */
 export function certificateTone(/** @type {Api.Certificate} */ certificate) {
   const leftMs = certificateLeftMs(certificate);
-  return leftMs < CERTIFICATE_LIMITS_MS.bad ? "bad" : leftMs < CERTIFICATE_LIMITS_MS.warn ? "warn" : undefined;
+  return leftMs < CERTIFICATE_LIMITS_MS.bad
+    ? "bad"
+    : leftMs < CERTIFICATE_LIMITS_MS.warn
+      ? "warn"
+      : undefined;
 }
 
-/** Brokers on one machine can share a disk. They measure its free space at slightly different times. */
+/**
+ * Brokers on one machine can share a disk. They measure its free space at slightly different times.
+ */
 const isAlike = (/** @type {Api.Directory} */ a, /** @type {Api.Directory} */ b) =>
   a.total_bytes === b.total_bytes &&
   diskTone(a) === diskTone(b) &&
@@ -132,7 +153,9 @@ const isAlike = (/** @type {Api.Directory} */ a, /** @type {Api.Directory} */ b)
  * @returns {Finding[]}
  */
 function ofDisks(reports) {
-  const remaining = new Set(reports.flatMap(({ broker, disks }) => (disks ?? []).map((disk) => ({ broker, disk }))));
+  const remaining = new Set(
+    reports.flatMap(({ broker, disks }) => (disks ?? []).map((disk) => ({ broker, disk }))),
+  );
   const findings = [];
   for (const { broker, disk } of remaining) {
     const tone = diskTone(disk);
@@ -142,7 +165,8 @@ function ofDisks(reports) {
     const nodes = [...new Set(alike.map((other) => other.broker))];
     const owner = nodes.length === 1 ? `broker ${broker}` : `brokers ${nodes.join(", ")}`;
     const state = disk.full_in_ms === null ? "is low" : `runs out in ${duration(disk.full_in_ms)}`;
-    const trend = disk.full_in_ms === null ? "" : " The estimate follows the trend of the last 24 hours.";
+    const trend =
+      disk.full_in_ms === null ? "" : " The estimate follows the trend of the last 24 hours.";
     const others = alike.length > 1 ? `, like ${plural(alike.length - 1, "other path")}` : "";
     const cause = `${disk.path} has ${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)} available${others}.${trend}`;
     const title = `Disk space ${state} on ${owner}`;
@@ -152,14 +176,16 @@ function ofDisks(reports) {
 }
 
 /**
- * Reports only the certificate of a broker that expires first, because its listeners often share one. Brokers with the
- * same certificate have one problem.
+ * Reports only the certificate of a broker that expires first, because its listeners often share
+ * one. Brokers with the same certificate have one problem.
  * @param {Api.BrokerReport[]} reports
  * @returns {Finding[]}
  */
 function ofCertificates(reports) {
   const earliest = reports.flatMap(({ broker, certificates }) => {
-    const [first] = [...(certificates ?? [])].sort((a, b) => certificateLeftMs(a) - certificateLeftMs(b));
+    const [first] = [...(certificates ?? [])].sort(
+      (a, b) => certificateLeftMs(a) - certificateLeftMs(b),
+    );
     return first ? { broker, first, key: `${first.expiry_ms} ${first.subject}` } : [];
   });
   return earliest.flatMap(({ broker, first, key }) => {
@@ -174,4 +200,7 @@ function ofCertificates(reports) {
 }
 
 /** @returns {Finding[]} */
-export const reportFindings = (/** @type {Api.Reports} */ { reports }) => [...ofDisks(reports), ...ofCertificates(reports)];
+export const reportFindings = (/** @type {Api.Reports} */ { reports }) => [
+  ...ofDisks(reports),
+  ...ofCertificates(reports),
+];

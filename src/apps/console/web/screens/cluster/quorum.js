@@ -28,13 +28,16 @@ const columns = (/** @type {Api.Broker[]} */ brokers) => [
   {
     label: "Node",
     cell: ({ id }) =>
-      brokers.some((one) => one.id === id) ? html`<a href=${brokerHref(id)}>Node ${id}</a>` : `Node ${id}`,
+      brokers.some((one) => one.id === id)
+        ? html`<a href=${brokerHref(id)}>Node ${id}</a>`
+        : `Node ${id}`,
   },
   { label: "Role", isBesideName: true, cell: ({ role }) => ROLES[role] },
   {
     label: "Log end offset",
     isNumeric: true,
-    cell: (row) => html`<${Integer} value=${row.log_end_offset === "-1" ? null : row.log_end_offset} />`,
+    cell: (row) =>
+      html`<${Integer} value=${row.log_end_offset === "-1" ? null : row.log_end_offset} />`,
   },
   {
     label: "Lag",
@@ -46,19 +49,26 @@ const columns = (/** @type {Api.Broker[]} */ brokers) => [
     label: "Endpoints",
     isWide: true,
     cell: ({ endpoints }) =>
-      endpoints.length ? html`<code>${endpoints.join(", ")}</code>` : html`<span class="soft">–</span>`,
+      endpoints.length
+        ? html`<code>${endpoints.join(", ")}</code>`
+        : html`<span class="soft">–</span>`,
   },
 ];
 
-function describe(/** @type {Api.Quorum} */ { members, leader_epoch: epoch, high_watermark: highWatermark }) {
+function describe(
+  /** @type {Api.Quorum} */ { members, leader_epoch: epoch, high_watermark: highWatermark },
+) {
   const voters = members.filter(({ role }) => role !== "observer").length;
-  const majority = voters === 1 ? "the only voter" : `${Math.floor(voters / 2) + 1} of the ${voters} voters`;
+  const majority =
+    voters === 1 ? "the only voter" : `${Math.floor(voters / 2) + 1} of the ${voters} voters`;
   return `Changes of the metadata need ${majority}. Leader epoch ${epoch}, high watermark ${integer(highWatermark)}.`;
 }
 
 /** @param {import("./summary.js").TabProps} props */
 export default function Quorum({ cluster }) {
-  return html`<${Loaded} resource=${useApi("cluster/quorum", {}, { everyMs: 5000 })}>${(quorum) => html`
+  return html`<${Loaded} resource=${useApi("cluster/quorum", {}, { everyMs: 5000 })}>${(
+    quorum,
+  ) => html`
     <p class="soft">${describe(quorum)}</p>
     <${Table} caption="Members of the quorum" columns=${columns(cluster.data?.brokers ?? [])} rows=${quorum.members}
       rowKey=${({ id, directory }) => `${id} ${directory}`} />`}

@@ -11,7 +11,8 @@ import { Filter, localPage, Table, useList } from "../../ui/table.js";
 import { Bar, Bytes, Unknown } from "../../ui/value.js";
 import { brokerLinks } from "./findings.js";
 
-const brokers = (/** @type {number[]} */ ids) => (ids.length ? brokerLinks(ids) : html`<span class="soft">–</span>`);
+const brokers = (/** @type {number[]} */ ids) =>
+  ids.length ? brokerLinks(ids) : html`<span class="soft">–</span>`;
 
 function progress(/** @type {Api.Reassignment} */ { size_bytes: size, copied_bytes: copied }) {
   if (size === null || copied === null) return html`<${Unknown} />`;
@@ -28,7 +29,8 @@ const Cancel = ({ topic }) =>
 const columns = (/** @type {Denial} */ denied) => [
   {
     label: "Partition",
-    cell: ({ topic, partition }) => html`<a href=${href(["topics", topic, "partitions"])}>${topic}-${partition}</a>`,
+    cell: ({ topic, partition }) =>
+      html`<a href=${href(["topics", topic, "partitions"])}>${topic}-${partition}</a>`,
   },
   { label: "Adding", cell: ({ adding }) => brokers(adding) },
   { label: "Removing", cell: ({ removing }) => brokers(removing) },
@@ -37,7 +39,10 @@ const columns = (/** @type {Denial} */ denied) => [
   {
     label: "Actions",
     isAction: true,
-    cell: ({ topic, partition }) => html`<${Action} id="cancel:${topic}-${partition}" kind="quiet" icon="close"
+    cell: ({
+      topic,
+      partition,
+    }) => html`<${Action} id="cancel:${topic}-${partition}" kind="quiet" icon="close"
       label="Cancel the moves of ${topic}" denied=${denied}><${Cancel} topic=${topic} /><//>`,
   },
 ];
@@ -50,7 +55,9 @@ const NONE = html`<${Empty} icon="good" title="No partition is being moved">
 export default function Reassignments({ denied }) {
   const list = useList();
   const all = columns(denied("alter"));
-  return html`<${Loaded} resource=${useApi("cluster/reassignments", {}, { everyMs: 3000 })}>${({ moves }) => html`
+  return html`<${Loaded} resource=${useApi("cluster/reassignments", {}, { everyMs: 3000 })}>${({
+    moves,
+  }) => html`
     ${
       moves.length > 0 &&
       html`<div class="toolbar spread">

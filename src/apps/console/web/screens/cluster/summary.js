@@ -38,13 +38,18 @@ export const useReports = (broker) => useApi("cluster/reports", { broker }, { ev
  * @param {{resource: Resource<unknown>}} props
  */
 export const Pending = ({ resource }) =>
-  resource.isLoading ? html`<span class="soft">…</span>` : html`<${Unknown} reason=${resource.error?.message} />`;
+  resource.isLoading
+    ? html`<span class="soft">…</span>`
+    : html`<${Unknown} reason=${resource.error?.message} />`;
 
 /** Returns "Ottla 0.1.0" or "Apache Kafka 4.3", or null if the broker has not responded. */
 export const productName = (/** @type {Api.BrokerReport | undefined} */ report) =>
   report?.product ? [PRODUCTS[report.product], report.version].filter(Boolean).join(" ") : null;
 
-/** Returns whether a node is stopped or catching up during its maintenance, while its partitions are available. */
+/**
+ * Returns whether a node is stopped or catching up during its maintenance, while its partitions are
+ * available.
+ */
 const isRestarting = (/** @type {number} */ id, /** @type {Api.Health | undefined} */ health) =>
   health?.problems.some(({ kind, nodes }) => kind === "restarting" && nodes.includes(id));
 
@@ -53,7 +58,9 @@ export function BrokerState({ broker, health }) {
   if (isRestarting(broker.id, health)) return html`<${Badge} tone="info">Restarting<//>`;
   if (broker.state === "fenced") return html`<${Badge} tone="bad">Fenced<//>`;
   if (broker.state === "stopping") return html`<${Badge} tone="warn">Stopping<//>`;
-  if (health?.problems.some(({ kind, nodes }) => kind === "unresponsive" && nodes.includes(broker.id)))
+  if (
+    health?.problems.some(({ kind, nodes }) => kind === "unresponsive" && nodes.includes(broker.id))
+  )
     return html`<${Badge} tone="bad">No response<//>`;
   if (broker.out_of_sync) return html`<${Badge} tone="warn">${broker.out_of_sync} out of sync<//>`;
   if (broker.directives?.is_draining) return html`<${Badge} tone="info">Decommissioning<//>`;
@@ -70,10 +77,15 @@ export function stopVerdict(
   /** @type {Api.Health} */ { required_nodes: required, unchecked, problems },
 ) {
   const reason = required.find((node) => node.id === id)?.reason;
-  if (reason) return { answer: "No", tone: "warn", reason: `${reason[0].toUpperCase()}${reason.slice(1)}.` };
+  if (reason)
+    return { answer: "No", tone: "warn", reason: `${reason[0].toUpperCase()}${reason.slice(1)}.` };
   if (unchecked.length) return { answer: "Unknown", reason: `Not checked: ${unchecked[0]}.` };
   if (problems.length)
-    return { answer: "Not now", tone: "warn", reason: `The cluster has ${plural(problems.length, "problem")}.` };
+    return {
+      answer: "Not now",
+      tone: "warn",
+      reason: `The cluster has ${plural(problems.length, "problem")}.`,
+    };
   return { answer: "Yes", tone: "good", reason: "All partitions and the quorum remain available." };
 }
 

@@ -26,7 +26,9 @@ function partitions(/** @type {Api.TransactionRow} */ { partitions }) {
 
 function state(/** @type {Api.TransactionRow} */ { state, open_for_ms: ms }) {
   const label = { Ongoing: "Open", PrepareCommit: "Committing" }[state] ?? "Aborting";
-  return Number(ms) > LONG_MS ? html`<${Badge} tone="warn">${label}<//>` : html`<${Status} tone="good">${label}<//>`;
+  return Number(ms) > LONG_MS
+    ? html`<${Badge} tone="warn">${label}<//>`
+    : html`<${Status} tone="good">${label}<//>`;
 }
 
 const abort = (/** @type {Api.TransactionRow} */ { transactional_id: id, may_abort: mayAbort }) =>
@@ -38,10 +40,21 @@ const abort = (/** @type {Api.TransactionRow} */ { transactional_id: id, may_abo
 
 /** @type {Column<Api.TransactionRow>[]} */
 const OPEN_COLUMNS = [
-  { label: "Transactional id", cell: (row) => html`${row.transactional_id}<small>Producer ${row.producer_id}</small>` },
+  {
+    label: "Transactional id",
+    cell: (row) => html`${row.transactional_id}<small>Producer ${row.producer_id}</small>`,
+  },
   { label: "State", cell: state },
-  { label: "Open for", isNumeric: true, cell: (row) => html`<${Duration} value=${row.open_for_ms} />` },
-  { label: "Timeout", isNumeric: true, cell: (row) => html`<${Duration} value=${row.timeout_ms} />` },
+  {
+    label: "Open for",
+    isNumeric: true,
+    cell: (row) => html`<${Duration} value=${row.open_for_ms} />`,
+  },
+  {
+    label: "Timeout",
+    isNumeric: true,
+    cell: (row) => html`<${Duration} value=${row.timeout_ms} />`,
+  },
   { label: "Partitions", isWide: true, cell: partitions },
   {
     label: "Coordinator",
@@ -51,18 +64,25 @@ const OPEN_COLUMNS = [
   { label: "Actions", isAction: true, cell: abort },
 ];
 
-const hangingKey = (/** @type {Api.HangingTransaction} */ row) => `${row.topic}-${row.partition}@${row.start_offset}`;
+const hangingKey = (/** @type {Api.HangingTransaction} */ row) =>
+  `${row.topic}-${row.partition}@${row.start_offset}`;
 
 /** @returns {Column<Api.HangingTransaction>[]} */
 const hangingColumns = (/** @type {Denial} */ denied) => [
   { label: "Partition", cell: topicLink },
-  { label: "Start offset", isNumeric: true, cell: (row) => html`<${Integer} value=${row.start_offset} />` },
+  {
+    label: "Start offset",
+    isNumeric: true,
+    cell: (row) => html`<${Integer} value=${row.start_offset} />`,
+  },
   { label: "Producer", cell: (row) => row.producer_id },
   { label: "Last record", isWide: true, cell: (row) => html`<${Time} ms=${row.last_record_ms} />` },
   {
     label: "Actions",
     isAction: true,
-    cell: (row) => html`<${Action} id="abort-hanging:${hangingKey(row)}" kind="quiet" text="Abort" denied=${denied}
+    cell: (
+      row,
+    ) => html`<${Action} id="abort-hanging:${hangingKey(row)}" kind="quiet" text="Abort" denied=${denied}
       label="Abort the transaction in ${row.topic}-${row.partition}">
       <${ChangeDialog} name="abort-hanging-transaction" title="Abort hanging transaction" done="Aborted the transaction."
         change=${() => ({ topic: row.topic, partition: row.partition, start_offset: row.start_offset })} />
@@ -72,7 +92,9 @@ const hangingColumns = (/** @type {Denial} */ denied) => [
 
 function Open() {
   const list = useList();
-  const empty = (/** @type {boolean} */ isComplete) => html`<${Empty} icon=${isComplete ? "good" : "search"} level="3"
+  const empty = (
+    /** @type {boolean} */ isComplete,
+  ) => html`<${Empty} icon=${isComplete ? "good" : "search"} level="3"
     title=${isComplete ? "No transaction is open" : "The responding brokers have no open transaction"}>
     <p>This list covers the transactional ids that you may describe.</p>
   <//>`;
@@ -91,10 +113,13 @@ function Open() {
 
 /** @param {{denied: Denial}} props */
 function Hanging({ denied }) {
-  const content = (/** @type {Api.Output<"cluster/transactions/hanging">} */ { transactions, omissions }) => {
+  const content = (
+    /** @type {Api.Output<"cluster/transactions/hanging">} */ { transactions, omissions },
+  ) => {
     if (transactions.length === 0)
       return (
-        omissions.length === 0 && html`<${Notice} tone="good">No transaction hangs in the topics that you may read.<//>`
+        omissions.length === 0 &&
+        html`<${Notice} tone="good">No transaction hangs in the topics that you may read.<//>`
       );
     return html`<${Table} caption="Hanging transactions" columns=${hangingColumns(denied)} rows=${transactions}
       rowKey=${hangingKey} />`;

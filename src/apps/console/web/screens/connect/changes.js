@@ -15,7 +15,12 @@ const ACTIONS = {
   resume: ["play", "Resume", "Resume connector", "Resuming"],
   stop: ["stop", "Stop", "Stop connector", "Stopping"],
   restart: ["reload", "Restart", "Restart connector", "Restarting"],
-  restart_failed: ["reload", "Restart failed tasks", "Restart failed tasks", "Restarting the failed tasks of"],
+  restart_failed: [
+    "reload",
+    "Restart failed tasks",
+    "Restart failed tasks",
+    "Restarting the failed tasks of",
+  ],
   reset_offsets: ["trim", "Reset offsets", "Reset offsets", "Reset the offsets of"],
   delete: ["trash", "Delete", "Delete connector", "Deleted"],
 };
@@ -41,7 +46,11 @@ export const RestartTask = ({ connector: { cluster, name }, task, denied }) =>
   <//>`;
 
 /** @param {{connector: Api.ConnectorSummary, row: Api.OffsetView, denied: string | null}} props */
-export function EditOffset({ connector: { cluster, name }, row: { partition, offset, sink }, denied }) {
+export function EditOffset({
+  connector: { cluster, name },
+  row: { partition, offset, sink },
+  denied,
+}) {
   const change = (/** @type {Fields} */ fields) => {
     const next = sink ? `{"kafka_offset":${BigInt(fields.offset)}}` : fields.offset.trim();
     return next === offset ? null : { cluster, connector: name, partition, offset: next || null };

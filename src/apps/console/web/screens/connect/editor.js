@@ -1,8 +1,8 @@
 /**
  * The dialogs that create and edit a connector, with a form from the definitions of its plugin.
  *
- * A plugin validates settings by connecting to its system. The preview therefore waits for a click, so that a
- * half-typed password does not lock an account.
+ * A plugin validates settings by connecting to its system. The preview therefore waits for a click,
+ * so that a half-typed password does not lock an account.
  */
 
 import { useApi } from "../../lib/hooks.js";
@@ -28,12 +28,16 @@ const MODES = [
   { value: "json", label: "JSON" },
 ];
 
-/** Parses settings, or the body of Connect's request that creates a connector. Numbers keep their digits. */
+/**
+ * Parses settings, or the body of Connect's request that creates a connector. Numbers keep their
+ * digits.
+ */
 function parseSettings(/** @type {string} */ text) {
   const root = parseJson(text);
   if (root?.kind !== "object") return null;
   const outer = root.entries ?? [];
-  const inner = outer.find(([key, node]) => key === "config" && node.kind === "object")?.[1].entries;
+  const inner = outer.find(([key, node]) => key === "config" && node.kind === "object")?.[1]
+    .entries;
   const entries = inner ? [...outer.filter(([key]) => key === "name"), ...inner] : outer;
   if (entries.some(([, node]) => node.entries || node.kind === "null")) return null;
   return Object.fromEntries(
@@ -41,7 +45,9 @@ function parseSettings(/** @type {string} */ text) {
   );
 }
 
-/** @param {{definition: Definition, value?: string, plugins: Api.Plugin[], onValue: (value: string) => void}} props */
+/**
+ * @param {{definition: Definition, value?: string, plugins: Api.Plugin[], onValue: (value: string) => void}} props
+ */
 function SettingField({ definition, value = "", plugins, onValue }) {
   const { name, type, required, default_value: fallback, documentation } = definition;
   const hint = value.includes(MASK)
@@ -55,8 +61,14 @@ function SettingField({ definition, value = "", plugins, onValue }) {
     onInput: (/** @type {FieldEvent} */ event) => onValue(event.currentTarget.value),
   };
   /** @type {Lookup<string, string>} */
-  const kind = { "key.converter": "converter", "value.converter": "converter", "header.converter": "header_converter" };
-  const classes = plugins.filter((plugin) => plugin.type === kind[name]).map((plugin) => plugin.class);
+  const kind = {
+    "key.converter": "converter",
+    "value.converter": "converter",
+    "header.converter": "header_converter",
+  };
+  const classes = plugins
+    .filter((plugin) => plugin.type === kind[name])
+    .map((plugin) => plugin.class);
   const choices = type === "BOOLEAN" ? ["true", "false"] : classes;
   if (choices.length > 0) {
     const options = [...new Set(["", ...choices, value])].map((value) => ({
@@ -67,26 +79,39 @@ function SettingField({ definition, value = "", plugins, onValue }) {
   }
   // An input element would remove the line breaks.
   if (value.includes("\n")) return html`<${TextArea} ...${field} isCode />`;
-  const secret = type === "PASSWORD" && !value.startsWith("${") && { type: "password", autocomplete: "new-password" };
+  const secret = type === "PASSWORD" &&
+    !value.startsWith("${") && { type: "password", autocomplete: "new-password" };
   return html`<${Field} ...${field} ...${secret} isCode placeholder=${fallback ?? ""} />`;
 }
 
-/** @param {{cluster: string, settings: Settings, plugins: Api.Plugin[], set: (name: string, value: string) => void}} props */
+/**
+ * @param {{cluster: string, settings: Settings, plugins: Api.Plugin[], set: (name: string, value: string) => void}} props
+ */
 function PluginFields({ cluster, settings, plugins, set }) {
   const { data, error } = useApi("connect/plugin", { cluster, class: settings[CLASS] });
   // A field stays visible when the user empties it.
   const [added, setAdded] = useState(Object.keys(settings));
   /** @type {Definition[]} */
   const definitions = data?.items ?? [];
-  const important = definitions.filter(({ required, importance }) => required || importance === "HIGH");
-  const names = new Set([...important.map(({ name }) => name).filter((name) => !RARE.includes(name)), ...added]);
+  const important = definitions.filter(
+    ({ required, importance }) => required || importance === "HIGH",
+  );
+  const names = new Set([
+    ...important.map(({ name }) => name).filter((name) => !RARE.includes(name)),
+    ...added,
+  ]);
   const shown = [...names].filter((name) => !FIXED.includes(name));
-  const others = definitions.map(({ name }) => name).filter((name) => !names.has(name) && !FIXED.includes(name));
+  const others = definitions
+    .map(({ name }) => name)
+    .filter((name) => !names.has(name) && !FIXED.includes(name));
   const add = (/** @type {FieldEvent} */ { currentTarget }) => {
     setAdded([...added, currentTarget.value]);
     currentTarget.value = "";
   };
-  const options = [{ value: "", label: "Choose…" }, ...others.sort().map((value) => ({ value, label: value }))];
+  const options = [
+    { value: "", label: "Choose…" },
+    ...others.sort().map((value) => ({ value, label: value })),
+  ];
   return html`
     ${error && html`<${Notice} tone="warn" title="The settings of this plugin are unknown.">${error.message}<//>`}
     ${shown.map(
@@ -129,7 +154,9 @@ function Editor({ cluster, initial, change, children, ...rest }) {
     setSettings(current);
     setText(mode === "json" ? JSON.stringify(current, null, 2) : null);
   };
-  const classes = plugins.filter(({ type }) => type === "source" || type === "sink").map((plugin) => plugin.class);
+  const classes = plugins
+    .filter(({ type }) => type === "source" || type === "sink")
+    .map((plugin) => plugin.class);
   const options = [...new Set(["", ...classes, settings[CLASS] ?? ""])].map((value) => ({
     value,
     label: value ? simpleName(value) : "Choose…",
@@ -190,8 +217,14 @@ export function EditConnector({ connector: { cluster, name }, settings }) {
   // The screen keeps polling. A setting that another user changes meanwhile must not be sent back.
   const [initial] = useState(settings);
   const change = (/** @type {Settings} */ next) => {
-    const changed = Object.keys({ ...initial, ...next }).filter((key) => initial[key] !== next[key]);
-    return { cluster, connector: name, settings: Object.fromEntries(changed.map((key) => [key, next[key] ?? null])) };
+    const changed = Object.keys({ ...initial, ...next }).filter(
+      (key) => initial[key] !== next[key],
+    );
+    return {
+      cluster,
+      connector: name,
+      settings: Object.fromEntries(changed.map((key) => [key, next[key] ?? null])),
+    };
   };
   return html`<${Editor} name="edit-connector" title="Edit ${name}" submit="Apply" cluster=${cluster}
     initial=${initial} change=${change} done="Changed the settings of ${name}." />`;

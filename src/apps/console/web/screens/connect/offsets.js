@@ -16,7 +16,10 @@ function nextRecord(/** @type {Api.SinkPosition} */ { topic, partition, offset, 
 
 /** @type {Column<Api.OffsetView>[]} */
 const SINK_COLUMNS = [
-  { label: "Topic", cell: ({ sink }) => sink && html`<a href=${href(["topics", sink.topic])}>${sink.topic}</a>` },
+  {
+    label: "Topic",
+    cell: ({ sink }) => sink && html`<a href=${href(["topics", sink.topic])}>${sink.topic}</a>`,
+  },
   { label: "Partition", isNumeric: true, cell: ({ sink }) => sink?.partition },
   { label: "Offset", isNumeric: true, cell: ({ sink }) => sink && nextRecord(sink) },
   { label: "Lag", isNumeric: true, cell: ({ sink }) => html`<${Integer} value=${sink?.lag} />` },
@@ -31,7 +34,8 @@ const SOURCE_COLUMNS = [
 export default function Offsets({ connector, instances, offsets, operate_denied }) {
   const list = useList();
   const isStopped = instances[0]?.state === "stopped";
-  const denied = operate_denied ?? (isStopped ? null : "Stop the connector before you change its offsets.");
+  const denied =
+    operate_denied ?? (isStopped ? null : "Stop the connector before you change its offsets.");
   const edit = (/** @type {Api.OffsetView} */ row) =>
     html`<${EditOffset} connector=${connector} row=${row} denied=${denied} />`;
   const columns = [

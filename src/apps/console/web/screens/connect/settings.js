@@ -11,7 +11,11 @@ import { MASK } from "./summary.js";
 /** @type {Column<[string, string]>[]} */
 const COLUMNS = [
   { label: "Setting", cell: ([name]) => html`<code>${name}</code>` },
-  { label: "Value", isWide: true, cell: ([name, value]) => html`<${SettingValue} name=${name} value=${value} />` },
+  {
+    label: "Value",
+    isWide: true,
+    cell: ([name, value]) => html`<${SettingValue} name=${name} value=${value} />`,
+  },
 ];
 
 /** @param {import("../connector.js").TabProps} props */

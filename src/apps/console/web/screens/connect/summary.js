@@ -11,7 +11,8 @@ export const MASK = "********";
 /** @type {Lookup<Api.ConnectorState, Tone>} */
 const TONES = { failed: "bad", unassigned: "warn", restarting: "info" };
 
-export const capitalized = (/** @type {string} */ text) => text.charAt(0).toUpperCase() + text.slice(1);
+export const capitalized = (/** @type {string} */ text) =>
+  text.charAt(0).toUpperCase() + text.slice(1);
 
 /** Removes the package from the name of a Java class. */
 export const simpleName = (/** @type {string} */ name) => name.slice(name.lastIndexOf(".") + 1);
@@ -28,7 +29,8 @@ export function Topics({ connector: { topics, hidden_topics: hidden }, max = Inf
   const parts = [
     ...topics.slice(0, max).map((topic) => html`<a href=${href(["topics", topic])}>${topic}</a>`),
     more > 0 && html`<span class="soft">${integer(more)} more</span>`,
-    hidden > 0 && html`<span class="soft" title="Needs Describe on the topic">${integer(hidden)} hidden</span>`,
+    hidden > 0 &&
+      html`<span class="soft" title="Needs Describe on the topic">${integer(hidden)} hidden</span>`,
   ].filter(Boolean);
   if (parts.length === 0) return html`<span class="soft">none yet</span>`;
   return parts.map((part, index) => html`${index > 0 && ", "}${part}`);

@@ -17,12 +17,16 @@ export default function Tasks({ connector, instances, operate_denied: denied }) 
         ${root && html`<small class="clamped">${root.message ?? root.exception}</small>`}`,
     },
     { label: "State", cell: ({ state }) => html`<${State} state=${state} />` },
-    { label: "Worker", cell: ({ worker }) => (worker ? html`<code>${worker}</code>` : html`<${Unknown} />`) },
+    {
+      label: "Worker",
+      cell: ({ worker }) => (worker ? html`<code>${worker}</code>` : html`<${Unknown} />`),
+    },
     {
       label: "Actions",
       isAction: true,
       cell: ({ task }) =>
-        task !== null && html`<${RestartTask} connector=${connector} task=${task} denied=${denied} />`,
+        task !== null &&
+        html`<${RestartTask} connector=${connector} task=${task} denied=${denied} />`,
     },
   ];
   return html`<${Table} caption="Tasks" columns=${columns} rows=${instances} rowKey=${({ task }) => task ?? -1}

@@ -21,7 +21,10 @@ const POSITIONS = [
 export function ResetOffsets({ group }) {
   const [mode, setMode] = useState("time");
   const [topic, setTopic] = useState(group.topics.length === 1 ? group.topics[0] : "");
-  const topics = [{ value: "", label: "All" }, ...group.topics.map((name) => ({ value: name, label: name }))];
+  const topics = [
+    { value: "", label: "All" },
+    ...group.topics.map((name) => ({ value: name, label: name })),
+  ];
   const change = (/** @type {Fields} */ { partition, time, offset, shift }) => ({
     group: group.name,
     topic: topic || null,
@@ -61,11 +64,13 @@ export function ResetOffsets({ group }) {
 export const skipAction = (topic, partition, offset) => `skip:${topic}:${partition}:${offset}`;
 
 /**
- * The dialog for the record in the URL. It outlives its button, which disappears when the user stops the consumers.
+ * The dialog for the record in the URL. It outlives its button, which disappears when the user
+ * stops the consumers.
  * @param {Props} props
  */
 export function SkipRecord({ group }) {
-  const [, topic, partition, offset] = /^skip:(.+):(\d+):(\d+)$/.exec(useRoute().query.dialog ?? "") ?? [];
+  const [, topic, partition, offset] =
+    /^skip:(.+):(\d+):(\d+)$/.exec(useRoute().query.dialog ?? "") ?? [];
   if (!topic) return null;
   const change = () => ({ group: group.name, topic, partition: Number(partition), offset });
   return html`<${ChangeDialog} name="skip-record" title="Skip the record" change=${change} retryKey=${group.members}

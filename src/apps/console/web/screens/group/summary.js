@@ -33,7 +33,9 @@ const TOPICS_SHOWN_MAX = 2;
 /** @returns {{label: string, tone?: Tone}} */
 export function verdictOf(/** @type {Api.GroupSummary} */ { diagnosis }) {
   const isSingleRebalance = diagnosis?.verdict === "rebalancing" && !diagnosis.rebalances;
-  return isSingleRebalance ? { ...VERDICTS.rebalancing, tone: "info" } : VERDICTS[diagnosis?.verdict ?? "unknown"];
+  return isSingleRebalance
+    ? { ...VERDICTS.rebalancing, tone: "info" }
+    : VERDICTS[diagnosis?.verdict ?? "unknown"];
 }
 
 /** Returns whether the lag of a group only reflects its commit interval. */
@@ -43,19 +45,25 @@ export const keepsUp = (/** @type {Api.GroupSummary} */ group) => verdictOf(grou
 export const Lag = ({ value, isCompacted }) =>
   html`${isCompacted && Number(value) > 0 && html`<span class="soft">up to </span>`}<${Count} value=${value} />`;
 
-/** Returns false for a group without offsets and assignments, such as that of Kafka Connect's workers. */
-export const hasTopics = (/** @type {Api.GroupSummary} */ group) => group.topics.length > 0 || group.error !== null;
+/**
+ * Returns false for a group without offsets and assignments, such as that of Kafka Connect's
+ * workers.
+ */
+export const hasTopics = (/** @type {Api.GroupSummary} */ group) =>
+  group.topics.length > 0 || group.error !== null;
 
 export const expiresSoon = (/** @type {Api.GroupSummary} */ { deleted, expires_in_ms: inMs }) =>
   Number(deleted) > 0 || (inMs !== null && Number(inMs) < EXPIRY_WARNING_MS);
 
 /** A value that does not exist, as opposed to one that is unknown. */
-export const Absent = () => html`<span class="soft" aria-hidden="true">–</span><span class="sr-only">none</span>`;
+export const Absent = () =>
+  html`<span class="soft" aria-hidden="true">–</span><span class="sr-only">none</span>`;
 
 /** @param {Props} props */
 export function Verdict({ group }) {
   const { label, tone } = verdictOf(group);
-  if (group.diagnosis?.verdict === "unknown" && !hasTopics(group)) return html`<${Status}>No offsets<//>`;
+  if (group.diagnosis?.verdict === "unknown" && !hasTopics(group))
+    return html`<${Status}>No offsets<//>`;
   if (!tone || tone === "good") return html`<${Status} tone=${tone}>${label}<//>`;
   return html`<${Badge} tone=${tone} title=${group.diagnosis?.explanation}>${label}<//>`;
 }
@@ -75,8 +83,10 @@ export function TimeLag({ ms, reason }) {
 export function LagChange({ group }) {
   const trend = group.diagnosis?.trend;
   if (group.members === 0 || !hasTopics(group)) return html`<${Absent} />`;
-  if (keepsUp(group) || trend?.lag_change_per_second === 0) return html`<span class="soft">steady</span>`;
-  if (!trend) return html`<${Unknown} reason="The coordinator has seen too few commits of this group" />`;
+  if (keepsUp(group) || trend?.lag_change_per_second === 0)
+    return html`<span class="soft">steady</span>`;
+  if (!trend)
+    return html`<${Unknown} reason="The coordinator has seen too few commits of this group" />`;
   const change = trend.lag_change_per_second;
   return html`<span class="number">${change > 0 ? "+" : "−"}${rate(Math.max(0.1, Math.abs(change)))}</span>`;
 }
@@ -84,10 +94,14 @@ export function LagChange({ group }) {
 /** Returns the time to catch up or the effect of retention, whichever matters. */
 function outlook(/** @type {Api.GroupSummary} */ group) {
   const { deleted, expires_in_ms: inMs, diagnosis } = group;
-  if (Number(deleted) > 0) return html`<${Badge} tone="bad">${compact(deleted ?? 0)} lost to retention<//>`;
+  if (Number(deleted) > 0)
+    return html`<${Badge} tone="bad">${compact(deleted ?? 0)} lost to retention<//>`;
   if (keepsUp(group)) return html`<${Absent} />`;
-  const limits = [group.has_size_limit && "by size", inMs && `in ${duration(inMs)}`].filter(Boolean);
-  const expiry = inMs === "0" ? "May expire now" : limits.length > 0 && `Expires ${limits.join(" or ")}`;
+  const limits = [group.has_size_limit && "by size", inMs && `in ${duration(inMs)}`].filter(
+    Boolean,
+  );
+  const expiry =
+    inMs === "0" ? "May expire now" : limits.length > 0 && `Expires ${limits.join(" or ")}`;
   if (expiresSoon(group)) return html`<${Badge} tone="warn">${expiry}<//>`;
   const text = diagnosis?.catch_up_ms ? `Catches up in ${duration(diagnosis.catch_up_ms)}` : expiry;
   return text ? html`<span class="soft">${text}</span>` : html`<${Absent} />`;
@@ -96,7 +110,8 @@ function outlook(/** @type {Api.GroupSummary} */ group) {
 function name(/** @type {Api.GroupSummary} */ group) {
   const others = group.topics.length - TOPICS_SHOWN_MAX;
   const topics =
-    group.topics.slice(0, TOPICS_SHOWN_MAX).join(", ") + (others > 0 ? ` and ${plural(others, "other")}` : "");
+    group.topics.slice(0, TOPICS_SHOWN_MAX).join(", ") +
+    (others > 0 ? ` and ${plural(others, "other")}` : "");
   const type = group.protocol === "connect" ? "Connect workers" : group.type;
   return html`<a href=${href(["groups", group.name])}>${group.name}</a>
     <small>${[type, group.error ?? topics].filter(Boolean).join(" · ")}</small>`;
@@ -106,18 +121,24 @@ function trend(/** @type {Api.GroupSummary} */ group) {
   const { tone } = verdictOf(group);
   const isDrawn = group.recent_lags.length > 1 && !keepsUp(group);
   return html`<span class="trend">${
-    isDrawn && html`<${Sparkline} values=${group.recent_lags} label="Lag of the last 10 minutes" tone=${tone} />`
+    isDrawn &&
+    html`<${Sparkline} values=${group.recent_lags} label="Lag of the last 10 minutes" tone=${tone} />`
   }<span><${LagChange} group=${group} /></span></span>`;
 }
 
 const withTopics =
-  (/** @type {(group: Api.GroupSummary) => Children} */ cell) => (/** @type {Api.GroupSummary} */ group) =>
-    hasTopics(group) ? cell(group) : html`<${Absent} />`;
+  (/** @type {(group: Api.GroupSummary) => Children} */ cell) =>
+  (/** @type {Api.GroupSummary} */ group) => (hasTopics(group) ? cell(group) : html`<${Absent} />`);
 
 /** @type {Column<Api.GroupSummary>[]} */
 const COLUMNS = [
   { label: "Group", sort: "name", cell: name },
-  { label: "Status", sort: "verdict", isBesideName: true, cell: (group) => html`<${Verdict} group=${group} />` },
+  {
+    label: "Status",
+    sort: "verdict",
+    isBesideName: true,
+    cell: (group) => html`<${Verdict} group=${group} />`,
+  },
   {
     label: "Members",
     sort: "members",
@@ -129,9 +150,15 @@ const COLUMNS = [
     label: "Lag",
     sort: "lag",
     isNumeric: true,
-    cell: withTopics((group) => html`<${Lag} value=${group.lag} isCompacted=${group.has_compacted_lag} />`),
+    cell: withTopics(
+      (group) => html`<${Lag} value=${group.lag} isCompacted=${group.has_compacted_lag} />`,
+    ),
   },
-  { label: "Time lag", isNumeric: true, cell: withTopics((group) => html`<${TimeLag} ms=${group.time_lag_ms} />`) },
+  {
+    label: "Time lag",
+    isNumeric: true,
+    cell: withTopics((group) => html`<${TimeLag} ms=${group.time_lag_ms} />`),
+  },
   { label: "Trend", sort: "trend", isNumeric: true, cell: trend },
   { label: "Outlook", isOptional: true, cell: outlook },
 ];

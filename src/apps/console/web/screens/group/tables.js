@@ -21,7 +21,8 @@ const isStalled = (/** @type {Api.PartitionView} */ row) => Number(row.stalled_m
 const keyOf = (/** @type {Api.PartitionView} */ row) => `${row.topic}-${row.partition}`;
 
 /** @type {(topic: string, partition: number, offset: string) => string} */
-export const recordLink = (topic, partition, offset) => href(["topics", topic, "records"], { partition, offset });
+export const recordLink = (topic, partition, offset) =>
+  href(["topics", topic, "records"], { partition, offset });
 
 function partitionName(/** @type {Api.PartitionView} */ row, /** @type {boolean} */ isProblem) {
   const stall = isStalled(row) && `No commit progress for ${duration(row.stalled_ms ?? 0)}`;
@@ -43,14 +44,22 @@ export function Partitions({ group, partitions, members, denied }) {
   // The order by lag would change with each commit of a current group.
   const { diagnosis } = group;
   const isBehind = !keepsUp(group) && diagnosis.verdict !== "unknown";
-  const list = useList({ sort: isBehind ? "lag" : "partition", order: isBehind ? "desc" : "asc", limit: ROWS_MAX });
+  const list = useList({
+    sort: isBehind ? "lag" : "partition",
+    order: isBehind ? "desc" : "asc",
+    limit: ROWS_MAX,
+  });
   const isProblem = (/** @type {Api.PartitionView} */ row) =>
     (diagnosis.verdict === "stuck" || diagnosis.verdict === "blocked") &&
     (keyOf(row) === `${diagnosis.topic}-${diagnosis.partition}` ||
-      (diagnosis.verdict === "stuck" && diagnosis.stuck_partitions > 1 && isStalled(row) && !row.open_transaction));
+      (diagnosis.verdict === "stuck" &&
+        diagnosis.stuck_partitions > 1 &&
+        isStalled(row) &&
+        !row.open_transaction));
   const largest = partitions.map(({ lag }) => big(lag) ?? 0n).reduce((a, b) => (a > b ? a : b), 0n);
   const byId = new Map(members.map((member) => [member.id, member]));
-  const memberName = (/** @type {Api.PartitionView} */ row) => byId.get(row.member ?? "")?.client_id ?? null;
+  const memberName = (/** @type {Api.PartitionView} */ row) =>
+    byId.get(row.member ?? "")?.client_id ?? null;
   const lag = (/** @type {Api.PartitionView} */ row) =>
     html`<${Bar} ratio=${row.lag === null ? null : ratio(row.lag, largest)} tone=${isProblem(row) ? "bad" : undefined}>
       ${row.lag === null ? html`<${Unknown} reason=${row.lag_error} />` : html`<${Lag} value=${row.lag} isCompacted=${row.is_compacted} />`}<//>`;
@@ -74,18 +83,26 @@ export function Partitions({ group, partitions, members, denied }) {
       cell: (row) => memberName(row) ?? html`<${Absent} />`,
     },
     { label: "Next offset", isNumeric: true, cell: nextRecord },
-    { label: "End offset", isNumeric: true, isOptional: true, cell: (row) => html`<${Integer} value=${row.end} />` },
+    {
+      label: "End offset",
+      isNumeric: true,
+      isOptional: true,
+      cell: (row) => html`<${Integer} value=${row.end} />`,
+    },
     { label: "Lag", sort: "lag", isNumeric: true, value: (row) => big(row.lag), cell: lag },
     {
       label: "Time lag",
       sort: "time_lag",
       isNumeric: true,
       value: (row) => big(row.time_lag_ms),
-      cell: (row) => html`<${TimeLag} ms=${row.time_lag_ms} reason=${row.time_lag_error ?? row.lag_error} />`,
+      cell: (row) =>
+        html`<${TimeLag} ms=${row.time_lag_ms} reason=${row.time_lag_error ?? row.lag_error} />`,
     },
   ];
   if (members.length === 0) columns.push({ label: "Skip", isAction: true, cell: skip });
-  const shown = columns.filter(({ sort }) => sort !== "member" || partitions.some(({ member }) => member !== null));
+  const shown = columns.filter(
+    ({ sort }) => sort !== "member" || partitions.some(({ member }) => member !== null),
+  );
   return html`<${Section} title="Partitions">
     <${Table} caption="Partitions" columns=${shown} rowKey=${keyOf} list=${list} page=${localPage(list, partitions, shown)} />
   <//>`;
@@ -95,12 +112,18 @@ export function Partitions({ group, partitions, members, denied }) {
 export function Members({ members, tasks }) {
   const list = useList({ sort: "client", prefix: "members_", limit: ROWS_MAX });
   if (members.length === 0) return null;
-  const client = (/** @type {Api.MemberView} */ { id, instance_id: instance, client_id: clientId }) =>
+  const client = (
+    /** @type {Api.MemberView} */ { id, instance_id: instance, client_id: clientId },
+  ) =>
     html`<a href=${href(["clients"], { client_id: clientId })}>${clientId || "(no client id)"}</a>
       <small>${instance === null ? id : `Static member ${instance}`}</small>`;
   const taskIds = (/** @type {Api.MemberView} */ member, /** @type {boolean} */ isActive) => {
-    const own = (tasks ?? []).filter((one) => one.member === member.id && (one.role === "active") === isActive);
-    const ids = own.flatMap(({ subtopology, partitions }) => partitions.map((index) => `${subtopology}_${index}`));
+    const own = (tasks ?? []).filter(
+      (one) => one.member === member.id && (one.role === "active") === isActive,
+    );
+    const ids = own.flatMap(({ subtopology, partitions }) =>
+      partitions.map((index) => `${subtopology}_${index}`),
+    );
     return ids.length
       ? html`<span class="chips">${ids.map((id) => html`<span class="chip">${id}</span>`)}</span>`
       : html`<${Absent} />`;
@@ -113,7 +136,11 @@ export function Members({ members, tasks }) {
   ];
   if (tasks) {
     columns.push({ label: "Active tasks", isWide: true, cell: (member) => taskIds(member, true) });
-    columns.push({ label: "Standby and warm-up tasks", isWide: true, cell: (member) => taskIds(member, false) });
+    columns.push({
+      label: "Standby and warm-up tasks",
+      isWide: true,
+      cell: (member) => taskIds(member, false),
+    });
   }
   return html`<${Section} title="Members">
     <${Table} caption="Members" columns=${columns} rowKey=${(member) => member.id} list=${list}

@@ -1,4 +1,7 @@
-/** The graph around one topic, and the same flows as a table. Nodes are links; the edges between them are SVG. */
+/**
+ * The graph around one topic, and the same flows as a table. Nodes are links; the edges between
+ * them are SVG.
+ */
 
 import { plural } from "../../lib/format.js";
 import { useApi, useDebounced } from "../../lib/hooks.js";
@@ -24,29 +27,52 @@ const STEPS = ["1", "2", "4"].map((value) => ({ value, label: plural(value, "ste
  */
 const KINDS = {
   topic: ["topic", "Topic", ({ name }) => href(["lineage"], { topic: name })],
-  application: ["client", "Application", ({ name, owner }) => href(["clients"], { principal: owner, client_id: name })],
-  streams: ["client", "Kafka Streams", ({ name, owner }) => href(["clients"], { principal: owner, filter: name })],
+  application: [
+    "client",
+    "Application",
+    ({ name, owner }) => href(["clients"], { principal: owner, client_id: name }),
+  ],
+  streams: [
+    "client",
+    "Kafka Streams",
+    ({ name, owner }) => href(["clients"], { principal: owner, filter: name }),
+  ],
   connector: [
     "connect",
     "Connector",
-    ({ name, owner }) => (owner ? href(["connect", owner, name]) : href(["clients"], { filter: name })),
+    ({ name, owner }) =>
+      owner ? href(["connect", owner, name]) : href(["clients"], { filter: name }),
   ],
   group: ["group", "Group", ({ name }) => href(["groups", name])],
-  principal: ["user", "Unused permission", ({ name }) => href(["access", "acls"], { principal: name })],
+  principal: [
+    "user",
+    "Unused permission",
+    ({ name }) => href(["access", "acls"], { principal: name }),
+  ],
 };
 /** @type {Lookup<Api.Evidence, string>} */
-const EVIDENCE = { requests: "requests", topology: "Streams topology", connect: "Kafka Connect", acl: "unused ACL" };
+const EVIDENCE = {
+  requests: "requests",
+  topology: "Streams topology",
+  connect: "Kafka Connect",
+  acl: "unused ACL",
+};
 
 const link = (/** @type {Api.PlacedNode} */ node) =>
   node.column === 0 ? href(["topics", node.name]) : KINDS[node.kind][2](node);
-const describe = (/** @type {Api.PlacedNode} */ { kind, owner }) => (kind === "application" && owner) || KINDS[kind][1];
+const describe = (/** @type {Api.PlacedNode} */ { kind, owner }) =>
+  (kind === "application" && owner) || KINDS[kind][1];
 
 function heading(/** @type {number} */ column) {
   if (Math.abs(column) === 1) return column < 0 ? "Writers" : "Readers";
-  return column === 0 ? "Topic" : `${column < 0 ? "Upstream" : "Downstream"} ${column % 2 ? "applications" : "topics"}`;
+  return column === 0
+    ? "Topic"
+    : `${column < 0 ? "Upstream" : "Downstream"} ${column % 2 ? "applications" : "topics"}`;
 }
 
-/** @param {{edges: Api.Edge[], nodes: Api.PlacedNode[], heightPx: number, centreOf: (node: Api.PlacedNode) => number, active?: Api.PlacedNode}} props */
+/**
+ * @param {{edges: Api.Edge[], nodes: Api.PlacedNode[], heightPx: number, centreOf: (node: Api.PlacedNode) => number, active?: Api.PlacedNode}} props
+ */
 function Edges({ edges, nodes, heightPx, centreOf, active }) {
   const path = (/** @type {Api.Edge} */ { from, to, evidence, bytes_per_second: rate }) => {
     const [start, end] = [centreOf(nodes[from]), centreOf(nodes[to])];
@@ -66,7 +92,9 @@ function Edges({ edges, nodes, heightPx, centreOf, active }) {
 function Graph({ nodes, edges }) {
   const [activeIndex, setActive] = useState(-1);
   const numbers = [...new Set(nodes.map((node) => node.column))].sort((a, b) => a - b);
-  const columns = new Map(numbers.map((number) => [number, nodes.filter((node) => node.column === number)]));
+  const columns = new Map(
+    numbers.map((number) => [number, nodes.filter((node) => node.column === number)]),
+  );
   const heightPx = ROW_PX * Math.max(...[...columns.values()].map((column) => column.length));
   // Short columns are centred, but stay within the first screen of a tall graph.
   const topOf = (/** @type {Api.PlacedNode[]} */ column) =>
@@ -122,7 +150,10 @@ function Flows({ nodes, edges }) {
       isNumeric: true,
       cell: ({ bytes_per_second: rate }) => (rate === null ? "not observed" : throughput(rate)),
     },
-    { label: "Last request", cell: ({ last_seen_ms: ms }) => (ms ? html`<${Ago} ms=${ms} />` : html`<${None} />`) },
+    {
+      label: "Last request",
+      cell: ({ last_seen_ms: ms }) => (ms ? html`<${Ago} ms=${ms} />` : html`<${None} />`),
+    },
     { label: "Evidence", isWide: true, cell: evidence },
   ];
   const rows = edges.toSorted((a, b) => nodes[a.from].column - nodes[b.from].column);

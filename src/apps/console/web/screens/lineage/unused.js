@@ -12,7 +12,8 @@ import { Ago, None, TopicLink } from "../clients/cells.js";
 const POLL = { everyMs: 15_000 };
 
 /** @param {{ms: string | null | undefined}} props */
-export const Since = ({ ms }) => ms && html`<small>Requests observed since <${Time} ms=${ms} /></small>`;
+export const Since = ({ ms }) =>
+  ms && html`<small>Requests observed since <${Time} ms=${ms} /></small>`;
 
 /**
  * @template {Api.UnusedTopic | Api.UnusedAcl} T
@@ -24,7 +25,9 @@ export const Since = ({ ms }) => ms && html`<small>Requests observed since <${Ti
  * @param {string} props.empty
  */
 function Unused({ list, resource, caption, columns, empty }) {
-  const none = (/** @type {{omissions: Api.Omission[]}} */ { omissions }) => html`<${Empty} icon="good" title=${empty}>
+  const none = (
+    /** @type {{omissions: Api.Omission[]}} */ { omissions },
+  ) => html`<${Empty} icon="good" title=${empty}>
     ${omissions.length > 0 && html`<p>Topics whose leaders have no client data are not checked.</p>`}<//>`;
   return html`
     <div class="toolbar spread">
@@ -51,7 +54,10 @@ const topicColumns = (other, label) => [
         ? html`<a href=${href(["lineage"], { topic: row.name })}>${integer(row[other])}</a>`
         : html`<${None} />`,
   },
-  { label: "Last request", cell: ({ last_seen_ms: ms }) => (ms ? html`<${Ago} ms=${ms} />` : html`<${None} />`) },
+  {
+    label: "Last request",
+    cell: ({ last_seen_ms: ms }) => (ms ? html`<${Ago} ms=${ms} />` : html`<${None} />`),
+  },
 ];
 
 /** @type {Column<Api.UnusedAcl>[]} */
@@ -59,7 +65,8 @@ const ACL_COLUMNS = [
   {
     label: "Principal",
     sort: "name",
-    cell: ({ principal }) => html`<a href=${href(["access", "acls"], { principal })}>${principal}</a>`,
+    cell: ({ principal }) =>
+      html`<a href=${href(["access", "acls"], { principal })}>${principal}</a>`,
   },
   { label: "Operation", cell: ({ operation }) => (operation === "read" ? "Read" : "Write") },
   {

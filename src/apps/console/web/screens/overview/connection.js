@@ -14,22 +14,32 @@ const SECURITY = "org.apache.kafka.common.security";
 /** @type {(mechanism: string, isJava: boolean) => string[]} */
 function credentials(mechanism, isJava) {
   if (mechanism === "GSSAPI") return ["# Add the Kerberos service name, principal and keytab."];
-  if (mechanism === "OAUTHBEARER") return ["# Add the token endpoint, client id and secret of your identity provider."];
+  if (mechanism === "OAUTHBEARER")
+    return ["# Add the token endpoint, client id and secret of your identity provider."];
   if (!isJava) return ["sasl.username=USER", "sasl.password=PASSWORD"];
   const module = mechanism === "PLAIN" ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
   return [`sasl.jaas.config=${SECURITY}.${module} required username="USER" password="PASSWORD";`];
 }
 
-/** @type {(listener: Api.ClientListener, mechanism: string | undefined, isJava: boolean) => string} */
-function configuration({ bootstrap_servers: servers, security_protocol: protocol }, mechanism, isJava) {
+/**
+ * @type {(listener: Api.ClientListener, mechanism: string | undefined, isJava: boolean) => string}
+ */
+function configuration(
+  { bootstrap_servers: servers, security_protocol: protocol },
+  mechanism,
+  isJava,
+) {
   const lines = [`bootstrap.servers=${servers.join()}`, `security.protocol=${protocol}`];
   if (mechanism) lines.push(`sasl.mechanism=${mechanism}`, ...credentials(mechanism, isJava));
   if (protocol.endsWith("SSL")) {
     lines.push(
-      ...(isJava ? ["ssl.truststore.type=PEM", "ssl.truststore.location=CA_FILE"] : ["ssl.ca.location=CA_FILE"]),
+      ...(isJava
+        ? ["ssl.truststore.type=PEM", "ssl.truststore.location=CA_FILE"]
+        : ["ssl.ca.location=CA_FILE"]),
     );
   }
-  if (protocol === "SSL") lines.push("# Add the client's certificate and key if the listener requires them.");
+  if (protocol === "SSL")
+    lines.push("# Add the client's certificate and key if the listener requires them.");
   return lines.join("\n");
 }
 

@@ -3,7 +3,10 @@
 import { compact, plural } from "../../lib/format.js";
 import { href } from "../../lib/route.js";
 
-/** Maximum number of problems from one list, so that one kind of problem does not push the others off the screen. */
+/**
+ * Maximum number of problems from one list, so that one kind of problem does not push the others
+ * off the screen.
+ */
 const SHOWN_MAX = 4;
 /** A refusal is a problem for this long after its last occurrence. */
 const REFUSAL_AGE_MAX_MS = 10 * 60_000;
@@ -29,7 +32,10 @@ const VERDICTS = {
 function limited(problems, title, link, area) {
   if (problems.length <= SHOWN_MAX + 1) return problems;
   const { tone } = problems[SHOWN_MAX];
-  return [...problems.slice(0, SHOWN_MAX), { tone, title, cause: "The list shows all of them.", href: link, area }];
+  return [
+    ...problems.slice(0, SHOWN_MAX),
+    { tone, title, cause: "The list shows all of them.", href: link, area },
+  ];
 }
 
 function isProblem(/** @type {Api.Diagnosis} */ diagnosis) {
@@ -48,7 +54,12 @@ function transactionFindings(/** @type {Api.GroupSummary[]} */ groups) {
   const waits = groups.flatMap(({ name, diagnosis }) => {
     if (diagnosis?.verdict !== "blocked") return [];
     const partition = `${diagnosis.topic}-${diagnosis.partition}`;
-    return { name, partition, key: diagnosis.transaction.producer_id ?? partition, ...diagnosis.transaction };
+    return {
+      name,
+      partition,
+      key: diagnosis.transaction.producer_id ?? partition,
+      ...diagnosis.transaction,
+    };
   });
   return [...new Set(waits.map(({ key }) => key))].map((key) => {
     const same = waits.filter((wait) => wait.key === key);
@@ -68,9 +79,17 @@ export function groupFindings(/** @type {Api.Output<"groups">} */ { items }) {
     if (!diagnosis || !isProblem(diagnosis)) return [];
     const [tone, state] = VERDICTS[diagnosis.verdict];
     const amount =
-      lag === null ? "" : ` Lag: ${isCompacted ? "up to " : ""}${compact(lag)} ${lag === "1" ? "record" : "records"}.`;
+      lag === null
+        ? ""
+        : ` Lag: ${isCompacted ? "up to " : ""}${compact(lag)} ${lag === "1" ? "record" : "records"}.`;
     const cause = capitalized(diagnosis.explanation) + amount;
-    return { tone, title: `Group ${name} ${state}`, cause, href: href(["groups", name]), area: "Group" };
+    return {
+      tone,
+      title: `Group ${name} ${state}`,
+      cause,
+      href: href(["groups", name]),
+      area: "Group",
+    };
   });
   return limited(
     [...transactionFindings(items), ...problems],
@@ -87,7 +106,9 @@ export function connectorFindings(/** @type {Api.ConnectorList} */ { items }) {
     .map(({ cluster, name, tasks, failed_tasks: failed, failure }) => ({
       tone: "bad",
       title: `Connector ${name} has failed`,
-      cause: [failed > 0 && `${failed} of ${plural(tasks, "task")} stopped.`, failure].filter(Boolean).join(" "),
+      cause: [failed > 0 && `${failed} of ${plural(tasks, "task")} stopped.`, failure]
+        .filter(Boolean)
+        .join(" "),
       href: href(["connect", cluster, name]),
       area: "Connector",
     }));
@@ -98,7 +119,9 @@ function refusalCause(/** @type {Api.RefusalRow} */ { client, cause }) {
   switch (cause.kind) {
     case "acl": {
       const resource =
-        cause.resource === "cluster" ? "the cluster" : `${cause.resource.replace("_", " ")} ${cause.name}`;
+        cause.resource === "cluster"
+          ? "the cluster"
+          : `${cause.resource.replace("_", " ")} ${cause.name}`;
       return `${client.principal} lacks the permission ${cause.operation} on ${resource}`;
     }
     case "tls":
@@ -120,18 +143,23 @@ function refusalCause(/** @type {Api.RefusalRow} */ { client, cause }) {
 const isBrowsing = (/** @type {Api.RefusalRow} */ { cause, client }) =>
   cause.kind === "acl" && client.client_id === "ottla-console";
 
-/** Reports the latest refusal of each client. A quota only delays requests, so it is no problem by itself. */
+/**
+ * Reports the latest refusal of each client. A quota only delays requests, so it is no problem by
+ * itself.
+ */
 export function refusalFindings(/** @type {Api.Output<"refusals">} */ { items }) {
   const current = items
     .filter((row) => row.cause.kind !== "quota" && !isBrowsing(row))
     .filter((row) => !row.is_allowed_now && Date.now() - Number(row.last_ms) < REFUSAL_AGE_MAX_MS);
-  const nameOf = (/** @type {Api.RefusalRow} */ { client }) => client.client_id || client.principal || client.host;
+  const nameOf = (/** @type {Api.RefusalRow} */ { client }) =>
+    client.client_id || client.principal || client.host;
   const names = [...new Set(current.map(nameOf))].sort();
   const problems = names.map((name) => {
     const [row] = current.filter((row) => nameOf(row) === name);
     return {
       tone: /** @type {const} */ ("warn"),
-      title: name === row.client.host ? `A client at ${name} is refused` : `Client ${name} is refused`,
+      title:
+        name === row.client.host ? `A client at ${name} is refused` : `Client ${name} is refused`,
       cause: `${refusalCause(row).replace(/\.$/, "")}. Refused ${plural(row.count, "time")}.`,
       href: href(["clients", "refusals"], { filter: name }),
       area: "Refusals",

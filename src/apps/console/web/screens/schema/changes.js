@@ -16,13 +16,18 @@ function parseReferences(/** @type {string} */ text) {
   });
 }
 
-/** @param {{subject?: string, base?: Api.SubjectDetails}} props `base` is the version from which the text starts. */
+/**
+ * @param {{subject?: string, base?: Api.SubjectDetails}} props `base` is the version from which the text starts.
+ */
 export function RegisterSchema({ subject = "", base }) {
   const text = base ? formatted(base.schema) : "";
-  const references = base?.references.map((used) => `${used.name}=${used.subject ?? ""}@${used.version}`).join("\n");
+  const references = base?.references
+    .map((used) => `${used.name}=${used.subject ?? ""}@${used.version}`)
+    .join("\n");
   const change = (/** @type {Fields} */ fields) => {
     const schema = fields.schema.replaceAll("\r\n", "\n");
-    if (schema === text && fields.references === references) throw new Error("Edit the schema to check it.");
+    if (schema === text && fields.references === references)
+      throw new Error("Edit the schema to check it.");
     return {
       subject: base ? subject : fields.subject.trim(),
       type: fields.type,

@@ -9,7 +9,8 @@ import { Empty } from "../../ui/feedback.js";
 /** @type {Record<string, string>} */
 export const TYPES = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 
-export const typeName = (/** @type {string} */ type) => (Object.hasOwn(TYPES, type) ? TYPES[type] : type);
+export const typeName = (/** @type {string} */ type) =>
+  Object.hasOwn(TYPES, type) ? TYPES[type] : type;
 
 /**
  * The meaning of each compatibility level.
@@ -25,23 +26,30 @@ export const LEVELS = {
   NONE: "New schemas are not checked",
 };
 
-export const levelName = (/** @type {string} */ level) => level[0] + level.slice(1).toLowerCase().replace("_", " ");
+export const levelName = (/** @type {string} */ level) =>
+  level[0] + level.slice(1).toLowerCase().replace("_", " ");
 
 const LINE_CHARS_MAX = 100;
 
 /**
- * Keeps short objects in one line, so that each field of an Avro record is one line of a comparison.
+ * Keeps short objects in one line, so that each field of an Avro record is one line of a
+ * comparison.
  * @param {import("../../lib/json.js").JsonNode} node
  * @returns {string}
  */
 function indented({ kind, text, entries }, indent = "") {
   if (!entries) return text;
   const [open, close] = kind === "object" ? "{}" : "[]";
-  const key = (/** @type {string | number} */ name) => (kind === "object" ? `${JSON.stringify(name)}: ` : "");
+  const key = (/** @type {string | number} */ name) =>
+    kind === "object" ? `${JSON.stringify(name)}: ` : "";
   const parts = entries.map(([name, node]) => key(name) + indented(node, `${indent}  `));
   const line = open + parts.join(", ") + close;
   const isListOfObjects = entries.length > 0 && entries.every(([, node]) => node.kind === "object");
-  const fits = indent && !isListOfObjects && indent.length + line.length <= LINE_CHARS_MAX && !line.includes("\n");
+  const fits =
+    indent &&
+    !isListOfObjects &&
+    indent.length + line.length <= LINE_CHARS_MAX &&
+    !line.includes("\n");
   if (fits || parts.length === 0) return line;
   return `${open}\n${parts.map((part) => `${indent}  ${part}`).join(",\n")}\n${indent}${close}`;
 }

@@ -16,12 +16,18 @@ import { denied, NoAuthorizer } from "../access/parts.js";
 function Sections({ access, topic }) {
   const list = useList({ sort: "principal", limit: 20 });
   const refusals = useList({ sort: "last", order: "desc", limit: 10, prefix: "refusals_" });
-  const acls = useApi("acls", { ...list.query, resource_type: "topic", resource: topic }, { everyMs: 10_000 });
+  const acls = useApi(
+    "acls",
+    { ...list.query, resource_type: "topic", resource: topic },
+    { everyMs: 10_000 },
+  );
   const create = html`<${Action} id="create-acls" icon="plus" text="Create ACLs" denied=${denied(access, "alter")}>
     <${CreateAcls} access=${access} topic=${topic} /><//>`;
   return html`
     <${Section} title="ACLs" description="For this topic, a prefix of its name, or all topics." actions=${create}>
-      <${Loaded} resource=${acls}>${(page) => html`<${RuleTable} access=${access} list=${list} page=${page}
+      <${Loaded} resource=${acls}>${(
+        page,
+      ) => html`<${RuleTable} access=${access} list=${list} page=${page}
         empty=${html`<${NoAcls} access=${access} isSelection />`} />`}<//>
     <//>
     <${Section} title="Check a permission"><${CheckForm} access=${access} topic=${topic} /><//>

@@ -122,7 +122,12 @@ export function EditSetting({ topic, name, entered }) {
     const next = isReset ? null : parseSetting(name, value);
     return next === current ? null : { topic, settings: { [name]: next } };
   };
-  const field = { label: "Value", name: "value", defaultValue: entered ?? current, disabled: isReset };
+  const field = {
+    label: "Value",
+    name: "value",
+    defaultValue: entered ?? current,
+    disabled: isReset,
+  };
   const booleans = ["true", "false"].map((value) => ({ value, label: value }));
   return html`<${ChangeDialog} name="edit-topic-settings" title="Edit ${name}" submit="Apply" change=${change}
     done="Changed ${name} of ${topic}.">

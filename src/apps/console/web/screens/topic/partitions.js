@@ -11,7 +11,10 @@ import { Badge, Bar, Bytes, Count, Integer, Status } from "../../ui/value.js";
 
 /** @typedef {Api.PartitionRow & {records: bigint | null}} Row */
 
-/** A partition is skewed if it has more than this multiple of the mean of the others, and enough records to tell. */
+/**
+ * A partition is skewed if it has more than this multiple of the mean of the others, and enough
+ * records to tell.
+ */
 const SKEW_FACTOR = 2n;
 const SKEW_RECORDS_MIN = 1000n;
 
@@ -35,7 +38,8 @@ const Replicas = ({ row }) =>
 /** @param {Row} row */
 function state(row) {
   if (row.leader === null) return html`<${Badge} tone="bad">Offline<//>`;
-  if (hasProblem(row)) return html`<${Badge} tone="warn">${row.isr.length} of ${factor(row)} in sync<//>`;
+  if (hasProblem(row))
+    return html`<${Badge} tone="warn">${row.isr.length} of ${factor(row)} in sync<//>`;
   return html`<${Status} tone="good">In sync<//>`;
 }
 
@@ -76,7 +80,12 @@ function columns(/** @type {ReturnType<typeof distribution>} */ { largest, meanR
       value: (row) => (row.leader === null ? -Infinity : row.isr.length - factor(row)),
       cell: state,
     },
-    { label: "Replicas", sort: "leader", value: (row) => row.leader, cell: (row) => html`<${Replicas} row=${row} />` },
+    {
+      label: "Replicas",
+      sort: "leader",
+      value: (row) => row.leader,
+      cell: (row) => html`<${Replicas} row=${row} />`,
+    },
     {
       label: "Start offset",
       isNumeric: true,
@@ -98,7 +107,13 @@ function columns(/** @type {ReturnType<typeof distribution>} */ { largest, meanR
       value: (row) => big(row.size_bytes),
       cell: (row) => html`<${Bytes} value=${row.size_bytes} />`,
     },
-    { label: "Records", sort: "records", isNumeric: true, value: (row) => row.records, cell: records },
+    {
+      label: "Records",
+      sort: "records",
+      isNumeric: true,
+      value: (row) => row.records,
+      cell: records,
+    },
   ];
 }
 
@@ -111,17 +126,24 @@ export default function Partitions({ topic, partitions }) {
     query: { topic: topic.name },
     isLive: true,
     onStart: () => setLiveEnds(new Map()),
-    onItems: (items) => setLiveEnds(new Map(items.at(-1)?.partitions.map((one) => [one.partition, one.end_offset]))),
+    onItems: (items) =>
+      setLiveEnds(new Map(items.at(-1)?.partitions.map((one) => [one.partition, one.end_offset]))),
   });
   const rows = partitions.map((partition) => {
     const start = partition.start_offset;
     const end = (status === "open" && liveEnds.get(partition.partition)) || partition.end_offset;
     const difference = start === null || end === null ? null : BigInt(end) - BigInt(start);
     // The two offsets come from different responses, so the start can be ahead just after a trim.
-    return { ...partition, end_offset: end, records: difference !== null && difference < 0n ? 0n : difference };
+    return {
+      ...partition,
+      end_offset: end,
+      records: difference !== null && difference < 0n ? 0n : difference,
+    };
   });
   const spread = distribution(rows, topic.cleanup_policy?.includes("compact") ?? false);
-  const largest = rows.find(({ records }) => records === spread.largest && spread.isSkewed(records));
+  const largest = rows.find(
+    ({ records }) => records === spread.largest && spread.isSkewed(records),
+  );
   const all = columns(spread);
   const page = localPage(list, onlyProblems ? rows.filter(hasProblem) : rows, all);
   return html`

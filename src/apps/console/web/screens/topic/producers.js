@@ -15,7 +15,11 @@ import { RefusalTable } from "../clients/refusals.js";
 
 /** @type {import("../../ui/history.js").Chart[]} */
 const CHARTS = [
-  { title: "Throughput", metrics: { topic_bytes_in: "Written", topic_bytes_out: "Read" }, format: bytesPerSecond },
+  {
+    title: "Throughput",
+    metrics: { topic_bytes_in: "Written", topic_bytes_out: "Read" },
+    format: bytesPerSecond,
+  },
   { title: "Records", metrics: { topic_records_in: "Written" }, format: perSecond },
 ];
 
@@ -33,7 +37,8 @@ const ID_COLUMNS = [
   { label: "Last record", cell: (row) => html`<${Time} ms=${row.last_timestamp_ms} />` },
   {
     label: "Transaction",
-    cell: (row) => (row.has_open_transaction ? html`<${Badge} tone="info">Open<//>` : html`<${None} />`),
+    cell: (row) =>
+      row.has_open_transaction ? html`<${Badge} tone="info">Open<//>` : html`<${None} />`,
   },
 ];
 
@@ -57,7 +62,8 @@ function ProducerIds({ ids, partitions }) {
 export default function Producers({ topic }) {
   const list = useList({ sort: "rate", order: "desc", limit: 20 });
   const resource = useApi("topic/producers", { topic: topic.name }, { everyMs: 5000 });
-  const text = (/** @type {Api.Producer} */ row) => [row.client_id, row.principal, ...row.software].join(" ");
+  const text = (/** @type {Api.Producer} */ row) =>
+    [row.client_id, row.principal, ...row.software].join(" ");
   return html`<${Loaded} resource=${resource}>${({
     producers,
     refusals,
@@ -65,7 +71,9 @@ export default function Producers({ topic }) {
     unobserved_partitions,
     omissions,
   }) => {
-    const isDenied = omissions.some((omission) => omission.subject === "client data" && omission.code === "forbidden");
+    const isDenied = omissions.some(
+      (omission) => omission.subject === "client data" && omission.code === "forbidden",
+    );
     const table = html`
       <div class="toolbar spread">
         <${Filter} list=${list} label="Filter producers" />

@@ -17,7 +17,9 @@ const SUBJECTS_MAX = 10;
 function Latest({ subject }) {
   const resource = useApi("subject", { subject });
   const { type, version, id, compatibility } = resource.data ?? {};
-  const level = compatibility?.level ? ` · compatibility: ${levelName(compatibility.level).toLowerCase()}` : "";
+  const level = compatibility?.level
+    ? ` · compatibility: ${levelName(compatibility.level).toLowerCase()}`
+    : "";
   return html`<${Section} title=${subject} description=${type && `${typeName(type)} · version ${version} · id ${id}${level}`}
     actions=${html`<a class="button" href=${href(["schemas", subject])}>All versions</a>`}>
     <${Loaded} resource=${resource}>${({ schema, references }) => html`
@@ -39,7 +41,11 @@ const NoSchema = ({ topic, denied }) =>
 /** @param {import("../topic.js").TabProps} props */
 export default function Schema({ topic: { name } }) {
   const hasRegistry = useSession().features.schema_registry;
-  const subjects = useApi(hasRegistry ? "subjects" : null, { topic: name, order: "desc", limit: SUBJECTS_MAX });
+  const subjects = useApi(hasRegistry ? "subjects" : null, {
+    topic: name,
+    order: "desc",
+    limit: SUBJECTS_MAX,
+  });
   if (!hasRegistry) return html`<${NoRegistry} />`;
   return html`<${Loaded} resource=${subjects}>${({ items, total, change_denied: denied }) => html`
     ${items.map((subject) => html`<${Latest} key=${subject.name} subject=${subject.name} />`)}

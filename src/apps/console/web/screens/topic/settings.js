@@ -11,7 +11,13 @@ import { Badge, Doc, SettingValue } from "../../ui/value.js";
 import { EditSetting } from "./changes.js";
 
 /** @type {Lookup<string, string>} */
-const SOURCES = { topic: "This topic", broker: "Broker", cluster: "Cluster", file: "Config file", default: "Default" };
+const SOURCES = {
+  topic: "This topic",
+  broker: "Broker",
+  cluster: "Cluster",
+  file: "Config file",
+  default: "Default",
+};
 
 /** Settings that are often changed, in the order of the list. */
 const COMMON = [
@@ -27,7 +33,10 @@ const COMMON = [
   "remote.storage.enable",
 ];
 
-/** Orders the settings of the topic first, then the common ones, then those that the cluster has changed. */
+/**
+ * Orders the settings of the topic first, then the common ones, then those that the cluster has
+ * changed.
+ */
 function rank(/** @type {Api.TopicSetting} */ setting) {
   if (isOverride(setting)) return -1;
   if (COMMON.includes(setting.name)) return COMMON.indexOf(setting.name);
@@ -67,14 +76,17 @@ export default function Settings({ topic, denied }) {
   const columns = [
     {
       label: "Setting",
-      cell: ({ name, doc }) => html`<code>${name}</code>${doc && html`<small><${Doc} text=${doc} /></small>`}`,
+      cell: ({ name, doc }) =>
+        html`<code>${name}</code>${doc && html`<small><${Doc} text=${doc} /></small>`}`,
     },
     { label: "Value", isWide: true, cell: value },
     { label: "Source", isOptional: true, cell: source },
     { label: "Actions", isAction: true, cell: edit },
   ];
   const page = (/** @type {Api.TopicSetting[]} */ settings) => {
-    const rows = settings.filter((setting) => !onlyOverrides || isOverride(setting)).sort((a, b) => rank(a) - rank(b));
+    const rows = settings
+      .filter((setting) => !onlyOverrides || isOverride(setting))
+      .sort((a, b) => rank(a) - rank(b));
     return localPage(list, rows, columns, ({ name, doc }) => `${name} ${doc ?? ""}`);
   };
   return html`

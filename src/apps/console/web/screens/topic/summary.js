@@ -13,7 +13,8 @@ export function Health({ topic }) {
 }
 
 /** Returns false if the cleanup policy ignores `retention.ms` and `retention.bytes`. */
-export const hasRetention = (/** @type {Api.TopicSummary} */ topic) => topic.cleanup_policy?.includes("delete") ?? true;
+export const hasRetention = (/** @type {Api.TopicSummary} */ topic) =>
+  topic.cleanup_policy?.includes("delete") ?? true;
 
 /** Returns "10 GiB per partition", or null without a size limit. */
 export function sizeLimit(/** @type {Api.TopicSummary} */ topic) {
@@ -32,4 +33,6 @@ export function retentionText(/** @type {Api.TopicSummary} */ topic) {
 
 /** @param {{topic: Api.TopicSummary}} props */
 export const Retention = ({ topic }) =>
-  topic.retention_ms === null ? html`<${Unknown} reason="Needs DescribeConfigs on the topic" />` : retentionText(topic);
+  topic.retention_ms === null
+    ? html`<${Unknown} reason="Needs DescribeConfigs on the topic" />`
+    : retentionText(topic);

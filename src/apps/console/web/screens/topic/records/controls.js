@@ -12,7 +12,12 @@ const ORDERS = [
   { value: "newest", label: "Newest first" },
   { value: "oldest", label: "Oldest first" },
 ];
-const AGES = { 900000: "Last 15 minutes", 3600000: "Last hour", 86400000: "Last 24 hours", 604800000: "Last 7 days" };
+const AGES = {
+  900000: "Last 15 minutes",
+  3600000: "Last hour",
+  86400000: "Last 24 hours",
+  604800000: "Last 7 days",
+};
 const EXAMPLES = [
   ["order 4711", "Text in the key, the value or a header, ignoring case"],
   ['key == "customer-7"', "One key; reads only its partition"],
@@ -57,7 +62,9 @@ export function SearchBox({ value, onSearch }) {
  *   onChange: (value: string) => void}} props
  */
 export function Choice({ label, value, options, other, onChange }) {
-  const all = options.some((option) => option.value === value) ? options : [...options, { value, label: other }];
+  const all = options.some((option) => option.value === value)
+    ? options
+    : [...options, { value, label: other }];
   return html`<select class="choice" aria-label=${label} value=${value}
     onChange=${(event) => onChange(event.currentTarget.value)}>
     ${all.map((option) => html`<option value=${option.value}>${option.label}</option>`)}
@@ -73,7 +80,8 @@ function Bound({ name, label, url }) {
   /** @type {(convert: (text: string) => string) => (event: FieldEvent) => void} */
   const change = (convert) => (event) => {
     const { value, validity } = event.currentTarget;
-    if (validity.valid) changeSearch({ [name]: value ? convert(value) : null, since: name === "until" && url.since });
+    if (validity.valid)
+      changeSearch({ [name]: value ? convert(value) : null, since: name === "until" && url.since });
   };
   return html`
     <${TimeField} key=${Boolean(at)} label="${label} time" defaultMs=${at ? digits : undefined}
@@ -107,9 +115,17 @@ export function Options({ url, partitions }) {
     "aria-expanded": open === id,
     onClick: () => setOpen(open === id ? "" : id),
   });
-  const ages = [{ value: "", label: "Any time" }, ...Object.entries(AGES).map(([value, label]) => ({ value, label }))];
-  const indexes = partitions.map(({ partition }) => ({ value: String(partition), label: `Partition ${partition}` }));
-  const hidden = ["key_encoding", "value_encoding", "uncommitted"].filter((name) => url[name]).length;
+  const ages = [
+    { value: "", label: "Any time" },
+    ...Object.entries(AGES).map(([value, label]) => ({ value, label })),
+  ];
+  const indexes = partitions.map(({ partition }) => ({
+    value: String(partition),
+    label: `Partition ${partition}`,
+  }));
+  const hidden = ["key_encoding", "value_encoding", "uncommitted"].filter(
+    (name) => url[name],
+  ).length;
   const columns = readColumns(url.columns);
   const remove = (/** @type {import("./query.js").Path} */ path) =>
     setQuery({ columns: columnsText(columns.filter((other) => other !== path)) });
@@ -129,7 +145,9 @@ export function Options({ url, partitions }) {
       <${Button} kind="quiet" icon="settings" ...${toggle("options")}>Options${hidden > 0 && ` (${hidden})`}<//>
       <${Button} kind="quiet" icon="info" ...${toggle("syntax")}>Syntax<//>
       ${columns.map(
-        (path) => html`<${Button} kind="quiet" icon="close" label="Remove the column ${pathText(path)}"
+        (
+          path,
+        ) => html`<${Button} kind="quiet" icon="close" label="Remove the column ${pathText(path)}"
           onClick=${() => remove(path)}><code>${pathText(path)}</code><//>`,
       )}
     </div>

@@ -21,7 +21,9 @@ import { ReturnDeadLetters, SendAgain } from "./send.js";
 import { hex, Outcome, partText } from "./table.js";
 
 /** @typedef {import("../../../ui/json-tree.js").JsonField} JsonField */
-/** @typedef {Pick<import("../../topic.js").TabProps, "topic" | "denied"> & {onApplied: () => void}} Props */
+/**
+ * @typedef {Pick<import("../../topic.js").TabProps, "topic" | "denied"> & {onApplied: () => void}} Props
+ */
 /** @typedef {{topic: string, record: Api.RecordView, url: Fields}} BodyProps */
 
 /** A key that is held down passes records without loading them. */
@@ -61,8 +63,10 @@ const addColumn = (url, path) =>
  * @returns {import("../../../ui/json-tree.js").FieldAction[]}
  */
 function fieldActions(root, url) {
-  const when = (/** @type {JsonField} */ field) => !field.entries && field.text.length <= LITERAL_LENGTH_MAX;
-  const condition = (/** @type {JsonField} */ { path, text }) => `${pathText([root, ...path])} == ${text}`;
+  const when = (/** @type {JsonField} */ field) =>
+    !field.entries && field.text.length <= LITERAL_LENGTH_MAX;
+  const condition = (/** @type {JsonField} */ { path, text }) =>
+    `${pathText([root, ...path])} == ${text}`;
   // Only an expression can be combined with another one.
   const isExpression = /^(key|value|headers)\b.*(==|!=|[<>]| in )/.test(url.q ?? "");
   const current = url.q?.includes("||") ? `(${url.q})` : url.q;
@@ -82,8 +86,12 @@ function fieldActions(root, url) {
 function Content({ part, name, url }) {
   if (part.form !== "base64")
     return html`<${JsonTree} text=${part.text} label=${name} actions=${fieldActions(name, url)} />`;
-  const [start, rest] = [part.text.slice(0, DUMP_LENGTH_MAX), part.text.length > DUMP_LENGTH_MAX ? " …" : ""];
-  // Text in another character set, or with control characters as separators, remains readable in this form.
+  const [start, rest] = [
+    part.text.slice(0, DUMP_LENGTH_MAX),
+    part.text.length > DUMP_LENGTH_MAX ? " …" : "",
+  ];
+  // Text in another character set, or with control characters as separators, remains readable in
+  // this form.
   const ascii = atob(start).replace(/[^ -~]/g, "·");
   return html`<div class="json">${hex(start)}${rest}</div>
     ${/\w{4}/.test(ascii) && html`<div class="json" role="group" aria-label="${name} as ASCII">${ascii}${rest}</div>`}`;
@@ -99,7 +107,9 @@ function PartSection({ name, title, topic, record, url }) {
   }
   const { schema, alternative, problem, encoding } = part;
   const choose = (/** @type {string} */ value) => setQuery({ [`${name}_encoding`]: value || null });
-  const format = schema ? `${KINDS[schema.kind]} ${schema.message ?? ""} · schema ${schema.id}` : ENCODINGS[encoding];
+  const format = schema
+    ? `${KINDS[schema.kind]} ${schema.message ?? ""} · schema ${schema.id}`
+    : ENCODINGS[encoding];
   const key = name === "key" && literal(part);
   return html`<section class="stack">
     <div class="row">
@@ -176,7 +186,10 @@ function Body({ topic, record, url }) {
     <${PartSection} name="value" title="Value" topic=${topic} record=${record} url=${url} />
     <${Headers} record=${record} url=${url} />
     <section class="stack"><h3>Batch</h3><${Facts} items=${[
-      ["Producer", producer_id === null ? "Not idempotent" : `Id ${producer_id}, epoch ${producer_epoch}`],
+      [
+        "Producer",
+        producer_id === null ? "Not idempotent" : `Id ${producer_id}, epoch ${producer_epoch}`,
+      ],
       ["Compression", compression === "uncompressed" ? "None" : compression],
       ["Transaction", transaction ? outcome : "None"],
     ]} /></section>`;
@@ -187,10 +200,12 @@ function Actions({ topic, record, hasBytes, denied, onApplied }) {
   const { key, value, headers, header_count, dead_letter } = record;
   const parts = [key, value, ...headers.map((header) => header.value)];
   const isCut =
-    headers.length < header_count || parts.some((part) => part && (part.is_truncated || part.base64 === null));
+    headers.length < header_count ||
+    parts.some((part) => part && (part.is_truncated || part.base64 === null));
 
   const props = { search: { topic: topic.name }, records: [record], isWhole: true, onApplied };
-  // The policy is unknown without the permission DescribeConfigs. The preview then says if the topic is not compacted.
+  // The policy is unknown without the permission DescribeConfigs. The preview then says if the
+  // topic is not compacted.
   const isDeletable = key && value && (topic.cleanup_policy?.includes("compact") ?? true);
   return html`<div class="row record-actions">
     ${dead_letter && html`<${Action} id="return-record" kind="primary" text="Return"><${ReturnDeadLetters} ...${props} /><//>`}
@@ -208,7 +223,8 @@ function Actions({ topic, record, hasBytes, denied, onApplied }) {
 }
 
 /**
- * Loads the record of the URL. Until it arrives, `data` is its row in the list, and never the previous record.
+ * Loads the record of the URL. Until it arrives, `data` is its row in the list, and never the
+ * previous record.
  * @param {string} topic
  * @param {Api.RecordView | undefined} row
  */
@@ -246,7 +262,8 @@ export function Detail({ topic, denied, navigation: { row, step, canStep, close 
     <div class="stack panel-body record" tabindex="0" role="group" aria-label="Contents of the record">
       <${Loaded} resource=${resource}>${(record) => html`<${Body} topic=${topic.name} record=${record} url=${url} />`}<//>
     </div>`;
-  if (!isWide.use()) return html`<${Dialog} kind="panel" label="Record" onClose=${close}>${content}<//>`;
+  if (!isWide.use())
+    return html`<${Dialog} kind="panel" label="Record" onClose=${close}>${content}<//>`;
   return html`<section class="record-pane" aria-label="Record">
     ${content}
     <p class="record-keys"><kbd>↑</kbd><kbd>↓</kbd><span>Move</span><kbd>→</kbd><span>Contents</span>

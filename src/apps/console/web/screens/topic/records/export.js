@@ -21,7 +21,10 @@ const FORMATS = {
     "JSON lines, decoded",
     "Has JSON in place of Avro and Protobuf. ottla produce --json --schema-registry reads the file.",
   ],
-  csv: ["CSV", "Decoded, for spreadsheets. An apostrophe precedes text that could start a formula."],
+  csv: [
+    "CSV",
+    "Decoded, for spreadsheets. An apostrophe precedes text that could start a formula.",
+  ],
 };
 /** The byte order mark makes spreadsheets read the file as UTF-8. */
 const CSV_HEADER = "\ufeffpartition,offset,time,key,value,headers\n";
@@ -44,10 +47,18 @@ function exportedSearch(/** @type {Props} */ { search, selected }) {
   if (!selected.length) return { ...search, limit: RECORDS_MAX };
   const partitions = [...new Set(selected.map(({ partition }) => partition))];
   const terms = partitions.map((index) => {
-    const offsets = selected.filter(({ partition }) => partition === index).map(({ offset }) => offset);
+    const offsets = selected
+      .filter(({ partition }) => partition === index)
+      .map(({ offset }) => offset);
     return `partition == ${index} && offset in [${offsets.join()}]`;
   });
-  return { ...search, partitions, partitions_of_key: undefined, filter: terms.join(" || "), limit: selected.length };
+  return {
+    ...search,
+    partitions,
+    partitions_of_key: undefined,
+    filter: terms.join(" || "),
+    limit: selected.length,
+  };
 }
 
 /** @param {Props} props */
@@ -72,24 +83,32 @@ function ExportDialog({ search, selected }) {
   });
   const save = () => {
     const isCsv = format === "csv";
-    download(`${search.topic}.${isCsv ? "csv" : "jsonl"}`, [isCsv ? CSV_HEADER : "", ...parts.current]);
+    download(`${search.topic}.${isCsv ? "csv" : "jsonl"}`, [
+      isCsv ? CSV_HEADER : "",
+      ...parts.current,
+    ]);
     toast(`Exported ${plural(count, "record")}.`);
     closeAction();
   };
   const problem = progress?.partitions.find((partition) => partition.problem)?.problem;
-  const isComplete = selected.length ? count === selected.length : progress?.is_complete && !problem;
+  const isComplete = selected.length
+    ? count === selected.length
+    : progress?.is_complete && !problem;
   // An incomplete file is saved only on request.
   useEffect(() => {
     if (stream.status === "ended" && isComplete) save();
     else if (stream.status === "open" && size > BYTES_MAX) stream.cancel();
   }, [stream.status, size, progress]);
-  const isStopped = isStarted && stream.status !== "open" && stream.status !== "idle" && !isComplete;
+  const isStopped =
+    isStarted && stream.status !== "open" && stream.status !== "idle" && !isComplete;
   const submit = (/** @type {FormEvent} */ event) => {
     event.preventDefault();
     if (isStopped) save();
     else setStarted(true);
   };
-  const offered = Object.entries(FORMATS).filter(([value]) => hasRegistry || value !== "decoded_json");
+  const offered = Object.entries(FORMATS).filter(
+    ([value]) => hasRegistry || value !== "decoded_json",
+  );
   return html`<${Dialog} label="Export records" onClose=${closeAction}>
     <form onSubmit=${submit}>
       <h2>Export records</h2>
@@ -129,7 +148,8 @@ export const Export = (props) => html`
   ${useRoute().query.dialog === "export" && html`<${ExportDialog} ...${props} />`}`;
 
 /**
- * Saves the bytes of a key or value as the producer has written them. An incomplete download saves nothing.
+ * Saves the bytes of a key or value as the producer has written them. An incomplete download saves
+ * nothing.
  * @param {{topic: string, record: Api.RecordView, name: "key" | "value"}} props
  */
 export function Download({ topic, record, name }) {
@@ -141,7 +161,8 @@ export function Download({ topic, record, name }) {
     setBusy(true);
     try {
       for await (const chunks of readStream("records/download", { body })) {
-        for (const chunk of chunks) parts.push(Uint8Array.from(atob(chunk), (char) => char.charCodeAt(0)));
+        for (const chunk of chunks)
+          parts.push(Uint8Array.from(atob(chunk), (char) => char.charCodeAt(0)));
       }
       const encoding = record[name]?.encoding;
       const extension = encoding === "json" ? "json" : encoding === "text" ? "txt" : "bin";

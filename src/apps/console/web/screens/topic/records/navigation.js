@@ -18,10 +18,12 @@ export const CLOSED = { partition: null, offset: null, dialog: null };
 /** Elements that handle the keys themselves. */
 const OWN_KEYS = "input:not([type=checkbox]), textarea, select, dialog:not(.panel), .topic-menu";
 
-export const recordId = (/** @type {{partition?: Numeric, offset?: Numeric}} */ { partition, offset }) =>
-  `${partition}-${offset}`;
+export const recordId = (
+  /** @type {{partition?: Numeric, offset?: Numeric}} */ { partition, offset },
+) => `${partition}-${offset}`;
 
-const find = (/** @type {string} */ selector) => /** @type {HTMLElement | null} */ (document.querySelector(selector));
+const find = (/** @type {string} */ selector) =>
+  /** @type {HTMLElement | null} */ (document.querySelector(selector));
 const rowLink = (/** @type {Api.RecordView | undefined} */ record) =>
   record && find(`[data-record="${recordId(record)}"]`);
 
@@ -57,12 +59,16 @@ export function useNavigation(/** @type {Selection} */ selection) {
   const open = (/** @type {Api.RecordView | undefined} */ record) => {
     if (!record) return;
     setQuery({ partition: record.partition, offset: record.offset });
-    if (!document.activeElement?.closest(".panel-header")) rowLink(record)?.focus({ preventScroll: true });
+    if (!document.activeElement?.closest(".panel-header"))
+      rowLink(record)?.focus({ preventScroll: true });
     rowLink(record)?.closest("tr")?.scrollIntoView({ block: "nearest" });
   };
   const step = (/** @type {1 | -1} */ direction) => {
     if (pending.current) return;
-    if (!row) return open(records.find((record) => rowLink(record)?.closest("tr:focus-within")) ?? records[0]);
+    if (!row)
+      return open(
+        records.find((record) => rowLink(record)?.closest("tr:focus-within")) ?? records[0],
+      );
     const page = direction > 0 ? next : previous;
     if (records[index + direction] || !page) return open(records[index + direction]);
     pending.current = direction;

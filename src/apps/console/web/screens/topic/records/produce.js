@@ -10,20 +10,27 @@ import { partText } from "./table.js";
 /** @typedef {NonNullable<Api.Change<"produce-record">["value"]>} Input */
 /** @typedef {Input["encoding"] | "null"} Encoding */
 
-const isVerbatim = (/** @type {Api.Part} */ part) => part.encoding === "json" || part.encoding === "text";
+const isVerbatim = (/** @type {Api.Part} */ part) =>
+  part.encoding === "json" || part.encoding === "text";
 const BINARY = /** @type {const} */ (["int32", "int64", "uuid"]);
 /** The text of JSON lacks its byte order mark. */
-const isExact = (/** @type {Api.Part} */ part) => isVerbatim(part) && !part.base64?.startsWith("77u/");
-const hasSchemaId = (/** @type {Api.Part | null | undefined} */ part) => /^\d+$/.test(part?.schema?.id ?? "");
+const isExact = (/** @type {Api.Part} */ part) =>
+  isVerbatim(part) && !part.base64?.startsWith("77u/");
+const hasSchemaId = (/** @type {Api.Part | null | undefined} */ part) =>
+  /^\d+$/.test(part?.schema?.id ?? "");
 
-/** Returns the first values of the form fields of a part. A text area replaces CR and CRLF by LF. */
+/**
+ * Returns the first values of the form fields of a part. A text area replaces CR and CRLF by LF.
+ */
 function editable(/** @type {Api.Part | null | undefined} */ part) {
   if (!part) return { text: "", encoding: part === null ? "null" : "auto" };
   const text = part.text.replace(/\r\n?/g, "\n");
   if (hasSchemaId(part)) return { text, encoding: "schema" };
   if (BINARY.some((binary) => binary === part.encoding)) return { text, encoding: part.encoding };
   if (part.encoding === "protobuf") return { text, encoding: "auto" };
-  return isVerbatim(part) ? { text, encoding: "text" } : { text: part.base64 ?? "", encoding: "base64" };
+  return isVerbatim(part)
+    ? { text, encoding: "text" }
+    : { text: part.base64 ?? "", encoding: "base64" };
 }
 
 /**
@@ -38,14 +45,22 @@ function input(text, encoding, original) {
   // The panel denies the edit if a part lacks its bytes.
   if (isUnedited) return { text: /** @type {string} */ (original.base64), encoding: "base64" };
   if (encoding !== "schema" || !hasSchemaId(original)) return { text, encoding };
-  return { text, encoding, schema_id: Number(original?.schema?.id), message: original?.schema?.message };
+  return {
+    text,
+    encoding,
+    schema_id: Number(original?.schema?.id),
+    message: original?.schema?.message,
+  };
 }
 
 const headerLine = (/** @type {Api.Header} */ { name, value }) =>
   `${name}=${value ? partText(value) : ""}`.replace(/[\r\n]+/g, " ");
 
 /** Parses lines of `name=value`. An unedited line keeps the bytes of its header. */
-function parseHeaders(/** @type {string} */ text, /** @type {Api.RecordView["headers"]} */ originals) {
+function parseHeaders(
+  /** @type {string} */ text,
+  /** @type {Api.RecordView["headers"]} */ originals,
+) {
   const unused = [...originals];
   /** @returns {Api.Change<"produce-record">["headers"][number]} */
   const parse = (/** @type {string} */ line) => {
@@ -83,7 +98,10 @@ export const partitionerOf = (/** @type {Fields} */ fields) =>
 export function Produce({ topic, original, onApplied }) {
   const hasRegistry = useSession().features.schema_registry;
   const [key, value] = [editable(original?.key), editable(original?.value)];
-  const [nulls, setNulls] = useState({ key: key.encoding === "null", value: value.encoding === "null" });
+  const [nulls, setNulls] = useState({
+    key: key.encoding === "null",
+    value: value.encoding === "null",
+  });
   const change = (/** @type {Fields} */ fields) => {
     /** @type {Record<"key" | "value", Input | null> & Lookup<string, Input | null>} */
     const parts = {
@@ -94,7 +112,9 @@ export function Produce({ topic, original, onApplied }) {
     // Newly encoded data begins with its schema id, which a header with an id would contradict.
     const isStale = (/** @type {{name: string}} */ { name }) =>
       parts[/^__(key|value)_schema_id$/.exec(name)?.[1] ?? ""]?.encoding === "schema";
-    const headers = parseHeaders(fields.headers, original?.headers ?? []).filter((header) => !isStale(header));
+    const headers = parseHeaders(fields.headers, original?.headers ?? []).filter(
+      (header) => !isStale(header),
+    );
     const isSameKey = fields.key === key.text && fields.key_encoding === key.encoding;
     const partitioner = partitionerOf(fields);
     // An edited record must replace its original, whichever partitioner has placed that.
@@ -151,7 +171,9 @@ export function DeleteKey({ topic, record: { key, partition, headers }, onApplie
     topic: topic.name,
     partition,
     partitioner: null,
-    key: isExact(key) ? { text: key.text, encoding: "text" } : { text: key.base64, encoding: "base64" },
+    key: isExact(key)
+      ? { text: key.text, encoding: "text" }
+      : { text: key.base64, encoding: "base64" },
     value: null,
     // Consumers need this header to decode the key.
     headers: headers

@@ -4,7 +4,9 @@ import { fieldExpression, unquote } from "../../../lib/json.js";
 import { href, setQuery } from "../../../lib/route.js";
 
 /** @typedef {ReturnType<typeof readSearch>} Search */
-/** @typedef {(string | number)[]} Path `key`, `value` or `headers`, followed by names and indexes. */
+/**
+ * @typedef {(string | number)[]} Path `key`, `value` or `headers`, followed by names and indexes.
+ */
 
 export const ENCODINGS = {
   registry: "Schema registry",
@@ -31,13 +33,15 @@ const point = (/** @type {string | undefined} */ text) =>
  */
 export function readSearch(topic, url) {
   const key = /^key\s*==\s*("(?:[^"\\]|\\["\\])*")$/.exec(url.q ?? "")?.[1];
-  // A number, a UUID or text outside of ASCII can be the decoded form of other bytes, which have another partition.
+  // A number, a UUID or text outside of ASCII can be the decoded form of other bytes, which have
+  // another partition.
   const isVerbatim = key && !url.key_encoding && !/^"(-?\d+|[\da-f-]{36})"$|[^ -~]/.test(key);
   return /** @satisfies {Api.Body<"records/search">} */ ({
     topic,
     filter: url.q ?? "",
     partitions: url.partitions?.split(",").map(Number) ?? [],
-    partitions_of_key: isVerbatim && !url.all && !url.partitions && !url.live ? unquote(key) : undefined,
+    partitions_of_key:
+      isVerbatim && !url.all && !url.partitions && !url.live ? unquote(key) : undefined,
     from: url.since ? { age_ms: url.since } : point(url.from),
     until: point(url.until),
     order: url.order === "oldest" ? "oldest_first" : "newest_first",
@@ -49,7 +53,10 @@ export function readSearch(topic, url) {
 
 /** Changes the search, and returns to its first page. */
 export const changeSearch = (/** @type {Query} */ changes) =>
-  setQuery({ page: null, cursor: null, back: null, ...changes }, { push: Object.keys(changes).length > 0 });
+  setQuery(
+    { page: null, cursor: null, back: null, ...changes },
+    { push: Object.keys(changes).length > 0 },
+  );
 
 /**
  * Returns the absolute link to a record, without the current search.
@@ -58,15 +65,21 @@ export const changeSearch = (/** @type {Query} */ changes) =>
  * @param {Record<string, string>} url
  */
 export const shareLink = (topic, { partition, offset }, { key_encoding, value_encoding }) =>
-  new URL(href(["topics", topic, "records"], { partition, offset, key_encoding, value_encoding }), location.href).href;
+  new URL(
+    href(["topics", topic, "records"], { partition, offset, key_encoding, value_encoding }),
+    location.href,
+  ).href;
 
-export const pathText = (/** @type {Path} */ [root, ...rest]) => fieldExpression(String(root), rest);
+export const pathText = (/** @type {Path} */ [root, ...rest]) =>
+  fieldExpression(String(root), rest);
 
 /** Parses the parameter `columns`, such as `value.customer.id,headers["trace-id"]`. */
 export function readColumns(text = "") {
   /** @type {Path[]} */
   const paths = [];
-  for (const [, root, name, index, quoted] of text.matchAll(/(?:^|,)(\w+)|\.(\w+)|\[(\d+)]|\[("(?:[^"\\]|\\.)*")]/g)) {
+  for (const [, root, name, index, quoted] of text.matchAll(
+    /(?:^|,)(\w+)|\.(\w+)|\[(\d+)]|\[("(?:[^"\\]|\\.)*")]/g,
+  )) {
     if (root) paths.push([root]);
     else paths.at(-1)?.push(name ?? (quoted ? unquote(quoted) : Number(index)));
   }
@@ -74,4 +87,5 @@ export function readColumns(text = "") {
 }
 
 /** Returns the value of the parameter `columns`. */
-export const columnsText = (/** @type {Path[]} */ paths) => [...new Set(paths.map(pathText))].join(",") || null;
+export const columnsText = (/** @type {Path[]} */ paths) =>
+  [...new Set(paths.map(pathText))].join(",") || null;

@@ -12,10 +12,14 @@ import { SendActions } from "./send.js";
 import { RecordTable, SelectAll } from "./table.js";
 
 const PAGE_SIZE = 50;
-const OPPOSITE = /** @type {const} */ ({ newest_first: "oldest_first", oldest_first: "newest_first" });
+const OPPOSITE = /** @type {const} */ ({
+  newest_first: "oldest_first",
+  oldest_first: "newest_first",
+});
 
 /**
- * Reads a page. With `back`, the cursor is the end of the page, and the search runs in the opposite order.
+ * Reads a page. With `back`, the cursor is the end of the page, and the search runs in the opposite
+ * order.
  * @param {import("./query.js").Search} search
  * @param {Record<string, string>} url
  */
@@ -65,12 +69,16 @@ const pageNumber = (/** @type {Fields} */ url) => Math.max(1, parseInt(url.page)
  * @param {Api.PartitionProgress[]} partitions
  * @param {"searched" | "total"} field
  */
-const sum = (partitions, field) => partitions.reduce((sum, partition) => sum + BigInt(partition[field] ?? 0), 0n);
+const sum = (partitions, field) =>
+  partitions.reduce((sum, partition) => sum + BigInt(partition[field] ?? 0), 0n);
 
 const endsEarly = (/** @type {Api.SearchProgress} */ { partitions }) =>
   partitions.some((partition) => partition.ends_at_open_transaction);
 
-/** Names the searched part of an incomplete search. It rounds down, so that it never claims too much. */
+/**
+ * Names the searched part of an incomplete search. It rounds down, so that it never claims too
+ * much.
+ */
 function searchedPart(
   /** @type {Api.SearchProgress} */ { fraction, partitions, omissions },
   /** @type {string} */ order,
@@ -81,13 +89,16 @@ function searchedPart(
   return `the ${order === "newest_first" ? "newest" : "oldest"} ${size}`;
 }
 
-/** @type {(page: Page, search: import("./query.js").Search, url: Record<string, string>) => string} */
+/**
+ * @type {(page: Page, search: import("./query.js").Search, url: Record<string, string>) => string}
+ */
 function summary({ records, progress, isRunning }, search, url) {
   if (!progress) return isRunning ? "Searching…" : "Nothing has been searched";
   const skipped = records.length && (pageNumber(url) - 1) * PAGE_SIZE;
   const count = skipped + records.length;
   const first = skipped ? `${integer(skipped + 1)}–` : "";
-  const shown = first + (search.filter ? plural(count, "match", "matches") : plural(count, "record"));
+  const shown =
+    first + (search.filter ? plural(count, "match", "matches") : plural(count, "record"));
   // Transaction markers and compacted records also have offsets.
   const total = sum(progress.partitions, "total");
   if (progress.omissions.length) return `${shown} in ${searchedPart(progress, search.order)}`;
@@ -109,7 +120,10 @@ const Coverage = ({ progress: { partitions, fraction } }) =>
     <summary>
       <span class="sr-only">Progress by partition</span>
       <span class="coverage-track" aria-hidden="true">
-        ${(partitions.length <= 64 ? partitions : [{ searched: fraction, total: 1, problem: null }]).map(
+        ${(partitions.length <= 64
+          ? partitions
+          : [{ searched: fraction, total: 1, problem: null }]
+        ).map(
           (partition) => html`<span class=${classes(partition.problem && "warn")}>
             <i style=${{ width: `${(share(partition) ?? 0) * 100}%` }} /></span>`,
         )}
@@ -139,7 +153,9 @@ function Caveats({ page: { progress, undecodable, error, isRunning }, search }) 
   const all = html`<${Button} kind="quiet" onClick=${() => changeSearch({ all: true })}>Search all partitions<//>`;
   const open = progress.partitions.filter((partition) => partition.ends_at_open_transaction).length;
   const uncommitted = html`<${Button} kind="quiet" onClick=${() => changeSearch({ uncommitted: true })}>Include them<//>`;
-  const unreadable = progress.omissions.length ? undefined : progress.partitions.find(({ problem }) => problem);
+  const unreadable = progress.omissions.length
+    ? undefined
+    : progress.partitions.find(({ problem }) => problem);
   const advice = unreadable
     ? `Partition ${unreadable.partition}: ${unreadable.problem}`
     : "You can choose the encoding under Options.";
@@ -175,7 +191,9 @@ function Caveats({ page: { progress, undecodable, error, isRunning }, search }) 
 function NoRecords({ page: { progress, isRunning, undecodable }, search, isFirst }) {
   if (isRunning) return html`<div class="record-loading"><${Loading} /></div>`;
   if (!progress?.is_complete) {
-    const title = progress?.fraction ? `Not found in ${searchedPart(progress, search.order)}` : "Not searched yet";
+    const title = progress?.fraction
+      ? `Not found in ${searchedPart(progress, search.order)}`
+      : "Not searched yet";
     return html`<${Empty} icon="pause" title=${title}><p>Continue to search the rest.</p><//>`;
   }
   if (endsEarly(progress) && isFirst) {
@@ -195,12 +213,19 @@ function NoRecords({ page: { progress, isRunning, undecodable }, search, isFirst
     <p>The topic has no committed records. Choose Live to watch for new ones, or Produce to write one.</p><//>`;
 }
 
-/** Returns the URL parameters of the adjacent pages. The first page has no cursor, so that it has the newest records. */
+/**
+ * Returns the URL parameters of the adjacent pages. The first page has no cursor, so that it has
+ * the newest records.
+ */
 function neighbours(/** @type {Page} */ page, /** @type {number} */ number) {
   const first = { page: null, cursor: null, back: null };
   const hasPrevious = number > 1 && !((page.isRunning || page.isStopped) && page.hasNext);
   return {
-    previous: !hasPrevious ? null : number > 2 ? { page: number - 1, cursor: page.startCursor, back: true } : first,
+    previous: !hasPrevious
+      ? null
+      : number > 2
+        ? { page: number - 1, cursor: page.startCursor, back: true }
+        : first,
     next: page.hasNext ? { page: number + 1, cursor: page.endCursor, back: null } : null,
   };
 }
@@ -237,7 +262,10 @@ export function Results({ search, selection, onList, onRefresh }) {
   const page = usePage(search, url);
   const { records, progress, error, isRunning, isStopped } = page;
   const number = pageNumber(url);
-  useLayoutEffect(() => onList({ records, isRunning, ...neighbours(page, number) }), [progress, isRunning]);
+  useLayoutEffect(
+    () => onList({ records, isRunning, ...neighbours(page, number) }),
+    [progress, isRunning],
+  );
   if (error && !progress) {
     return error.code === "invalid_request"
       ? html`<${Notice} tone="bad" title="Invalid search.">${error.message}<//>`

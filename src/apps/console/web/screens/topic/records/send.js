@@ -24,12 +24,16 @@ const addresses = (/** @type {Api.RecordView[]} */ records) =>
   records.map(({ partition, offset }) => ({ partition, offset }));
 
 /**
- * Lets the user choose between the given records and all matches. `selected` is empty while those are searched.
+ * Lets the user choose between the given records and all matches. `selected` is empty while those
+ * are searched.
  * @param {Props} props
  */
 function useScope({ search, records, isWhole }) {
   const [isAll, setAll] = useState(false);
-  const [found, setFound] = useState({ records: /** @type {Props["records"]} */ ([]), isComplete: false });
+  const [found, setFound] = useState({
+    records: /** @type {Props["records"]} */ ([]),
+    isComplete: false,
+  });
   const stream = useStream(isAll ? "records/search" : null, {
     body: { ...search, limit: RECORDS_MAX },
     onStart: () => setFound({ records: [], isComplete: false }),
@@ -43,7 +47,10 @@ function useScope({ search, records, isWhole }) {
   });
   const isDone = stream.status === "ended";
   const options = [
-    { value: "", label: records.length === 1 ? "This record" : `These ${plural(records.length, "record")}` },
+    {
+      value: "",
+      label: records.length === 1 ? "This record" : `These ${plural(records.length, "record")}`,
+    },
     { value: "all", label: `All results, at most ${integer(RECORDS_MAX)}` },
   ];
   const fields = html`
@@ -87,7 +94,9 @@ export function ReturnDeadLetters(props) {
   const { selected, fields } = useScope(props);
   const [chosen, choose] = useState("");
   const letters = selected.filter(({ dead_letter }) => dead_letter && !dead_letter.lacks_value);
-  const topics = [...new Set(letters.flatMap(({ dead_letter }) => dead_letter?.topic ?? []))].sort();
+  const topics = [
+    ...new Set(letters.flatMap(({ dead_letter }) => dead_letter?.topic ?? [])),
+  ].sort();
   const to = topics.includes(chosen) ? chosen : topics[0];
   const records = addresses(letters.filter(({ dead_letter }) => dead_letter?.topic === to));
   const incomplete = selected.filter(({ dead_letter }) => dead_letter?.lacks_value).length;

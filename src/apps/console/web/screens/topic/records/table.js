@@ -14,7 +14,11 @@ const CELL_LENGTH_MAX = 300;
 /** Number of characters that remain in front of a match that would otherwise be out of view. */
 const CONTEXT_LENGTH = 24;
 /** @type {Lookup<Api.TransactionOutcome, [Tone, string]>} */
-const OUTCOMES = { aborted: ["bad", "aborted"], open: ["warn", "open"], unknown: ["warn", "outcome unknown"] };
+const OUTCOMES = {
+  aborted: ["bad", "aborted"],
+  open: ["warn", "open"],
+  unknown: ["warn", "outcome unknown"],
+};
 
 /** Converts base64 to pairs of hexadecimal digits. */
 export const hex = (/** @type {string} */ base64) =>
@@ -45,7 +49,10 @@ function Excerpt({ text, pattern }) {
   const found = pattern?.exec(text);
   if (!found) return text.slice(0, CELL_LENGTH_MAX);
   const [start, end] = [found.index, found.index + found[0].length];
-  const before = start > 2 * CONTEXT_LENGTH ? `…${text.slice(start - CONTEXT_LENGTH, start)}` : text.slice(0, start);
+  const before =
+    start > 2 * CONTEXT_LENGTH
+      ? `…${text.slice(start - CONTEXT_LENGTH, start)}`
+      : text.slice(0, start);
   return html`${before}<mark>${found[0]}</mark>${text.slice(end, end + CELL_LENGTH_MAX)}`;
 }
 
@@ -114,11 +121,16 @@ export function RecordTable({ search, records, selection, empty }) {
   const { segments, query: url } = useRoute();
   const literal = search.filter.replace(/^"(.+)"$/, "$1").replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
   const pattern = literal ? new RegExp(literal, "i") : null;
-  const link = (/** @type {Api.RecordView} */ { partition, offset }) => href(segments, { ...url, partition, offset });
+  const link = (/** @type {Api.RecordView} */ { partition, offset }) =>
+    href(segments, { ...url, partition, offset });
   const lastClicked = useRef(/** @type {Api.RecordView | null} */ (null));
   const select = (/** @type {Api.RecordView} */ record, /** @type {boolean} */ isRange) => {
-    const ends = [records.indexOf(record), records.findIndex((other) => other === lastClicked.current)];
-    const range = isRange && ends[1] >= 0 ? records.slice(Math.min(...ends), Math.max(...ends) + 1) : [record];
+    const ends = [
+      records.indexOf(record),
+      records.findIndex((other) => other === lastClicked.current),
+    ];
+    const range =
+      isRange && ends[1] >= 0 ? records.slice(Math.min(...ends), Math.max(...ends) + 1) : [record];
     selection.set(range, !selection.has(record));
     lastClicked.current = record;
   };
@@ -140,11 +152,16 @@ export function RecordTable({ search, records, selection, empty }) {
   const columns = [
     { label: "Time", cell: time },
     { label: "Partition", isNumeric: true, cell: ({ partition }) => partition },
-    { label: "Offset", isNumeric: true, cell: ({ offset }) => html`<${Integer} value=${offset} />` },
+    {
+      label: "Offset",
+      isNumeric: true,
+      cell: ({ offset }) => html`<${Integer} value=${offset} />`,
+    },
     { label: "Key", cell: key },
     ...readColumns(url.columns).map((path) => ({
       label: pathText(path),
-      cell: (/** @type {Api.RecordView} */ record) => html`<${FieldCell} record=${record} path=${path} />`,
+      cell: (/** @type {Api.RecordView} */ record) =>
+        html`<${FieldCell} record=${record} path=${path} />`,
     })),
     ...(hasFailures ? [{ label: "Failure", isOptional: Boolean(url.offset), cell: failure }] : []),
     { label: "Value", isWide: true, cell: value },

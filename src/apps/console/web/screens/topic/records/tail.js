@@ -50,10 +50,16 @@ export function Tail({ search, selection, onList, onRefresh }) {
   });
   const isOpen = stream.status === "open";
   /** @type {[Tone | undefined, string]} */
-  const [tone, state] = !isOpen ? [undefined, "Paused"] : status?.is_ready ? ["good", "Live"] : ["warn", "Connecting"];
+  const [tone, state] = !isOpen
+    ? [undefined, "Paused"]
+    : status?.is_ready
+      ? ["good", "Live"]
+      : ["warn", "Connecting"];
   const notes = [
     `${plural(count, "new record")}${count > ROWS_MAX ? `, showing the last ${ROWS_MAX}` : ""}`,
-    status && Number(status.skipped) > 0 && `sampled to 100 per second, ${integer(status.skipped)} left out`,
+    status &&
+      Number(status.skipped) > 0 &&
+      `sampled to 100 per second, ${integer(status.skipped)} left out`,
     status && Number(status.undecodable) > 0 && `${integer(status.undecodable)} not decoded`,
     status && BigInt(status.lag) >= LAG_MIN && `${plural(status.lag, "offset")} behind`,
     starts > 1 && "without those that arrived during pauses",
