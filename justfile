@@ -7,6 +7,8 @@ set positional-arguments
 export PATH := justfile_directory() / "target/tools/bin:" + env("PATH")
 # The directory with the files of a release.
 export PACKAGES := env("PACKAGES", justfile_directory() / "target/packages")
+# The recipes run the long random and exhaustive tests at full size.
+export OTTLA_FULL_TESTS := "1"
 
 # List the recipes.
 help:
@@ -63,9 +65,17 @@ doc:
 audit:
     cargo deny --locked check advisories
 
-# Run the Rust tests. The arguments are those of `cargo test`.
+# Run the Rust tests at full size. The arguments are those of `cargo test`.
 test *arguments:
     cargo test "$@"
+
+# Run the Rust tests at the small size of a plain `cargo test`.
+test-small:
+    OTTLA_FULL_TESTS=0 cargo test
+
+# Run the simulator's quick seeds that `cargo test` ignores, and check that a seed repeats its trace. Each seed occupies a core.
+test-quick-seeds:
+    cargo test --example simulator -- --ignored --skip tests::slow:: --test-threads {{ num_cpus() }}
 
 # Run the Rust tests with the system calls that macOS uses. The simulator supports only those of Linux.
 test-portable *arguments:
@@ -85,7 +95,7 @@ simulate-ci:
 
 # Run all seeds that have found a fault, also those that are too slow for `cargo test`.
 simulate-regressions:
-    cargo test --profile simulation -p ottla-simulator --example simulator -- --include-ignored
+    cargo test --profile simulation -p ottla-simulator --example simulator -- --include-ignored --test-threads {{ num_cpus() }}
 
 # Run these seeds, then new ones for four hours, and check that others repeat exactly.
 simulate-nightly: simulate-regressions (simulate "--minutes" "240") (simulate "--twice" "--minutes" "30")
@@ -200,4 +210,4 @@ publish path *arguments:
     packaging/publish "$@"
 
 # Run everything except the audit. This takes hours and needs root.
-full: check test test-portable test-other-members simulate-nightly count compat-full upstream containers bench-smoke fuzz
+full: check test test-small test-quick-seeds test-portable test-other-members simulate-nightly count compat-full upstream containers bench-smoke fuzz

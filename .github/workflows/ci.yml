@@ -16,13 +16,14 @@ concurrency:
 
 env:
   CARGO_INCREMENTAL: 0
+  OTTLA_FULL_TESTS: 1
 
 jobs:
   rust:
     strategy:
       fail-fast: false
       matrix:
-        recipe: [check, test test-other-members simulate-ci]
+        recipe: [check, test test-quick-seeds test-other-members simulate-ci]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:

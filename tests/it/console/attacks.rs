@@ -8,6 +8,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
 use bytes::Bytes;
+use campaign_size::campaign_size;
 use ottla_storage::batch::{BatchBuilder, BatchOptions, Codec};
 use serde_json::json;
 use tempfile::TempDir;
@@ -205,7 +206,7 @@ fn compression_bombs_in_unread_responses() {
         json!({"topic": "bombs", "records": [{"partition": 0, "offset": "0"}], "to": "orders"});
     let copy = Some(json!({"change": copy}));
     let record = "record?topic=bombs&partition=0&offset=0&value_encoding=text";
-    for (records, count, route, body, mark) in [
+    let attacks = [
         (&letters, 16, "records/search", &search, RECORD),
         (
             &letters,
@@ -223,7 +224,9 @@ fn compression_bombs_in_unread_responses() {
         ),
         (&controls, 10, record, &None, RECORD),
         (&arrays, 0, "records/search", &search, RECORD),
-    ] {
+    ];
+
+    for &(records, count, route, body, mark) in campaign_size(&attacks[..1], &attacks) {
         let target = with_bombs(records);
         let mallory = target.user(3, "mallory");
         let request = match body {

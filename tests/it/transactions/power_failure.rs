@@ -5,6 +5,7 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use campaign_size::campaign_size;
 use ottla_broker::Environment;
 use ottla_storage::batch_iter::headers_in;
 use ottla_storage::disk::{DiskOp, Faults};
@@ -57,14 +58,17 @@ fn each_unsynced_file_may_be_lost() {
     commit(&mut producer, "old");
     original.close();
 
-    for suffix in [
+    let suffixes = [
         ".log",
         "index",
         ".snapshot",
         "leader-epoch-checkpoint",
         "partition.metadata",
-    ] {
-        for damage in damages {
+    ];
+    for (index, suffix) in suffixes.into_iter().enumerate() {
+        // Each kind of file begins with another damage, so that a quick run tries all of them.
+        let rotated = damages.iter().cycle().skip(index);
+        for damage in rotated.take(campaign_size(1, damages.len())) {
             let mut node = original.copy(&[], Environment::default());
             lose_power(&mut node, |data| {
                 let dirs = ["ledger-0", "__transaction_state-0"]
@@ -198,7 +202,7 @@ fn no_combination_of_lost_tails_commits_an_open_transaction() {
         let records = fs::read(original.data().join(SEGMENT)).unwrap();
         original.close();
 
-        for state_end in batch_ends(&state) {
+        for state_end in batch_ends(&state).into_iter().step_by(campaign_size(5, 1)) {
             // The partition ends with the record "b", with its marker, or with the open
             // transaction.
             for (count, records_end) in (1..).zip(batch_ends(&records)).skip(2) {

@@ -1,4 +1,5 @@
-//! The seeds that have found a fault, each named after it. `cargo test` runs the quick ones.
+//! The seeds that have found a fault, each named after it. `cargo test` runs one of them,
+//! `just test-quick-seeds` the other quick ones, and `just simulate-regressions` all.
 //!
 //! A change of the node or of the simulator changes the course of a seed. The seed then keeps its
 //! cluster and its choice of actions, but may no longer reach its fault.
@@ -55,30 +56,39 @@ fn run(test: &str, seed: u64) -> Report {
 }
 
 #[test]
+#[ignore = "runs a seed twice; `just test-quick-seeds` runs it"]
 fn a_seed_repeats_its_trace() {
     let [first, second] = [1, 1].map(|seed| run("a_seed_repeats_its_trace", seed));
     assert!(first == second);
 }
 
 macro_rules! seeds {
-    ($(#[$attribute:meta])? $seed:literal $name:ident) => {
+    (quick: $($seed:literal $name:ident)*) => {$(
         #[test]
-        $(#[$attribute])?
+        #[ignore = "takes up to a minute; `just test-quick-seeds` runs it"]
         fn $name() {
             run(stringify!($name), $seed);
         }
+    )*};
+    (slow: $($seed:literal $name:ident)*) => {
+        /// `just test-quick-seeds` skips these tests by the name of their module.
+        mod slow {$(
+            #[test]
+            #[ignore = "takes minutes without optimization; `just simulate-regressions` runs it"]
+            fn $name() {
+                super::run(concat!("slow::", stringify!($name)), $seed);
+            }
+        )*}
     };
-    (slow: $($seed:literal $name:ident)*) => {$(
-        seeds!(#[ignore = "takes minutes without optimization; `just simulate-regressions` runs it"] $seed $name);
-    )*};
-    (quick: $($seed:literal $name:ident)*) => {$(
-        seeds!($seed $name);
-    )*};
+}
+
+#[test]
+fn controllers_delete_old_metadata_segments() {
+    run("controllers_delete_old_metadata_segments", 70);
 }
 
 seeds! {
     quick:
-    70 controllers_delete_old_metadata_segments
     115 enabling_elr_keeps_the_last_leader
     206 recovery_deletes_torn_segments
     1292 coordinators_continue_after_a_failed_sync

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use campaign_size::campaign_size;
 use fastrand::Rng;
 use ottla_config::balancer::Directive;
 
@@ -125,7 +126,7 @@ pub(crate) fn check_targets(results: &[(f64, f64)], misses_max: usize) {
 
 #[test]
 fn new_brokers_are_filled_with_few_bytes() {
-    let results = for_each_seed(24, |seed| {
+    let results = for_each_seed(campaign_size(8, 24), |seed| {
         let shapes = [
             (3, 1, 600),
             (3, 6, 900),

@@ -22,6 +22,7 @@ mod world;
 
 use std::collections::BTreeSet;
 
+use campaign_size::campaign_size;
 use fastrand::Rng;
 
 use self::checks::Checks;
@@ -160,8 +161,10 @@ fn play(seed: u64) -> BTreeSet<String> {
 
 #[test]
 fn the_invariants_hold_whatever_happens() {
-    let results = for_each_seed(100, play);
+    let results = for_each_seed(campaign_size(10, 100), play);
     let seen: BTreeSet<&str> = results.iter().flatten().map(String::as_str).collect();
+    assert!(results.len() < 10 || !seen.is_empty(), "nothing occurred");
+
     let causes = "repair disk drain replication-factor racks load leaders";
     let reasons = "too-few-brokers no-space cordoned min-isr no-leader foreign-move write-rate \
                    too-many-failures waiting paused";

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use campaign_size::campaign_size;
 use fastrand::Rng;
 use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_config::balancer::{Directive, MoveDirective, PREFIX};
@@ -73,7 +74,7 @@ fn draining_directory() -> Simulation {
 /// Each round plans again, with fewer partitions to choose from.
 #[test]
 fn executed_plans_copy_few_bytes() {
-    let results = for_each_seed(3, |seed| {
+    let results = for_each_seed(campaign_size(1, 3), |seed| {
         let (brokers, added) = [(3, 6), (6, 1), (6, 3)][seed as usize % 3];
         let mut cluster = balanced(
             &mut Rng::with_seed(seed),
@@ -109,7 +110,8 @@ fn noise_and_daily_cycles_cause_no_oscillation() {
         simulation.enable(ALL);
         let mut departures = BTreeSet::new();
         let mut seconds = 0;
-        while simulation.world.now_ms < 7 * 24 * HOUR_S * 1000 {
+        let days = campaign_size(2, 7);
+        while simulation.world.now_ms < days * 24 * HOUR_S * 1000 {
             let mut observed = simulation.world.observe();
             let hour = (simulation.world.now_ms / 1000 - seconds) as f64 / HOUR_S as f64;
             for (topic, peak) in observed.topics.iter_mut().zip(&peaks) {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use campaign_size::campaign_size;
 use proptest::prelude::*;
 
 use super::Stage;
@@ -45,7 +46,7 @@ fn line() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(64, 256)))]
 
     #[test]
     fn a_group_stays_sound(lines in prop::collection::vec(line(), 1..60)) {
@@ -165,7 +166,7 @@ fn check_tasks(group: &StreamsGroup) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(64, 256)))]
 
     #[test]
     fn streams_tasks_are_assigned_once_and_the_group_becomes_stable(lines in prop::collection::vec(streams_line(), 1..60)) {

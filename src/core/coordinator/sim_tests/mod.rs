@@ -10,6 +10,7 @@ mod coordinator;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use campaign_size::campaign_size;
 use ottla_base::Uuid;
 use proptest::prelude::*;
 
@@ -165,7 +166,7 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(48, 256)))]
 
     #[test]
     fn a_group_of_both_protocols_stays_sound(events in prop::collection::vec(event(), 1..120)) {

@@ -3,6 +3,7 @@
 //! maintenance begins and ends. After each step the state of every partition must be consistent,
 //! and leaders that were elected uncleanly must be marked as recovering.
 
+use campaign_size::campaign_size;
 use ottla_base::{TopicPartition, Uuid};
 use ottla_config::alter::{Change, Op};
 use ottla_config::balancer::Directive;
@@ -427,7 +428,7 @@ fn check_change(step: &Step, before: &Image, after: &Image) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(400) })]
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(80, 400)))]
     #[test]
     fn partitions_make_sense_whatever_happens(
         steps in vec(step(), 1..80),

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use campaign_size::campaign_size;
+
 use super::*;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -361,7 +363,7 @@ impl Naive<'_> {
 fn random_acls_against_a_naive_authorizer() {
     let mut dice = DeterministicRandom(7);
     let mut bindings: Vec<Owned> = Vec::new();
-    for round in 0..3_000 {
+    for round in 0..campaign_size(500, 3_000) {
         // Randomly add or remove an ACL, so that sets of different sizes are tested.
         match dice.below(2) {
             0 if !bindings.is_empty() => drop(bindings.swap_remove(dice.below(bindings.len()))),

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use campaign_size::campaign_size;
 use ottla_base::ManualClock;
 use ottla_storage::batch::control::{EndTxn, end_txn_marker};
 use ottla_storage::batch::{BatchBuilder, BatchOptions, ValidBatch};
@@ -410,7 +411,7 @@ fn a_truncation_does_not_hide_the_damage_of_an_earlier_segment() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(20))]
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(5, 20)))]
 
     #[test]
     fn intact_logs_have_no_findings(steps in prop::collection::vec((0..12, 0..3_i64, 0..1000_i64), 1..80), is_compacted: bool) {

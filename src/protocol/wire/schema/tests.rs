@@ -1,6 +1,7 @@
 //! Checks that the tables match kafka-protocol, and that truncated bodies and wrong lengths are
 //! rejected.
 
+use campaign_size::campaign_size;
 use counting_allocator::allocated;
 
 use super::every::{decode_only, response_through_kafka_protocol, through_kafka_protocol};
@@ -234,7 +235,8 @@ fn uvarint(mut value: usize) -> Vec<u8> {
 fn valid_requests_decode_within_the_memory_limit() {
     let mut passed = 0;
     let mut refused = 0;
-    for message in REQUESTS.iter().copied().flatten() {
+    let messages = REQUESTS.iter().copied().flatten();
+    for message in messages.step_by(campaign_size(11, 1)) {
         for version in [message.first, message.last] {
             for (depth, count, unknown) in crowds() {
                 let body = with_many_elements(
@@ -262,7 +264,7 @@ fn valid_requests_decode_within_the_memory_limit() {
         }
     }
     assert!(
-        passed > 500 && refused > 100,
+        passed > campaign_size(10, 500) && refused > campaign_size(0, 100),
         "{passed} passed, {refused} were refused"
     );
 }

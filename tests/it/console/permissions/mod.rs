@@ -14,6 +14,7 @@ mod topics;
 
 use std::collections::BTreeSet;
 
+use campaign_size::campaign_size;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{DescribeLogDirsRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -54,6 +55,13 @@ const AREAS: [fn(&mut User); 8] = [
 /// Resource type, operation and permission type of each ACL of a user.
 type AclSet = &'static [(i8, i8, i8)];
 
+const EVERYTHING: AclSet = &[
+    (CLUSTER, ALL, ALLOW),
+    (TOPIC, ALL, ALLOW),
+    (GROUP, ALL, ALLOW),
+    (TRANSACTIONAL_ID, ALL, ALLOW),
+];
+
 const ACL_SETS: &[AclSet] = &[
     &[],
     &[(TOPIC, ALL, ALLOW)],
@@ -69,12 +77,7 @@ const ACL_SETS: &[AclSet] = &[
     &[(CLUSTER, CREATE, ALLOW)],
     &[(CLUSTER, DESCRIBE, ALLOW)],
     &[(CLUSTER, DESCRIBE, ALLOW), (TOPIC, DESCRIBE, ALLOW)],
-    &[
-        (CLUSTER, ALL, ALLOW),
-        (TOPIC, ALL, ALLOW),
-        (GROUP, ALL, ALLOW),
-        (TRANSACTIONAL_ID, ALL, ALLOW),
-    ],
+    EVERYTHING,
     &[(CLUSTER, ALL, ALLOW), (TOPIC, ALL, DENY)],
     &[(TOPIC, ALL, ALLOW), (TOPIC, DESCRIBE, DENY)],
     &[(TOPIC, ALL, ALLOW), (TOPIC, DELETE, DENY)],
@@ -102,6 +105,17 @@ const ACL_SETS: &[AclSet] = &[
     &[(TRANSACTIONAL_ID, WRITE, ALLOW), (TOPIC, WRITE, ALLOW)],
 ];
 
+const QUICK_ACL_SETS: &[AclSet] = &[
+    &[],
+    &[(TOPIC, READ, ALLOW)],
+    &[(CLUSTER, ALL, ALLOW), (TOPIC, ALL, DENY)],
+    EVERYTHING,
+];
+
+fn acl_sets() -> &'static [AclSet] {
+    campaign_size(QUICK_ACL_SETS, ACL_SETS)
+}
+
 /// The routes that need no login.
 const PUBLIC: [&str; 6] = [
     "/login",
@@ -125,7 +139,7 @@ fn start_cluster() -> Vec<Node> {
         ("delegation.token.secret.key", "known to all nodes"),
         ("auto.create.topics.enable", "false"),
     ];
-    let users: Vec<String> = (0..ACL_SETS.len())
+    let users: Vec<String> = (0..acl_sets().len())
         .map(|n| format!("user_u{n}=\"p\""))
         .collect();
     let users = format!(
@@ -152,7 +166,7 @@ fn start_cluster() -> Vec<Node> {
     ));
     nodes.extend(["3", "4", "5"].map(|id| join_with(&at, id, &common)));
     let mut admin = nodes[1].client();
-    for (n, &set) in ACL_SETS.iter().enumerate() {
+    for (n, &set) in acl_sets().iter().enumerate() {
         for &(resource, operation, permission) in set {
             let acl = match resource {
                 CLUSTER => acls::acl(CLUSTER, "kafka-cluster", LITERAL, operation, permission),
@@ -216,7 +230,7 @@ impl<'a> User<'a> {
         assert_eq!(response.error_code, 0);
         Self {
             nodes,
-            acls: ACL_SETS[n],
+            acls: acl_sets()[n],
             prefix: format!("t{n}-"),
             topic: format!("t{n}-old"),
             kafka,
@@ -311,7 +325,7 @@ fn only_the_login_routes_have_no_checks() {
 fn each_route_allows_what_the_kafka_api_allows() {
     let mut nodes = start_cluster();
     let mut compared = BTreeSet::new();
-    for n in 0..ACL_SETS.len() {
+    for n in 0..acl_sets().len() {
         let mut user = User::log_in(&nodes, n);
         for compare in AREAS {
             compare(&mut user);

@@ -8,9 +8,10 @@
 //! open transactions are aborted after their timeout, and a transaction in flight is either
 //! complete or absent in both partitions and in the offsets.
 //!
-//! A run makes 150 to 200 changes and takes a tenth of a second of CPU time in a debug build. With
-//! `transaction.version` 2, each change is tried with one of the two kinds of clients in turn; with
-//! 1 and 0, every fifth change is. `OTTLA_CRASH_EVERYWHERE=1` tries all of them with both.
+//! A run makes 150 to 200 changes and takes a tenth of a second of CPU time in a debug build. At
+//! full size and with `transaction.version` 2, each change is tried with one of the two kinds of
+//! clients in turn; with 1 and 0, every fifth change is. `OTTLA_CRASH_EVERYWHERE=1` tries all of
+//! them with both.
 
 mod history;
 mod life;
@@ -48,6 +49,7 @@ enum Who {
     Old,
 }
 use Who::{New, Old, Successor};
+use campaign_size::campaign_size;
 
 impl Who {
     /// The transactional id, which is also the name of the group whose offsets the producer
@@ -175,15 +177,15 @@ fn crash_everywhere(level: i16, every: usize) {
 
 #[test]
 fn transactions_outlive_a_crash_at_any_change_of_the_disk() {
-    crash_everywhere(2, 1);
+    crash_everywhere(2, campaign_size(13, 1));
 }
 
 #[test]
 fn transactions_of_version_1_outlive_a_crash_at_any_change_of_the_disk() {
-    crash_everywhere(1, 5);
+    crash_everywhere(1, campaign_size(29, 5));
 }
 
 #[test]
 fn transactions_of_version_0_outlive_a_crash_at_any_change_of_the_disk() {
-    crash_everywhere(0, 5);
+    crash_everywhere(0, campaign_size(29, 5));
 }

@@ -15,6 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use campaign_size::campaign_size;
 use kafka_protocol::messages::{
     ApiKey, CreateTopicsResponse, FetchResponse, InitProducerIdResponse, ProduceResponse,
 };
@@ -220,7 +221,7 @@ fn run_alone() -> MutexGuard<'static, ()> {
 fn check_all(node: &Node, topic_id: u128) -> Vec<String> {
     let mut faults = Vec::new();
     for row in rows().iter().filter(|row| row.handler.is_some()) {
-        for request in requests_of(row) {
+        for request in requests_of(row).into_iter().step_by(campaign_size(7, 1)) {
             let request = Request {
                 topic_id,
                 ..request

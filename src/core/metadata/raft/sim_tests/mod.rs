@@ -17,6 +17,8 @@ mod simulated_quorum;
 use std::ops::AddAssign;
 use std::panic::catch_unwind;
 
+use campaign_size::campaign_size;
+
 use super::Quorum;
 use super::states::State;
 use simulated_quorum::SimulatedQuorum;
@@ -158,7 +160,7 @@ fn seeds(default: u64) -> std::ops::Range<u64> {
 fn whatever_happens_one_leads_and_nothing_committed_is_lost() {
     let mut sum = Counts::default();
     let mut failed = Vec::new();
-    let seeds = seeds(1000);
+    let seeds = seeds(campaign_size(200, 1000));
     let is_traced = seeds.end - seeds.start == 1;
     for seed in seeds {
         match catch_unwind(|| play(seed, None, is_traced)) {

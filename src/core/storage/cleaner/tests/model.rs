@@ -1,6 +1,7 @@
 //! Random operations on a compacted log, compared with a model.
 
 use super::*;
+use campaign_size::campaign_size;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
@@ -156,7 +157,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(8, 32)))]
 
     #[test]
     fn compaction_keeps_the_last_values(steps in proptest::collection::vec(step(), 1..120)) {

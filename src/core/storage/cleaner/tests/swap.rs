@@ -5,6 +5,8 @@ use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{OnceLock, Weak};
 
+use campaign_size::campaign_size;
+
 use super::*;
 use crate::disk::{DiskOp, Faults};
 
@@ -41,7 +43,7 @@ fn a_crash_at_any_moment_of_a_cleaning_loses_nothing() {
         segment_bytes: 500,
         ..compacted()
     };
-    for n in 0.. {
+    for n in (0..).step_by(campaign_size(13, 1)) {
         let faults = FailFrom::new(io::ErrorKind::Other, false);
         let mut bench = Bench::with_faults(config.clone(), faults.clone());
         fill(&bench);
@@ -103,7 +105,7 @@ fn interrupt(action: impl Fn()) -> impl Fn(u64) -> bool {
 /// log then grows again.
 #[test]
 fn truncation_during_a_compaction_is_permanent() {
-    for moment in 0.. {
+    for moment in (0..).step_by(campaign_size(7, 1)) {
         let bench = Bench::new(compacted());
         fill(&bench);
         let cleanable = Cleanable::of(&bench.log, 5000).unwrap();

@@ -4,6 +4,8 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use campaign_size::campaign_size;
+
 use super::*;
 use crate::disk::DiskOp;
 
@@ -48,7 +50,7 @@ fn check(dir: &Path, acked: &[String], tried: &[String], n: i64) {
 }
 
 fn run(kind: io::ErrorKind, only_once: bool) {
-    for n in 0.. {
+    for n in (0..).step_by(campaign_size(7, 1)) {
         let dir = tempfile::tempdir().unwrap();
         let faults = FailFrom::new(kind, only_once);
         faults.allow(n);

@@ -4,6 +4,7 @@
 
 use std::os::unix::fs::FileExt;
 
+use campaign_size::campaign_size;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
@@ -95,7 +96,7 @@ fn last_offset_of(slice: &ottla_base::FileSlice) -> i64 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(50, 150)))]
 
     #[test]
     fn no_file_can_do_worse_than_an_error(

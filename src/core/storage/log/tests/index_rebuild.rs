@@ -2,6 +2,8 @@
 //! rebuild. The next start trusts these segments, so it must find either the complete indexes or
 //! the reason to rebuild them again.
 
+use campaign_size::campaign_size;
+
 use super::power::Twin;
 use super::txn_faults::{data, end, in_the_indexes, live, open_with};
 use super::*;
@@ -76,7 +78,7 @@ fn reopened(dir: &Path, known: Checkpointed) -> Indexed {
 fn a_crash_at_any_disk_operation_of_a_rebuild_loses_no_index_entry() {
     let (disk, original, known, expected) = closed_log();
     for (cause, apply) in CAUSES {
-        for operations in 0.. {
+        for operations in (0..).step_by(campaign_size(5, 1)) {
             let dir = disk.remains(original.path(), 0);
             apply(dir.path());
             let faults = FailFrom::crash_after(operations);

@@ -1,5 +1,7 @@
 //! Tests of index files and the entries buffered in memory.
 
+use campaign_size::campaign_size;
+
 use super::*;
 use crate::StorageError;
 
@@ -106,7 +108,7 @@ fn look_up<T>(look_up: impl Fn(Blocking) -> Result<T, ReadError>) -> T {
 /// and non-blocking reads, and before and after a restart.
 #[test]
 fn times_in_any_order_are_found_as_a_walk_finds_them() {
-    for seed in 0..12u64 {
+    for seed in (0..12u64).step_by(campaign_size(5, 1)) {
         let mut state = seed;
         let mut below = |bound: u64| {
             state = state

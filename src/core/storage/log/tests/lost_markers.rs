@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use campaign_size::campaign_size;
 use proptest::prelude::*;
 
 use super::damage::mutate;
@@ -229,7 +230,7 @@ fn consume(log: &Log) -> BTreeSet<i64> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(16, 64)))]
 
     #[test]
     fn a_dropped_hole_exposes_no_aborted_record(

@@ -2,6 +2,7 @@
 //! restart, kill. Compares both after each operation.
 
 use super::*;
+use campaign_size::campaign_size;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
@@ -54,7 +55,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(16, 96)))]
 
     #[test]
     fn the_log_is_a_vector_of_records(steps in proptest::collection::vec(step(), 1..60)) {

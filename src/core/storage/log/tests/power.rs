@@ -9,6 +9,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 
+use campaign_size::campaign_size;
 use parking_lot::Mutex;
 use proptest::prelude::*;
 
@@ -76,7 +77,7 @@ fn live_on(dir: &Path, twin: Arc<Twin>) -> Arc<Log> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(12, 48)))]
 
     #[test]
     fn flushed_records_survive_a_power_failure(

@@ -3,6 +3,8 @@
 
 use std::io;
 
+use campaign_size::campaign_size;
+
 use super::damage::{mutate, written};
 use super::integrity::{batch_bytes, damaged_offsets, restart_with_damage};
 use super::transactions::{data, end};
@@ -39,7 +41,7 @@ fn a_failure_or_a_crash_replaces_all_segments_or_none() {
         (io::ErrorKind::Other, false),
         (io::ErrorKind::StorageFull, true),
     ] {
-        for operations in 0.. {
+        for operations in (0..).step_by(campaign_size(7, 1)) {
             let (bench, bases) = written();
             bench.log.close().unwrap();
             for base in [bases[0], bases[2]] {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use campaign_size::campaign_size;
+
 use super::damage::{mutate, written};
 use super::*;
 
@@ -104,7 +106,7 @@ fn check(log: &Log, taken: &BTreeMap<i64, String>, fault: i64) {
 
 fn run(kind: io::ErrorKind) {
     let is_full = kind == io::ErrorKind::StorageFull;
-    for n in 0.. {
+    for n in (0..).step_by(campaign_size(7, 1)) {
         let faults = FailFrom::new(kind, is_full);
         let disk = if is_full {
             faults.clone().only_writes()

@@ -2,6 +2,8 @@
 //! index, roll, producer snapshot. After recovery, the last stable offset, the aborted transactions
 //! and the next sequence of each producer must match the batches in the log.
 
+use campaign_size::campaign_size;
+
 use super::*;
 use crate::batch::control::EndTxn;
 use crate::disk::Faults;
@@ -131,7 +133,7 @@ fn check(dir: &Path, clean: bool, n: i64) {
 
 #[test]
 fn transactions_survive_a_crash_at_any_disk_operation() {
-    for n in 0.. {
+    for n in (0..).step_by(campaign_size(7, 1)) {
         let dir = tempfile::tempdir().unwrap();
         let log = open_with(dir.path(), FailFrom::crash_after(n), Checkpointed::NOTHING);
         if log.is_ok_and(|log| live(&log).is_ok()) {

@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use campaign_size::campaign_size;
 use ottla_config::Source;
 use ottla_metadata::raft::ReplicaKey;
 use ottla_replica::test_dirs;
@@ -103,7 +104,7 @@ fn every_damaged_header_byte_is_found() {
     let controller = Controller::new(THREE_VOTERS);
     assert_eq!(controller.plan().scan.end(), END);
     for (header, positions) in batches() {
-        for position in positions.take(24) {
+        for position in positions.take(24).step_by(campaign_size(5, 1)) {
             controller.flip(LOG, position);
             let plan = controller.plan();
             if header.next_offset() > SNAPSHOT_END {
@@ -172,7 +173,7 @@ fn damage_that_the_snapshot_covers_is_removed_without_loss() {
 #[test]
 fn no_damage_remains_after_a_start() {
     let original = golden(LOG);
-    for at in (0..original.len()).step_by(97) {
+    for at in (0..original.len()).step_by(campaign_size(997, 97)) {
         for kind in 0..5 {
             let controller = Controller::new(THREE_VOTERS);
             let (mut bytes, end) = (original.clone(), original.len().min(at + 512));

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use campaign_size::campaign_size;
 use proptest::prelude::*;
 
 use super::memory::Remembered;
@@ -449,6 +450,8 @@ fn change_of(write: &Write) -> ShareStateChange {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(48, 256)))]
+
     #[test]
     fn no_record_is_lost_or_with_two_members(
         sizes in prop::collection::vec(1..25_i64, 1..10),

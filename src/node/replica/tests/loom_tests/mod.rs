@@ -12,6 +12,7 @@ mod watch;
 
 use std::sync::Arc;
 
+use campaign_size::campaign_size;
 use futures::FutureExt;
 use loom::future::block_on;
 use loom::thread::{self, JoinHandle};
@@ -24,7 +25,7 @@ use watch::Watch;
 
 fn check(preemptions: usize, model: impl Fn() + Send + Sync + 'static) {
     let mut builder = loom::model::Builder::new();
-    builder.preemption_bound = Some(preemptions);
+    builder.preemption_bound = Some(campaign_size(preemptions - 1, preemptions));
     builder.check(model);
 }
 

@@ -14,10 +14,12 @@ mod simulated_cluster;
 
 use std::panic::{RefUnwindSafe, catch_unwind};
 
+use campaign_size::campaign_size;
+
 use simulated_cluster::SimulatedCluster;
 
-/// Calls `run` with 20 seeds and with `regressions`, which have found faults. `SEEDS=5000` or
-/// `SEEDS=97..98` selects other seeds.
+/// Calls `run` with the first seeds and with `regressions`, which have found faults. `SEEDS=5000`
+/// or `SEEDS=97..98` selects other seeds.
 pub(crate) fn for_all_seeds<T>(
     regressions: &[u64],
     run: impl Fn(u64) -> T + RefUnwindSafe,
@@ -27,7 +29,9 @@ pub(crate) fn for_all_seeds<T>(
             let (from, to) = seeds.split_once("..").unwrap_or(("0", &seeds));
             (from.parse().unwrap()..to.parse().unwrap()).collect()
         }
-        Err(_) => (0..20).chain(regressions.iter().copied()).collect(),
+        Err(_) => (0..campaign_size(4, 20))
+            .chain(regressions.iter().copied())
+            .collect(),
     };
     let mut failed = Vec::new();
     let run = |seed| {
