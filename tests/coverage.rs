@@ -89,6 +89,13 @@ fn assert_tests_exist(page: &str) {
     }
 }
 
+fn may_define_test(line: &str) -> bool {
+    let line = line.trim_start();
+    let starts = ["fn ", "async ", "pub", "def ", "== "];
+    starts.iter().any(|start| line.starts_with(start))
+}
+
+/// Appends the lines that may define a test. Searching all lines for each test would take seconds.
 fn read_all(folder: &Path, into: &mut String) {
     for entry in fs::read_dir(folder).expect("the folder is there") {
         let path = entry.expect("it is listed").path();
@@ -96,7 +103,11 @@ fn read_all(folder: &Path, into: &mut String) {
         match extension {
             _ if path.is_dir() => read_all(&path, into),
             Some("rs" | "txt" | "py") => {
-                into.push_str(&fs::read_to_string(&path).expect("it is text"));
+                let text = fs::read_to_string(&path).expect("it is text");
+                into.extend(
+                    text.split_inclusive('\n')
+                        .filter(|line| may_define_test(line)),
+                );
             }
             _ => {}
         }

@@ -493,6 +493,49 @@ fn crates_use_only_the_groups_below_them() {
     );
 }
 
+/// Returns whether the documentation has a code block without a language, or one in Rust.
+fn has_doc_tests(source: &Source) -> bool {
+    let fences = source.lines.iter().filter_map(|line| {
+        let line = line.trim_start();
+        let text = line.strip_prefix("///").or(line.strip_prefix("//!"))?;
+        text.trim_start().strip_prefix("```")
+    });
+
+    // Every second fence closes a block.
+    let mut languages = fences.step_by(2);
+    languages.any(|language| language != "text")
+}
+
+/// Cargo starts rustdoc for each library, which takes seconds even if there is nothing to test.
+#[test]
+fn doc_tests_are_enabled_where_they_exist() {
+    let mut documented = sources();
+    documented.retain(has_doc_tests);
+
+    let mut offences = Vec::new();
+    for package in packages() {
+        let targets = package["targets"].as_array().unwrap();
+        let Some(library) = targets.iter().find(|target| target["kind"][0] == "lib") else {
+            continue;
+        };
+
+        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
+        let folder = manifest.parent().unwrap();
+        let has_tests = documented
+            .iter()
+            .any(|source| source.path.starts_with(folder));
+        if library["doctest"] != has_tests {
+            offences.push(format!("{}: doctest = {has_tests}", manifest.display()));
+        }
+    }
+
+    report(
+        "A library has `doctest = false` unless it has doc tests. Mark other code blocks as \
+         `text`.",
+        &offences,
+    );
+}
+
 #[test]
 fn users_of_ottla_testing_do_not_compile_the_console() {
     let tree = cargo("tree --package=ottla-testing --edges=normal,build");

@@ -36,6 +36,10 @@ pub const INTERNAL: [(&str, &str); 2] = [
     ("broker.heartbeat.interval.ms", "200"),
 ];
 
+/// A node that stops after the quorum has lost its majority waits several seconds for a controller,
+/// unless it has this setting.
+pub const NO_CONTROLLED_SHUTDOWN: (&str, &str) = ("controlled.shutdown.enable", "false");
+
 /// Returns an address for a controller that stays the same after a restart. The port is reserved
 /// until the process ends, so that the system gives it to no other test while the node is down.
 pub fn free_address() -> String {

@@ -17,7 +17,8 @@ use ottla_storage::disk::DiskOp;
 
 use crate::client::Client;
 use crate::cluster::{
-    INTERNAL, controller_with, create, free_address, join_with, read, until, wait_until_led, write,
+    INTERNAL, NO_CONTROLLED_SHUTDOWN, controller_with, create, free_address, join_with, read,
+    until, wait_until_led, write,
 };
 use crate::frozen_dir::{Freezer, Thaw};
 use crate::node::Node;
@@ -292,7 +293,7 @@ fn voters_with_new_disks_wait_for_the_voter_that_has_the_metadata() {
 
 #[test]
 fn a_voter_keeps_its_data_if_the_majority_has_started_a_new_log() {
-    let (mut nodes, topic) = lose_two_disks(&[]);
+    let (mut nodes, topic) = lose_two_disks(&[NO_CONTROLLED_SHUTDOWN]);
     start_together(&mut nodes[..2]);
     // The new log must have the higher epoch. Otherwise the third node may win an election, and the
     // others stop.

@@ -11,7 +11,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_kraft::metadata_log::repair::manual;
 
-use crate::cluster::{INTERNAL, create, free_address, read, until, wait_until_led, write};
+use crate::cluster::{
+    INTERNAL, NO_CONTROLLED_SHUTDOWN, create, free_address, read, until, wait_until_led, write,
+};
 use crate::metadata_damage::{SEGMENT, damage, log_dir};
 use crate::node::Node;
 use crate::quorum::{quorum, start_together};
@@ -202,7 +204,9 @@ fn a_voter_that_gives_up_the_records_of_the_other_voters_does_not_elect_itself()
 fn a_quorum_of_settings_is_upgraded_and_joined() {
     let at = [1, 2].map(|_| free_address());
     let (own, voters) = (listeners(&at[0]), format!("1@{}", at[0]));
-    let mut first = Node::start_with(&settings("1", &own, ("controller.quorum.voters", &voters)));
+    let mut first_settings = settings("1", &own, ("controller.quorum.voters", &voters));
+    first_settings.push(NO_CONTROLLED_SHUTDOWN);
+    let mut first = Node::start_with(&first_settings);
     let upgrade = |validate_only| {
         let update = FeatureUpdateKey::default()
             .with_feature(StrBytes::from_static_str("kraft.version"))

@@ -57,7 +57,7 @@ fn only_the_nodes_own_names_get_responses() {
     assert_eq!(status("evil.example.com:9644"), 421);
     assert_eq!(status(""), 421);
     let long = "x".repeat(40_000);
-    let request = format!("GET /{long} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let request = format!("GET /{long} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     let refused = send(connect(node.console_address()), &request);
     assert!((400..500).contains(&refused.status), "{}", refused.status);
 }
