@@ -1,6 +1,7 @@
 //! Tests with several nodes: one is the controller, the others join through its controller
 //! listener, and replicated data survives the restart of each node.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -41,11 +42,17 @@ pub const INTERNAL: [(&str, &str); 2] = [
 pub const NO_CONTROLLED_SHUTDOWN: (&str, &str) = ("controlled.shutdown.enable", "false");
 
 /// Returns an address for a controller that stays the same after a restart. The port is reserved
-/// until the process ends, so that the system gives it to no other test while the node is down.
+/// until the calling thread ends, so that the system gives it to no other test while the node is
+/// down.
 pub fn free_address() -> String {
-    std::mem::ManuallyDrop::new(ReservedPort::new().unwrap())
-        .address
-        .to_string()
+    thread_local! {
+        static RESERVED: RefCell<Vec<ReservedPort>> = const { RefCell::new(Vec::new()) };
+    }
+
+    let port = ReservedPort::new().unwrap();
+    let address = port.address.to_string();
+    RESERVED.with_borrow_mut(|reserved| reserved.push(port));
+    address
 }
 
 fn controller(at: &str, roles: &str) -> Node {

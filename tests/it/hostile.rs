@@ -7,7 +7,7 @@ use kafka_protocol::messages::MetadataRequest;
 use ottla_api::table::rows;
 
 use crate::client::Client;
-use crate::node::Node;
+use crate::node::{Node, many_descriptors};
 
 /// Asserts that the broker still serves a valid client.
 fn assert_alive(node: &Node) {
@@ -93,6 +93,7 @@ fn invalid_frame_sizes_close_the_connection() {
 
 #[test]
 fn announced_sizes_allocate_no_memory() {
+    let _turn = many_descriptors();
     let node = Node::start();
     assert_alive(&node);
     let before = resident_bytes();

@@ -11,6 +11,7 @@ use ottla_broker::{Broker, BrokerError, Environment, threads};
 use ottla_config::{BrokerConfig, Source};
 use ottla_kraft::format::{FormatOptions, InitialVoter, format};
 use ottla_startup::with_console;
+use parking_lot::{Mutex, MutexGuard};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
@@ -18,6 +19,8 @@ use tokio::time::timeout;
 use crate::client::Client;
 
 const DATA: &str = "data";
+/// A voter waits for a leader without a time limit, so the test must set one.
+const START_MAX: Duration = Duration::from_secs(120);
 
 pub struct Node {
     runtime: Runtime,
@@ -203,9 +206,12 @@ impl Node {
     }
 
     fn try_open(&self) -> Result<Broker, BrokerError> {
-        let environment = with_console(self.surroundings.clone());
-        let opening = Broker::open_in(self.config.clone(), environment);
-        self.runtime.block_on(opening)
+        let opening = Broker::open_in(self.config.clone(), with_console(self.surroundings.clone()));
+        let opening = Box::pin(opening);
+        let opened = self
+            .runtime
+            .block_on(async { timeout(START_MAX, opening).await });
+        opened.expect("the start neither succeeds nor fails; does the quorum have a leader?")
     }
 
     /// Ends the node as if its process had been killed: closes all connections and ports without a
@@ -230,6 +236,13 @@ impl Drop for Node {
     }
 }
 
+/// Waits until no other test holds this guard. All tests share the file descriptors of one process,
+/// so tests that need several hundred of them take turns.
+pub fn many_descriptors() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock()
+}
+
 fn config(folder: &Path, settings: &[(&str, &str)]) -> Arc<BrokerConfig> {
     let data = folder.join(DATA).to_string_lossy().into_owned();
     let own = [
@@ -238,6 +251,9 @@ fn config(folder: &Path, settings: &[(&str, &str)]) -> Arc<BrokerConfig> {
             "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
         ),
         ("log.dirs", &data),
+        // Nothing listens at this port. The default is the address of a broker that may run on this
+        // machine, whose cluster id would stop the node.
+        ("controller.quorum.bootstrap.servers", "127.0.0.1:1"),
         ("ottla.console.listeners", ""),
         ("ottla.auto.create.topics.wait.enable", "false"),
     ];

@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::client::Client;
 use crate::cluster::{controller_with, free_address, join_with, until};
-use crate::node::Node;
+use crate::node::{Node, many_descriptors};
 use crate::records::{Topic, batch, create_topic, fetch_request, produce_request};
 
 const INVALID_REQUEST: i16 = 42;
@@ -288,6 +288,7 @@ fn an_address_that_connects_too_often_is_cut_off_after_a_while() {
 
 #[test]
 fn connections_beyond_the_delayed_closes_are_also_refused() {
+    let _turn = many_descriptors();
     let node = Node::start_with(&WINDOWS);
     let mut admin = node.client();
     let ip = [("ip", Some("127.0.0.1"))];

@@ -27,7 +27,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::client::Client;
 use crate::cluster::{self, controller_with, free_address, join_with, until};
-use crate::node::Node;
+use crate::node::{Node, many_descriptors};
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const INVALID_TOPIC_EXCEPTION: i16 = 17;
@@ -105,6 +105,7 @@ fn metadata_can_wait_for_the_topic_that_it_creates() {
 
 #[test]
 fn more_auto_creations_than_the_limit_succeed_after_retries() {
+    let _turn = many_descriptors();
     let at = free_address();
     let mut controller = controller_with(&at, "controller", &[]);
     let broker = join_with(&at, "2", &[]);

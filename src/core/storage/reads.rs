@@ -224,7 +224,9 @@ mod tests {
 
     /// Returns a file that is not in the page cache, if the file system supports evicting it.
     fn cold_file() -> File {
-        let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+        // The temporary directory may be in memory, and the source tree may be read-only.
+        let on_disk = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR"));
+        let mut file = on_disk.or_else(|_| tempfile::tempfile()).unwrap();
         file.write_all(&vec![7; FILE_PAGES * page_size_bytes()])
             .unwrap();
         evict(&file).unwrap();

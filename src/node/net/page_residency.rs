@@ -91,7 +91,9 @@ mod tests {
 
     /// Creates a file of 1 MB that is not in the page cache, if the file system allows evicting it.
     pub fn cold_file() -> File {
-        let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+        // The temporary directory may be in memory, and the source tree may be read-only.
+        let on_disk = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR"));
+        let mut file = on_disk.or_else(|_| tempfile::tempfile()).unwrap();
         file.write_all(&vec![7; 1 << 20]).unwrap();
         evict(&file).unwrap();
         file

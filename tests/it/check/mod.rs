@@ -56,6 +56,10 @@ impl Folder {
 
     fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        // Snapshots are read-only, so an existing file may not be writable.
+        if fs::metadata(self.path(name)).is_ok_and(|file| file.permissions().readonly()) {
+            fs::remove_file(self.path(name)).unwrap();
+        }
         fs::write(self.path(name), content).unwrap();
     }
 

@@ -151,8 +151,13 @@ fn the_demo_fails_if_a_requested_port_is_in_use() {
     let address = other.local_addr().unwrap();
     let output = demo_command(dir.path(), address.port()).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
+    // A warning comes first if the limit on open files is low.
+    let mut lines = error
+        .lines()
+        .filter(|line| !line.contains("open file limit"));
+    let first_line = lines.next().unwrap_or_default();
     assert!(
-        error.starts_with(&format!("failed to listen on {address}")),
+        first_line.starts_with(&format!("failed to listen on {address}")),
         "{error}"
     );
     assert_eq!(output.status.code(), Some(1));

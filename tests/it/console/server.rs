@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use serde_json::json;
 
 use super::{Browser, HERE, connect, get, get_as, send};
-use crate::node::Node;
+use crate::node::{Node, many_descriptors};
 use crate::records::create_topic;
 
 #[test]
@@ -133,6 +133,7 @@ fn a_used_console_port_does_not_prevent_the_start() {
 
 #[test]
 fn idle_connections_do_not_block_other_clients() {
+    let _turn = many_descriptors();
     let node = Node::start_with(&[HERE]);
     let hanging: Vec<TcpStream> = (0..100).map(|_| connect(node.console_address())).collect();
     assert_eq!(get(&node, "/api/v1/session").status, 200);

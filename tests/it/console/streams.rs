@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::{Browser, HERE, connect, get, produce};
 use crate::acls::{self, ALLOW, AUTHORIZER, DESCRIBE, LITERAL, TOPIC};
 use crate::cluster::until;
-use crate::node::Node;
+use crate::node::{Node, many_descriptors};
 use crate::records::{batch, create_topic};
 use crate::sasl;
 
@@ -124,6 +124,7 @@ fn polling_and_streams_do_not_delay_the_idle_logout() {
 
 #[test]
 fn streams_count_towards_the_budget_and_end_with_their_connection() {
+    let _turn = many_descriptors();
     let node = Node::start_with(&[HERE]);
     create_topic(&mut node.client(), "t");
     let page = Browser::open(&node);

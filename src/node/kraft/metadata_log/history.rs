@@ -365,8 +365,12 @@ mod tests {
                 metadata_version: MetadataVersion::LATEST,
                 now_ms: 0,
             };
-            snapshot_file::write(&metadata.log.snapshot_part(id), &head, records.into_iter())
-                .unwrap();
+
+            // `write` makes its file read-only, but a fetched part is writable.
+            let sent = dir.path().join("sent");
+            snapshot_file::write(&sent, &head, records.into_iter()).unwrap();
+            let bytes = std::fs::read(sent).unwrap();
+            std::fs::write(metadata.log.snapshot_part(id), bytes).unwrap();
 
             assert_eq!(is_refused(metadata.install(id)), !is_same_history);
             let expected_end = if is_same_history { end_offset } else { 4 };

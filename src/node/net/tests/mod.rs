@@ -373,7 +373,9 @@ async fn memory_and_files_reach_a_slow_reader_whole() {
 async fn missing_pages_are_loaded_and_sent() {
     let node = node(NetLimits::default()).await;
     let content: Vec<u8> = (0..3_000_000u32).map(|i| (i / 1000) as u8).collect();
-    let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+    // The temporary directory may be in memory, and the source tree may be read-only.
+    let on_disk = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR"));
+    let mut file = on_disk.or_else(|_| tempfile::tempfile()).unwrap();
     file.write_all(&content).unwrap();
     evict(&file).unwrap();
     *node.words.file.lock() = Some(FileSlice {

@@ -133,7 +133,9 @@ fn cold_file() -> (Vec<u8>, FileSlice) {
     let content: Vec<u8> = (0..FILE_BYTES)
         .map(|at| (at ^ (at >> 8) ^ (at >> 16)) as u8)
         .collect();
-    let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+    // The temporary directory may be in memory, and the source tree may be read-only.
+    let on_disk = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR"));
+    let mut file = on_disk.or_else(|_| tempfile::tempfile()).unwrap();
     file.write_all(&content).unwrap();
     evict(&file).unwrap();
     let slice = FileSlice {
