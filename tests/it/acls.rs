@@ -12,8 +12,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_broker::Environment;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::node::Node;
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;

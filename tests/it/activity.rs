@@ -13,9 +13,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_activity::{Application, Cause, Metric, Query, Report, ResourceKind, SeriesName};
 use ottla_base::ErrorCode;
 use ottla_wire::activity::{KEY, TAG};
+use test_client::Client;
 
 use crate::acls::{self, AUTHORIZER, CLUSTER, LITERAL, TOPIC, acl};
-use crate::client::Client;
 use crate::node::Node;
 use crate::records::{Topic, batch, create_topic, fetch_request, produce_request};
 use crate::sasl;

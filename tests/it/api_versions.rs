@@ -3,8 +3,8 @@
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_api::table::{Scope, rows};
+use test_client::Client;
 
-use crate::client::Client;
 use crate::node::Node;
 
 fn request() -> ApiVersionsRequest {

@@ -24,8 +24,8 @@ use ottla_base::ids::METADATA_TOPIC_ID;
 use ottla_base::platform::ReservedPort;
 use ottla_base::{Clock, ErrorCode, ManualClock, SystemClock, Uuid};
 use ottla_broker::Environment;
+use test_client::{Client, TIMEOUT};
 
-use crate::client::{Client, TIMEOUT};
 use crate::frozen_dir::{ALL, Freezer, Thaw};
 use crate::node::Node;
 use crate::records::{Topic, batch, fetch_request, produce_request, values};

@@ -13,8 +13,8 @@ use kafka_protocol::messages::{IncrementalAlterConfigsRequest, MetadataRequest};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::cluster::until;
 use crate::records::create_topic;
 

@@ -20,9 +20,9 @@ use kafka_protocol::messages::{
     IncrementalAlterConfigsRequest, ListConfigResourcesRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use test_client::{Client, TIMEOUT};
 
 use crate::acls::{self, AUTHORIZER, CLUSTER, DENY, LITERAL, acl};
-use crate::client::{Client, TIMEOUT};
 use crate::cluster::{controller_with, free_address, join_with, until};
 use crate::node::Node;
 use crate::records::{batch, create_topic, produce_request};

@@ -6,8 +6,8 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, FetchRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::node::Node;
 
 const VERSION: i16 = 13;

@@ -19,8 +19,8 @@ use kafka_protocol::messages::{
 use ottla_broker::Environment;
 use ottla_storage::disk::{DiskOp, Faults};
 use parking_lot::{Condvar, Mutex};
+use test_client::Client;
 
-use crate::client::Client;
 use crate::cluster::until;
 use crate::node::Node;
 use crate::records::{Topic, batch, create_topic, fetch_request, produce_request, values};

@@ -5,8 +5,8 @@ use std::fs;
 
 use kafka_protocol::messages::MetadataRequest;
 use ottla_api::table::rows;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::node::{Node, many_descriptors};
 
 /// Asserts that the broker still serves a valid client.

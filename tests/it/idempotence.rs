@@ -9,8 +9,8 @@ use std::ops::Range;
 use kafka_protocol::messages::{ProduceRequest, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 use ottla_broker::Environment;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::cluster::{
     NO_RETENTION, controller_with, create, free_address, join_with, until, wait_until_led,
 };

@@ -10,9 +10,9 @@ use kafka_protocol::messages::FetchRequest;
 use ottla_config::Address;
 use ottla_peers::{Peer, PeerSettings, Security};
 use ottla_security::scram::Mechanism;
+use test_client::TIMEOUT;
 use tokio::runtime::Runtime;
 
-use crate::client::TIMEOUT;
 use crate::node::{Node, load};
 use crate::sasl::set_password;
 use crate::tls::Authority;

@@ -10,7 +10,6 @@ mod addresses;
 mod api_versions;
 mod bombs;
 mod check;
-mod client;
 mod cluster;
 mod command_line;
 mod commands;

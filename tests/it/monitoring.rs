@@ -9,9 +9,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Uuid;
 use ottla_storage::batch::{BatchHeader, HEADER_BYTES};
+use test_client::Client;
 
 use crate::acls::AUTHORIZER;
-use crate::client::Client;
 use crate::cluster::{
     NO_RETENTION, controller_with, create_with, free_address, join_with, until, wait_until_led,
     write,

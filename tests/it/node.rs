@@ -13,10 +13,9 @@ use ottla_kraft::format::{FormatOptions, InitialVoter, format};
 use ottla_startup::with_console;
 use parking_lot::{Mutex, MutexGuard};
 use tempfile::TempDir;
+use test_client::Client;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
-
-use crate::client::Client;
 
 const DATA: &str = "data";
 /// A voter waits for a leader without a time limit, so the test must set one.

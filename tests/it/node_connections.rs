@@ -10,8 +10,8 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::{FetchRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ids::METADATA_TOPIC_ID;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::cluster::{
     controller_with, create, create_with, free_address, join_with, until, wait_until_led, write,
 };

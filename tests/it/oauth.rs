@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
+use test_client::{Client, TIMEOUT};
 
-use crate::client::{Client, TIMEOUT};
 use crate::links::{Caller, assert_refused};
 use crate::node::Node;
 use crate::sasl::{authenticate, handshake, is_served};

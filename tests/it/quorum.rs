@@ -14,8 +14,8 @@ use ottla_kraft::metadata_log::batches::{Entry, decode_first};
 use ottla_kraft::metadata_log::quorum_state::QuorumState;
 use ottla_metadata::Record;
 use ottla_storage::disk::DiskOp;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::cluster::{
     INTERNAL, NO_CONTROLLED_SHUTDOWN, controller_with, create, free_address, join_with, read,
     until, wait_until_led, write,

@@ -11,8 +11,8 @@ use kafka_protocol::messages::{
     DescribeClusterRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::cluster::{controller_with, free_address, join_with, until};
 use crate::node::{Node, many_descriptors};
 use crate::records::{Topic, batch, create_topic, fetch_request, produce_request};

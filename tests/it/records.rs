@@ -19,9 +19,9 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
+use test_client::Client;
 use uuid::Uuid;
 
-use crate::client::Client;
 use crate::node::Node;
 
 const TOPIC_IDS_FROM: i16 = 13;

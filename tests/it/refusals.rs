@@ -19,8 +19,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{Clock, ErrorCode, SystemClock};
 use ottla_storage::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec, HEADER_BYTES};
+use test_client::Client;
 
-use crate::client::Client;
 use crate::node::Node;
 
 fn topic_name(name: &str) -> TopicName {

@@ -18,8 +18,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_security::scram::Mechanism;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::node::Node;
 
 const LISTENERS: &str = "PLAINTEXT://127.0.0.1:0,SAFE://127.0.0.1:0,CONTROLLER://127.0.0.1:0";

@@ -7,9 +7,9 @@ use std::thread;
 
 use kafka_protocol::messages::{BrokerHeartbeatRequest, MetadataRequest};
 use kafka_protocol::protocol::Request;
+use test_client::Client;
 use tokio::sync::watch;
 
-use crate::client::Client;
 use crate::cluster::{controller_with, free_address, join_with, until};
 
 /// A proxy in front of a controller. It delays BrokerHeartbeat requests until the test releases

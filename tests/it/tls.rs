@@ -20,8 +20,8 @@ use ottla_base::ErrorCode;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore};
+use test_client::{Client, TIMEOUT};
 
-use crate::client::{Client, TIMEOUT};
 use crate::cluster::until;
 use crate::node::Node;
 use crate::records::{batch, create_topic, fetch_request, produce_request};

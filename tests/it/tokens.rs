@@ -16,8 +16,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_security::scram::Mechanism;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::node::Node;
 use crate::sasl::{authenticate, connect, handshake, is_served, scram_extended, start};
 

@@ -24,8 +24,8 @@ use kafka_protocol::messages::{
     UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::cluster::{self, controller_with, free_address, join_with, until};
 use crate::node::{Node, many_descriptors};
 

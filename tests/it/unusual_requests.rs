@@ -16,8 +16,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, Uuid};
+use test_client::Client;
 
-use crate::client::Client;
 use crate::cluster::until;
 use crate::node::Node;
 

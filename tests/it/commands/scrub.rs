@@ -9,9 +9,9 @@ use ottla_storage::batch::control::{EndTxn, end_txn_marker};
 use ottla_storage::batch::{BatchBuilder, BatchOptions};
 use ottla_testing::Cluster;
 use serde_json::{Value, json};
+use test_client::Client;
 
 use super::{Commands, SETTINGS, start, wait_until};
-use crate::client::Client;
 use crate::cluster::create_with;
 use crate::node::Node;
 

@@ -10,10 +10,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
+use test_client::Client;
 
 use super::{Browser, HERE};
 use crate::acls::{self, AUTHORIZER};
-use crate::client::Client;
 use crate::cluster::until;
 use crate::node::Node;
 use crate::sasl;

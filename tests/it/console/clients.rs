@@ -8,10 +8,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
+use test_client::Client;
 
 use super::{Browser, HERE, produce};
 use crate::acls::{self, ALLOW, AUTHORIZER, CLUSTER, DENY, DESCRIBE, LITERAL, READ, TOPIC, WRITE};
-use crate::client::Client;
 use crate::cluster::{
     controller_with, create_with, free_address, join_with, until, wait_until_led,
 };

@@ -11,10 +11,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
+use test_client::Client;
 
 use super::{Browser, HERE};
 use crate::acls::{self, ALLOW, AUTHORIZER, DESCRIBE, LITERAL, READ, TOPIC};
-use crate::client::Client;
 use crate::cluster::{
     controller_with, create_with, free_address, join_with, until, wait_until_led, write,
 };

@@ -31,8 +31,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
+use test_client::Client;
 
-use crate::client::Client;
 use crate::groups::{commit_offset, find_coordinator, is_starting};
 use crate::node::Node;
 use crate::records::{Topic, produce_request};

@@ -15,9 +15,9 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, IncrementalAlterConfigsRequest,
 };
 use ottla_base::{ErrorCode, Uuid};
+use test_client::{Client, TIMEOUT};
 
 use super::{code, create_topic, find_coordinator, group, is_starting, text, topic};
-use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 
 fn start() -> Node {

@@ -6,11 +6,11 @@ use kafka_protocol::messages::{
     MetadataRequest, ReadShareGroupStateRequest, UpdateFeaturesRequest,
 };
 use kafka_protocol::records::{Record, RecordBatchDecoder};
+use test_client::Client;
 
 use super::share::{GROUP_RESOURCE, configure, fetch, join, read};
 use super::{find_coordinator, text};
 use crate::acls::{self, AUTHORIZER, CREATE, DENY, LITERAL, TOPIC, WRITE, acl};
-use crate::client::Client;
 use crate::cluster::{controller_with, create, free_address, join_with, state, until};
 use crate::console::{metrics, metrics_at};
 use crate::node::Node;

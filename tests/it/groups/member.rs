@@ -8,9 +8,9 @@ use kafka_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
 use ottla_base::ErrorCode;
+use test_client::Client;
 
 use super::{code, find_coordinator, group, is_starting, start, text};
-use crate::client::Client;
 use crate::node::Node;
 
 /// A member that has joined.

@@ -14,8 +14,8 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, Uuid};
+use test_client::Client;
 
-use crate::client::Client;
 use crate::node::Node;
 
 pub use member::join_request;

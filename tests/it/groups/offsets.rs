@@ -15,9 +15,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Decodable;
 use ottla_base::schema::{Schema, Writer};
 use ottla_base::{ErrorCode, Uuid, record_schema};
+use test_client::Client;
 
 use super::{code, create_topic, find_coordinator, group, is_starting, start, text, topic};
-use crate::client::Client;
 
 pub fn commit_request(
     group_id: &str,

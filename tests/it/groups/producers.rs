@@ -4,9 +4,9 @@ use std::collections::HashSet;
 
 use kafka_protocol::messages::{InitProducerIdRequest, ProducerId};
 use ottla_base::ErrorCode;
+use test_client::Client;
 
 use super::{code, start, text};
-use crate::client::Client;
 
 fn init(client: &mut Client, version: i16, request: &InitProducerIdRequest) -> (i64, i16, i16) {
     let response = client.call(version, request);

@@ -13,9 +13,9 @@ use kafka_protocol::messages::{
     IncrementalAlterConfigsRequest, ShareFetchRequest, ShareFetchResponse,
     ShareGroupHeartbeatRequest,
 };
+use test_client::{Client, TIMEOUT};
 
 use super::{find_coordinator, group, text};
-use crate::client::{Client, TIMEOUT};
 use crate::console::metrics;
 use crate::node::Node;
 use crate::records::{Topic, batch, create_topic, produce_request};

@@ -12,9 +12,9 @@ use ottla_wire::messages::streams_group_describe::{
     StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
 use ottla_wire::messages::streams_group_heartbeat::*;
+use test_client::{Client, TIMEOUT};
 
 use super::{code, create_topic, find_coordinator, is_starting};
-use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 
 const HEARTBEAT: i16 = 88;

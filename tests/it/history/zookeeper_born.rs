@@ -19,9 +19,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_kraft::format::{FormatOptions, format};
 use ottla_security::scram::Mechanism;
+use test_client::Client;
 
 use super::{Archive, GOLDEN, assert_intact, consume, segments, tool, try_tool};
-use crate::client::Client;
 use crate::cluster::{free_address, until};
 use crate::groups::fetch_offset;
 use crate::node::Node;

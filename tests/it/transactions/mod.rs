@@ -17,8 +17,8 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::RecordBatchDecoder;
 use ottla_base::ErrorCode;
 use producer::{Producer, TxnProtocol};
+use test_client::{Client, TIMEOUT};
 
-use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 
 const TOPIC: &str = "ledger";

@@ -16,9 +16,9 @@ use kafka_protocol::messages::txn_offset_commit_request::{
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
+use test_client::{Client, TIMEOUT};
 
 use super::{describe, id, topic_name, until};
-use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 use crate::records::batch_of;
 

@@ -10,11 +10,11 @@ use kafka_protocol::messages::{
     MetadataRequest,
 };
 use serde_json::json;
+use test_client::Client;
 
 use super::cluster::compare_invalid;
 use super::{ALTER_CONFIGS, DESCRIBE_CONFIGS, User, is_authorized, text};
 use crate::acls::{self, ALLOW, CLUSTER, DESCRIBE, LITERAL, TOPIC};
-use crate::client::Client;
 use crate::cluster::until;
 
 const BROKER: i8 = 4;

@@ -20,12 +20,12 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, MetadataRequest, TopicNam
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use serde_json::{Value, json};
+use test_client::Client;
 
 use super::{Browser, HERE, HttpResponse};
 use crate::acls::{
     self, ALLOW, AUTHORIZER, CLUSTER, CREATE, DENY, DESCRIBE, LITERAL, PREFIXED, READ, TOPIC, WRITE,
 };
-use crate::client::Client;
 use crate::cluster::{controller_with, create_with, free_address, join_with, wait_until_led};
 use crate::node::Node;
 use crate::sasl;

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 };
 use ottla_testing::{Broker, Cluster, ErrorCode};
 
-use crate::client::{Client, TOPIC, until};
+use crate::requests::{Requests, TOPIC, connect, connect_to_node, until};
 
 const TIMEOUT_MS: i32 = 600_000;
 const HALF_TIMEOUT: Duration = Duration::from_secs(300);
@@ -20,8 +20,8 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 #[test]
 fn retention_deletes_records_and_the_cluster_stays_intact() {
     let cluster = Cluster::start_with(3, &[("broker.session.timeout.ms", "3600000")]).unwrap();
-    let leader = Client::of_node(&cluster, 1).create_topic();
-    let mut client = Client::of_node(&cluster, leader);
+    let leader = connect_to_node(&cluster, 1).create_topic();
+    let mut client = connect_to_node(&cluster, leader);
     until("the record is written", || client.produce("a") == 0);
     cluster.advance_clock(6 * DAY).unwrap();
     assert_eq!(client.values(), ["a"]);
@@ -38,7 +38,7 @@ fn retention_deletes_records_and_the_cluster_stays_intact() {
 #[test]
 fn sessions_of_group_members_expire() {
     let broker = Broker::start().unwrap();
-    let (mut client, group) = (Client::of(&broker), GroupId("readers".into()));
+    let (mut client, group) = (connect(&broker), GroupId("readers".into()));
     client.find_coordinator(0, &group);
     let join = JoinGroupRequest::default()
         .with_group_id(group.clone())
@@ -76,7 +76,7 @@ fn sessions_of_group_members_expire() {
 #[test]
 fn transactions_time_out() {
     let broker = Broker::start().unwrap();
-    let (mut client, id) = (Client::of(&broker), TransactionalId("writer".into()));
+    let (mut client, id) = (connect(&broker), TransactionalId("writer".into()));
     client.create_topic();
     client.find_coordinator(1, &id);
     let init = InitProducerIdRequest::default()

@@ -2,24 +2,41 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::BytesMut;
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, EndTxnRequest, FindCoordinatorRequest, HeartbeatRequest,
     InitProducerIdRequest, JoinGroupRequest, ProduceRequest, SyncGroupRequest,
 };
 use ottla_testing::{Broker, Cluster, ErrorCode, Fault};
 use ottla_wire::PeerRequest;
+use ottla_wire::header::{ResponseHeader, is_flexible};
 use ottla_wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use ottla_wire::peer_call::read_response;
+use test_client::Client;
 
-use crate::client::{Client, fetch_request, produce_request, until};
+use crate::requests::{Requests, connect, connect_to_node, fetch_request, produce_request, until};
 
 /// An error that the broker itself never returns in these tests.
 const INJECTED: ErrorCode = ErrorCode::PolicyViolation;
 
+/// Like [`Client::call`], but also for the versions that kafka-protocol lacks.
+fn call<Q: PeerRequest>(client: &mut Client, version: i16, request: &Q) -> Q::Response {
+    let mut body = BytesMut::new();
+    request.write_body(version, &mut body).unwrap();
+    let header_version = if is_flexible(Q::KEY, version) { 2 } else { 1 };
+    let correlation_id = client.send_body(Q::KEY, version, header_version, &body);
+
+    let mut frame = client.receive_frame().expect("the connection stays open");
+    let responded_id = ResponseHeader::read(Q::KEY, version, &mut frame).unwrap();
+    assert_eq!(responded_id, correlation_id);
+    read_response::<Q>(version, frame).unwrap()
+}
+
 fn broker_with_topic() -> (Broker, Client) {
     let broker = Broker::start().unwrap();
-    let mut client = Client::of(&broker);
+    let mut client = connect(&broker);
     client.create_topic();
     (broker, client)
 }
@@ -32,10 +49,10 @@ fn check_error<Q: PeerRequest>(
     code: impl Fn(Q::Response) -> i16,
 ) {
     let row = ottla_api::table::row(Q::KEY).unwrap();
-    let mut client = Client::of(broker);
+    let mut client = connect(broker);
     for version in row.versions.clone() {
         broker.inject(Fault::error(row.name, INJECTED)).unwrap();
-        let codes = [(); 2].map(|()| code(client.call(version, &request(version))));
+        let codes = [(); 2].map(|()| code(call(&mut client, version, &request(version))));
         assert_eq!(
             codes.map(|code| code == INJECTED.code()),
             [true, false],
@@ -144,9 +161,9 @@ fn only_requests_whose_response_is_dropped_are_executed() {
         (Fault::drop_response("Produce"), produce_request("written")),
     ] {
         broker.inject(fault).unwrap();
-        let mut client = Client::of(&broker);
+        let mut client = connect(&broker);
         client.send(12, &request);
-        assert!(client.receive::<ProduceRequest>(12).is_none());
+        assert!(client.is_closed());
     }
     assert_eq!(reader.values(), ["written"]);
 }
@@ -156,11 +173,9 @@ fn a_delayed_request_is_not_overtaken() {
     let (broker, mut client) = broker_with_topic();
     let (delay, started) = (Duration::from_millis(100), Instant::now());
     broker.inject(Fault::delay("Produce", delay)).unwrap();
-    for value in ["first", "second"] {
-        client.send(12, &produce_request(value));
-    }
-    for _ in 0..2 {
-        client.receive::<ProduceRequest>(12).unwrap();
+    let sent = ["first", "second"].map(|value| client.send(12, &produce_request(value)));
+    for correlation_id in sent {
+        client.receive::<ProduceRequest>(12, correlation_id);
         assert!(started.elapsed() >= delay);
     }
     assert_eq!(client.values(), ["first", "second"]);
@@ -169,16 +184,16 @@ fn a_delayed_request_is_not_overtaken() {
 #[test]
 fn faults_affect_neither_replication_nor_other_brokers() {
     let cluster = Cluster::start_with(2, &[("min.insync.replicas", "2")]).unwrap();
-    let leader = Client::of_node(&cluster, 1).create_topic();
+    let leader = connect_to_node(&cluster, 1).create_topic();
     cluster
         .inject(Fault::error("Fetch", INJECTED).always().on_broker(leader))
         .unwrap();
-    let mut client = Client::of_node(&cluster, leader);
+    let mut client = connect_to_node(&cluster, leader);
     until("the record is replicated", || client.produce("a") == 0);
     assert_eq!(client.produce("b"), 0);
     assert_eq!(client.fetch().error_code, INJECTED.code());
     assert_ne!(
-        Client::of_node(&cluster, 3 - leader).fetch().error_code,
+        connect_to_node(&cluster, 3 - leader).fetch().error_code,
         INJECTED.code()
     );
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use kafka_protocol::messages::ProduceRequest;
 use ottla_testing::{Broker, Cluster};
 
-use crate::client::{Client, produce_request, until};
+use crate::requests::{Requests, connect, connect_to_node, produce_request, until};
 
 /// With this setting, a test fails if it depends on the expiry of a broker session.
 const ENDLESS_SESSIONS: [(&str, &str); 1] = [("broker.session.timeout.ms", "3600000")];
@@ -16,7 +16,7 @@ const ENDLESS_SESSIONS: [(&str, &str); 1] = [("broker.session.timeout.ms", "3600
 fn brokers_are_independent_and_use_their_settings() {
     let first = Broker::start().unwrap();
     let second = Broker::start_with(&[("message.max.bytes", "100")]).unwrap();
-    let (mut first, mut second) = (Client::of(&first), Client::of(&second));
+    let (mut first, mut second) = (connect(&first), connect(&second));
     first.create_topic();
     assert_eq!(second.leader(), None);
     second.create_topic();
@@ -34,7 +34,7 @@ async fn all_operations_work_in_an_asynchronous_test() {
     cluster.pause(1).unwrap();
     cluster.resume(1).unwrap();
     cluster.restart(2).unwrap();
-    assert_eq!(Client::of_node(&cluster, 1).brokers(), [1, 2]);
+    assert_eq!(connect_to_node(&cluster, 1).brokers(), [1, 2]);
 }
 
 fn open_files_in(dir: &Path) -> Vec<std::path::PathBuf> {
@@ -47,12 +47,12 @@ fn open_files_in(dir: &Path) -> Vec<std::path::PathBuf> {
 fn dropping_releases_data_and_files() {
     for brokers in [1, 3] {
         let cluster = Cluster::start(brokers).unwrap();
-        let leader = Client::of_node(&cluster, 1).create_topic();
+        let leader = connect_to_node(&cluster, 1).create_topic();
         until("the record is written", || {
-            Client::of_node(&cluster, leader).produce("a") == 0
+            connect_to_node(&cluster, leader).produce("a") == 0
         });
-        Client::of_node(&cluster, 1).find_coordinator(0, &"group".into());
-        Client::of_node(&cluster, 1).find_coordinator(1, &"transaction".into());
+        connect_to_node(&cluster, 1).find_coordinator(0, &"group".into());
+        connect_to_node(&cluster, 1).find_coordinator(1, &"transaction".into());
         let dir = cluster.data_dir().to_owned();
         assert!(!open_files_in(&dir).is_empty());
         cluster.pause(1).unwrap();
@@ -65,16 +65,16 @@ fn dropping_releases_data_and_files() {
 #[test]
 fn a_killed_broker_restarts_with_its_port_and_data() {
     let broker = Broker::start_with(&ENDLESS_SESSIONS).unwrap();
-    let mut client = Client::of(&broker);
+    let mut client = connect(&broker);
     client.create_topic();
     assert_eq!(client.produce("before"), 0);
     broker.kill().unwrap();
-    assert!(client.receive::<ProduceRequest>(12).is_none());
+    assert!(client.is_closed());
     assert!(TcpStream::connect(broker.bootstrap_servers()).is_err());
     let log_dir = broker.data_dir().join("node-1");
     assert!(log_dir.join("orders-0").exists() && !log_dir.join(".kafka_cleanshutdown").exists());
     broker.restart().unwrap();
-    let mut client = Client::of(&broker);
+    let mut client = connect(&broker);
     until("the record is written", || client.produce("after") == 0);
     assert_eq!(client.values(), ["before", "after"]);
 }
@@ -82,20 +82,20 @@ fn a_killed_broker_restarts_with_its_port_and_data() {
 #[test]
 fn a_paused_broker_handles_requests_only_after_it_is_resumed() {
     let broker = Broker::start().unwrap();
-    let mut client = Client::of(&broker);
+    let mut client = connect(&broker);
     client.create_topic();
     broker.pause().unwrap();
-    client.send(12, &produce_request("resumed"));
+    let resumed = client.send(12, &produce_request("resumed"));
     // Use the startup of another broker as a delay, during which the first broker would respond if
     // the pause had no effect.
-    Client::of(&Broker::start().unwrap()).create_topic();
+    connect(&Broker::start().unwrap()).create_topic();
     assert!(!client.has_response());
     broker.resume().unwrap();
-    assert!(client.receive::<ProduceRequest>(12).is_some());
+    client.receive::<ProduceRequest>(12, resumed);
     broker.pause().unwrap();
     client.send(12, &produce_request("killed"));
     broker.restart().unwrap();
-    let mut client = Client::of(&broker);
+    let mut client = connect(&broker);
     until("the partition is readable", || {
         client.fetch().error_code == 0
     });
@@ -105,7 +105,7 @@ fn a_paused_broker_handles_requests_only_after_it_is_resumed() {
 #[test]
 fn a_paused_broker_is_fenced_and_returns() {
     let cluster = Cluster::start_with(2, &[("broker.session.timeout.ms", "1000")]).unwrap();
-    let mut client = Client::of_node(&cluster, 1);
+    let mut client = connect_to_node(&cluster, 1);
     cluster.pause(2).unwrap();
     until("broker 2 is fenced", || client.brokers() == [1]);
     cluster.resume(2).unwrap();
@@ -116,16 +116,16 @@ fn a_paused_broker_is_fenced_and_returns() {
 fn killing_the_leader_moves_the_partition() {
     let cluster = Cluster::start_with(3, &ENDLESS_SESSIONS).unwrap();
     for id in 1..=3 {
-        assert_eq!(Client::of_node(&cluster, id).brokers(), [1, 2, 3]);
+        assert_eq!(connect_to_node(&cluster, id).brokers(), [1, 2, 3]);
     }
-    let old = Client::of_node(&cluster, 1).create_topic();
+    let old = connect_to_node(&cluster, 1).create_topic();
     until("the record is written", || {
-        Client::of_node(&cluster, old).produce("a") == 0
+        connect_to_node(&cluster, old).produce("a") == 0
     });
     cluster.kill(old).unwrap();
-    let new = Client::of_node(&cluster, old % 3 + 1).leader().unwrap();
+    let new = connect_to_node(&cluster, old % 3 + 1).leader().unwrap();
     assert_ne!(new, old);
-    let mut client = Client::of_node(&cluster, new);
+    let mut client = connect_to_node(&cluster, new);
     assert_eq!(client.produce("b"), 0);
     assert_eq!(client.values(), ["a", "b"]);
     cluster.restart(old).unwrap();
@@ -138,15 +138,15 @@ fn killing_the_leader_moves_the_partition() {
 #[test]
 fn all_brokers_can_be_killed_and_restarted() {
     let cluster = Cluster::start_with(3, &ENDLESS_SESSIONS).unwrap();
-    let leader = Client::of_node(&cluster, 1).create_topic();
+    let leader = connect_to_node(&cluster, 1).create_topic();
     until("the record is written", || {
-        Client::of_node(&cluster, leader).produce("a") == 0
+        connect_to_node(&cluster, leader).produce("a") == 0
     });
     (1..=3).for_each(|id| cluster.kill(id).unwrap());
     (1..=3).rev().for_each(|id| cluster.restart(id).unwrap());
     until("the record is readable", || {
-        let leader = Client::of_node(&cluster, 1).leader();
-        leader.is_some_and(|id| Client::of_node(&cluster, id).values() == ["a"])
+        let leader = connect_to_node(&cluster, 1).leader();
+        leader.is_some_and(|id| connect_to_node(&cluster, id).values() == ["a"])
     });
 }
 

@@ -3,8 +3,8 @@
 // This whole crate is test code, so helper functions may panic too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod client;
 mod clock;
 mod control;
 mod faults;
 mod lifecycle;
+mod requests;

@@ -2,6 +2,9 @@
 //! bodies encoded by kafka-protocol. The test controls every byte, so the client can also be slow,
 //! incorrect or hostile.
 
+// This whole crate is test code, so its functions may panic.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -17,10 +20,23 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A TCP or TLS connection.
-trait Stream: Read + Write + Send {}
+trait Stream: Read + Write + Send {
+    fn socket(&self) -> &TcpStream;
+}
 
-impl<S: Read + Write + Send> Stream for S {}
+impl Stream for TcpStream {
+    fn socket(&self) -> &TcpStream {
+        self
+    }
+}
 
+impl Stream for StreamOwned<ClientConnection, TcpStream> {
+    fn socket(&self) -> &TcpStream {
+        &self.sock
+    }
+}
+
+/// A connection to one broker. Its methods panic on errors, unless they say otherwise.
 pub struct Client {
     stream: Box<dyn Stream>,
     pub client_id: &'static str,
@@ -48,6 +64,15 @@ impl Client {
             correlation_id: 0,
             held_back: None,
         }
+    }
+
+    /// Waits this long for each response, instead of [`TIMEOUT`].
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        self.stream
+            .socket()
+            .set_read_timeout(Some(timeout))
+            .unwrap();
+        self
     }
 
     /// Sends a request and waits for its response.
@@ -125,6 +150,15 @@ impl Client {
     pub fn receive_frame(&mut self) -> Option<Bytes> {
         let size = self.receive_bytes(4)?.get_u32();
         self.receive_bytes(size as usize)
+    }
+
+    /// Returns whether the broker has sent something or closed the connection, without waiting.
+    pub fn has_response(&self) -> bool {
+        let socket = self.stream.socket();
+        socket.set_nonblocking(true).unwrap();
+        let peeked = socket.peek(&mut [0]);
+        socket.set_nonblocking(false).unwrap();
+        peeked.is_ok()
     }
 
     /// Returns whether the broker closed the connection without sending anything more.

@@ -1,7 +1,5 @@
-//! A connection to one broker, and the requests that several tests need.
+//! The requests that several tests need.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::{Bytes, BytesMut};
@@ -19,77 +17,45 @@ use kafka_protocol::records::{
     Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
 use ottla_testing::{Broker, Cluster, ErrorCode};
-use ottla_wire::PeerRequest;
-use ottla_wire::header::{RequestHeader, ResponseHeader};
-use ottla_wire::peer_call::read_response;
+use test_client::Client;
 
 pub const TOPIC: TopicName = TopicName(StrBytes::from_static_str("orders"));
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-pub struct Client(TcpStream);
+pub fn connect(broker: &Broker) -> Client {
+    let address = broker.bootstrap_servers().parse().unwrap();
+    Client::connect(address).with_timeout(WAIT_MAX)
+}
 
-impl Client {
-    pub fn of(broker: &Broker) -> Self {
-        Self::connect(&broker.bootstrap_servers())
-    }
+pub fn connect_to_node(cluster: &Cluster, id: i32) -> Client {
+    Client::connect(cluster.address(id).unwrap()).with_timeout(WAIT_MAX)
+}
 
-    pub fn of_node(cluster: &Cluster, id: i32) -> Self {
-        Self::connect(&cluster.address(id).unwrap().to_string())
-    }
-
-    fn connect(address: &str) -> Self {
-        let stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
-        Self(stream)
-    }
-
-    pub fn send<Q: PeerRequest>(&mut self, version: i16, request: &Q) {
-        let header = RequestHeader {
-            api_key: Q::KEY,
-            api_version: version,
-            correlation_id: 7,
-            client_id: Some(StrBytes::from_static_str("test")),
-        };
-        let mut frame = BytesMut::new();
-        header.write(&mut frame);
-        request.write_body(version, &mut frame).unwrap();
-        let size = u32::try_from(frame.len()).unwrap().to_be_bytes();
-        self.0.write_all(&[&size, &frame[..]].concat()).unwrap();
-    }
-
-    /// Returns `None` if the broker has closed the connection.
-    pub fn receive<Q: PeerRequest>(&mut self, version: i16) -> Option<Q::Response> {
-        let mut size = [0; 4];
-        if let Err(error) = self.0.read_exact(&mut size) {
-            assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "no response");
-            return None;
-        }
-        let mut frame = vec![0; u32::from_be_bytes(size) as usize];
-        self.0.read_exact(&mut frame).unwrap();
-        let mut frame = Bytes::from(frame);
-        assert_eq!(
-            ResponseHeader::read(Q::KEY, version, &mut frame).unwrap(),
-            7
-        );
-        Some(read_response::<Q>(version, frame).unwrap())
-    }
-
-    pub fn call<Q: PeerRequest>(&mut self, version: i16, request: &Q) -> Q::Response {
-        self.send(version, request);
-        self.receive::<Q>(version)
-            .expect("the connection stays open")
-    }
-
-    pub fn has_response(&self) -> bool {
-        self.0.set_nonblocking(true).unwrap();
-        let peeked = self.0.peek(&mut [0]);
-        self.0.set_nonblocking(false).unwrap();
-        peeked.is_ok()
-    }
-
+/// Requests of a [`Client`]. Those that need a topic use [`TOPIC`].
+pub trait Requests {
     /// Creates [`TOPIC`] with one partition and the default replication factor, and returns its
     /// leader.
-    pub fn create_topic(&mut self) -> i32 {
+    fn create_topic(&mut self) -> i32;
+
+    fn metadata(&mut self) -> MetadataResponse;
+
+    fn leader(&mut self) -> Option<i32>;
+
+    fn brokers(&mut self) -> Vec<i32>;
+
+    /// Writes a record with `acks=all`, and returns the error code.
+    fn produce(&mut self, value: &str) -> i16;
+
+    fn fetch(&mut self) -> PartitionData;
+
+    fn values(&mut self) -> Vec<String>;
+
+    /// Waits until the coordinator of a group (key type 0) or a transactional id (1) exists.
+    fn find_coordinator(&mut self, key_type: i8, key: &StrBytes);
+}
+
+impl Requests for Client {
+    fn create_topic(&mut self) -> i32 {
         let topic = CreatableTopic::default()
             .with_name(TOPIC)
             .with_num_partitions(1);
@@ -100,18 +66,18 @@ impl Client {
         self.leader().unwrap()
     }
 
-    pub fn metadata(&mut self) -> MetadataResponse {
+    fn metadata(&mut self) -> MetadataResponse {
         let topic = MetadataRequestTopic::default().with_name(Some(TOPIC));
         let request = MetadataRequest::default().with_topics(Some(vec![topic]));
         self.call(12, &request.with_allow_auto_topic_creation(false))
     }
 
-    pub fn leader(&mut self) -> Option<i32> {
+    fn leader(&mut self) -> Option<i32> {
         let leader = self.metadata().topics[0].partitions.first()?.leader_id.0;
         (leader >= 0).then_some(leader)
     }
 
-    pub fn brokers(&mut self) -> Vec<i32> {
+    fn brokers(&mut self) -> Vec<i32> {
         let mut ids: Vec<i32> = self
             .metadata()
             .brokers
@@ -122,24 +88,22 @@ impl Client {
         ids
     }
 
-    /// Writes a record with `acks=all`, and returns the error code.
-    pub fn produce(&mut self, value: &str) -> i16 {
+    fn produce(&mut self, value: &str) -> i16 {
         self.call(12, &produce_request(value)).responses[0].partition_responses[0].error_code
     }
 
-    pub fn fetch(&mut self) -> PartitionData {
+    fn fetch(&mut self) -> PartitionData {
         self.call(12, &fetch_request()).responses[0].partitions[0].clone()
     }
 
-    pub fn values(&mut self) -> Vec<String> {
+    fn values(&mut self) -> Vec<String> {
         let batches = RecordBatchDecoder::decode_all(&mut self.fetch().records.unwrap_or_default());
         let records = batches.unwrap().into_iter().flat_map(|batch| batch.records);
         let text = |record: Record| String::from_utf8(record.value.unwrap().to_vec()).unwrap();
         records.map(text).collect()
     }
 
-    /// Waits until the coordinator of a group (key type 0) or a transactional id (1) exists.
-    pub fn find_coordinator(&mut self, key_type: i8, key: &StrBytes) {
+    fn find_coordinator(&mut self, key_type: i8, key: &StrBytes) {
         let request = FindCoordinatorRequest::default().with_key_type(key_type);
         let request = request.with_key(key.clone());
         until("there is a coordinator", || {
