@@ -24,6 +24,7 @@ pub enum Action {
     Unregister(i32),
 }
 
+/// A change of one config in an IncrementalAlterConfigs request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigChange {
     pub name: String,
@@ -39,6 +40,7 @@ pub enum ConfigOperation {
     Subtract(String),
 }
 
+/// Places the replica of a partition on `broker` in the log directory `path`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirChange {
     pub partition: TopicPartition,
@@ -46,6 +48,7 @@ pub struct DirChange {
     pub path: String,
 }
 
+/// Starts or cancels the reassignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
     pub partition: TopicPartition,
@@ -64,6 +67,7 @@ impl ConfigChange {
         }
     }
 
+    /// Returns the change that stores a directive.
     pub(crate) fn mark(directive: &Directive) -> Self {
         Self::set(directive, Directive::VALUE)
     }
@@ -77,6 +81,7 @@ impl ConfigChange {
 }
 
 impl Action {
+    /// Returns whether the action changes nothing, so that no request is needed.
     pub fn is_empty(&self) -> bool {
         match self {
             Self::AlterDefaults(changes) | Self::AlterBroker(_, changes) => changes.is_empty(),

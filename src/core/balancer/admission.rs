@@ -1,18 +1,23 @@
 //! Selects the planned moves that start now.
+//!
+//! A move needs a slot on each broker that sends or receives a copy, or that becomes the leader.
+//! The running moves occupy their slots first. The planned moves take the remaining ones in the
+//! order of their priority.
 
 use std::collections::BTreeMap;
 
 use crate::history::History;
 use crate::ownership::Ownership;
-use crate::planner::Planner;
-use crate::planner::model::Part;
+use crate::planner::model::{Model, Part};
+use crate::planner::obstacles::Obstacle;
+use crate::planner::{PlannedMove, Planner};
 use crate::running::{Running, likely_cause};
 use crate::{Cause, Move, Reason};
 
 /// Number of copies that a broker sends at once, and that it receives.
 const COPIES_MAX: usize = 4;
-/// The same for copies that together are smaller than [`SMALL_BYTES`], and for elections in one
-/// round.
+/// Replaces [`COPIES_MAX`] for copies that together are smaller than [`SMALL_BYTES`]. It also
+/// limits the number of leaders that a broker gains in one round.
 const SMALL_MOVES_MAX: usize = 50;
 const SMALL_BYTES: u64 = 256 << 20;
 /// Keeps the lists of throttled replicas below Kafka's limit of 32,767 characters for a value.
@@ -20,6 +25,7 @@ const MOVES_MAX: usize = 500;
 /// Number of repairs that may run even if other moves have reached [`MOVES_MAX`].
 const RESERVED_REPAIRS: usize = 100;
 
+/// The function of a broker in a move.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
     Source,
@@ -29,137 +35,179 @@ enum Role {
     NewCoordinator,
 }
 
-/// Number and bytes of the moves in which each broker has a role.
+/// The slots that a set of moves occupies.
 #[derive(Default)]
-struct Slots(BTreeMap<(i32, Role), (usize, u64)>);
+struct Slots {
+    move_count: usize,
+    by_broker: BTreeMap<(i32, Role), Usage>,
+}
 
-/// Returns the moves to start, out of `moves` in the order of their priority.
+/// Number and total size of the moves in which one broker has one role.
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    count: usize,
+    size_bytes: u64,
+}
+
+/// Returns the moves to start. `moves` must be in the order of their priority.
 pub(crate) fn admit(
     planner: &mut Planner<'_>,
-    moves: &[(usize, Move)],
+    moves: &[PlannedMove],
     running: &Running,
     ownership: &Ownership<'_>,
     history: &History,
-) -> Vec<(usize, Move)> {
-    let Planner {
-        model, obstacles, ..
-    } = planner;
+) -> Vec<PlannedMove> {
+    let model = &planner.model;
+    let mut slots = Slots::default();
     // Repairs compete only with each other, because other moves may be numerous and slow.
-    let (mut slots, mut repair_slots, mut repairs) = (Slots::default(), Slots::default(), 0);
-    for part in running.own.iter().map(|part| &model.parts[*part]) {
-        let copies = part
-            .current
-            .replicas
-            .iter()
-            .filter(|replica| replica.is_adding || replica.future_log.is_some());
-        let roles = copy_roles(part, copies.map(|replica| replica.broker));
+    let mut repair_slots = Slots::default();
+
+    for part in running.owned_parts(model) {
+        let roles = running_roles(part);
         slots.take(&roles, part.size_bytes);
         if likely_cause(model, part) == Cause::Repair {
             repair_slots.take(&roles, part.size_bytes);
-            repairs += 1;
         }
     }
+
     // Copies change leaders too, so elections come last.
-    let is_copying = !running.own.is_empty()
-        || moves
-            .iter()
-            .any(|(_, change)| change.cause < Cause::Leaders);
+    let has_planned_copies = moves
+        .iter()
+        .any(|(_, change)| change.cause < Cause::Leaders);
+    let is_copying = !running.owned.is_empty() || has_planned_copies;
+
     let mut started = Vec::new();
     for (index, change) in moves {
-        let part = &model.parts[*index];
         let is_repair = change.cause == Cause::Repair;
-        let is_reserved = is_repair && repairs < RESERVED_REPAIRS;
-        let is_full = running.own.len() + started.len() >= MOVES_MAX && !is_reserved;
-        if is_full || (change.cause == Cause::Leaders && is_copying) {
+        let is_reserved = is_repair && repair_slots.move_count < RESERVED_REPAIRS;
+        let is_full = slots.move_count >= MOVES_MAX && !is_reserved;
+        let waits_for_copies = change.cause == Cause::Leaders && is_copying;
+        if is_full || waits_for_copies {
             break;
         }
-        let competing = if is_repair { &repair_slots } else { &slots };
-        let roles = roles(part, change);
-        let is_unresponsive = |id: &i32| {
-            model
-                .cluster
-                .brokers
-                .get(id)
-                .is_none_or(|broker| broker.configs.is_none())
-        };
-        if history.is_rejected(part.id()) {
-            let message = "The move has been requested repeatedly without effect. The log of the \
-                           balancer has the error.";
-            obstacles.add(
-                change.cause,
-                (Reason::Rejected, message.to_owned()),
-                Some(part),
-            );
-        } else if let Some(id) = roles.iter().map(|role| role.0).find(is_unresponsive) {
-            let message = format!("Broker {id} does not respond.");
-            obstacles.add(change.cause, (Reason::Waiting, message), Some(part));
-        } else if !ownership.awaits_cleanup(part) && competing.has_room(&roles, part.size_bytes) {
-            slots.take(&roles, part.size_bytes);
-            if is_repair {
-                repair_slots.take(&roles, part.size_bytes);
-                repairs += 1;
-            }
-            started.push((*index, change.clone()));
+
+        let part = &model.parts[*index];
+        let roles = planned_roles(part, change);
+        if let Some(obstacle) = obstacle_to_start(model, history, part, &roles) {
+            planner.obstacles.add(change.cause, obstacle, Some(part));
+            continue;
         }
+
+        let competing = if is_repair { &repair_slots } else { &slots };
+        if ownership.awaits_cleanup(part) || !competing.has_room(&roles, part.size_bytes) {
+            continue;
+        }
+
+        slots.take(&roles, part.size_bytes);
+        if is_repair {
+            repair_slots.take(&roles, part.size_bytes);
+        }
+        started.push((*index, change.clone()));
     }
+
     started
 }
 
-fn roles(part: &Part<'_>, change: &Move) -> Vec<(i32, Role)> {
-    if change.cause == Cause::Leaders {
-        let is_coordinator = ottla_base::ids::is_internal_topic(&change.topic);
-        let role = if is_coordinator {
-            Role::NewCoordinator
-        } else {
-            Role::NewLeader
-        };
-        return change
-            .to
-            .iter()
-            .take(1)
-            .map(|leader| (*leader, role))
-            .collect();
+/// Returns why a move cannot start, even if its slots are free.
+fn obstacle_to_start(
+    model: &Model<'_>,
+    history: &History,
+    part: &Part<'_>,
+    roles: &[(i32, Role)],
+) -> Option<Obstacle> {
+    if history.is_rejected(part.id()) {
+        let message = "The move has been requested repeatedly without effect. The log of the \
+                       balancer has the error.";
+        return Some((Reason::Rejected, message.to_owned()));
     }
-    copy_roles(part, change.added().chain(change.dir_moves()))
+
+    for (id, _) in roles {
+        let broker = model.cluster.brokers.get(id);
+        let has_responded = broker.is_some_and(|broker| broker.configs.is_some());
+        if !has_responded {
+            return Some((Reason::Waiting, format!("Broker {id} does not respond.")));
+        }
+    }
+
+    None
+}
+
+/// Returns the brokers of the move that is running for a partition, with their roles.
+fn running_roles(part: &Part<'_>) -> Vec<(i32, Role)> {
+    let destinations = part
+        .current
+        .replicas
+        .iter()
+        .filter(|replica| replica.is_adding || replica.future_log.is_some())
+        .map(|replica| replica.broker);
+    copy_roles(part, destinations)
+}
+
+/// Returns the brokers of a planned move, with their roles.
+fn planned_roles(part: &Part<'_>, change: &Move) -> Vec<(i32, Role)> {
+    if change.cause != Cause::Leaders {
+        return copy_roles(part, change.added().chain(change.dir_moves()));
+    }
+
+    let role = if ottla_base::ids::is_internal_topic(&change.topic) {
+        Role::NewCoordinator
+    } else {
+        Role::NewLeader
+    };
+    match change.to.first() {
+        Some(leader) => vec![(*leader, role)],
+        None => Vec::new(),
+    }
 }
 
 fn copy_roles(part: &Part<'_>, destinations: impl Iterator<Item = i32>) -> Vec<(i32, Role)> {
     let mut roles = Vec::new();
     for destination in destinations {
+        // A move between log directories reads the local log, so the leader sends nothing.
         let is_local = part
             .replica(destination)
             .is_some_and(|replica| !replica.is_adding);
-        roles.extend(
-            part.current
-                .leader
-                .filter(|_| !is_local)
-                .map(|leader| (leader, Role::Source)),
-        );
+        if !is_local && let Some(leader) = part.current.leader {
+            roles.push((leader, Role::Source));
+        }
         roles.push((destination, Role::Destination));
     }
     roles
 }
 
 impl Slots {
+    /// Returns whether each broker of a move has a free slot for its role.
     fn has_room(&self, roles: &[(i32, Role)], size_bytes: u64) -> bool {
-        roles.iter().all(|role| {
-            let (count, bytes) = self.0.get(role).copied().unwrap_or_default();
-            match role.1 {
-                Role::NewCoordinator => count == 0,
-                Role::NewLeader => count < SMALL_MOVES_MAX,
-                Role::Source | Role::Destination => {
-                    count < COPIES_MAX
-                        || (count < SMALL_MOVES_MAX && bytes + size_bytes < SMALL_BYTES)
-                }
-            }
+        roles.iter().all(|&(broker, role)| {
+            let usage = self.by_broker.get(&(broker, role));
+            usage
+                .copied()
+                .unwrap_or_default()
+                .has_room(role, size_bytes)
         })
     }
 
+    /// Occupies the slots of one move.
     fn take(&mut self, roles: &[(i32, Role)], size_bytes: u64) {
+        self.move_count += 1;
+
         for role in roles {
-            let (count, bytes) = self.0.entry(*role).or_default();
-            *count += 1;
-            *bytes += size_bytes;
+            let usage = self.by_broker.entry(*role).or_default();
+            usage.count += 1;
+            usage.size_bytes += size_bytes;
+        }
+    }
+}
+
+impl Usage {
+    fn has_room(self, role: Role, size_bytes: u64) -> bool {
+        match role {
+            Role::NewCoordinator => self.count == 0,
+            Role::NewLeader => self.count < SMALL_MOVES_MAX,
+            Role::Source | Role::Destination if self.count < COPIES_MAX => true,
+            Role::Source | Role::Destination => {
+                self.count < SMALL_MOVES_MAX && self.size_bytes + size_bytes < SMALL_BYTES
+            }
         }
     }
 }

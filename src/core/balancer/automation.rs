@@ -10,7 +10,7 @@ use ottla_config::balancer::{Automation, Directive};
 
 use crate::planner::model::{LEADER_GOALS, Model, Node, REPLICA_GOALS, REPLICAS};
 use crate::planner::obstacles::Obstacle;
-use crate::planner::{DiskLimits, Planner, Scope};
+use crate::planner::{DiskLimits, Planner, Scope, SheddingDir};
 use crate::{BrokerState, Cause, Reason};
 
 const MINUTE_MS: u64 = 60_000;
@@ -36,9 +36,12 @@ enum Condition {
     UnevenLeaders,
 }
 
+/// Tracks for how long the conditions that start automatic work have held.
 #[derive(Debug, Default)]
 pub(crate) struct Triggers {
+    /// Time of the last observation.
     now_ms: u64,
+    /// The conditions that hold now, with the time at which each was first observed.
     since_ms: BTreeMap<Condition, u64>,
     /// The log directories that are shedding replicas, by broker id and path.
     shedding: BTreeMap<(i32, String), Shedding>,
@@ -49,33 +52,20 @@ struct Shedding {
     /// Size of the other files when shedding began. Later figures include removed logs that are not
     /// deleted yet.
     other_bytes: u64,
+    /// When shedding began, or when a replica was last seen leaving the directory.
     active_ms: u64,
 }
 
 impl Triggers {
+    /// Starts the timers of new conditions, and discards those of conditions that no longer hold.
     pub fn observe(&mut self, planner: &Planner<'_>, now_ms: u64) {
-        let model = &planner.model;
-        let mut conditions = BTreeSet::new();
-        for (index, node) in model.nodes.iter().enumerate() {
-            if node.is_fenced() {
-                conditions.insert(Condition::Fenced(node.id));
-            } else if node.has_offline_replicas {
-                conditions.insert(Condition::FailedDir(node.id));
-            }
-            conditions.extend(node.is_hanging().then_some(Condition::Hanging(node.id)));
-            if node.load[REPLICAS] < planner.shares.shares[index][REPLICAS] / 10.0 {
-                conditions.insert(Condition::Empty(node.id));
-            }
+        let conditions = current_conditions(planner);
+
+        self.since_ms
+            .retain(|condition, _| conditions.contains(condition));
+        for condition in conditions {
+            self.since_ms.entry(condition).or_insert(now_ms);
         }
-        conditions.extend(is_uneven(planner, REPLICA_GOALS).then_some(Condition::UnevenReplicas));
-        conditions.extend(is_uneven(planner, LEADER_GOALS).then_some(Condition::UnevenLeaders));
-        let since = |condition| {
-            (
-                condition,
-                self.since_ms.get(&condition).copied().unwrap_or(now_ms),
-            )
-        };
-        self.since_ms = conditions.into_iter().map(since).collect();
         self.now_ms = now_ms;
     }
 
@@ -89,8 +79,10 @@ impl Triggers {
         self.duration_ms(Condition::Hanging(broker)).unwrap_or(0)
     }
 
+    /// Returns for how long a condition has held, or `None` if it does not hold.
     fn duration_ms(&self, condition: Condition) -> Option<u64> {
-        Some(self.now_ms.saturating_sub(*self.since_ms.get(&condition)?))
+        let since_ms = *self.since_ms.get(&condition)?;
+        Some(self.now_ms.saturating_sub(since_ms))
     }
 
     /// Adds the repairs and the full disks to the scope.
@@ -104,31 +96,34 @@ impl Triggers {
         }
     }
 
-    /// Returns the requests that are due. They outlast their triggers, so balancing continues down
-    /// to the tolerance.
+    /// Returns the new requests that are due. A request remains after its trigger has ended, so
+    /// balancing continues until the deviation is within the tolerance.
     pub fn requests(&self, model: &Model<'_>) -> Vec<Directive> {
         let settings = &model.cluster.settings;
-        let is_due = |kind, condition, delay_ms| {
-            settings.auto.contains(&kind) && self.duration_ms(condition) >= Some(delay_ms)
+        let is_due = |automation, condition, delay_ms| match self.duration_ms(condition) {
+            Some(duration_ms) => settings.auto.contains(&automation) && duration_ms >= delay_ms,
+            None => false,
         };
         let mut requests = Vec::new();
-        let ids = model.nodes.iter().map(|node| node.id);
-        let empty = ids.filter(|id| self.since_ms.contains_key(&Condition::Empty(*id)));
-        if empty
-            .clone()
-            .any(|id| is_due(Automation::NewBrokers, Condition::Empty(id), FILL_DELAY_MS))
-        {
-            requests.extend(empty.map(Directive::Fill));
+
+        // When the first empty broker is due, the others join its plan.
+        let empty_brokers = model
+            .nodes
+            .iter()
+            .map(|node| node.id)
+            .filter(|id| self.since_ms.contains_key(&Condition::Empty(*id)));
+        let is_fill_due = |id| is_due(Automation::NewBrokers, Condition::Empty(id), FILL_DELAY_MS);
+        if empty_brokers.clone().any(is_fill_due) {
+            requests.extend(empty_brokers.map(Directive::Fill));
         }
+
         // A peak of a few hours is not worth a copy. The delay also keeps the cooldown of an
         // earlier driver.
-        if is_due(
-            Automation::Load,
-            Condition::UnevenReplicas,
-            settings.cooldown_ms,
-        ) {
+        let cooldown_ms = settings.cooldown_ms;
+        if is_due(Automation::Load, Condition::UnevenReplicas, cooldown_ms) {
             requests.push(Directive::Balance);
         }
+
         if is_due(
             Automation::Leaders,
             Condition::UnevenLeaders,
@@ -136,39 +131,43 @@ impl Triggers {
         ) {
             requests.push(Directive::BalanceLeaders);
         }
+
         requests.retain(|directive| !model.cluster.directives.contains(directive));
         requests
     }
 
-    /// Returns why racks, load and leaders have to wait for a broker.
+    /// Returns why the work on racks, load and leaders has to wait for a broker.
     pub fn reason_to_wait(&self, model: &Model<'_>) -> Option<Obstacle> {
         let directives = &model.cluster.directives;
-        let in_maintenance = directives.iter().find_map(|directive| match directive {
-            Directive::Maintenance(id) => Some(format!("Node {id} is in maintenance.")),
-            _ => None,
-        });
-        let may_return = |node: &&Node<'_>| {
-            node.is_fenced()
-                && (node.has_replicas || directives.contains(&Directive::Fill(node.id)))
-                && self.fenced_ms(node.id) < model.cluster.settings.repair_delay_ms
-        };
-        let offline = model.nodes.iter().find(may_return).map(|node| {
-            format!(
-                "Broker {0} is offline. Start it, or run `ottla broker decommission {0}`.",
-                node.id
-            )
-        });
-        let hanging = model.nodes.iter().find(|node| node.is_hanging());
-        in_maintenance
-            .or(offline)
-            .or(hanging.map(|node| format!("A disk of broker {} hangs.", node.id)))
-            .map(|message| (Reason::Waiting, message))
+        for directive in directives {
+            if let Directive::Maintenance(id) = directive {
+                return Some((Reason::Waiting, format!("Node {id} is in maintenance.")));
+            }
+        }
+
+        for node in model.nodes.iter().filter(|node| node.is_fenced()) {
+            let is_needed = node.has_replicas || directives.contains(&Directive::Fill(node.id));
+            let may_return = self.fenced_ms(node.id) < model.cluster.settings.repair_delay_ms;
+            if is_needed && may_return {
+                let message = format!(
+                    "Broker {0} is offline. Start it, or run `ottla broker decommission {0}`.",
+                    node.id
+                );
+                return Some((Reason::Waiting, message));
+            }
+        }
+
+        let hanging = model.nodes.iter().find(|node| node.is_hanging())?;
+        let message = format!("A disk of broker {} hangs.", hanging.id);
+        Some((Reason::Waiting, message))
     }
 
+    /// Returns the brokers whose offline replicas are replaced now, and reports why those of other
+    /// brokers are not.
     fn lost_brokers(&self, planner: &mut Planner<'_>) -> BTreeSet<i32> {
-        let Planner {
-            model, obstacles, ..
-        } = planner;
+        let model = &planner.model;
+        let obstacles = &mut planner.obstacles;
+
         let is_unplanned = |node: &&Node<'_>| {
             !matches!(node.state, BrokerState::Draining | BrokerState::Maintenance)
         };
@@ -177,8 +176,10 @@ impl Triggers {
             .iter()
             .filter(is_unplanned)
             .filter(|node| node.has_offline_replicas);
+
         let fenced = failed.clone().filter(|node| node.is_fenced()).count();
-        if fenced > (model.nodes.len() / 5).max(1) {
+        let fenced_max = (model.nodes.len() / 5).max(1);
+        if fenced > fenced_max {
             let message = format!(
                 "{fenced} brokers are offline, which looks like an outage of a zone or of the \
                  network. Start them, or replace their replicas with `ottla broker decommission`."
@@ -186,20 +187,17 @@ impl Triggers {
             obstacles.add(Cause::Repair, (Reason::TooManyFailures, message), None);
             return BTreeSet::new();
         }
+
+        let delay_ms = model.cluster.settings.repair_delay_ms;
         let mut lost = BTreeSet::new();
         for id in failed.map(|node| node.id) {
-            let offline_ms = self
-                .duration_ms(Condition::FailedDir(id))
-                .unwrap_or(self.fenced_ms(id));
-            let left_ms = model
-                .cluster
-                .settings
-                .repair_delay_ms
-                .saturating_sub(offline_ms);
-            if left_ms == 0 {
+            let failed_dir_ms = self.duration_ms(Condition::FailedDir(id));
+            let offline_ms = failed_dir_ms.unwrap_or(self.fenced_ms(id));
+
+            if offline_ms >= delay_ms {
                 lost.insert(id);
             } else {
-                let minutes = left_ms.div_ceil(MINUTE_MS);
+                let minutes = (delay_ms - offline_ms).div_ceil(MINUTE_MS);
                 let message = format!(
                     "The offline replicas of broker {id} are replaced in {minutes} min, unless \
                      they return."
@@ -207,39 +205,74 @@ impl Triggers {
                 obstacles.add(Cause::Repair, (Reason::Waiting, message), None);
             }
         }
+
         lost
     }
 
     /// Returns the directories that are above the limit or whose growth would fill them, and those
     /// that are still shedding.
-    fn full_dirs(&mut self, model: &Model<'_>) -> Vec<(usize, usize, u64)> {
-        let (limits, now_ms) = (DiskLimits::of(model.cluster), self.now_ms);
+    fn full_dirs(&mut self, model: &Model<'_>) -> Vec<SheddingDir> {
+        let limits = DiskLimits::of(model.cluster);
+        let now_ms = self.now_ms;
         self.shedding
             .retain(|_, shedding| now_ms < shedding.active_ms + SHEDDING_IDLE_MS);
+
         let mut full = Vec::new();
         for (node_index, node) in model.nodes.iter().enumerate() {
-            for (index, dir) in node.dirs.iter().enumerate() {
-                let key = (node.id, node.path(index).to_owned());
+            for (dir_index, dir) in node.dirs.iter().enumerate() {
+                let key = (node.id, node.path(dir_index).to_owned());
                 if dir.is_filling_up(limits.shed_from) {
                     self.shedding.entry(key.clone()).or_insert(Shedding {
                         other_bytes: dir.used_bytes.saturating_sub(dir.log_bytes),
                         active_ms: now_ms,
                     });
                 }
-                if let Some(shedding) = self.shedding.get_mut(&key) {
-                    if dir.outgoing_bytes > 0 {
-                        shedding.active_ms = now_ms;
-                    }
-                    full.push((
-                        node_index,
-                        index,
-                        dir.used_bytes.min(shedding.other_bytes + dir.log_bytes),
-                    ));
+
+                let Some(shedding) = self.shedding.get_mut(&key) else {
+                    continue;
+                };
+                if dir.outgoing_bytes > 0 {
+                    shedding.active_ms = now_ms;
                 }
+
+                full.push(SheddingDir {
+                    node: node_index,
+                    dir: dir_index,
+                    used_bytes: dir.used_bytes.min(shedding.other_bytes + dir.log_bytes),
+                });
             }
         }
+
         full
     }
+}
+
+fn current_conditions(planner: &Planner<'_>) -> BTreeSet<Condition> {
+    let mut conditions = BTreeSet::new();
+
+    for (node, share) in planner.model.nodes.iter().zip(&planner.shares.by_node) {
+        if node.is_fenced() {
+            conditions.insert(Condition::Fenced(node.id));
+        } else if node.has_offline_replicas {
+            conditions.insert(Condition::FailedDir(node.id));
+        }
+        if node.is_hanging() {
+            conditions.insert(Condition::Hanging(node.id));
+        }
+        // The share of a broker that is not active is 0, so it never counts as empty.
+        if node.load[REPLICAS] < share[REPLICAS] / 10.0 {
+            conditions.insert(Condition::Empty(node.id));
+        }
+    }
+
+    if is_uneven(planner, REPLICA_GOALS) {
+        conditions.insert(Condition::UnevenReplicas);
+    }
+    if is_uneven(planner, LEADER_GOALS) {
+        conditions.insert(Condition::UnevenLeaders);
+    }
+
+    conditions
 }
 
 /// Returns whether a broker is further from its share than fluctuations and the largest partition
@@ -248,8 +281,9 @@ fn is_uneven(planner: &Planner<'_>, goals: Range<usize>) -> bool {
     let Planner { model, shares, .. } = planner;
     model.active().any(|node| {
         goals.clone().any(|goal| {
-            let difference = model.nodes[node].before[goal] - shares.shares[node][goal];
-            difference.abs() > TRIGGER_BANDS * shares.bands[node][goal] + shares.largest[goal]
+            let difference = model.nodes[node].before[goal] - shares.by_node[node][goal];
+            let threshold = TRIGGER_BANDS * shares.bands[node][goal] + shares.largest[goal];
+            difference.abs() > threshold
         })
     })
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_base::Uuid;
 use ottla_config::balancer::{BalancerSettings, Directive};
 
+/// One observation of the brokers, the topics and the balancer's configs.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     /// All registered brokers, including fenced ones. Partitions may also list brokers that are not
@@ -12,6 +13,7 @@ pub struct Cluster {
     pub brokers: BTreeMap<i32, Broker>,
     /// All topics, including internal ones.
     pub topics: Vec<Topic>,
+
     /// The directives among the cluster-wide defaults, without maintenance that has expired.
     pub directives: BTreeSet<Directive>,
     pub settings: BalancerSettings,
@@ -22,6 +24,7 @@ pub struct Cluster {
     pub supports_cordon: bool,
 }
 
+/// A registered broker.
 #[derive(Clone, Debug, Default)]
 pub struct Broker {
     pub rack: Option<String>,
@@ -38,6 +41,7 @@ pub struct Broker {
     pub configs: Option<BTreeMap<String, String>>,
 }
 
+/// A log directory of a broker.
 #[derive(Clone, Debug, Default)]
 pub struct LogDir {
     /// The absolute path, as DescribeLogDirs reports it.
@@ -67,6 +71,7 @@ pub struct Topic {
     pub partitions: Vec<Partition>,
 }
 
+/// A partition with its replicas, from the metadata and DescribeLogDirs.
 #[derive(Clone, Debug, Default)]
 pub struct Partition {
     pub index: i32,
@@ -85,13 +90,16 @@ pub struct Traffic {
     pub consumed_bytes_per_s: u64,
 }
 
+/// The state of a partition on one broker.
 #[derive(Clone, Debug, Default)]
 pub struct Replica {
     pub broker: i32,
     pub is_in_sync: bool,
     /// The broker is fenced, or the log directory of the replica has failed.
     pub is_offline: bool,
+    /// The running reassignment adds this replica.
     pub is_adding: bool,
+    /// The running reassignment removes this replica.
     pub is_removing: bool,
     /// The broker reports damage in this replica that it has not repaired yet.
     pub is_damaged: bool,
@@ -101,6 +109,7 @@ pub struct Replica {
     pub future_log: Option<Log>,
 }
 
+/// Location and size of the log of a replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Log {
     /// Index in [`Broker::dirs`].
@@ -117,18 +126,23 @@ impl LogDir {
 
 impl Partition {
     pub fn is_reassigning(&self) -> bool {
-        let mut replicas = self.replicas.iter();
-        replicas.any(|replica| replica.is_adding || replica.is_removing)
+        self.replicas
+            .iter()
+            .any(|replica| replica.is_adding || replica.is_removing)
     }
 
+    /// Returns the brokers of all replicas, including those that are being added or removed.
     pub fn brokers(&self) -> Vec<i32> {
         self.replicas.iter().map(|replica| replica.broker).collect()
     }
 
     /// Returns the replicas after the running reassignment.
     pub fn target_replicas(&self) -> Vec<i32> {
-        let remaining = self.replicas.iter().filter(|replica| !replica.is_removing);
-        remaining.map(|replica| replica.broker).collect()
+        self.replicas
+            .iter()
+            .filter(|replica| !replica.is_removing)
+            .map(|replica| replica.broker)
+            .collect()
     }
 
     /// Returns the size of the largest replica, or 0 if none is known.

@@ -1,17 +1,20 @@
 //! Cordons the brokers and log directories that are being drained (KIP-1066), and removes these
 //! cordons afterwards.
+//!
+//! Operators use `cordoned.log.dirs` too. The balancer records each entry that it adds in a
+//! [`Directive::OwnsCordon`]. All other entries are *foreign*, and it preserves them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::balancer::Directive;
 
-use crate::{Broker, Cluster, ConfigChange};
+use crate::{Broker, Cluster, ConfigChange, LogDir};
 
 const CORDONED: &str = "cordoned.log.dirs";
 const ALL: &str = "*";
 
-/// Returns the changes of one broker's configs. The cordons of an operator stay, even if the
-/// balancer's are lifted.
+/// Returns the changes of one broker's configs. With `is_lifted`, the balancer removes its cordons
+/// although the drain continues.
 pub(crate) fn changes(
     cluster: &Cluster,
     id: i32,
@@ -21,82 +24,100 @@ pub(crate) fn changes(
     let Some(configs) = &broker.configs else {
         return Vec::new();
     };
-    let owned = configs
-        .keys()
-        .filter_map(|name| match Directive::parse(name)? {
-            Directive::OwnsCordon(path) => Some(path),
-            _ => None,
-        });
-    let owned: BTreeSet<String> = owned.collect();
-    let listed = configs
-        .get(CORDONED)
-        .into_iter()
-        .flat_map(|list| list.split(','));
-    let listed: Vec<&str> = listed
-        .map(str::trim)
-        .filter(|path| !path.is_empty())
-        .collect();
+    // Without its directories, it is unknown which cordons the broker needs.
+    if broker.dirs.is_empty() {
+        return Vec::new();
+    }
+
+    let listed = listed_paths(configs);
+    let owned = owned_paths(configs);
     let foreign: Vec<&str> = listed
         .iter()
         .copied()
         .filter(|path| !owned.contains(*path))
         .collect();
-    let mut wanted = wanted(cluster, id, broker, &foreign, listed.is_empty());
-    wanted.retain(|_| !is_lifted);
-    let is_complete = wanted.iter().all(|path| listed.contains(&path.as_str()));
-    // Without its directories, it is unknown which cordons the broker needs.
-    if (wanted == owned && is_complete) || broker.dirs.is_empty() {
+    let wanted = if is_lifted {
+        BTreeSet::new()
+    } else {
+        wanted_paths(cluster, id, broker, &foreign, listed.is_empty())
+    };
+
+    let are_all_listed = wanted.iter().all(|path| listed.contains(&path.as_str()));
+    if wanted == owned && are_all_listed {
         return Vec::new();
     }
-    let directive = |path: &String| Directive::OwnsCordon(path.clone());
-    let mut changes: Vec<_> = owned
-        .difference(&wanted)
-        .map(|path| ConfigChange::delete(directive(path)))
-        .collect();
-    changes.extend(
-        wanted
-            .difference(&owned)
-            .map(|path| ConfigChange::mark(&directive(path))),
-    );
-    let paths: Vec<&str> = foreign
-        .into_iter()
-        .chain(wanted.iter().map(String::as_str))
-        .collect();
-    changes.push(if paths.is_empty() {
-        ConfigChange::delete(CORDONED)
+
+    let mut changes = Vec::new();
+    for path in owned.difference(&wanted) {
+        changes.push(ConfigChange::delete(Directive::OwnsCordon(path.clone())));
+    }
+    for path in wanted.difference(&owned) {
+        changes.push(ConfigChange::mark(&Directive::OwnsCordon(path.clone())));
+    }
+
+    let mut paths = foreign;
+    paths.extend(wanted.iter().map(String::as_str));
+    if paths.is_empty() {
+        changes.push(ConfigChange::delete(CORDONED));
     } else {
-        ConfigChange::set(CORDONED, paths.join(","))
-    });
+        changes.push(ConfigChange::set(CORDONED, paths.join(",")));
+    }
+
     changes
 }
 
-/// Returns the entries that the balancer adds to the `foreign` ones.
-fn wanted(
+/// Returns the entries of the dynamic `cordoned.log.dirs`.
+fn listed_paths(configs: &BTreeMap<String, String>) -> Vec<&str> {
+    let Some(list) = configs.get(CORDONED) else {
+        return Vec::new();
+    };
+    list.split(',')
+        .map(str::trim)
+        .filter(|path| !path.is_empty())
+        .collect()
+}
+
+/// Returns the entries that the balancer has added, according to its directives.
+fn owned_paths(configs: &BTreeMap<String, String>) -> BTreeSet<String> {
+    configs
+        .keys()
+        .filter_map(|name| match Directive::parse(name)? {
+            Directive::OwnsCordon(path) => Some(path),
+            _ => None,
+        })
+        .collect()
+}
+
+/// Returns the entries that the drains need in addition to the `foreign` ones.
+fn wanted_paths(
     cluster: &Cluster,
     id: i32,
     broker: &Broker,
     foreign: &[&str],
-    is_unset: bool,
+    is_list_empty: bool,
 ) -> BTreeSet<String> {
-    let drains_broker = cluster.directives.contains(&Directive::Drain(id));
     if !cluster.supports_cordon || foreign.contains(&ALL) {
         return BTreeSet::new();
     }
+
+    let drains_broker = cluster.directives.contains(&Directive::Drain(id));
     if drains_broker && foreign.is_empty() {
         return BTreeSet::from([ALL.to_owned()]);
     }
+
     // A dynamic list would replace the cordons in server.properties.
-    if is_unset && broker.dirs.iter().any(|dir| dir.is_cordoned) {
+    if is_list_empty && broker.dirs.iter().any(|dir| dir.is_cordoned) {
         return BTreeSet::new();
     }
-    let dirs = broker.dirs.iter();
-    let draining = dirs.filter(|dir| {
-        drains_broker
-            || cluster
-                .directives
-                .contains(&Directive::DrainDir(id, dir.path.clone()))
-    });
-    draining
+
+    let drains_dir = |dir: &LogDir| {
+        let directive = Directive::DrainDir(id, dir.path.clone());
+        cluster.directives.contains(&directive)
+    };
+    broker
+        .dirs
+        .iter()
+        .filter(|dir| drains_broker || drains_dir(dir))
         .map(|dir| dir.cordon_path().to_owned())
         .filter(|path| !foreign.contains(&path.as_str()))
         .collect()

@@ -5,78 +5,105 @@ use std::collections::HashMap;
 
 use ottla_base::TopicIdPartition;
 
-use crate::{Cluster, Traffic};
+use crate::{Cluster, Partition, Traffic};
 
 /// Time after which a sample has lost most of its weight.
 const MEMORY_MS: f64 = 15.0 * 60_000.0;
 
+/// The growth of each partition whose leader reports no traffic.
 #[derive(Debug, Default)]
-pub(crate) struct Growth(HashMap<TopicIdPartition, Samples>);
+pub(crate) struct Growth {
+    by_partition: HashMap<TopicIdPartition, Samples>,
+}
 
+/// Exponentially weighted growth of one log.
 #[derive(Clone, Copy, Debug, Default)]
 struct Samples {
-    /// Leader, size of its log and time of the last sample.
-    last: Option<(i32, u64, u64)>,
+    last: Option<Sample>,
     /// Decaying sums over the intervals in which the log has not shrunk.
     grown_bytes: f64,
     elapsed_ms: f64,
 }
 
+/// The size of the leader's log at one time.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    leader: i32,
+    size_bytes: u64,
+    at_ms: u64,
+}
+
 impl Growth {
+    /// Takes a sample of each partition, and forgets those that no longer need an estimate.
     pub fn observe(&mut self, cluster: &Cluster, now_ms: u64) {
-        let earlier = std::mem::take(&mut self.0);
+        let previous = std::mem::take(&mut self.by_partition);
+
         for topic in &cluster.topics {
-            for partition in topic
-                .partitions
-                .iter()
-                .filter(|partition| partition.traffic.is_none())
-            {
+            for partition in &topic.partitions {
+                if partition.traffic.is_some() {
+                    continue;
+                }
+
                 let id = TopicIdPartition {
                     topic_id: topic.id,
                     partition: partition.index,
                 };
-                let mut samples = earlier.get(&id).copied().unwrap_or_default();
-                let leader = partition
-                    .replicas
-                    .iter()
-                    .find(|replica| Some(replica.broker) == partition.leader);
-                if let Some((leader, log)) =
-                    leader.and_then(|leader| Some((leader.broker, leader.log?)))
-                {
-                    samples.add(leader, log.size_bytes, now_ms);
+                let mut samples = previous.get(&id).copied().unwrap_or_default();
+                if let Some((leader, size_bytes)) = leader_and_log_size(partition) {
+                    samples.add(leader, size_bytes, now_ms);
                 }
-                self.0.insert(id, samples);
+                self.by_partition.insert(id, samples);
             }
         }
     }
 
-    /// Assumes that each byte is consumed once.
+    /// Returns the estimated traffic of a partition. It assumes that each byte is consumed once.
     pub fn traffic(&self, partition: TopicIdPartition) -> Traffic {
-        let samples = self
-            .0
-            .get(&partition)
-            .filter(|samples| samples.elapsed_ms > 0.0);
-        let rate = samples.map_or(0.0, |samples| {
-            1000.0 * samples.grown_bytes / samples.elapsed_ms
-        });
+        let bytes_per_s = match self.by_partition.get(&partition) {
+            Some(samples) if samples.elapsed_ms > 0.0 => {
+                1000.0 * samples.grown_bytes / samples.elapsed_ms
+            }
+            _ => 0.0,
+        };
+
         Traffic {
-            produced_bytes_per_s: rate as u64,
-            consumed_bytes_per_s: rate as u64,
+            produced_bytes_per_s: bytes_per_s as u64,
+            consumed_bytes_per_s: bytes_per_s as u64,
         }
     }
 }
 
+fn leader_and_log_size(partition: &Partition) -> Option<(i32, u64)> {
+    let leader = partition.leader?;
+    let replica = partition
+        .replicas
+        .iter()
+        .find(|replica| replica.broker == leader)?;
+    Some((leader, replica.log?.size_bytes))
+}
+
 impl Samples {
     fn add(&mut self, leader: i32, size_bytes: u64, now_ms: u64) {
-        let last = self.last.replace((leader, size_bytes, now_ms));
-        if let Some((_, last_bytes, last_ms)) =
-            last.filter(|last| last.0 == leader && last.1 <= size_bytes)
-        {
-            let elapsed_ms = now_ms.saturating_sub(last_ms) as f64;
-            let decay = (-elapsed_ms / MEMORY_MS).exp();
-            self.grown_bytes = self.grown_bytes * decay + (size_bytes - last_bytes) as f64;
-            self.elapsed_ms = self.elapsed_ms * decay + elapsed_ms;
+        let sample = Sample {
+            leader,
+            size_bytes,
+            at_ms: now_ms,
+        };
+        let Some(previous) = self.last.replace(sample) else {
+            return;
+        };
+
+        // After a leader change or a deletion of segments, the difference of the sizes says nothing
+        // about the writes.
+        if previous.leader != leader || size_bytes < previous.size_bytes {
+            return;
         }
+
+        let grown_bytes = (size_bytes - previous.size_bytes) as f64;
+        let elapsed_ms = now_ms.saturating_sub(previous.at_ms) as f64;
+        let decay = (-elapsed_ms / MEMORY_MS).exp();
+        self.grown_bytes = self.grown_bytes * decay + grown_bytes;
+        self.elapsed_ms = self.elapsed_ms * decay + elapsed_ms;
     }
 }
 
@@ -95,12 +122,12 @@ mod tests {
             (2, 900_000),
             (2, 901_000),
         ];
+
         for (second, (leader, size_bytes)) in (0..).zip(sizes) {
             samples.add(leader, size_bytes, second * 1000);
         }
-        assert_eq!(
-            (1000.0 * samples.grown_bytes / samples.elapsed_ms).round(),
-            1000.0
-        );
+
+        let bytes_per_s = 1000.0 * samples.grown_bytes / samples.elapsed_ms;
+        assert_eq!(bytes_per_s.round(), 1000.0);
     }
 }

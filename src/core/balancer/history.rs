@@ -1,5 +1,8 @@
-//! The balancer's recent moves: which partitions it must leave alone, and which moves the cluster
-//! does not execute.
+//! The balancer's recent moves: which partitions must not move again yet, and which moves the
+//! cluster does not execute.
+//!
+//! A started move is an [`Attempt`] until an observation shows that the placement of its partition
+//! has changed. If the move evens out the load, the partition then begins its cooldown.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,6 +14,7 @@ use crate::planner::model::{Model, Part};
 
 /// Number of attempts without effect after which a move pauses.
 const ATTEMPTS_MAX: u32 = 3;
+/// An attempt is forgotten after this time, so a paused move starts again.
 const RETRY_DELAY_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
@@ -21,6 +25,7 @@ pub(crate) struct History {
     /// Partitions whose leader the open request has changed. Changing each one once ensures that
     /// the request ends.
     reordered: HashSet<TopicIdPartition>,
+
     /// When the open request to even out the load was first seen.
     requested_ms: Option<u64>,
     /// The requests to copy replicas that the previous round has observed, and the requests that
@@ -37,89 +42,118 @@ struct Attempt {
     last_ms: u64,
 }
 
-/// Each broker with the directories of its log and its future log, and the leader if the move
-/// concerns it.
-type Placement = (Vec<(i32, [Option<usize>; 2])>, Option<i32>);
+/// The state of a partition that a move is expected to change.
+#[derive(Debug, PartialEq, Eq)]
+struct Placement {
+    replicas: Vec<ReplicaPlacement>,
+    /// `None` unless the purpose of the move is a new leader.
+    leader: Option<i32>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct ReplicaPlacement {
+    broker: i32,
+    dir: Option<usize>,
+    future_dir: Option<usize>,
+}
 
 impl History {
+    /// Updates the history from a new observation. `has_request` is true while a request to even
+    /// out the load is open.
     pub fn observe(&mut self, model: &Model<'_>, has_request: bool, now_ms: u64) {
-        let parts = if self.attempts.is_empty() {
-            &[]
-        } else {
-            &model.parts[..]
-        };
-        for part in parts {
-            let attempt = self.attempts.get(&part.id());
-            let Some(attempt) =
-                attempt.filter(|attempt| attempt.before != placement(part, attempt.cause))
-            else {
-                continue;
-            };
-            match attempt.cause {
-                Cause::Load => drop(self.copied_ms.insert(part.id(), now_ms)),
-                Cause::Leaders => drop(self.reordered.insert(part.id())),
-                _ => {}
-            }
-            self.attempts.remove(&part.id());
-        }
+        self.complete_attempts(model, now_ms);
         self.attempts
             .retain(|_, attempt| now_ms < attempt.last_ms + RETRY_DELAY_MS);
-        self.requested_ms = has_request.then(|| self.requested_ms.unwrap_or(now_ms));
-        if !has_request {
+
+        if has_request {
+            self.requested_ms.get_or_insert(now_ms);
+        } else {
+            self.requested_ms = None;
             self.reordered.clear();
         }
         self.observe_requests(model);
+
+        // A request copies each partition at most once, even if it takes longer than the cooldown.
         let cooldown_ms = model.cluster.settings.cooldown_ms;
-        let kept_from_ms = self.requested_ms.unwrap_or(u64::MAX);
+        let requested_ms = self.requested_ms.unwrap_or(u64::MAX);
         self.copied_ms
-            .retain(|_, at_ms| now_ms < *at_ms + cooldown_ms || *at_ms >= kept_from_ms);
+            .retain(|_, at_ms| now_ms < *at_ms + cooldown_ms || *at_ms >= requested_ms);
+    }
+
+    /// Removes the attempts that have had an effect, and records their partitions as moved.
+    fn complete_attempts(&mut self, model: &Model<'_>, now_ms: u64) {
+        if self.attempts.is_empty() {
+            return;
+        }
+
+        for part in &model.parts {
+            let id = part.id();
+            let Some(attempt) = self.attempts.get(&id) else {
+                continue;
+            };
+            if attempt.before == Placement::of(part, attempt.cause) {
+                continue;
+            }
+
+            if attempt.cause == Cause::Load {
+                self.copied_ms.insert(id, now_ms);
+            } else if attempt.cause == Cause::Leaders {
+                self.reordered.insert(id);
+            }
+            self.attempts.remove(&id);
+        }
     }
 
     /// Ends the cooldown if an operator has added a request. The cooldown only keeps the automation
     /// from copying back and forth.
     fn observe_requests(&mut self, model: &Model<'_>) {
-        let copies =
-            |directive: &&Directive| matches!(directive, Directive::Balance | Directive::Fill(_));
         let requests: Vec<_> = model
             .cluster
             .directives
             .iter()
-            .filter(copies)
+            .filter(|directive| matches!(directive, Directive::Balance | Directive::Fill(_)))
             .cloned()
             .collect();
+
         let is_new = |request: &Directive| !self.known_requests.contains(request);
         if requests.iter().any(is_new) {
             self.copied_ms.clear();
         }
+
         self.known_requests = requests;
     }
 
+    /// Records the requests of the automation, so that they do not end the cooldown.
     pub fn record_automatic(&mut self, requests: &[Directive]) {
         self.known_requests.extend_from_slice(requests);
     }
 
+    /// Records an attempt to move a partition.
     pub fn record(&mut self, part: &Part<'_>, cause: Cause, now_ms: u64) {
+        let earlier = self.attempts.get(&part.id());
+        let earlier_count = earlier.map_or(0, |attempt| attempt.count);
+
         let attempt = Attempt {
             cause,
-            before: placement(part, cause),
-            count: self
-                .attempts
-                .get(&part.id())
-                .map_or(1, |attempt| attempt.count + 1),
+            before: Placement::of(part, cause),
+            count: earlier_count + 1,
             last_ms: now_ms,
         };
         self.attempts.insert(part.id(), attempt);
     }
 
+    /// Resets the counts, but keeps the attempts, because they may still have an effect.
     pub fn reset_attempts(&mut self) {
-        self.attempts
-            .values_mut()
-            .for_each(|attempt| attempt.count = 0);
+        for attempt in self.attempts.values_mut() {
+            attempt.count = 0;
+        }
     }
 
+    /// Returns whether the move of a partition pauses, because its attempts had no effect.
     pub fn is_rejected(&self, partition: TopicIdPartition) -> bool {
-        let attempt = self.attempts.get(&partition);
-        attempt.is_some_and(|attempt| attempt.count >= ATTEMPTS_MAX)
+        self.attempts
+            .get(&partition)
+            .is_some_and(|attempt| attempt.count >= ATTEMPTS_MAX)
     }
 
     /// Returns the partitions that are cooling down, or that the open request has copied.
@@ -127,29 +161,42 @@ impl History {
         self.copied_ms.keys().copied().collect()
     }
 
+    /// Returns the partitions that the open request has copied.
     pub fn copied_by_request(&self) -> HashSet<TopicIdPartition> {
-        let is_of_request =
-            |at_ms: u64| self.requested_ms.is_some_and(|since_ms| at_ms >= since_ms);
-        let copied = self
-            .copied_ms
+        let Some(requested_ms) = self.requested_ms else {
+            return HashSet::new();
+        };
+
+        self.copied_ms
             .iter()
-            .filter(|(_, at_ms)| is_of_request(**at_ms));
-        copied.map(|(partition, _)| *partition).collect()
+            .filter(|(_, at_ms)| **at_ms >= requested_ms)
+            .map(|(partition, _)| *partition)
+            .collect()
     }
 
+    /// Returns the partitions whose leader the open request has changed.
     pub fn reordered(&self) -> HashSet<TopicIdPartition> {
         self.reordered.clone()
     }
 }
 
-fn placement(part: &Part<'_>, cause: Cause) -> Placement {
-    let replicas = part.current.replicas.iter();
-    let dirs = replicas.map(|replica| {
-        let logs = [replica.log, replica.future_log];
-        (replica.broker, logs.map(|log| log.map(|log| log.dir)))
-    });
-    (
-        dirs.collect(),
-        part.current.leader.filter(|_| cause == Cause::Leaders),
-    )
+impl Placement {
+    fn of(part: &Part<'_>, cause: Cause) -> Self {
+        let replicas = part
+            .current
+            .replicas
+            .iter()
+            .map(|replica| ReplicaPlacement {
+                broker: replica.broker,
+                dir: replica.log.map(|log| log.dir),
+                future_dir: replica.future_log.map(|log| log.dir),
+            })
+            .collect();
+        let leader = match cause {
+            Cause::Leaders => part.current.leader,
+            _ => None,
+        };
+
+        Self { replicas, leader }
+    }
 }

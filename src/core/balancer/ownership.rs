@@ -8,8 +8,9 @@ use ottla_config::balancer::{Directive, MoveDirective};
 use crate::Cluster;
 use crate::planner::model::{Model, Part};
 
+/// Index of the directives that record the balancer's moves.
 pub(crate) struct Ownership<'a> {
-    all: &'a BTreeSet<Directive>,
+    directives: &'a BTreeSet<Directive>,
     reassignments: BTreeMap<TopicIdPartition, Vec<&'a MoveDirective>>,
     /// Brokers on which a partition moves between log directories.
     dir_moves: BTreeMap<TopicIdPartition, Vec<i32>>,
@@ -17,29 +18,30 @@ pub(crate) struct Ownership<'a> {
 
 impl<'a> Ownership<'a> {
     pub fn of(cluster: &'a Cluster) -> Self {
-        let mut ownership = Self {
-            all: &cluster.directives,
-            reassignments: BTreeMap::new(),
-            dir_moves: BTreeMap::new(),
-        };
+        let mut reassignments: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut dir_moves: BTreeMap<_, Vec<_>> = BTreeMap::new();
+
         for directive in &cluster.directives {
             match directive {
-                Directive::Move(directive) => ownership
-                    .reassignments
-                    .entry(directive.partition)
-                    .or_default()
-                    .push(directive),
-                Directive::DirMove(partition, broker) => ownership
-                    .dir_moves
-                    .entry(*partition)
-                    .or_default()
-                    .push(*broker),
+                Directive::Move(directive) => {
+                    let partition = directive.partition;
+                    reassignments.entry(partition).or_default().push(directive);
+                }
+                Directive::DirMove(partition, broker) => {
+                    dir_moves.entry(*partition).or_default().push(*broker);
+                }
                 _ => {}
             }
         }
-        ownership
+
+        Self {
+            directives: &cluster.directives,
+            reassignments,
+            dir_moves,
+        }
     }
 
+    /// Returns whether a directive records any move, even one that has ended.
     pub fn has_moves(&self) -> bool {
         !self.reassignments.is_empty() || !self.dir_moves.is_empty()
     }
@@ -49,44 +51,60 @@ impl<'a> Ownership<'a> {
         self.reassignments.contains_key(&partition) || self.dir_moves.contains_key(&partition)
     }
 
-    /// Returns whether the directives of an earlier move have to be deleted first. An observation
-    /// without them includes the outcome of that move. A move on an offline broker must not delay a
-    /// repair.
+    /// Returns whether the directives of an earlier move have to be deleted before the partition
+    /// moves again. Once they are gone, an observation is certain to include the outcome of that
+    /// move.
     pub fn awaits_cleanup(&self, part: &Part<'_>) -> bool {
-        let mut brokers = self.dir_moves.get(&part.id()).into_iter().flatten();
-        self.reassignments.contains_key(&part.id())
-            || brokers.any(|broker| {
-                part.replica(*broker)
-                    .is_none_or(|replica| !replica.is_offline)
-            })
+        if self.reassignments.contains_key(&part.id()) {
+            return true;
+        }
+        let Some(brokers) = self.dir_moves.get(&part.id()) else {
+            return false;
+        };
+
+        // A move between the log directories of an offline broker must not delay a repair.
+        let is_offline = |id: &i32| part.replica(*id).is_some_and(|replica| replica.is_offline);
+        !brokers.iter().all(is_offline)
     }
 
+    /// Returns the directives that record reassignments of a partition.
     pub fn directives(&self, partition: TopicIdPartition) -> &[&'a MoveDirective] {
-        self.reassignments
-            .get(&partition)
-            .map_or(&[], Vec::as_slice)
+        match self.reassignments.get(&partition) {
+            Some(directives) => directives,
+            None => &[],
+        }
     }
 
-    /// A reassignment whose target another tool has replaced is no longer the balancer's.
+    /// Returns whether a reassignment of the balancer is running. If another tool has replaced the
+    /// target, the reassignment is no longer the balancer's.
     pub fn owns_reassignment(&self, part: &Part<'_>) -> bool {
-        let mut directives = self.directives(part.id()).iter();
-        part.current.is_reassigning()
-            && directives.any(|directive| directive.target == part.current.target_replicas())
+        if !part.current.is_reassigning() {
+            return false;
+        }
+
+        self.directives(part.id())
+            .iter()
+            .any(|directive| directive.target == part.current.target_replicas())
     }
 
+    /// Returns whether the balancer has started a move between the log directories of `broker`.
     pub fn owns_dir_move(&self, part: &Part<'_>, broker: i32) -> bool {
-        let brokers = self.dir_moves.get(&part.id());
-        brokers.is_some_and(|brokers| brokers.contains(&broker))
+        self.dir_moves
+            .get(&part.id())
+            .is_some_and(|brokers| brokers.contains(&broker))
     }
 
+    /// Returns whether no other tool is moving the partition.
     pub fn owns_all_moves(&self, part: &Part<'_>) -> bool {
-        let mut dir_moves = part
-            .current
+        if part.current.is_reassigning() && !self.owns_reassignment(part) {
+            return false;
+        }
+
+        part.current
             .replicas
             .iter()
-            .filter(|replica| replica.future_log.is_some());
-        (!part.current.is_reassigning() || self.owns_reassignment(part))
-            && dir_moves.all(|replica| self.owns_dir_move(part, replica.broker))
+            .filter(|replica| replica.future_log.is_some())
+            .all(|replica| self.owns_dir_move(part, replica.broker))
     }
 
     /// Returns the directives whose moves have ended or never started.
@@ -94,30 +112,33 @@ impl<'a> Ownership<'a> {
     /// The directive of a replaced reassignment stays until that one ends, because its tool may
     /// rely on the same throttled replicas.
     pub fn ended(&self, model: &Model<'_>) -> BTreeSet<&'a Directive> {
-        let (mut reassigning, mut dir_moves) = (BTreeSet::new(), BTreeSet::new());
-        let parts = model
-            .parts
-            .iter()
-            .filter(|part| self.has_moves() && self.is_marked(part.id()));
-        for part in parts {
-            reassigning.extend(part.current.is_reassigning().then_some(part.id()));
+        if !self.has_moves() {
+            return BTreeSet::new();
+        }
+
+        let mut reassigning = BTreeSet::new();
+        let mut dir_moves = BTreeSet::new();
+        for part in model.parts.iter().filter(|part| self.is_marked(part.id())) {
+            if part.current.is_reassigning() {
+                reassigning.insert(part.id());
+            }
+
             for replica in &part.current.replicas {
-                // The move resumes when its broker returns.
-                let is_unknown = replica.log.is_none()
-                    && model
-                        .node(replica.broker)
-                        .is_none_or(|node| node.dirs.is_empty());
-                dir_moves.extend(
-                    (replica.future_log.is_some() || is_unknown)
-                        .then_some((part.id(), replica.broker)),
-                );
+                // A broker that does not respond resumes the move when it returns.
+                let node = model.node(replica.broker);
+                let is_unknown =
+                    replica.log.is_none() && node.is_none_or(|node| node.dirs.is_empty());
+                if replica.future_log.is_some() || is_unknown {
+                    dir_moves.insert((part.id(), replica.broker));
+                }
             }
         }
+
         let has_ended = |directive: &&Directive| match directive {
             Directive::Move(directive) => !reassigning.contains(&directive.partition),
             Directive::DirMove(partition, broker) => !dir_moves.contains(&(*partition, *broker)),
             _ => false,
         };
-        self.all.iter().filter(has_ended).collect()
+        self.directives.iter().filter(has_ended).collect()
     }
 }

@@ -13,7 +13,7 @@ use crate::growth::Growth;
 use crate::history::History;
 use crate::ownership::Ownership;
 use crate::planner::model::Model;
-use crate::planner::{Planner, Scope, obstacles};
+use crate::planner::{PlannedMove, Planner, Scope, obstacles};
 use crate::running::{Cancellations, Running};
 use crate::throttles::{self, Rates};
 use crate::{
@@ -41,8 +41,11 @@ pub struct Round {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
+    /// The caller executes the actions.
     Drive,
+    /// The caller discards the actions, so the moves do not count as attempts.
     Watch,
+    /// The round deletes all requests and cancels the balancer's moves.
     Stop,
 }
 
@@ -50,9 +53,10 @@ enum Mode {
 #[derive(Default)]
 struct Decisions {
     cancellations: Cancellations,
-    started: Vec<(usize, Move)>,
+    started: Vec<PlannedMove>,
+    /// The requests that the automation adds.
     new_requests: Vec<Directive>,
-    /// Names of configs.
+    /// Names of the configs to delete.
     finished_requests: Vec<String>,
 }
 
@@ -61,6 +65,7 @@ struct Decisions {
 pub fn plan(cluster: &Cluster) -> Plan {
     let ownership = Ownership::of(cluster);
     let mut planner = Planner::new(Model::new(cluster, |_| Traffic::default()), &ownership);
+
     planner.run(&Scope::requested(cluster));
     let moves = planner.moves();
     planner.into_plan(moves)
@@ -71,16 +76,18 @@ pub fn plan(cluster: &Cluster) -> Plan {
 pub fn cancel_moves_off(cluster: &Cluster, brokers: &[i32]) -> Action {
     let ownership = Ownership::of(cluster);
     let mut planner = Planner::new(Model::new(cluster, |_| Traffic::default()), &ownership);
+
     let mut running = Running::of(&planner.model, &ownership);
-    running.own.retain(|part| {
-        let mut replicas = planner.model.parts[*part].current.replicas.iter();
-        replicas.any(|replica| replica.is_removing && brokers.contains(&replica.broker))
+    running.owned.retain(|part| {
+        let replicas = &planner.model.parts[*part].current.replicas;
+        replicas
+            .iter()
+            .any(|replica| replica.is_removing && brokers.contains(&replica.broker))
     });
-    Action::Reassign(
-        running
-            .cancel(&mut planner, &ownership, &Triggers::default(), true)
-            .reassignments,
-    )
+
+    let cancels_all = true;
+    let cancellations = running.cancel(&mut planner, &ownership, &Triggers::default(), cancels_all);
+    Action::Reassign(cancellations.reassignments)
 }
 
 impl Balancer {
@@ -107,65 +114,66 @@ impl Balancer {
         self.run(cluster, now_ms, Mode::Stop)
     }
 
+    /// Observes the cluster, decides what to cancel and to start, and derives the actions.
     fn run(&mut self, cluster: &Cluster, now_ms: u64, mode: Mode) -> Round {
         let ownership = Ownership::of(cluster);
+        let has_request = Scope::requested(cluster).has_optional_work();
+
+        // The model includes the estimated traffic, so the estimates are updated first.
         self.growth.observe(cluster, now_ms);
         let mut planner = self.planner(cluster, &ownership);
         self.triggers.observe(&planner, now_ms);
-        self.history.observe(
-            &planner.model,
-            Scope::requested(cluster).has_optional_work(),
-            now_ms,
-        );
+        self.history.observe(&planner.model, has_request, now_ms);
+
         let running = Running::of(&planner.model, &ownership);
+        let is_stopping = mode == Mode::Stop;
+        let cancellations = running.cancel(&mut planner, &ownership, &self.triggers, is_stopping);
         let mut decisions = Decisions {
-            cancellations: running.cancel(
-                &mut planner,
-                &ownership,
-                &self.triggers,
-                mode == Mode::Stop,
-            ),
+            cancellations,
             ..Decisions::default()
         };
+
         let mut moves = Vec::new();
-        if mode == Mode::Stop {
+        if is_stopping {
             decisions.finished_requests = all_requests(cluster);
         } else {
             (moves, decisions.new_requests) = self.plan_round(&mut planner, &ownership, &running);
-            if !cluster.directives.contains(&Directive::Paused) {
+            if cluster.directives.contains(&Directive::Paused) {
+                report_pause(&mut planner, &moves);
+            } else {
                 decisions.started =
                     admit(&mut planner, &moves, &running, &ownership, &self.history);
-            } else if let Some((_, first)) = moves.first() {
-                let message = "The balancer is paused. `ottla balance resume` continues.";
-                planner
-                    .obstacles
-                    .add(first.cause, (Reason::Paused, message.to_owned()), None);
             }
-            decisions.finished_requests =
-                finished_requests(&planner, moves.is_empty() && running.own.is_empty());
+
+            let is_quiet = moves.is_empty() && running.owned.is_empty();
+            decisions.finished_requests = finished_requests(&planner, is_quiet);
         }
-        for (part, change) in decisions.started.iter().filter(|_| mode == Mode::Drive) {
-            self.history
-                .record(&planner.model.parts[*part], change.cause, now_ms);
+
+        let mut started = Vec::new();
+        for (index, change) in &decisions.started {
+            if mode == Mode::Drive {
+                let part = &planner.model.parts[*index];
+                self.history.record(part, change.cause, now_ms);
+            }
+            started.push(change.clone());
         }
+
         let rates = Rates::of(&planner.model, &running, &ownership, &decisions.started);
         rates.report_starved(&mut planner, &running);
-        let started = decisions
-            .started
-            .iter()
-            .map(|(_, change)| change.clone())
-            .collect();
         let actions = actions(&planner, &ownership, &rates, decisions);
+
+        let is_idle = actions.is_empty()
+            && moves.is_empty()
+            && running.owned.is_empty()
+            && planner.obstacles.is_empty();
         let status = Status {
-            is_idle: actions.is_empty()
-                && moves.is_empty()
-                && running.own.is_empty()
-                && planner.obstacles.is_empty(),
+            is_idle,
             drained_brokers: drained_brokers(&planner.model).collect(),
             drained_dirs: drained_dirs(&planner.model),
             running: running.moves,
             plan: planner.into_plan(moves),
         };
+
         Round {
             actions,
             started,
@@ -174,10 +182,8 @@ impl Balancer {
     }
 
     fn planner<'a>(&self, cluster: &'a Cluster, ownership: &'a Ownership<'a>) -> Planner<'a> {
-        Planner::new(
-            Model::new(cluster, |partition| self.growth.traffic(partition)),
-            ownership,
-        )
+        let model = Model::new(cluster, |partition| self.growth.traffic(partition));
+        Planner::new(model, ownership)
     }
 
     /// Returns the moves that are due, and the requests that the automation adds.
@@ -186,47 +192,56 @@ impl Balancer {
         planner: &mut Planner<'_>,
         ownership: &Ownership<'_>,
         running: &Running,
-    ) -> (Vec<(usize, Move)>, Vec<Directive>) {
+    ) -> (Vec<PlannedMove>, Vec<Directive>) {
         let cluster = planner.model.cluster;
         let mut scope = Scope::requested(cluster);
         let has_request = scope.has_optional_work();
         report_maintenance_of_drained(planner);
-        let foreign = running
-            .has_foreign_reassignments
-            .then(obstacles::foreign_move);
-        let mut requests = Vec::new();
-        if let Some(obstacle) = self.triggers.reason_to_wait(&planner.model).or(foreign) {
+
+        let mut reason_to_wait = self.triggers.reason_to_wait(&planner.model);
+        if reason_to_wait.is_none() && running.has_foreign_reassignments {
+            reason_to_wait = Some(obstacles::foreign_move());
+        }
+
+        let mut new_requests = Vec::new();
+        if let Some(obstacle) = reason_to_wait {
+            // Only the optional work waits. The planner always includes drains and replication
+            // factors.
             scope = Scope::default();
             if has_request {
                 planner.obstacles.add(Cause::Load, obstacle, None);
             }
         } else {
-            requests = self.triggers.requests(&planner.model);
-            requests
-                .iter()
-                .for_each(|request| scope.add(cluster, request));
+            new_requests = self.triggers.requests(&planner.model);
+            for request in &new_requests {
+                scope.add(cluster, request);
+            }
             scope.repairs_racks |= cluster.settings.auto.contains(&Automation::Racks);
-            (scope.copied, scope.reordered) = (self.history.copied(), self.history.reordered());
+            scope.copied = self.history.copied();
+            scope.reordered = self.history.reordered();
         }
         self.triggers.add_urgent_work(planner, &mut scope);
+
         planner.run(&scope);
         let moves = planner.moves();
-        if !moves.iter().any(|(_, change)| change.cause >= Cause::Load) {
-            requests.clear();
+
+        // The automation stores a request only if the request leads to a move.
+        let evens_out_load = moves.iter().any(|(_, change)| change.cause >= Cause::Load);
+        if !evens_out_load {
+            new_requests.clear();
         }
-        self.history.record_automatic(&requests);
-        if has_request
-            && moves.is_empty()
-            && running.own.is_empty()
-            && self.waits_for_cooldown(cluster, ownership, scope)
-        {
+        self.history.record_automatic(&new_requests);
+
+        // The obstacle keeps the request open until the cooldown has passed.
+        let is_quiet = moves.is_empty() && running.owned.is_empty();
+        if has_request && is_quiet && self.waits_for_cooldown(cluster, ownership, scope) {
             let message = "The partitions that would have to move were copied less than \
                            ottla.balancer.cooldown.ms ago.";
-            planner
-                .obstacles
-                .add(Cause::Load, (Reason::Waiting, message.to_owned()), None);
+            let obstacle = (Reason::Waiting, message.to_owned());
+            planner.obstacles.add(Cause::Load, obstacle, None);
         }
-        (moves, requests)
+
+        (moves, new_requests)
     }
 
     /// Returns whether the request could continue with the partitions that earlier requests have
@@ -237,102 +252,116 @@ impl Balancer {
         ownership: &Ownership<'_>,
         mut scope: Scope,
     ) -> bool {
-        let cooling = std::mem::replace(&mut scope.copied, self.history.copied_by_request());
-        cooling.len() > scope.copied.len() && {
-            let mut planner = self.planner(cluster, ownership);
-            planner.run(&scope);
-            !planner.moves().is_empty()
+        let copied_by_request = self.history.copied_by_request();
+        let has_earlier_copies = scope.copied.len() > copied_by_request.len();
+        if !has_earlier_copies {
+            return false;
         }
+
+        scope.copied = copied_by_request;
+        let mut planner = self.planner(cluster, ownership);
+        planner.run(&scope);
+        !planner.moves().is_empty()
     }
 }
 
+/// Turns the decisions of a round into Admin requests, in an order that is safe to interrupt.
 fn actions(
     planner: &Planner<'_>,
     ownership: &Ownership<'_>,
     rates: &Rates,
     decisions: Decisions,
 ) -> Vec<Action> {
-    let (model, cluster) = (&planner.model, planner.model.cluster);
-    let ended = ownership.ended(model);
-    let (directives, starts) = start(model, &decisions.started);
-    let mut defaults: Vec<_> = ended.iter().map(ConfigChange::delete).collect();
+    let model = &planner.model;
+    let cluster = model.cluster;
+    let ended_moves = ownership.ended(model);
+    let (new_moves, start_actions) = start_moves(model, &decisions.started);
+
+    let mut defaults: Vec<_> = ended_moves.iter().map(ConfigChange::delete).collect();
     defaults.extend(decisions.finished_requests.iter().map(ConfigChange::delete));
-    defaults.extend(
-        decisions
-            .new_requests
-            .iter()
-            .chain(&directives)
-            .map(ConfigChange::mark),
-    );
-    // Kafka's tool clears the lists of a topic when its own reassignment is verified.
-    let own = model
-        .parts
-        .iter()
-        .filter(|part| ownership.has_moves() && ownership.owns_reassignment(part));
-    let running = own.flat_map(|part| ownership.directives(part.id()));
-    let running: Vec<Directive> = running
-        .map(|directive| Directive::Move((*directive).clone()))
-        .collect();
-    let alter_rates = |id: &i32| Action::AlterBroker(*id, rates.changes(cluster, *id));
-    let (involved, others): (Vec<i32>, Vec<i32>) =
-        cluster.brokers.keys().partition(|id| rates.involves(**id));
+    defaults.extend(decisions.new_requests.iter().map(ConfigChange::mark));
+    defaults.extend(new_moves.iter().map(ConfigChange::mark));
+
+    // Running moves get their throttled replicas again, because
+    // `kafka-reassign-partitions --verify` clears the lists of a whole topic.
+    let running_moves = running_directives(model, ownership);
     let mut actions = vec![
         Action::Reassign(decisions.cancellations.reassignments),
         Action::MoveToDirs(decisions.cancellations.dir_moves),
-        throttles::remove_entries(cluster, ended.iter().copied()),
+        throttles::remove_entries(cluster, ended_moves.iter().copied()),
         Action::AlterDefaults(defaults),
-        throttles::add_entries(cluster, directives.iter().chain(&running)),
+        throttles::add_entries(cluster, new_moves.iter().chain(&running_moves)),
     ];
+
+    // The rates are set before the moves start. Brokers without a move come afterwards, so that a
+    // failure of their actions delays no move.
+    let alter_rates = |id: &i32| Action::AlterBroker(*id, rates.changes(cluster, *id));
+    let (involved, others): (Vec<i32>, Vec<i32>) =
+        cluster.brokers.keys().partition(|id| rates.involves(**id));
     actions.extend(involved.iter().map(alter_rates));
-    actions.extend(starts);
-    // A failure of these actions delays no move.
+    actions.extend(start_actions);
     actions.extend(others.iter().map(alter_rates));
-    let has_stopped = |id: &i32| {
-        let is_kept = decisions
-            .finished_requests
-            .contains(&Directive::Drain(*id).to_string())
-            || cluster.directives.contains(&Directive::Maintenance(*id));
-        !is_kept
-            && cluster
-                .brokers
-                .get(id)
-                .is_some_and(|broker| broker.is_fenced)
-    };
-    // The directive is not deleted here: the broker may have returned by then. Ottla's controller
-    // deletes it when it unregisters the broker.
-    actions.extend(
-        drained_brokers(model)
-            .filter(has_stopped)
-            .map(Action::Unregister),
-    );
+
+    // The `drain` directive is not deleted here: the broker may have returned by then. Ottla's
+    // controller deletes it when it unregisters the broker.
+    for id in stopped_drained_brokers(model) {
+        let drain = Directive::Drain(id).to_string();
+        let is_withdrawn = decisions.finished_requests.contains(&drain);
+        let is_in_maintenance = cluster.directives.contains(&Directive::Maintenance(id));
+        if !is_withdrawn && !is_in_maintenance {
+            actions.push(Action::Unregister(id));
+        }
+    }
+
     for (id, broker) in &cluster.brokers {
         let changes = cordons::changes(cluster, *id, broker, planner.uncordoned.contains(id));
         actions.push(Action::AlterBroker(*id, changes));
     }
+
     actions.retain(|action| !action.is_empty());
     actions
 }
 
+/// Returns the directives of the balancer's running reassignments.
+fn running_directives(model: &Model<'_>, ownership: &Ownership<'_>) -> Vec<Directive> {
+    if !ownership.has_moves() {
+        return Vec::new();
+    }
+
+    model
+        .parts
+        .iter()
+        .filter(|part| ownership.owns_reassignment(part))
+        .flat_map(|part| ownership.directives(part.id()))
+        .map(|&directive| Directive::Move(directive.clone()))
+        .collect()
+}
+
 /// Returns the directives of the moves, and the actions that start them.
-fn start(model: &Model<'_>, started: &[(usize, Move)]) -> (Vec<Directive>, [Action; 3]) {
-    let (mut directives, mut dirs, mut reassignments, mut elections) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for (part, change) in started {
-        let part = &model.parts[*part];
-        directives.extend(
-            change
-                .dir_moves()
-                .map(|broker| Directive::DirMove(part.id(), broker)),
-        );
-        // A new order of the same replicas takes effect at once.
-        if change.added().next().is_some() || change.to.len() < change.from.len() {
+fn start_moves(model: &Model<'_>, started: &[PlannedMove]) -> (Vec<Directive>, [Action; 3]) {
+    let mut directives = Vec::new();
+    let mut dirs = Vec::new();
+    let mut reassignments = Vec::new();
+    let mut elections = Vec::new();
+
+    for (index, change) in started {
+        let part = &model.parts[*index];
+
+        for broker in change.dir_moves() {
+            directives.push(Directive::DirMove(part.id(), broker));
+        }
+        // A new order of the same replicas takes effect at once, so it needs no directive.
+        if change.adds_replica() || change.to.len() < change.from.len() {
             directives.push(Directive::Move(throttles::directive(part, change)));
         }
-        dirs.extend(change.dirs.iter().map(|(broker, path)| DirChange {
-            partition: part.name(),
-            broker: *broker,
-            path: path.clone(),
-        }));
+
+        for (broker, path) in &change.dirs {
+            dirs.push(DirChange {
+                partition: part.name(),
+                broker: *broker,
+                path: path.clone(),
+            });
+        }
         if change.to != change.from {
             reassignments.push(Reassignment {
                 partition: part.name(),
@@ -340,10 +369,14 @@ fn start(model: &Model<'_>, started: &[(usize, Move)]) -> (Vec<Directive>, [Acti
                 target: Some(change.to.clone()),
             });
         }
-        if change.cause == Cause::Leaders && change.to.first() != part.current.leader.as_ref() {
+
+        let preferred_leader = change.to.first().copied();
+        if change.cause == Cause::Leaders && preferred_leader != part.current.leader {
             elections.push(part.name());
         }
     }
+
+    // A broker has to know the log directory of a new replica before it creates the replica.
     let actions = [
         Action::MoveToDirs(dirs),
         Action::Reassign(reassignments),
@@ -355,121 +388,148 @@ fn start(model: &Model<'_>, started: &[(usize, Move)]) -> (Vec<Directive>, [Acti
 /// Returns the names of the directives whose work is done. `is_quiet` is true if no move is planned
 /// or running.
 fn finished_requests(planner: &Planner<'_>, is_quiet: bool) -> Vec<String> {
-    let model = &planner.model;
-    let directives = &model.cluster.directives;
-    let is_finished = |directive: &&Directive| match directive {
+    let directives = &planner.model.cluster.directives;
+    directives
+        .iter()
+        .filter(|directive| is_finished(planner, directive, is_quiet))
+        .map(Directive::to_string)
+        .collect()
+}
+
+fn is_finished(planner: &Planner<'_>, directive: &Directive, is_quiet: bool) -> bool {
+    let cluster = planner.model.cluster;
+    match directive {
         Directive::Balance | Directive::BalanceLeaders | Directive::Fill(_) => {
             is_quiet && !planner.obstacles.blocks_this_or_lower(Cause::Racks)
         }
         Directive::Limit(_) => is_quiet && planner.obstacles.is_empty(),
-        Directive::Unconfirmed => !model
-            .cluster
-            .defaults
-            .keys()
-            .any(|name| needs_confirmation(name)),
-        Directive::Drain(id) => model.node(*id).is_none(),
-        // The operator has removed the directory from log.dirs, or the whole broker.
-        Directive::DrainDir(id, path) => model.cluster.brokers.get(id).is_none_or(|broker| {
-            !broker.dirs.is_empty() && broker.dirs.iter().all(|dir| dir.path != *path)
-        }),
-        Directive::RelaxRacks(id) => !directives.iter().any(
-            |other| matches!(other, Directive::Drain(of) | Directive::DrainDir(of, _) if of == id),
-        ),
-        Directive::Replicas(topic, factor) => {
-            let topics = model
-                .cluster
-                .topics
-                .iter()
-                .filter(|found| found.id == *topic);
-            let mut partitions = topics.flat_map(|topic| &topic.partitions);
-            partitions
-                .all(|partition| partition.replicas.len() == *factor && !partition.is_reassigning())
-        }
+        Directive::Unconfirmed => !has_defaults_to_confirm(cluster),
+        Directive::Drain(id) => planner.model.node(*id).is_none(),
+        Directive::DrainDir(id, path) => is_dir_removed(cluster, *id, path),
+        Directive::RelaxRacks(id) => !has_drain(cluster, *id),
+        Directive::Replicas(topic_id, factor) => cluster
+            .topics
+            .iter()
+            .filter(|topic| topic.id == *topic_id)
+            .flat_map(|topic| &topic.partitions)
+            .all(|partition| partition.replicas.len() == *factor && !partition.is_reassigning()),
         _ => false,
+    }
+}
+
+fn has_defaults_to_confirm(cluster: &Cluster) -> bool {
+    cluster.defaults.keys().any(|name| needs_confirmation(name))
+}
+
+/// Returns whether the operator has removed the directory from `log.dirs`, or the whole broker.
+fn is_dir_removed(cluster: &Cluster, id: i32, path: &str) -> bool {
+    let Some(broker) = cluster.brokers.get(&id) else {
+        return true;
     };
-    directives
-        .iter()
-        .filter(is_finished)
-        .map(Directive::to_string)
-        .collect()
+
+    let has_responded = !broker.dirs.is_empty();
+    has_responded && broker.dirs.iter().all(|dir| dir.path != path)
+}
+
+/// Returns whether a directive drains the broker or one of its log directories.
+fn has_drain(cluster: &Cluster, broker: i32) -> bool {
+    cluster.directives.iter().any(|directive| match directive {
+        Directive::Drain(id) | Directive::DrainDir(id, _) => *id == broker,
+        _ => false,
+    })
 }
 
 /// Returns the names of all configs that make the balancer start moves, or that modify these
 /// requests.
 fn all_requests(cluster: &Cluster) -> Vec<String> {
-    let is_request = |directive: &&Directive| {
-        match directive {
-            Directive::Move(_)
-            | Directive::DirMove(..)
-            | Directive::Maintenance(_)
-            | Directive::Decommissioned(_) => false,
-            // Deleting this directive before the other keys would let the built-in driver execute
-            // them.
-            Directive::Unconfirmed => !cluster.defaults.keys().any(|name| needs_confirmation(name)),
-            _ => true,
-        }
+    let is_request = |directive: &&Directive| match directive {
+        Directive::Move(_)
+        | Directive::DirMove(..)
+        | Directive::Maintenance(_)
+        | Directive::Decommissioned(_) => false,
+        // Deleting this directive before the other keys would let the built-in driver execute
+        // them.
+        Directive::Unconfirmed => !has_defaults_to_confirm(cluster),
+        _ => true,
     };
-    let auto = format!("{PREFIX}auto");
-    let is_enabled = !cluster.settings.auto.is_empty() || cluster.defaults.contains_key(&auto);
-    let directives = cluster
+    let mut names: Vec<String> = cluster
         .directives
         .iter()
         .filter(is_request)
-        .map(Directive::to_string);
-    directives.chain(is_enabled.then_some(auto)).collect()
+        .map(Directive::to_string)
+        .collect();
+
+    let auto = format!("{PREFIX}auto");
+    if !cluster.settings.auto.is_empty() || cluster.defaults.contains_key(&auto) {
+        names.push(auto);
+    }
+
+    names
+}
+
+/// Reports that the pause keeps the planned moves from starting, if there are any.
+fn report_pause(planner: &mut Planner<'_>, moves: &[PlannedMove]) {
+    if let Some((_, first)) = moves.first() {
+        let message = "The balancer is paused. `ottla balance resume` continues.";
+        let obstacle = (Reason::Paused, message.to_owned());
+        planner.obstacles.add(first.cause, obstacle, None);
+    }
 }
 
 /// Reports the drained brokers that have stopped, but stay registered because they may be
 /// restarting.
 fn report_maintenance_of_drained(planner: &mut Planner<'_>) {
-    let Planner {
-        model, obstacles, ..
-    } = planner;
-    let is_kept = |id: &i32| {
-        model
-            .cluster
-            .directives
-            .contains(&Directive::Maintenance(*id))
-            && model
-                .cluster
-                .brokers
-                .get(id)
-                .is_some_and(|broker| broker.is_fenced)
-    };
-    for id in drained_brokers(model).filter(is_kept) {
-        let message = format!(
-            "Broker {id} is drained, and will be unregistered after `ottla broker maintenance end \
-             {id}`."
-        );
-        obstacles.add(Cause::Drain, (Reason::Waiting, message), None);
+    let directives = &planner.model.cluster.directives;
+
+    for id in stopped_drained_brokers(&planner.model) {
+        if directives.contains(&Directive::Maintenance(id)) {
+            let message = format!(
+                "Broker {id} is drained, and will be unregistered after `ottla broker maintenance \
+                 end {id}`."
+            );
+            let obstacle = (Reason::Waiting, message);
+            planner.obstacles.add(Cause::Drain, obstacle, None);
+        }
     }
 }
 
+/// Returns the brokers with a `drain` directive that have no replicas left.
 fn drained_brokers<'a>(model: &'a Model<'_>) -> impl Iterator<Item = i32> + 'a {
-    let nodes = model.nodes.iter();
-    let drained = nodes.filter(|node| node.state == BrokerState::Draining && !node.has_replicas);
-    drained.map(|node| node.id)
-}
-
-fn drained_dirs(model: &Model<'_>) -> Vec<(i32, String)> {
-    let mut drained = Vec::new();
-    for node in model
+    model
         .nodes
         .iter()
-        .filter(|node| node.dirs.iter().any(|dir| dir.is_draining))
-    {
-        let replicas = model.parts.iter().filter_map(|part| part.replica(node.id));
-        let logs = replicas.flat_map(|replica| [replica.log, replica.future_log]);
-        let used: BTreeSet<usize> = logs.flatten().map(|log| log.dir).collect();
-        let described = node.broker.iter().flat_map(|broker| &broker.dirs);
-        for (index, (dir, described)) in node.dirs.iter().zip(described).enumerate() {
-            if dir.is_draining
-                && !used.contains(&index)
-                && !(described.is_offline && node.has_offline_replicas)
-            {
+        .filter(|node| node.state == BrokerState::Draining && !node.has_replicas)
+        .map(|node| node.id)
+}
+
+/// Returns the drained brokers that are fenced, but still registered.
+fn stopped_drained_brokers<'a>(model: &'a Model<'_>) -> impl Iterator<Item = i32> + 'a {
+    let brokers = &model.cluster.brokers;
+    drained_brokers(model).filter(|id| brokers.get(id).is_some_and(|broker| broker.is_fenced))
+}
+
+/// Returns the broker and the path of each draining log directory that has no replicas left.
+fn drained_dirs(model: &Model<'_>) -> Vec<(i32, String)> {
+    let mut drained = Vec::new();
+
+    for node in model.nodes.iter().filter(|node| node.has_draining_dir()) {
+        let used_dirs: BTreeSet<usize> = model
+            .parts
+            .iter()
+            .filter_map(|part| part.replica(node.id))
+            .flat_map(|replica| [replica.log, replica.future_log])
+            .flatten()
+            .map(|log| log.dir)
+            .collect();
+
+        for (index, (dir, described)) in node.described_dirs().enumerate() {
+            // A failed directory does not list its replicas, so any offline replica may be in it.
+            let may_have_replicas = described.is_offline && node.has_offline_replicas;
+            if dir.is_draining && !used_dirs.contains(&index) && !may_have_replicas {
                 drained.push((node.id, described.path.clone()));
             }
         }
     }
+
     drained
 }

@@ -4,20 +4,24 @@
 use crate::automation::Triggers;
 use crate::ownership::Ownership;
 use crate::planner::model::{Model, Part};
-use crate::planner::{DiskLimits, Planner, obstacles};
+use crate::planner::obstacles::{self, Obstacle};
+use crate::planner::{DiskLimits, Planner};
 use crate::{BrokerState, Cause, DirChange, Log, Reason, Reassignment, Replica, RunningMove};
 
-/// A move waits this long for a destination that is fenced or whose disk hangs, unless that is in
-/// maintenance.
+/// A move waits this long for a destination that is fenced or whose disk hangs. For a destination
+/// in maintenance, it waits without a limit.
 const DESTINATION_TIMEOUT_MS: u64 = 60_000;
 
+/// The reassignments and the moves between log directories that are in progress.
 pub(crate) struct Running {
     /// Indexes of the partitions that the balancer is moving.
-    pub own: Vec<usize>,
+    pub owned: Vec<usize>,
     pub has_foreign_reassignments: bool,
+    /// The progress of all moves, including those of other tools.
     pub moves: Vec<RunningMove>,
 }
 
+/// The changes that cancel running moves.
 #[derive(Default)]
 pub(crate) struct Cancellations {
     pub reassignments: Vec<Reassignment>,
@@ -27,24 +31,34 @@ pub(crate) struct Cancellations {
 impl Running {
     pub fn of(model: &Model<'_>, ownership: &Ownership<'_>) -> Self {
         let mut running = Self {
-            own: Vec::new(),
+            owned: Vec::new(),
             has_foreign_reassignments: false,
             moves: Vec::new(),
         };
-        for (index, part) in model
-            .parts
-            .iter()
-            .enumerate()
-            .filter(|(_, part)| part.is_moving())
-        {
+
+        for (index, part) in model.parts.iter().enumerate() {
+            if !part.is_moving() {
+                continue;
+            }
+
             let owns_reassignment = ownership.owns_reassignment(part);
+            if part.current.is_reassigning() && !owns_reassignment {
+                running.has_foreign_reassignments = true;
+            }
+
             let is_own = owns_reassignment || ownership.owns_all_moves(part);
-            running.own.extend(is_own.then_some(index));
-            running.has_foreign_reassignments |=
-                part.current.is_reassigning() && !owns_reassignment;
+            if is_own {
+                running.owned.push(index);
+            }
             running.moves.push(describe(part, is_own));
         }
+
         running
+    }
+
+    /// Returns the partitions that the balancer is moving.
+    pub fn owned_parts<'m, 'a>(&self, model: &'m Model<'a>) -> impl Iterator<Item = &'m Part<'a>> {
+        self.owned.iter().map(|index| &model.parts[*index])
     }
 
     /// Cancels all of the balancer's moves, or those whose destination has failed. Reports those
@@ -56,88 +70,120 @@ impl Running {
         triggers: &Triggers,
         cancels_all: bool,
     ) -> Cancellations {
-        let Planner {
-            model,
-            obstacles,
-            uncordoned,
-            ..
-        } = planner;
+        let model = &planner.model;
         let mut cancellations = Cancellations::default();
-        for part in self.own.iter().map(|part| &model.parts[*part]) {
+
+        for part in self.owned_parts(model) {
             for change in dir_cancellations(model, ownership, part, cancels_all) {
                 // A move is cancelled by naming the current directory, which must not be cordoned.
-                uncordoned.insert(change.broker);
+                planner.uncordoned.insert(change.broker);
                 cancellations.dir_moves.push(change);
             }
-            let replicas = &part.current.replicas;
+
             if !ownership.owns_reassignment(part) {
                 continue;
             }
-            let adding = || replicas.iter().filter(|replica| replica.is_adding);
-            let in_sync = replicas
-                .iter()
-                .filter(|replica| replica.is_in_sync && !replica.is_adding);
-            // A reassignment to fewer replicas would wait for an offline one, and keep it from
-            // being replaced.
-            let is_shorter = adding().count()
-                < replicas
-                    .iter()
-                    .filter(|replica| replica.is_removing)
-                    .count();
-            let is_stuck = is_shorter
-                && replicas
-                    .iter()
-                    .any(|replica| replica.is_offline && !replica.is_removing);
-            let obstacle = if part.current.leader.is_none() {
-                obstacles::no_leader()
-            } else if !cancels_all
-                && !is_stuck
-                && !adding().any(|replica| has_failed(model, triggers, replica))
-            {
-                let Some(offline) = adding().find(|replica| replica.is_offline) else {
-                    continue;
-                };
-                (
-                    Reason::Waiting,
-                    format!("Broker {}, the destination, is offline.", offline.broker),
-                )
-            } else if !part.tolerates_isr(in_sync.count()) {
-                let message = "The move cannot be cancelled, because too few of the original \
-                               replicas are in sync.";
-                (Reason::Waiting, message.to_owned())
-            } else {
-                cancellations.reassignments.push(Reassignment {
+            match review_reassignment(model, triggers, part, cancels_all) {
+                Verdict::Continue => {}
+                Verdict::Cancel => cancellations.reassignments.push(Reassignment {
                     partition: part.name(),
                     expected: part.current.brokers(),
                     target: None,
-                });
-                continue;
-            };
-            obstacles.add(likely_cause(model, part), obstacle, Some(part));
+                }),
+                Verdict::Blocked(obstacle) => {
+                    let cause = likely_cause(model, part);
+                    planner.obstacles.add(cause, obstacle, Some(part));
+                }
+            }
         }
+
         cancellations
     }
 }
 
+/// The decision about a running reassignment.
+enum Verdict {
+    Continue,
+    Cancel,
+    /// It makes no progress or should be cancelled, but has to keep running.
+    Blocked(Obstacle),
+}
+
+fn review_reassignment(
+    model: &Model<'_>,
+    triggers: &Triggers,
+    part: &Part<'_>,
+    cancels_all: bool,
+) -> Verdict {
+    if part.current.leader.is_none() {
+        return Verdict::Blocked(obstacles::no_leader());
+    }
+
+    let has_failed_destination = part
+        .adding()
+        .any(|replica| has_failed(model, triggers, replica));
+    let should_cancel = cancels_all || is_stuck_shrinking(part) || has_failed_destination;
+    if !should_cancel {
+        let Some(offline) = part.adding().find(|replica| replica.is_offline) else {
+            return Verdict::Continue;
+        };
+        let message = format!("Broker {}, the destination, is offline.", offline.broker);
+        return Verdict::Blocked((Reason::Waiting, message));
+    }
+
+    // A cancellation removes the new replicas, also from the ISR.
+    let remaining_isr = part.originals().filter(|replica| replica.is_in_sync);
+    if !part.tolerates_isr(remaining_isr.count()) {
+        let message =
+            "The move cannot be cancelled, because too few of the original replicas are in sync.";
+        return Verdict::Blocked((Reason::Waiting, message.to_owned()));
+    }
+
+    Verdict::Cancel
+}
+
+/// Returns whether a reassignment to fewer replicas keeps an offline one. The reassignment would
+/// wait for that replica, and prevent its replacement.
+fn is_stuck_shrinking(part: &Part<'_>) -> bool {
+    let is_shrinking = part.adding().count() < part.removing().count();
+    let keeps_offline_replica = part
+        .current
+        .replicas
+        .iter()
+        .any(|replica| replica.is_offline && !replica.is_removing);
+    is_shrinking && keeps_offline_replica
+}
+
+/// Returns the changes that cancel the balancer's moves of a partition between log directories: all
+/// of them, or those whose destination is full.
 fn dir_cancellations(
     model: &Model<'_>,
     ownership: &Ownership<'_>,
     part: &Part<'_>,
     cancels_all: bool,
 ) -> Vec<DirChange> {
-    let changes = part.current.replicas.iter().filter_map(|replica| {
-        let (broker, log) = (replica.broker, replica.future_log.and(replica.log)?);
+    let mut changes = Vec::new();
+
+    for replica in &part.current.replicas {
+        let broker = replica.broker;
+        if replica.future_log.is_none() || !ownership.owns_dir_move(part, broker) {
+            continue;
+        }
+
         let must_cancel = cancels_all || is_full(model, broker, replica.future_log);
-        let node = model
-            .node(broker)
-            .filter(|_| must_cancel && ownership.owns_dir_move(part, broker))?;
-        Some(DirChange {
-            partition: part.name(),
-            broker,
-            path: node.path(log.dir).to_owned(),
-        })
-    });
-    changes.collect()
+        if must_cancel
+            && let Some(log) = replica.log
+            && let Some(node) = model.node(broker)
+        {
+            changes.push(DirChange {
+                partition: part.name(),
+                broker,
+                path: node.path(log.dir).to_owned(),
+            });
+        }
+    }
+
+    changes
 }
 
 /// Returns whether a new replica should be replaced by one on another broker.
@@ -145,6 +191,7 @@ fn has_failed(model: &Model<'_>, triggers: &Triggers, replica: &Replica) -> bool
     let Some(node) = model.node(replica.broker) else {
         return true;
     };
+
     match node.state {
         BrokerState::Draining => true,
         BrokerState::Maintenance => false,
@@ -156,49 +203,57 @@ fn has_failed(model: &Model<'_>, triggers: &Triggers, replica: &Replica) -> bool
     }
 }
 
+/// Returns whether the directory of a log is so full that moves to it are cancelled.
 fn is_full(model: &Model<'_>, broker: i32, log: Option<Log>) -> bool {
-    let dir = log.and_then(|log| model.node(broker)?.dirs.get(log.dir));
-    dir.is_some_and(|dir| dir.is_full || !dir.is_below(DiskLimits::of(model.cluster).cancel, 0))
+    let Some(dir) = log.and_then(|log| model.node(broker)?.dirs.get(log.dir)) else {
+        return false;
+    };
+
+    let limits = DiskLimits::of(model.cluster);
+    dir.is_full || !dir.is_below(limits.cancel, 0)
 }
 
 /// Derives the cause of a running reassignment, which its directive does not record.
 pub(crate) fn likely_cause(model: &Model<'_>, part: &Part<'_>) -> Cause {
-    let removing = part
-        .current
-        .replicas
-        .iter()
-        .filter(|replica| replica.is_removing);
-    let causes = removing.map(|replica| match model.node(replica.broker) {
-        _ if replica.is_offline => Cause::Repair,
-        Some(node) if node.state == BrokerState::Draining => Cause::Drain,
-        _ => Cause::Load,
-    });
-    causes.min().unwrap_or(Cause::ReplicationFactor)
+    let cause_of_removal = |replica: &Replica| {
+        if replica.is_offline {
+            return Cause::Repair;
+        }
+        match model.node(replica.broker) {
+            Some(node) if node.state == BrokerState::Draining => Cause::Drain,
+            _ => Cause::Load,
+        }
+    };
+
+    // A reassignment that removes no replica raises the replication factor.
+    let most_urgent = part.removing().map(cause_of_removal).min();
+    most_urgent.unwrap_or(Cause::ReplicationFactor)
 }
 
 fn describe(part: &Part<'_>, is_own: bool) -> RunningMove {
-    let replicas = &part.current.replicas;
-    let adding = replicas
-        .iter()
-        .filter(|replica| replica.is_adding)
-        .map(|replica| replica.log);
-    let copies = adding.chain(
-        replicas
-            .iter()
-            .filter_map(|replica| replica.future_log)
-            .map(Some),
-    );
-    let original = replicas.iter().filter(|replica| !replica.is_adding);
+    let mut total_bytes = 0;
+    let mut copied_bytes = 0;
+    let mut add_copy = |size_bytes: u64| {
+        total_bytes += part.size_bytes;
+        copied_bytes += size_bytes.min(part.size_bytes);
+    };
+
+    for replica in &part.current.replicas {
+        if replica.is_adding {
+            add_copy(replica.log.map_or(0, |log| log.size_bytes));
+        }
+        if let Some(log) = replica.future_log {
+            add_copy(log.size_bytes);
+        }
+    }
+
     RunningMove {
         topic: part.topic.name.clone(),
         partition: part.current.index,
-        from: original.map(|replica| replica.broker).collect(),
+        from: part.originals().map(|replica| replica.broker).collect(),
         to: part.current.target_replicas(),
         is_own,
-        total_bytes: part.size_bytes * copies.clone().count() as u64,
-        copied_bytes: copies
-            .flatten()
-            .map(|log| log.size_bytes.min(part.size_bytes))
-            .sum(),
+        total_bytes,
+        copied_bytes,
     }
 }

@@ -96,6 +96,8 @@ pub struct Blocked {
     pub examples: Vec<String>,
 }
 
+/// The kind of an obstacle. The order matters: waiting does not remove the reasons up to
+/// [`Self::MinIsr`], and [`Plan::refusals`] selects them by comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reason {
@@ -185,10 +187,16 @@ impl Move {
             .filter(|broker| !self.from.contains(broker))
     }
 
+    pub(crate) fn adds_replica(&self) -> bool {
+        self.added().next().is_some()
+    }
+
     /// Returns the brokers that move their replica to another log directory.
     pub fn dir_moves(&self) -> impl Iterator<Item = i32> + '_ {
-        let brokers = self.dirs.iter().map(|(broker, _)| *broker);
-        brokers.filter(|broker| self.from.contains(broker))
+        self.dirs
+            .iter()
+            .map(|(broker, _)| *broker)
+            .filter(|broker| self.from.contains(broker))
     }
 }
 

@@ -12,6 +12,7 @@ pub const MIB: u64 = 1 << 20;
 pub const GIB: u64 = 1 << 30;
 pub const TIB: u64 = 1 << 40;
 
+/// Returns an Ottla broker with empty log directories of these sizes.
 pub fn broker(rack: Option<&str>, dir_bytes: &[u64]) -> Broker {
     let dirs = dir_bytes.iter().enumerate().map(|(index, bytes)| LogDir {
         path: format!("/data/{index}"),
@@ -19,6 +20,7 @@ pub fn broker(rack: Option<&str>, dir_bytes: &[u64]) -> Broker {
         usable_bytes: *bytes,
         ..LogDir::default()
     });
+
     Broker {
         rack: rack.map(str::to_owned),
         is_ottla: true,
@@ -28,6 +30,7 @@ pub fn broker(rack: Option<&str>, dir_bytes: &[u64]) -> Broker {
     }
 }
 
+/// Returns a partition whose replicas are in sync. The first of `brokers` leads it.
 pub fn partition(
     index: usize,
     brokers: &[i32],
@@ -40,6 +43,7 @@ pub fn partition(
         log: Some(Log { dir: 0, size_bytes }),
         ..Replica::default()
     });
+
     Partition {
         index: index as i32,
         replicas: replicas.collect(),
@@ -66,21 +70,19 @@ impl Cluster {
     pub(crate) fn add_brokers(&mut self, racks: &str, dir_bytes: u64) {
         for rack in racks.chars().map(String::from) {
             let id = self.brokers.keys().last().map_or(1, |last| last + 1);
-            self.brokers.insert(
-                id,
-                broker(
-                    Some(rack.as_str()).filter(|rack| *rack != "-"),
-                    &[dir_bytes],
-                ),
-            );
+            let rack = (rack != "-").then_some(rack.as_str());
+            self.brokers.insert(id, broker(rack, &[dir_bytes]));
         }
     }
 
+    /// Adds the next of the topics `t0`, `t1`, …. Its `min.insync.replicas` tolerates the loss of
+    /// one replica, if it has several.
     pub(crate) fn add_topic(&mut self, partitions: Vec<Partition>) -> &mut Topic {
         let number = self.topics.last().map_or(100, |last| last.id.as_u128() + 1);
         let factor = partitions
             .first()
             .map_or(1, |partition| partition.replicas.len());
+
         self.topics.push(Topic {
             id: Uuid::from_u128(number),
             name: format!("t{}", number - 100),
@@ -93,12 +95,13 @@ impl Cluster {
 
     /// Adds a topic whose partitions have these replicas and the same size.
     pub(crate) fn add_assignment(&mut self, replicas: &[&[i32]], size_bytes: u64) -> &mut Topic {
-        let partitions = replicas.iter().enumerate();
-        self.add_topic(
-            partitions
-                .map(|(index, brokers)| partition(index, brokers, size_bytes, 0))
-                .collect(),
-        );
+        let partitions = replicas
+            .iter()
+            .enumerate()
+            .map(|(index, brokers)| partition(index, brokers, size_bytes, 0))
+            .collect();
+
+        self.add_topic(partitions);
         self.update_space();
         self.topics.last_mut().unwrap()
     }
@@ -112,42 +115,24 @@ impl Cluster {
             racks.entry(broker.rack.clone()).or_default().push(*id);
         }
         let racks: Vec<Vec<i32>> = racks.into_values().collect();
-        let (mut left, mut total_bytes) = (partitions, 0);
-        while left > 0 {
-            let count = random.usize(1..=48).min(left);
-            left -= count;
-            let normal = (-2.0 * (1.0 - random.f64()).ln()).sqrt()
-                * (std::f64::consts::TAU * random.f64()).cos();
-            let rate = 50_000.0 * (sigma * normal).exp();
-            let (retention_s, readers) = (86_400 * random.u64(1..=30), random.u64(0..=3));
-            // Like Apache Kafka's placement: each topic starts at a random rack, and at a random
-            // broker in each rack.
-            let (first_rack, starts) = (
-                random.usize(..racks.len()),
-                racks.iter().map(|rack| random.usize(..rack.len())),
-            );
-            let starts: Vec<usize> = starts.collect();
-            let topic = (0..count).map(|index| {
-                let racks = racks.iter().zip(&starts);
-                let mut brokers: Vec<i32> = racks
-                    .map(|(rack, start)| rack[(start + index) % rack.len()])
-                    .collect();
-                brokers.rotate_left((first_rack + index + index / 3) % starts.len());
-                let written = (rate * (0.8 + 0.4 * random.f64())) as u64;
-                total_bytes += written * retention_s * brokers.len() as u64;
-                let mut partition = partition(index, &brokers, written * retention_s, written);
-                partition
-                    .traffic
-                    .iter_mut()
-                    .for_each(|traffic| traffic.consumed_bytes_per_s *= readers);
-                partition
-            });
-            self.add_topic(topic.collect());
+
+        let mut remaining = partitions;
+        let mut total_bytes = 0;
+        while remaining > 0 {
+            let count = random.usize(1..=48).min(remaining);
+            remaining -= count;
+
+            let topic = random_partitions(random, &racks, count, sigma);
+            for partition in &topic {
+                total_bytes += partition.size_bytes() * partition.replicas.len() as u64;
+            }
+            self.add_topic(topic);
         }
+
         let dir_bytes = total_bytes / self.brokers.len() as u64 * 5 / 2;
-        self.brokers
-            .values_mut()
-            .for_each(|broker| broker.dirs[0].total_bytes = dir_bytes);
+        for broker in self.brokers.values_mut() {
+            broker.dirs[0].total_bytes = dir_bytes;
+        }
         self.update_space();
     }
 
@@ -163,13 +148,12 @@ impl Cluster {
 
     /// Sets the usable bytes of all log directories from the sizes of their logs.
     pub(crate) fn update_space(&mut self) {
-        for dir in self
-            .brokers
-            .values_mut()
-            .flat_map(|broker| &mut broker.dirs)
-        {
-            dir.usable_bytes = dir.total_bytes;
+        for broker in self.brokers.values_mut() {
+            for dir in &mut broker.dirs {
+                dir.usable_bytes = dir.total_bytes;
+            }
         }
+
         let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
         for replica in partitions.flat_map(|partition| &partition.replicas) {
             for log in [replica.log, replica.future_log].into_iter().flatten() {
@@ -183,54 +167,109 @@ impl Cluster {
 
     /// Returns the total size of the replicas on a broker.
     pub(crate) fn bytes_on(&self, broker: i32) -> u64 {
-        let partitions = self
-            .partitions()
-            .filter(|partition| partition.brokers().contains(&broker));
-        partitions.map(Partition::size_bytes).sum()
+        self.partitions()
+            .filter(|partition| partition.brokers().contains(&broker))
+            .map(Partition::size_bytes)
+            .sum()
     }
 
     /// Completes all moves of a plan at once.
     pub(crate) fn apply(&mut self, plan: &Plan) {
-        let topics = self
+        let mut topics: BTreeMap<String, &mut Topic> = self
             .topics
             .iter_mut()
-            .map(|topic| (topic.name.clone(), topic));
-        let mut topics: BTreeMap<String, &mut Topic> = topics.collect();
+            .map(|topic| (topic.name.clone(), topic))
+            .collect();
+
         for change in &plan.moves {
-            let moved =
-                &mut topics.get_mut(&change.topic).unwrap().partitions[change.partition as usize];
+            let topic = topics.get_mut(&change.topic).unwrap();
+            let moved = &mut topic.partitions[change.partition as usize];
             assert_eq!(moved.brokers(), change.from);
+
             let mut replicas = partition(0, &change.to, moved.size_bytes(), 0).replicas;
             for replica in &mut replicas {
-                let old = moved
-                    .replicas
-                    .iter()
-                    .find(|old| old.broker == replica.broker);
-                *replica = old.unwrap_or(replica).clone();
-                if let Some((_, path)) = change.dirs.iter().find(|dir| dir.0 == replica.broker) {
-                    let mut dirs = self.brokers[&replica.broker].dirs.iter();
-                    replica.log.as_mut().unwrap().dir =
-                        dirs.position(|dir| dir.path == *path).unwrap();
+                let id = replica.broker;
+                if let Some(existing) = moved.replicas.iter().find(|old| old.broker == id) {
+                    *replica = existing.clone();
+                }
+                if let Some((_, path)) = change.dirs.iter().find(|(broker, _)| *broker == id) {
+                    let dirs = &self.brokers[&id].dirs;
+                    let dir = dirs.iter().position(|dir| dir.path == *path).unwrap();
+                    replica.log.as_mut().unwrap().dir = dir;
                 }
             }
-            (moved.replicas, moved.leader) = (replicas, change.to.first().copied());
+
+            moved.replicas = replicas;
+            moved.leader = change.to.first().copied();
         }
+
         self.update_space();
     }
+}
+
+/// Returns the partitions of one topic of [`Cluster::add_workload`]. `racks` has the brokers of
+/// each rack.
+fn random_partitions(
+    random: &mut Rng,
+    racks: &[Vec<i32>],
+    count: usize,
+    sigma: f64,
+) -> Vec<Partition> {
+    let bytes_per_s = 50_000.0 * (sigma * standard_normal(random)).exp();
+    let retention_s = 86_400 * random.u64(1..=30);
+    let readers = random.u64(0..=3);
+
+    // Like Apache Kafka's placement: each topic starts at a random rack, and at a random
+    // broker in each rack.
+    let first_rack = random.usize(..racks.len());
+    let starts: Vec<usize> = racks
+        .iter()
+        .map(|rack| random.usize(..rack.len()))
+        .collect();
+
+    let mut partitions = Vec::new();
+    for index in 0..count {
+        let mut brokers: Vec<i32> = racks
+            .iter()
+            .zip(&starts)
+            .map(|(rack, start)| rack[(start + index) % rack.len()])
+            .collect();
+        brokers.rotate_left((first_rack + index + index / 3) % racks.len());
+
+        let written = (bytes_per_s * (0.8 + 0.4 * random.f64())) as u64;
+        let mut partition = partition(index, &brokers, written * retention_s, written);
+        if let Some(traffic) = &mut partition.traffic {
+            traffic.consumed_bytes_per_s *= readers;
+        }
+        partitions.push(partition);
+    }
+
+    partitions
+}
+
+/// Samples the standard normal distribution with the Box-Muller transform.
+fn standard_normal(random: &mut Rng) -> f64 {
+    let radius = (-2.0 * (1.0 - random.f64()).ln()).sqrt();
+    let angle = std::f64::consts::TAU * random.f64();
+    radius * angle.cos()
 }
 
 /// Runs a test for each seed, and fails with all seeds that have failed. `SEEDS=5000` runs more
 /// than the default, and `SEEDS=97..98` a single one.
 pub fn for_each_seed<T>(default: u64, test: fn(u64) -> T) -> Vec<T> {
-    let set = std::env::var("SEEDS").unwrap_or_default();
-    let (from, to) = set.split_once("..").unwrap_or(("0", &set));
-    let (mut results, mut failed) = (Vec::new(), Vec::new());
-    for seed in from.parse().unwrap_or(0)..to.parse().unwrap_or(default) {
+    let variable = std::env::var("SEEDS").unwrap_or_default();
+    let (from, to) = variable.split_once("..").unwrap_or(("0", &variable));
+    let seeds = from.parse().unwrap_or(0)..to.parse().unwrap_or(default);
+
+    let mut results = Vec::new();
+    let mut failed = Vec::new();
+    for seed in seeds {
         match std::panic::catch_unwind(|| test(seed)) {
             Ok(result) => results.push(result),
             Err(_) => failed.push(seed),
         }
     }
+
     assert!(failed.is_empty(), "with the seeds {failed:?}");
     results
 }

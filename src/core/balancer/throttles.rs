@@ -1,8 +1,11 @@
 //! Kafka's replication throttles (KIP-73, KIP-113) for the balancer's moves.
 //!
-//! The balancer adds and removes only its own entries in the lists of throttled replicas, and only
-//! sets rates that are unset. Writes to the listed partitions count towards a rate, so it adds
-//! them; otherwise a move might never catch up.
+//! A throttle has two parts: the lists of throttled replicas, which are configs of a topic, and the
+//! rates, which are configs of a broker ([`Rates`]). The balancer adds and removes only its own
+//! entries in the lists, and only sets rates that are unset. All others are *foreign*.
+//!
+//! The replication of new writes to a listed partition counts towards a rate. The balancer
+//! therefore adds these writes to the rate; otherwise a move might never catch up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +13,13 @@ use ottla_base::{TopicIdPartition, Uuid};
 use ottla_config::balancer::{Directive, MoveDirective};
 
 use crate::ownership::Ownership;
-use crate::planner::Planner;
 use crate::planner::model::{Model, Part};
+use crate::planner::obstacles::Obstacle;
+use crate::planner::{PlannedMove, Planner};
 use crate::running::{Running, likely_cause};
 use crate::{Action, Cluster, ConfigChange, ConfigOperation, Move, Reason, Topic};
 
+/// Names of the lists of throttled replicas. All pairs of lists in this file have this order.
 const LISTS: [&str; 2] = [
     "leader.replication.throttled.replicas",
     "follower.replication.throttled.replicas",
@@ -22,147 +27,184 @@ const LISTS: [&str; 2] = [
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 const DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+const RATES: [&str; 3] = [LEADER_RATE, FOLLOWER_RATE, DIR_RATE];
+/// The rates are configs of type `long`, whose largest value means no throttle.
+const RATE_MAX: u64 = i64::MAX as u64 - 1;
+/// Number of topics that a warning names.
 const TOPICS_NAMED_MAX: usize = 10;
 
 /// Returns the rate at which a broker copies at most.
 pub(crate) fn ceiling_bytes_per_s(cluster: &Cluster) -> u64 {
-    let limit = cluster
-        .directives
-        .iter()
-        .find_map(|directive| match directive {
-            Directive::Limit(rate) => Some(*rate),
-            _ => None,
-        });
-    limit.unwrap_or(cluster.settings.rate)
+    for directive in &cluster.directives {
+        if let Directive::Limit(rate) = directive {
+            return *rate;
+        }
+    }
+    cluster.settings.rate
 }
 
 /// Returns the directive of a reassignment, with the entries that the lists of its topic lack.
 pub(crate) fn directive(part: &Part<'_>, change: &Move) -> MoveDirective {
-    let [leaders, followers] = lists(part.topic);
-    let is_copy = change.added().next().is_some();
-    let lacks = |list: &str, broker: i32| {
-        let entry = entry(change.partition, broker);
-        is_copy && !entries(list).any(|listed| listed == "*" || listed == entry)
-    };
-    MoveDirective {
+    let mut directive = MoveDirective {
         partition: part.id(),
         target: change.to.clone(),
-        // Any current replica may become the leader.
-        throttled_leaders: change
-            .from
-            .iter()
-            .copied()
-            .filter(|broker| lacks(leaders, *broker))
-            .collect(),
-        throttled_followers: change
-            .added()
-            .filter(|broker| lacks(followers, *broker))
-            .collect(),
+        throttled_leaders: Vec::new(),
+        throttled_followers: Vec::new(),
+    };
+    if !change.adds_replica() {
+        return directive;
     }
+
+    let [leaders, followers] = lists(part.topic);
+    let lacks = |list: &str, broker: i32| {
+        let entry = entry(change.partition, broker);
+        !entries(list).any(|listed| listed == "*" || listed == entry)
+    };
+
+    // Any current replica may become the leader.
+    for &broker in &change.from {
+        if lacks(leaders, broker) {
+            directive.throttled_leaders.push(broker);
+        }
+    }
+    for broker in change.added() {
+        if lacks(followers, broker) {
+            directive.throttled_followers.push(broker);
+        }
+    }
+
+    directive
 }
 
-/// Adds the entries of these directives that the lists of their topics lack.
+/// Returns the action that adds the entries of these directives to the lists that lack them.
 pub(crate) fn add_entries<'a>(
     cluster: &Cluster,
     directives: impl Iterator<Item = &'a Directive>,
 ) -> Action {
-    alter_lists(cluster, directives, |list, own| {
+    alter_lists(cluster, directives, |list, owned| {
         let listed: BTreeSet<&str> = entries(list).collect();
-        let missing: Vec<&str> = own
+        let missing: Vec<&str> = owned
             .iter()
             .map(String::as_str)
             .filter(|entry| !listed.contains(entry))
             .collect();
-        (!missing.is_empty() && !listed.contains("*"))
-            .then(|| ConfigOperation::Append(missing.join(",")))
+
+        if missing.is_empty() || listed.contains("*") {
+            None
+        } else {
+            Some(ConfigOperation::Append(missing.join(",")))
+        }
     })
 }
 
+/// Returns the action that removes the entries of these directives, and deletes the lists that have
+/// no others.
 pub(crate) fn remove_entries<'a>(
     cluster: &Cluster,
     directives: impl Iterator<Item = &'a Directive>,
 ) -> Action {
-    alter_lists(cluster, directives, |list, own| {
-        let (own, others): (Vec<&str>, Vec<&str>) =
-            entries(list).partition(|entry| own.contains(*entry));
-        match (own.is_empty(), others.is_empty()) {
-            (true, _) => None,
-            (false, true) => Some(ConfigOperation::Delete),
-            (false, false) => Some(ConfigOperation::Subtract(own.join(","))),
+    alter_lists(cluster, directives, |list, owned| {
+        let (removed, remaining): (Vec<&str>, Vec<&str>) =
+            entries(list).partition(|entry| owned.contains(*entry));
+
+        if removed.is_empty() {
+            None
+        } else if remaining.is_empty() {
+            Some(ConfigOperation::Delete)
+        } else {
+            Some(ConfigOperation::Subtract(removed.join(",")))
         }
     })
 }
 
-/// `operation` receives the value of a list and the directives' entries for it.
+/// Returns the action that changes both lists of each topic that the directives name.
+/// `operation_for` receives the value of a list and the directives' entries for it.
 fn alter_lists<'a>(
     cluster: &Cluster,
     directives: impl Iterator<Item = &'a Directive>,
-    operation: impl Fn(&str, &BTreeSet<String>) -> Option<ConfigOperation>,
+    operation_for: impl Fn(&str, &BTreeSet<String>) -> Option<ConfigOperation>,
 ) -> Action {
-    let own = own_entries(directives);
-    let topics = cluster.topics.iter().filter_map(|topic| {
-        let lists = LISTS.into_iter().zip(lists(topic)).zip(own.get(&topic.id)?);
-        let changes = lists.filter_map(|((name, list), own)| {
-            Some(ConfigChange {
-                name: name.to_owned(),
-                operation: operation(list, own)?,
-            })
-        });
-        let changes: Vec<_> = changes.collect();
-        (!changes.is_empty()).then(|| (topic.name.clone(), changes))
-    });
-    Action::AlterTopics(topics.collect())
-}
+    let owned_by_topic = owned_entries(directives);
 
-fn own_entries<'a>(
-    directives: impl Iterator<Item = &'a Directive>,
-) -> BTreeMap<Uuid, [BTreeSet<String>; 2]> {
-    let mut own: BTreeMap<Uuid, [BTreeSet<String>; 2]> = BTreeMap::new();
-    for directive in directives {
-        if let Directive::Move(directive) = directive {
-            let TopicIdPartition {
-                topic_id,
-                partition,
-            } = directive.partition;
-            let brokers = [&directive.throttled_leaders, &directive.throttled_followers];
-            for (list, brokers) in own.entry(topic_id).or_default().iter_mut().zip(brokers) {
-                list.extend(brokers.iter().map(|broker| entry(partition, *broker)));
+    let mut topics = Vec::new();
+    for topic in &cluster.topics {
+        let Some(owned) = owned_by_topic.get(&topic.id) else {
+            continue;
+        };
+
+        let mut changes = Vec::new();
+        for (index, list) in lists(topic).into_iter().enumerate() {
+            if let Some(operation) = operation_for(list, &owned[index]) {
+                let name = LISTS[index].to_owned();
+                changes.push(ConfigChange { name, operation });
             }
         }
+        if !changes.is_empty() {
+            topics.push((topic.name.clone(), changes));
+        }
     }
-    own
+
+    Action::AlterTopics(topics)
 }
 
-/// Names the topics with throttled replicas that are not the balancer's, because its rates apply to
-/// them too.
-pub(crate) fn warning(cluster: &Cluster) -> Option<String> {
-    let own = own_entries(cluster.directives.iter());
-    let is_foreign = |topic: &&Topic| {
-        let is_own = |list: usize, entry| {
-            own.get(&topic.id)
-                .is_some_and(|own| own[list].contains(entry))
+/// Returns the entries that the directives record for the two lists of each topic.
+fn owned_entries<'a>(
+    directives: impl Iterator<Item = &'a Directive>,
+) -> BTreeMap<Uuid, [BTreeSet<String>; 2]> {
+    let mut by_topic: BTreeMap<Uuid, [BTreeSet<String>; 2]> = BTreeMap::new();
+
+    for directive in directives {
+        let Directive::Move(directive) = directive else {
+            continue;
         };
-        let mut lists = lists(topic).into_iter().enumerate();
-        lists.any(|(index, list)| entries(list).any(|entry| !is_own(index, entry)))
+
+        let TopicIdPartition {
+            topic_id,
+            partition,
+        } = directive.partition;
+        let entry_of = |broker: &i32| entry(partition, *broker);
+        let [leaders, followers] = by_topic.entry(topic_id).or_default();
+        leaders.extend(directive.throttled_leaders.iter().map(entry_of));
+        followers.extend(directive.throttled_followers.iter().map(entry_of));
+    }
+
+    by_topic
+}
+
+/// Returns a warning about the topics with foreign throttled replicas, because the balancer's rates
+/// apply to them too.
+pub(crate) fn warning(cluster: &Cluster) -> Option<String> {
+    let owned_by_topic = owned_entries(cluster.directives.iter());
+    let none_owned = Default::default();
+    let has_foreign_entries = |topic: &&Topic| {
+        let owned = owned_by_topic.get(&topic.id).unwrap_or(&none_owned);
+        lists(topic)
+            .into_iter()
+            .zip(owned)
+            .any(|(list, owned)| entries(list).any(|entry| !owned.contains(entry)))
     };
-    let names: Vec<&str> = cluster
+
+    let mut names: Vec<&str> = cluster
         .topics
         .iter()
-        .filter(is_foreign)
+        .filter(has_foreign_entries)
         .map(|topic| topic.name.as_str())
         .collect();
-    let named = names.get(..TOPICS_NAMED_MAX).unwrap_or(&names).join(", ");
+    if names.is_empty() {
+        return None;
+    }
+
     let more = if names.len() > TOPICS_NAMED_MAX {
         " and others"
     } else {
         ""
     };
-    (!names.is_empty()).then(|| {
-        format!(
-            "Another tool has listed throttled replicas of {named}{more}. The rates of these \
-             moves also apply to them."
-        )
-    })
+    names.truncate(TOPICS_NAMED_MAX);
+    let named = names.join(", ");
+    Some(format!(
+        "Another tool has listed throttled replicas of {named}{more}. The rates of these moves \
+         also apply to them."
+    ))
 }
 
 /// Describes the effects of a new [`Directive::Limit`] that the operator may not expect. Each of
@@ -172,33 +214,40 @@ pub fn rate_warnings<'a>(
     moves: impl Iterator<Item = (&'a [i32], &'a [i32])>,
     rate_bytes_per_s: u64,
 ) -> Vec<String> {
-    let mut needed = BTreeSet::new();
-    for (from, to) in moves {
-        for added in to.iter().filter(|id| !from.contains(id)) {
-            needed.insert((*added, FOLLOWER_RATE));
-            needed.extend(from.iter().map(|id| (*id, LEADER_RATE)));
-        }
-    }
-    let replaced = cluster
-        .directives
-        .iter()
-        .filter_map(|directive| match directive {
-            Directive::Limit(old) if *old != rate_bytes_per_s => Some(format!(
+    let mut warnings = Vec::new();
+
+    for directive in &cluster.directives {
+        if let Directive::Limit(old) = directive
+            && *old != rate_bytes_per_s
+        {
+            warnings.push(format!(
                 "The rate of {rate_bytes_per_s} bytes per second replaces that of {old} for all \
                  moves of the balancer, including running ones."
-            )),
-            _ => None,
-        });
-    let foreign = needed.into_iter().filter_map(|(broker, key)| {
-        let rate = foreign_rate(cluster, broker, key)?;
-        Some(format!(
-            "Broker {broker} keeps {key}={rate}, which an operator has set. It applies instead of \
-             {rate_bytes_per_s}."
-        ))
-    });
-    replaced.chain(foreign).collect()
+            ));
+        }
+    }
+
+    let mut needed_rates = BTreeSet::new();
+    for (from, to) in moves {
+        for added in to.iter().filter(|id| !from.contains(id)) {
+            needed_rates.insert((*added, FOLLOWER_RATE));
+            needed_rates.extend(from.iter().map(|id| (*id, LEADER_RATE)));
+        }
+    }
+
+    for (broker, key) in needed_rates {
+        if let Some(rate) = foreign_rate(cluster, broker, key) {
+            warnings.push(format!(
+                "Broker {broker} keeps {key}={rate}, which an operator has set. It applies \
+                 instead of {rate_bytes_per_s}."
+            ));
+        }
+    }
+
+    warnings
 }
 
+/// Returns the values of the configs in [`LISTS`].
 fn lists(topic: &Topic) -> [&str; 2] {
     [&topic.throttled_leaders, &topic.throttled_followers]
 }
@@ -213,198 +262,242 @@ fn entry(partition: i32, broker: i32) -> String {
     format!("{partition}:{broker}")
 }
 
-/// The rates that the moves need: for each broker and config, the writes that count towards it, in
-/// bytes per second.
-pub(crate) struct Rates(BTreeMap<(i32, &'static str), u64>);
+/// The rates that the running and the starting moves need.
+#[derive(Default)]
+pub(crate) struct Rates {
+    /// For each broker and name of a rate, the writes that count towards the rate, in bytes per
+    /// second.
+    written: BTreeMap<(i32, &'static str), u64>,
+}
 
 impl Rates {
     pub fn of(
         model: &Model<'_>,
         running: &Running,
         ownership: &Ownership<'_>,
-        started: &[(usize, Move)],
+        started: &[PlannedMove],
     ) -> Self {
-        let mut rates = Self(BTreeMap::new());
-        for part in running.own.iter().map(|part| &model.parts[*part]) {
-            let replicas = part.current.replicas.iter();
-            let is_own = ownership.owns_reassignment(part);
-            let added = replicas
-                .clone()
-                .filter(|replica| replica.is_adding && is_own);
-            let moved = replicas.filter(|replica| ownership.owns_dir_move(part, replica.broker));
-            rates.add(
-                part,
-                added.map(|replica| replica.broker),
-                moved.map(|replica| replica.broker),
-            );
+        let mut rates = Self::default();
+
+        for part in running.owned_parts(model) {
+            if ownership.owns_reassignment(part) {
+                let added = part.adding().map(|replica| replica.broker);
+                rates.add_reassignment(part, added);
+            }
+            for replica in &part.current.replicas {
+                if ownership.owns_dir_move(part, replica.broker) {
+                    rates.add_dir_move(part, replica.broker);
+                }
+            }
         }
-        for (part, change) in started {
-            rates.add(&model.parts[*part], change.added(), change.dir_moves());
+
+        for (index, change) in started {
+            let part = &model.parts[*index];
+            rates.add_reassignment(part, change.added());
+            for broker in change.dir_moves() {
+                rates.add_dir_move(part, broker);
+            }
         }
-        if !rates.0.is_empty() {
+
+        if !rates.written.is_empty() {
             rates.add_foreign_entries(model, ownership);
         }
         rates
     }
 
-    fn add(
-        &mut self,
-        part: &Part<'_>,
-        added: impl Iterator<Item = i32>,
-        moved: impl Iterator<Item = i32>,
-    ) {
-        let written = part.traffic.produced_bytes_per_s;
+    /// Adds the rates for copies of a partition to the `added` brokers.
+    fn add_reassignment(&mut self, part: &Part<'_>, added: impl Iterator<Item = i32>) {
         let added: Vec<i32> = added.collect();
-        let originals = part
-            .current
-            .replicas
-            .iter()
-            .filter(|replica| !replica.is_adding);
-        let followers = (originals.clone().count() + added.len()).saturating_sub(1) as u64;
-        for replica in originals.filter(|_| !added.is_empty()) {
-            let leads = part.current.leader == Some(replica.broker);
-            *self.0.entry((replica.broker, LEADER_RATE)).or_default() +=
-                if leads { written * followers } else { 0 };
+        if added.is_empty() {
+            return;
         }
-        let keys = added.into_iter().map(|broker| (broker, FOLLOWER_RATE));
-        for key in keys.chain(moved.map(|broker| (broker, DIR_RATE))) {
-            *self.0.entry(key).or_default() += written;
+
+        // Any current replica may become the leader, so each needs the rate. Only the current
+        // leader sends the writes, once to each follower.
+        let produced = part.traffic.produced_bytes_per_s;
+        let followers = (part.originals().count() + added.len() - 1) as u64;
+        for replica in part.originals() {
+            let is_leader = part.current.leader == Some(replica.broker);
+            let sent = if is_leader { produced * followers } else { 0 };
+            *self
+                .written
+                .entry((replica.broker, LEADER_RATE))
+                .or_default() += sent;
+        }
+
+        for broker in added {
+            *self.written.entry((broker, FOLLOWER_RATE)).or_default() += produced;
         }
     }
 
-    /// Adds the writes of the replicas that other tools have listed.
+    /// Adds the rate for a move between the log directories of `broker`.
+    fn add_dir_move(&mut self, part: &Part<'_>, broker: i32) {
+        *self.written.entry((broker, DIR_RATE)).or_default() += part.traffic.produced_bytes_per_s;
+    }
+
+    /// Adds the writes of the replicas that other tools have listed to the rates that the moves
+    /// need.
     fn add_foreign_entries(&mut self, model: &Model<'_>, ownership: &Ownership<'_>) {
-        let listing = model
+        let lists_by_topic: Vec<[BTreeSet<&str>; 2]> = model
             .cluster
             .topics
             .iter()
-            .map(|topic| lists(topic).map(|list| entries(list).collect()));
-        let listing: Vec<[BTreeSet<&str>; 2]> = listing.collect();
+            .map(|topic| lists(topic).map(|list| entries(list).collect()))
+            .collect();
+
         for part in &model.parts {
-            let [leaders, followers] = &listing[part.topic_index];
-            if (leaders.is_empty() && followers.is_empty()) || ownership.owns_reassignment(part) {
+            let [leaders, followers] = &lists_by_topic[part.topic_index];
+            let has_entries = !leaders.is_empty() || !followers.is_empty();
+            if !has_entries || ownership.owns_reassignment(part) {
                 continue;
             }
+
             for replica in &part.current.replicas {
                 let (list, key, copies) = if part.current.leader == Some(replica.broker) {
                     (leaders, LEADER_RATE, part.current.replicas.len() as u64 - 1)
                 } else {
                     (followers, FOLLOWER_RATE, 1)
                 };
+
                 let is_listed = list.contains("*")
                     || list.contains(entry(part.current.index, replica.broker).as_str());
-                if let Some(written) = self.0.get_mut(&(replica.broker, key)).filter(|_| is_listed)
-                {
+                if is_listed && let Some(written) = self.written.get_mut(&(replica.broker, key)) {
                     *written += copies * part.traffic.produced_bytes_per_s;
                 }
             }
         }
     }
 
+    /// Returns whether the moves need any rate on a broker.
     pub fn involves(&self, broker: i32) -> bool {
-        self.0
-            .range((broker, "")..)
-            .next()
-            .is_some_and(|(key, _)| key.0 == broker)
+        RATES
+            .into_iter()
+            .any(|key| self.written.contains_key(&(broker, key)))
     }
 
-    /// Returns the changes of one broker's configs.
+    /// Returns the changes of one broker's configs: its rates, and the directives that record them.
     pub fn changes(&self, cluster: &Cluster, broker: i32) -> Vec<ConfigChange> {
-        let Some(configs) = cluster
-            .brokers
-            .get(&broker)
-            .and_then(|broker| broker.configs.as_ref())
-        else {
+        let Some(configs) = broker_configs(cluster, broker) else {
             return Vec::new();
         };
-        // The next move may need a rate again, and Apache Kafka logs its whole configuration after
-        // each change.
-        let keeps_unused =
-            !self.0.is_empty() && !cluster.directives.contains(&Directive::Drain(broker));
+
         let mut changes = Vec::new();
-        for key in [LEADER_RATE, FOLLOWER_RATE, DIR_RATE] {
-            let own = own_rate(configs, key);
-            let wanted = match self.0.get(&(broker, key)) {
-                _ if foreign_rate(cluster, broker, key).is_some() => None,
-                None => own.filter(|_| keeps_unused),
-                Some(written) => {
-                    let ceiling = ceiling_bytes_per_s(cluster);
-                    let with = |added: u64| ceiling.saturating_add(added).min(i64::MAX as u64 - 1);
-                    let tolerated = with(written.saturating_sub(ceiling / 10))
-                        ..=with(2 * written + ceiling / 10);
-                    Some(
-                        own.filter(|rate| tolerated.contains(rate))
-                            .unwrap_or(with(written + written / 4)),
-                    )
+        for key in RATES {
+            let current = owned_rate(configs, key);
+            let wanted = self.wanted_rate(cluster, broker, key, current);
+
+            for directive in configs.keys().filter_map(|name| Directive::parse(name)) {
+                if let Directive::OwnsRate(name, rate) = &directive
+                    && name == key
+                    && Some(*rate) != wanted
+                {
+                    changes.push(ConfigChange::delete(directive));
                 }
-            };
-            let directive = |rate| Directive::OwnsRate(key.to_owned(), rate);
-            let directives = configs.keys().filter_map(|name| Directive::parse(name));
-            let is_stale = |found: &Directive| matches!(found, Directive::OwnsRate(name, rate) if name == key && Some(*rate) != wanted);
-            changes.extend(directives.filter(is_stale).map(ConfigChange::delete));
-            match wanted {
-                _ if wanted == own => {}
-                Some(rate) => changes.extend([
-                    ConfigChange::set(key, rate),
-                    ConfigChange::mark(&directive(rate)),
-                ]),
-                None => changes.push(ConfigChange::delete(key)),
+            }
+
+            if wanted == current {
+                continue;
+            }
+            if let Some(rate) = wanted {
+                let directive = Directive::OwnsRate(key.to_owned(), rate);
+                changes.push(ConfigChange::set(key, rate));
+                changes.push(ConfigChange::mark(&directive));
+            } else {
+                changes.push(ConfigChange::delete(key));
             }
         }
+
         changes
+    }
+
+    /// Returns the value that the balancer should set for a rate, or `None` if it should set none.
+    /// `current` is the value that it has set earlier.
+    ///
+    /// It avoids changes, because Apache Kafka logs its whole configuration after each one.
+    fn wanted_rate(
+        &self,
+        cluster: &Cluster,
+        broker: i32,
+        key: &'static str,
+        current: Option<u64>,
+    ) -> Option<u64> {
+        if foreign_rate(cluster, broker, key).is_some() {
+            return None;
+        }
+
+        let Some(&written) = self.written.get(&(broker, key)) else {
+            // While other moves are running, the next one may need this rate again.
+            let is_draining = cluster.directives.contains(&Directive::Drain(broker));
+            let keeps_unused = !self.written.is_empty() && !is_draining;
+            return if keeps_unused { current } else { None };
+        };
+
+        // The writes fluctuate, so a new rate has a margin of 25 %, and the current one stays while
+        // it is roughly right.
+        let ceiling = ceiling_bytes_per_s(cluster);
+        let rate_for = |written: u64| ceiling.saturating_add(written).min(RATE_MAX);
+        let lowest = rate_for(written.saturating_sub(ceiling / 10));
+        let highest = rate_for(2 * written + ceiling / 10);
+        match current {
+            Some(rate) if (lowest..=highest).contains(&rate) => Some(rate),
+            _ => Some(rate_for(written + written / 4)),
+        }
     }
 
     /// Reports the moves that cannot catch up, because an operator's rate is below the writes.
     pub fn report_starved(&self, planner: &mut Planner<'_>, running: &Running) {
-        let Planner {
-            model, obstacles, ..
-        } = planner;
-        for part in running.own.iter().map(|part| &model.parts[*part]) {
-            let adding = part
-                .current
-                .replicas
-                .iter()
-                .filter(|replica| replica.is_adding);
-            let keys = adding.map(|replica| (replica.broker, FOLLOWER_RATE));
-            let mut keys = keys.chain(part.current.leader.map(|leader| (leader, LEADER_RATE)));
-            let starved = keys.find_map(|(broker, key)| {
-                let rate = foreign_rate(model.cluster, broker, key)?;
-                (*self.0.get(&(broker, key))? >= rate).then(|| {
-                    format!(
-                        "The writes exceed {key}={rate}, which an operator has set for broker \
-                         {broker}. Raise or delete it."
-                    )
-                })
-            });
-            if let Some(message) = starved {
-                obstacles.add(
-                    likely_cause(model, part),
-                    (Reason::WriteRate, message),
-                    Some(part),
-                );
+        let model = &planner.model;
+
+        for part in running.owned_parts(model) {
+            let destinations = part.adding().map(|replica| (replica.broker, FOLLOWER_RATE));
+            let source = part.current.leader.map(|leader| (leader, LEADER_RATE));
+            let obstacle = destinations
+                .chain(source)
+                .find_map(|(broker, key)| self.starvation(model.cluster, broker, key));
+
+            if let Some(obstacle) = obstacle {
+                let cause = likely_cause(model, part);
+                planner.obstacles.add(cause, obstacle, Some(part));
             }
         }
     }
+
+    /// Returns an obstacle if the writes alone use up a rate that an operator has set.
+    fn starvation(&self, cluster: &Cluster, broker: i32, key: &'static str) -> Option<Obstacle> {
+        let rate = foreign_rate(cluster, broker, key)?;
+        let written = *self.written.get(&(broker, key))?;
+        if written < rate {
+            return None;
+        }
+
+        let message = format!(
+            "The writes exceed {key}={rate}, which an operator has set for broker {broker}. Raise \
+             or delete it."
+        );
+        Some((Reason::WriteRate, message))
+    }
 }
 
-fn own_rate(configs: &BTreeMap<String, String>, key: &str) -> Option<u64> {
+/// Returns the dynamic configs of a broker, or `None` if it is not registered or has not responded.
+fn broker_configs(cluster: &Cluster, broker: i32) -> Option<&BTreeMap<String, String>> {
+    cluster.brokers.get(&broker)?.configs.as_ref()
+}
+
+/// Returns a rate if the balancer has set it, which means that a directive records its current
+/// value.
+fn owned_rate(configs: &BTreeMap<String, String>, key: &str) -> Option<u64> {
     let rate = configs.get(key)?.trim().parse().ok()?;
-    configs
-        .contains_key(&Directive::OwnsRate(key.to_owned(), rate).to_string())
-        .then_some(rate)
+    let directive = Directive::OwnsRate(key.to_owned(), rate);
+    configs.contains_key(&directive.to_string()).then_some(rate)
 }
 
 /// Returns the rate that an operator has set for this broker or for all.
 fn foreign_rate(cluster: &Cluster, broker: i32, key: &str) -> Option<u64> {
-    let configs = cluster.brokers.get(&broker)?.configs.as_ref()?;
-    let value = configs
-        .get(key)
-        .filter(|_| own_rate(configs, key).is_none());
-    Some(
-        value
-            .or(cluster.defaults.get(key))?
-            .trim()
-            .parse()
-            .unwrap_or(u64::MAX),
-    )
+    let configs = broker_configs(cluster, broker)?;
+    let value = match configs.get(key) {
+        Some(value) if owned_rate(configs, key).is_none() => value,
+        _ => cluster.defaults.get(key)?,
+    };
+
+    Some(value.trim().parse().unwrap_or(u64::MAX))
 }

@@ -13,22 +13,53 @@ use std::ops::Range;
 
 use fastrand::Rng;
 
-use super::model::{LEADER_GOALS, LEADERS, Part, REPLICA_GOALS, REPLICAS, SIZE, Vector};
-use super::{Planner, Scope, obstacles};
+use super::model::{LEADER_GOALS, LEADERS, Node, Part, REPLICA_GOALS, REPLICAS, SIZE, Vector};
+use super::obstacles::{self, Obstacle};
+use super::{Destination, Planner, Scope};
 use crate::{BrokerState, Cause, Reason};
 
 /// A broker that has been outside its band continues to this fraction of it, so that it does not
 /// leave the band again with the next fluctuation.
 const AIM: f64 = 0.8;
-/// Numbers of partners and of sampled partitions. The second search runs only if the first one
-/// finds nothing.
-const SEARCHES: [(usize, usize); 2] = [(4, 32), (16, 512)];
+/// A single random partition, exchanged with the best partner.
+const RANDOM_PICK: Effort = Effort {
+    partners: 1,
+    samples: 1,
+};
+/// The second search runs only if the first one finds nothing.
+const SEARCHES: [Effort; 2] = [
+    Effort {
+        partners: 4,
+        samples: 32,
+    },
+    Effort {
+        partners: 16,
+        samples: 512,
+    },
+];
 /// See [`Planner::keeps_proportions`]. Values from 0.6 to 0.8 give the best results in
 /// `target_tests`.
 const PROPORTION_MIN: f64 = 0.7;
 /// A broker that lacks this many bands has not been filled.
 const FAR_BELOW: f64 = 2.0;
+/// A smaller reduction of the [`Excess`] does not count as an improvement.
 const GAIN_MIN: f64 = 1e-9;
+
+/// How many transfers a step examines.
+#[derive(Clone, Copy)]
+struct Effort {
+    /// Number of nodes with which the node may exchange a replica.
+    partners: usize,
+    /// Number of partitions for each partner.
+    samples: usize,
+}
+
+/// The side of a transfer on which a node is.
+#[derive(Clone, Copy)]
+enum Side {
+    Source,
+    Destination,
+}
 
 /// A replica or a leadership that goes from one node to another.
 #[derive(Clone, Copy)]
@@ -49,10 +80,13 @@ struct Excess {
     primary: f64,
 }
 
+/// The state of one search, either for replicas or for leaders.
 struct Search {
+    /// [`REPLICA_GOALS`] or [`LEADER_GOALS`]. The first goal of each is its *primary* goal.
     goals: Range<usize>,
     /// For each node, the partitions with a replica on it that may be transferred.
     candidates: Vec<Vec<usize>>,
+    /// For each node, whether it may receive a transfer.
     is_destination: Vec<bool>,
     /// For each node, the size that it must not exceed. Filling a node beyond its band would waste
     /// copies.
@@ -61,40 +95,42 @@ struct Search {
 }
 
 impl Planner<'_> {
+    /// Plans the copies that even out the sizes, the writes and the numbers of replicas.
     pub(super) fn balance_replicas(&mut self, scope: &Scope) {
-        if let Some(node) = self
-            .model
-            .active()
-            .find(|node| self.model.nodes[*node].dirs.is_empty())
-        {
-            let message = format!(
-                "Broker {} has not described its log directories.",
-                self.model.nodes[node].id
-            );
-            return self
-                .obstacles
-                .add(Cause::Load, (Reason::Waiting, message), None);
+        let is_undescribed = |node: &&Node<'_>| node.is_active() && node.dirs.is_empty();
+        if let Some(node) = self.model.nodes.iter().find(is_undescribed) {
+            let message = format!("Broker {} has not described its log directories.", node.id);
+            let obstacle = (Reason::Waiting, message);
+            self.obstacles.add(Cause::Load, obstacle, None);
+            return;
         }
+
         if self.model.has_mixed_racks() {
             let obstacle = (Reason::Racks, obstacles::MIXED_RACKS.to_owned());
-            return self.obstacles.add(Cause::Load, obstacle, None);
+            self.obstacles.add(Cause::Load, obstacle, None);
+            return;
         }
+
         self.search(REPLICA_GOALS, scope);
     }
 
+    /// Plans the elections that even out the client traffic and the numbers of leaders.
     pub(super) fn balance_leaders(&mut self, scope: &Scope) {
         self.search(LEADER_GOALS, scope);
-        // The search assumes that the preferred replicas lead.
+
+        // The search assumes that the preferred replicas lead, so those that do not are elected.
         for index in 0..self.model.parts.len() {
             let part = &self.model.parts[index];
-            let preferred = part.replicas.first().map(|node| &self.model.nodes[*node]);
-            let preferred = preferred
-                .filter(|node| node.takes_leaders())
-                .map(|node| node.id);
-            let is_due = preferred.is_some_and(|id| {
-                part.current.leader != Some(id) && scope.leader_destinations.contains(&id)
-            });
-            if is_due && self.cause_of(index).is_none() && self.is_optionally_movable(index) {
+            let Some(&preferred) = part.replicas.first() else {
+                continue;
+            };
+
+            let preferred = &self.model.nodes[preferred];
+            let needs_election = preferred.takes_leaders()
+                && part.current.leader != Some(preferred.id)
+                && scope.leader_destinations.contains(&preferred.id);
+            if needs_election && self.cause_of(index).is_none() && self.is_optionally_movable(index)
+            {
                 self.commit(index, Cause::Leaders, part.replicas.clone(), &[]);
             }
         }
@@ -103,106 +139,131 @@ impl Planner<'_> {
     /// Reports why the cluster is uneven although no transfer has been found, so that the request
     /// stays open.
     pub(super) fn explain_imbalance(&mut self, scope: &Scope) {
-        let is_far_below = |node: &usize| {
-            let is_short =
-                |goal| self.deviation(*node, goal) < -FAR_BELOW * self.reachable(*node, goal);
-            scope
-                .replica_destinations
-                .contains(&self.model.nodes[*node].id)
-                && (is_short(SIZE) || is_short(REPLICAS))
-        };
-        let unfilled: Vec<usize> = self.model.active().filter(is_far_below).collect();
-        let is_uneven = |goals| {
-            self.model
-                .active()
-                .any(|node| self.distance(node, &goals) > 1.0)
-        };
-        if !is_uneven(LEADER_GOALS)
-            && (scope.replica_destinations.is_empty() || !is_uneven(REPLICA_GOALS))
-        {
+        let balances_replicas = !scope.replica_destinations.is_empty();
+        let is_uneven =
+            self.is_uneven(&LEADER_GOALS) || (balances_replicas && self.is_uneven(&REPLICA_GOALS));
+        if !is_uneven {
             return;
         }
-        for part in self
+
+        let unfilled: Vec<usize> = self
             .model
-            .parts
-            .iter()
-            .filter(|part| !self.excluded[part.topic_index] && !part.is_moving())
-        {
-            let mut replicas = part.current.replicas.iter();
-            let mut states = part
-                .replicas
-                .iter()
-                .map(|node| self.model.nodes[*node].state);
-            let (reason, message) = if replicas
-                .clone()
-                .any(|replica| !replica.is_in_sync && !replica.is_offline)
-            {
-                (Reason::Waiting, "Replicas are catching up.")
-            } else if unfilled.is_empty() {
-                continue;
-            } else if replicas.any(|replica| replica.is_offline || replica.is_damaged) {
-                (
-                    Reason::Waiting,
-                    "Partitions with offline or damaged replicas do not move to even out the load.",
-                )
-            } else if states.any(|state| state == BrokerState::Cordoned) {
-                (
-                    Reason::Cordoned,
-                    "Partitions with a replica on a cordoned broker cannot move. Uncordon or \
-                     decommission it.",
-                )
-            } else {
-                continue;
-            };
-            self.obstacles
-                .add(Cause::Load, (reason, message.to_owned()), Some(part));
+            .active()
+            .filter(|node| self.is_unfilled(*node, scope))
+            .collect();
+        for part in &self.model.parts {
+            if let Some(obstacle) = self.reason_to_stay(part, !unfilled.is_empty()) {
+                self.obstacles.add(Cause::Load, obstacle, Some(part));
+            }
         }
+
         let space_bytes: u64 = self.model.parts.iter().map(Part::space_bytes).sum();
         let average_bytes = space_bytes / self.model.parts.len().max(1) as u64;
+        let percent = self.limits.moves;
         let is_full = |node: &usize| {
-            self.model.nodes[*node]
-                .dir_with_room(average_bytes, self.limits.moves, None)
-                .is_none()
+            let node = &self.model.nodes[*node];
+            node.dir_with_room(average_bytes, percent, None).is_none()
         };
         if unfilled.iter().any(is_full) {
-            self.obstacles
-                .add(Cause::Load, obstacles::no_space(self.limits.moves), None);
+            let obstacle = obstacles::no_space(percent);
+            self.obstacles.add(Cause::Load, obstacle, None);
         }
     }
 
+    fn is_uneven(&self, goals: &Range<usize>) -> bool {
+        self.model
+            .active()
+            .any(|node| self.distance(node, goals) > 1.0)
+    }
+
+    /// Returns whether a node that should receive replicas is far below its share.
+    fn is_unfilled(&self, node: usize, scope: &Scope) -> bool {
+        let id = self.model.nodes[node].id;
+        let is_far_below =
+            |goal| self.deviation(node, goal) < -FAR_BELOW * self.reachable(node, goal);
+        scope.replica_destinations.contains(&id) && (is_far_below(SIZE) || is_far_below(REPLICAS))
+    }
+
+    /// Returns why the search could not move a partition, if that should keep the request open.
+    fn reason_to_stay(&self, part: &Part<'_>, has_unfilled_node: bool) -> Option<Obstacle> {
+        if self.excluded[part.topic_index] || part.is_moving() {
+            return None;
+        }
+
+        let replicas = &part.current.replicas;
+        if replicas
+            .iter()
+            .any(|replica| !replica.is_in_sync && !replica.is_offline)
+        {
+            return Some((Reason::Waiting, "Replicas are catching up.".to_owned()));
+        }
+
+        // The remaining obstacles are only reported while a broker is far below its share.
+        if !has_unfilled_node {
+            return None;
+        }
+
+        if replicas
+            .iter()
+            .any(|replica| replica.is_offline || replica.is_damaged)
+        {
+            let message =
+                "Partitions with offline or damaged replicas do not move to even out the load.";
+            return Some((Reason::Waiting, message.to_owned()));
+        }
+
+        let is_cordoned = |node: &usize| self.model.nodes[*node].state == BrokerState::Cordoned;
+        if part.replicas.iter().any(is_cordoned) {
+            let message = "Partitions with a replica on a cordoned broker cannot move. Uncordon \
+                           or decommission it.";
+            return Some((Reason::Cordoned, message.to_owned()));
+        }
+
+        None
+    }
+
+    /// Makes transfers until each node is balanced, or no transfer improves it.
     fn search(&mut self, goals: Range<usize>, scope: &Scope) {
-        let mut distances: Vec<f64> = (0..self.model.nodes.len())
+        let node_count = self.model.nodes.len();
+        let mut distances: Vec<f64> = (0..node_count)
             .map(|node| self.distance(node, &goals))
             .collect();
+        if !distances.iter().any(|distance| *distance > 1.0) {
+            return;
+        }
+
         // Distance down to which each node is balanced.
         let mut limits: Vec<f64> = distances
             .iter()
             .map(|distance| if *distance > 1.0 { AIM } else { 1.0 })
             .collect();
-        if !limits.contains(&AIM) {
-            return;
-        }
         self.count_topic_replicas();
         let mut search = self.prepare(goals, scope);
-        // A node for which no transfer exists gets another try after the others have changed.
-        let mut is_stuck = vec![false; distances.len()];
+
+        let mut is_stuck = vec![false; node_count];
         let mut has_changed = false;
         loop {
-            let open = (0..distances.len())
-                .filter(|node| distances[*node] > limits[*node] && !is_stuck[*node]);
-            let Some(node) = open.max_by(|a, b| distances[*a].total_cmp(&distances[*b])) else {
-                if !std::mem::take(&mut has_changed) {
+            let furthest = (0..node_count)
+                .filter(|node| distances[*node] > limits[*node] && !is_stuck[*node])
+                .max_by(|a, b| distances[*a].total_cmp(&distances[*b]));
+            let Some(node) = furthest else {
+                if !has_changed {
                     return;
                 }
+                // A node for which no transfer exists gets another try after the others have
+                // changed.
+                has_changed = false;
                 is_stuck.fill(false);
                 continue;
             };
+
             let Some(transfer) = self.next_transfer(&mut search, node) else {
                 is_stuck[node] = true;
                 continue;
             };
             self.apply(&mut search, transfer);
             has_changed = true;
+
             for node in [transfer.from, transfer.to] {
                 distances[node] = self.distance(node, &search.goals);
                 if distances[node] > 1.0 {
@@ -212,74 +273,76 @@ impl Planner<'_> {
         }
     }
 
+    /// Collects the partitions that a search may transfer, and the nodes that may receive them.
     fn prepare(&self, goals: Range<usize>, scope: &Scope) -> Search {
         let is_copy = goals == REPLICA_GOALS;
+        let (pinned, destinations) = if is_copy {
+            (&scope.copied, &scope.replica_destinations)
+        } else {
+            (&scope.reordered, &scope.leader_destinations)
+        };
+
         let mut candidates = vec![Vec::new(); self.model.nodes.len()];
         for (index, part) in self.model.parts.iter().enumerate() {
-            let is_pinned = if is_copy {
-                &scope.copied
-            } else {
-                &scope.reordered
-            }
-            .contains(&part.id());
-            // A change with a higher priority must not wait for, or carry, one with a lower
-            // priority.
-            let is_free = self
-                .cause_of(index)
-                .is_none_or(|cause| cause == Cause::Load);
-            if !is_pinned && is_free && self.is_optionally_movable(index) {
+            // A partition has only one move. Adding a transfer to a more urgent move would delay
+            // that move, or give the transfer its priority.
+            let is_free = matches!(self.cause_of(index), None | Some(Cause::Load));
+            if is_free && !pinned.contains(&part.id()) && self.is_optionally_movable(index) {
                 for node in &part.replicas {
                     candidates[*node].push(index);
                 }
             }
         }
-        let destinations = if is_copy {
-            &scope.replica_destinations
-        } else {
-            &scope.leader_destinations
-        };
-        let nodes = self.model.nodes.iter();
-        let size_max = |node: usize| {
-            let (share, band) = (
-                self.shares.shares[node][SIZE],
-                self.shares.bands[node][SIZE],
-            );
-            if self.deviation(node, SIZE) < -1.0 {
-                share + AIM * band
+
+        let mut is_destination = Vec::new();
+        let mut size_max = Vec::new();
+        for (index, node) in self.model.nodes.iter().enumerate() {
+            let can_receive = if is_copy {
+                node.is_active()
             } else {
-                f64::MAX
-            }
-        };
+                node.takes_leaders()
+            };
+            is_destination.push(can_receive && destinations.contains(&node.id));
+            size_max.push(self.size_max(index));
+        }
+
         Search {
-            size_max: (0..nodes.len()).map(size_max).collect(),
             goals,
             candidates,
-            is_destination: nodes
-                .map(|node| {
-                    node.is_active()
-                        && (is_copy || node.takes_leaders())
-                        && destinations.contains(&node.id)
-                })
-                .collect(),
+            is_destination,
+            size_max,
+            // A fixed seed makes the plan depend only on the cluster.
             random: Rng::with_seed(0),
         }
     }
 
-    /// Returns the largest deviation of a node, as a multiple of the permitted one.
+    /// Returns the size up to which a node is filled. Only nodes below their band have a limit.
+    fn size_max(&self, node: usize) -> f64 {
+        if self.deviation(node, SIZE) < -1.0 {
+            self.shares.by_node[node][SIZE] + AIM * self.shares.bands[node][SIZE]
+        } else {
+            f64::MAX
+        }
+    }
+
+    /// Returns the largest deviation of a node, as a multiple of the permitted one. The node is
+    /// balanced if the result is at most 1.
     fn distance(&self, node: usize, goals: &Range<usize>) -> f64 {
-        let distances = goals.clone().map(|goal| {
-            let permitted = if goal == goals.start {
+        if !self.model.nodes[node].is_active() {
+            return 0.0;
+        }
+
+        let mut largest: f64 = 0.0;
+        for goal in goals.clone() {
+            let is_primary = goal == goals.start;
+            let permitted = if is_primary {
                 1.0
             } else {
                 self.reachable(node, goal)
             };
-            self.deviation(node, goal).abs() / permitted
-        });
-        if self.model.nodes[node].is_active() {
-            distances.fold(0.0, f64::max)
-        } else {
-            0.0
+            largest = largest.max(self.deviation(node, goal).abs() / permitted);
         }
+        largest
     }
 
     /// Returns the deviation, in bands, that the largest partition may cause.
@@ -290,147 +353,188 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns the deviation of a node from its share, in bands.
+    fn deviation(&self, node: usize, goal: usize) -> f64 {
+        let load = self.model.nodes[node].load[goal];
+        self.shares.deviation(node, goal, load)
+    }
+
+    /// Returns the deviation that a node would have with `added` more load.
+    fn deviation_after(&self, node: usize, goal: usize, added: f64) -> f64 {
+        let load = self.model.nodes[node].load[goal] + added;
+        self.shares.deviation(node, goal, load)
+    }
+
+    /// Returns a transfer that improves a node: a random one if it is good enough, or else the best
+    /// of a sample.
     fn next_transfer(&self, search: &mut Search, node: usize) -> Option<Transfer> {
-        let random = self.best_transfer(search, node, (1, 1));
-        let random = random.filter(|transfer| self.keeps_proportions(*transfer, &search.goals));
-        random.or_else(|| {
-            SEARCHES
-                .into_iter()
-                .find_map(|size| self.best_transfer(search, node, size))
-        })
+        if let Some(transfer) = self.best_transfer(search, node, RANDOM_PICK)
+            && self.keeps_proportions(transfer, &search.goals)
+        {
+            return Some(transfer);
+        }
+
+        SEARCHES
+            .into_iter()
+            .find_map(|effort| self.best_transfer(search, node, effort))
     }
 
     /// Returns whether the two nodes still differ by about the same number of bands in all goals
     /// after a transfer.
-    fn keeps_proportions(
-        &self,
-        Transfer { part, from, to }: Transfer,
-        goals: &Range<usize>,
-    ) -> bool {
-        let vector = self.model.parts[part].vector();
-        let after = |node: usize, goal: usize, added: f64| {
-            self.shares
-                .deviation(node, goal, self.model.nodes[node].load[goal] + added)
-        };
-        let gaps = goals
-            .clone()
-            .map(|goal| after(from, goal, -vector[goal]) - after(to, goal, vector[goal]));
-        gaps.clone().fold(f64::MAX, f64::min) > PROPORTION_MIN * gaps.fold(f64::MIN, f64::max)
+    fn keeps_proportions(&self, transfer: Transfer, goals: &Range<usize>) -> bool {
+        let vector = self.model.parts[transfer.part].vector();
+
+        let mut smallest_gap = f64::MAX;
+        let mut largest_gap = f64::MIN;
+        for goal in goals.clone() {
+            let source = self.deviation_after(transfer.from, goal, -vector[goal]);
+            let destination = self.deviation_after(transfer.to, goal, vector[goal]);
+            smallest_gap = smallest_gap.min(source - destination);
+            largest_gap = largest_gap.max(source - destination);
+        }
+
+        smallest_gap > PROPORTION_MIN * largest_gap
     }
 
-    fn deviation(&self, node: usize, goal: usize) -> f64 {
-        self.shares
-            .deviation(node, goal, self.model.nodes[node].load[goal])
-    }
-
-    fn best_transfer(
-        &self,
-        search: &mut Search,
-        node: usize,
-        (partners, samples): (usize, usize),
-    ) -> Option<Transfer> {
+    /// Samples transfers from or to a node, and returns the improvement that relieves the most
+    /// pressure.
+    fn best_transfer(&self, search: &mut Search, node: usize, effort: Effort) -> Option<Transfer> {
         let transfers = if search.goals == REPLICA_GOALS {
-            self.copies(search, node, partners, samples)
+            self.sample_copies(search, node, effort)
         } else {
-            self.elections(search, node, 2 * samples)
+            self.sample_elections(search, node, 2 * effort.samples)
         };
-        let mut best = (f64::MIN, None);
+
+        let mut best = None;
+        let mut best_score = f64::MIN;
         for transfer in transfers {
+            // Both pressures are taken halfway through the transfer.
             let Transfer { part, from, to } = transfer;
-            let pressure =
-                |node, fraction| self.pressure(part, node, search.goals.clone(), fraction);
-            let score = pressure(from, -0.5) - pressure(to, 0.5);
-            let size = self.model.nodes[to].load[SIZE] + self.model.parts[part].size_bytes as f64;
-            let can_copy = || size <= search.size_max[to] && self.dir_for_copy(transfer).is_some();
-            let is_possible = || search.goals == LEADER_GOALS || can_copy();
-            if score > best.0 && self.is_improvement(transfer, node, &search.goals) && is_possible()
+            let source = self.pressure(part, from, search.goals.clone(), -0.5);
+            let destination = self.pressure(part, to, search.goals.clone(), 0.5);
+            let score = source - destination;
+
+            if score > best_score
+                && self.is_improvement(transfer, node, &search.goals)
+                && self.is_possible(search, transfer)
             {
-                best = (score, Some(transfer));
+                best = Some(transfer);
+                best_score = score;
             }
         }
-        best.1
+
+        best
     }
 
-    /// Samples copies between a node and its best partners.
-    fn copies(
-        &self,
-        search: &mut Search,
-        node: usize,
-        partners: usize,
-        samples: usize,
-    ) -> Vec<Transfer> {
-        let mut transfers = Vec::with_capacity(2 * partners * samples);
-        let deviations: Vector = std::array::from_fn(|goal| self.deviation(node, goal));
-        for sign in [1.0, -1.0] {
-            // With a positive sign, the node is the source.
-            let weights = deviations.map(|deviation| (sign * deviation - AIM).max(0.0));
-            if weights[REPLICA_GOALS].iter().all(|weight| *weight == 0.0) {
-                continue;
-            }
-            let ends = |partner: usize| {
-                if sign > 0.0 {
-                    (node, partner)
-                } else {
-                    (partner, node)
-                }
-            };
-            let is_partner = |partner: &usize| {
-                let (from, to) = ends(*partner);
-                let is_same_rack = self.model.nodes[from].rack == self.model.nodes[to].rack;
-                from != to
-                    && search.is_destination[to]
-                    && !search.candidates[from].is_empty()
-                    && (is_same_rack || !self.shares.are_racks_fixed)
-            };
-            let rank = |partner| {
-                sign * REPLICA_GOALS
-                    .map(|goal| weights[goal] * self.deviation(partner, goal))
-                    .sum::<f64>()
-            };
-            let nodes = (0..self.model.nodes.len()).filter(is_partner);
-            let mut ranked: Vec<(f64, usize)> =
-                nodes.map(|partner| (rank(partner), partner)).collect();
-            if ranked.len() > partners {
-                ranked.select_nth_unstable_by(partners, |a, b| {
-                    a.0.total_cmp(&b.0).then(a.1.cmp(&b.1))
-                });
-                ranked.truncate(partners);
-            }
-            for (_, partner) in ranked {
-                let (from, to) = ends(partner);
-                transfers.extend(search.sample(from, samples).iter().map(|&part| Transfer {
-                    part,
-                    from,
-                    to,
-                }));
+    /// Returns whether the destination can take a transfer. An election needs no space.
+    fn is_possible(&self, search: &Search, transfer: Transfer) -> bool {
+        if search.goals == LEADER_GOALS {
+            return true;
+        }
+
+        let added_bytes = self.model.parts[transfer.part].size_bytes as f64;
+        let new_size = self.model.nodes[transfer.to].load[SIZE] + added_bytes;
+        new_size <= search.size_max[transfer.to] && self.dir_for_copy(transfer).is_some()
+    }
+
+    /// Samples copies between a node and its best partners. A node may be above its share in one
+    /// goal and below it in another, so both directions are tried.
+    fn sample_copies(&self, search: &mut Search, node: usize, effort: Effort) -> Vec<Transfer> {
+        let mut transfers = Vec::with_capacity(2 * effort.partners * effort.samples);
+
+        for side in [Side::Source, Side::Destination] {
+            for (_, partner) in self.best_partners(search, node, side, effort.partners) {
+                let (from, to) = side.source_and_destination(node, partner);
+                let parts = search.sample(from, effort.samples);
+                transfers.extend(parts.iter().map(|&part| Transfer { part, from, to }));
             }
         }
+
         transfers
     }
 
+    /// Returns up to `count` nodes that deviate the most in the opposite direction of `node`, each
+    /// after its rank. Returns none if `node` gains nothing on this side of a copy.
+    fn best_partners(
+        &self,
+        search: &Search,
+        node: usize,
+        side: Side,
+        count: usize,
+    ) -> Vec<(f64, usize)> {
+        let sign = match side {
+            Side::Source => 1.0,
+            Side::Destination => -1.0,
+        };
+
+        // A goal weighs as much as a source has to lose in it, or a destination has to gain.
+        let weights: Vector =
+            std::array::from_fn(|goal| (sign * self.deviation(node, goal) - AIM).max(0.0));
+        if weights[REPLICA_GOALS].iter().all(|weight| *weight == 0.0) {
+            return Vec::new();
+        }
+
+        let mut ranked = Vec::new();
+        for partner in 0..self.model.nodes.len() {
+            let (from, to) = side.source_and_destination(node, partner);
+            if from == to || !search.is_destination[to] || search.candidates[from].is_empty() {
+                continue;
+            }
+            let changes_rack = self.model.nodes[from].rack != self.model.nodes[to].rack;
+            if changes_rack && self.shares.are_racks_fixed {
+                continue;
+            }
+
+            let deviation: f64 = REPLICA_GOALS
+                .map(|goal| weights[goal] * self.deviation(partner, goal))
+                .sum();
+            ranked.push((sign * deviation, partner));
+        }
+
+        if ranked.len() > count {
+            ranked.select_nth_unstable_by(count, |(rank_a, a), (rank_b, b)| {
+                rank_a.total_cmp(rank_b).then(a.cmp(b))
+            });
+            ranked.truncate(count);
+        }
+        ranked
+    }
+
     /// Samples changes of the preferred leader from or to a node.
-    fn elections(&self, search: &mut Search, node: usize, samples: usize) -> Vec<Transfer> {
+    fn sample_elections(&self, search: &mut Search, node: usize, samples: usize) -> Vec<Transfer> {
         let mut transfers = Vec::new();
+
         for &part in search.sample(node, samples) {
-            if let [from, ref followers @ ..] = self.model.parts[part].replicas[..] {
-                let followers = followers.iter().filter(|to| from == node || **to == node);
-                transfers.extend(followers.map(|&to| Transfer { part, from, to }));
+            let Some((&from, followers)) = self.model.parts[part].replicas.split_first() else {
+                continue;
+            };
+            for &to in followers {
+                if from == node || to == node {
+                    transfers.push(Transfer { part, from, to });
+                }
             }
         }
+
         transfers.retain(|transfer| search.is_destination[transfer.to]);
         transfers
     }
 
     /// Returns the log directory for a copy, or `None` if the copy would break a rule.
-    fn dir_for_copy(&self, Transfer { part, from, to }: Transfer) -> Option<usize> {
-        let (part, nodes) = (&self.model.parts[part], &self.model.nodes);
-        let is_listed = part.replicas.contains(&to) || part.replica(nodes[to].id).is_some();
-        let crowd = |node| self.model.in_rack_of(node, &part.replicas);
-        let crowds_rack = nodes[from].rack != nodes[to].rack && crowd(to) >= crowd(from);
-        if is_listed || crowds_rack || nodes[to].spare_replicas == 0 {
+    fn dir_for_copy(&self, transfer: Transfer) -> Option<usize> {
+        let part = &self.model.parts[transfer.part];
+        let source = &self.model.nodes[transfer.from];
+        let destination = &self.model.nodes[transfer.to];
+
+        let has_replica =
+            part.replicas.contains(&transfer.to) || part.replica(destination.id).is_some();
+        let in_rack = |node| self.model.in_rack_of(node, &part.replicas);
+        let breaks_rack_rule =
+            source.rack != destination.rack && in_rack(transfer.to) >= in_rack(transfer.from);
+        if has_replica || breaks_rack_rule || destination.spare_replicas == 0 {
             return None;
         }
-        nodes[to].dir_with_room(part.space_bytes(), self.limits.moves, None)
+
+        destination.dir_with_room(part.space_bytes(), self.limits.moves, None)
     }
 
     /// Returns whether a transfer reduces the excess of both nodes together, and that of `node`
@@ -438,44 +542,56 @@ impl Planner<'_> {
     fn is_improvement(&self, transfer: Transfer, node: usize, goals: &Range<usize>) -> bool {
         let vector = self.model.parts[transfer.part].vector();
         let gain = |node, sign| {
-            let [before, after] = [0.0, sign].map(|sign| self.excess(node, goals, &vector, sign));
+            let before = self.excess(node, goals, &vector, 0.0);
+            let after = self.excess(node, goals, &vector, sign);
             Excess {
                 avoidable: before.avoidable - after.avoidable,
                 primary: before.primary - after.primary,
             }
         };
-        let (source, destination) = (gain(transfer.from, -1.0), gain(transfer.to, 1.0));
-        let own = if node == transfer.from {
+
+        let source = gain(transfer.from, -1.0);
+        let destination = gain(transfer.to, 1.0);
+        let node_gain = if node == transfer.from {
             source
         } else {
             destination
         };
-        let avoidable = source.avoidable + destination.avoidable;
-        if avoidable > GAIN_MIN {
-            own.avoidable > 0.0 || own.primary > 0.0
+        let total_gain = Excess {
+            avoidable: source.avoidable + destination.avoidable,
+            primary: source.primary + destination.primary,
+        };
+
+        if total_gain.avoidable > GAIN_MIN {
+            node_gain.avoidable > 0.0 || node_gain.primary > 0.0
         } else {
-            avoidable >= 0.0 && own.primary > 0.0 && source.primary + destination.primary > GAIN_MIN
+            total_gain.avoidable >= 0.0 && total_gain.primary > GAIN_MIN && node_gain.primary > 0.0
         }
     }
 
     /// Returns the excess of a node after a partition has been added `sign` times.
     fn excess(&self, node: usize, goals: &Range<usize>, vector: &Vector, sign: f64) -> Excess {
         let mut excess = Excess::default();
+
         for goal in goals.clone() {
-            let load = self.model.nodes[node].load[goal] + sign * vector[goal];
-            let distance = self.shares.deviation(node, goal, load).abs();
-            excess.avoidable += (distance - AIM * self.reachable(node, goal))
-                .max(0.0)
-                .powi(2);
+            let distance = self.deviation_after(node, goal, sign * vector[goal]).abs();
+            let squared_beyond = |limit: f64| (distance - limit).max(0.0).powi(2);
+
+            excess.avoidable += squared_beyond(AIM * self.reachable(node, goal));
             if goal == goals.start {
-                excess.primary = (distance - AIM).max(0.0).powi(2);
+                excess.primary = squared_beyond(AIM);
             }
         }
+
         excess
     }
 
+    /// Commits a transfer to the model.
     fn apply(&mut self, search: &mut Search, transfer: Transfer) {
         let Transfer { part, from, to } = transfer;
+
+        // For an election, both nodes are replicas and swap their positions. For a copy, only
+        // `from` is a replica, and `to` replaces it.
         let mut replicas = self.model.parts[part].replicas.clone();
         for node in &mut replicas {
             if *node == from {
@@ -484,20 +600,31 @@ impl Planner<'_> {
                 *node = from;
             }
         }
+
         if search.goals == LEADER_GOALS {
-            return self.commit(part, Cause::Leaders, replicas, &[]);
+            self.commit(part, Cause::Leaders, replicas, &[]);
+            return;
         }
+
         // The new replica does not become a candidate, so no byte is copied twice.
         let candidates = &mut search.candidates[from];
         if let Some(position) = candidates.iter().position(|candidate| *candidate == part) {
             candidates.swap_remove(position);
         }
-        self.commit(
-            part,
-            Cause::Load,
-            replicas,
-            &[(to, self.dir_for_copy(transfer))],
-        );
+
+        let dir = self.dir_for_copy(transfer);
+        let copy = Destination { node: to, dir };
+        self.commit(part, Cause::Load, replicas, &[copy]);
+    }
+}
+
+impl Side {
+    /// Returns the ends of a transfer that has `node` on this side.
+    fn source_and_destination(self, node: usize, partner: usize) -> (usize, usize) {
+        match self {
+            Self::Source => (node, partner),
+            Self::Destination => (partner, node),
+        }
     }
 }
 
@@ -507,10 +634,12 @@ impl Search {
     fn sample(&mut self, node: usize, count: usize) -> &[usize] {
         let candidates = &mut self.candidates[node];
         let count = count.min(candidates.len());
+
         for position in 0..count {
             let other = self.random.usize(position..candidates.len());
             candidates.swap(position, other);
         }
+
         &candidates[..count]
     }
 }

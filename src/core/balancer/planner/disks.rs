@@ -2,151 +2,227 @@
 //! broker.
 
 use super::model::Dir;
-use super::{Planner, Scope, obstacles};
+use super::{Destination, Planner, Scope, SheddingDir, obstacles};
 use crate::Cause;
 
 /// A smaller difference between two directories is ignored.
 const NEGLIGIBLE_BYTES: f64 = (1 << 30) as f64;
 
-/// Partitions with the sizes of their logs in one directory.
-type Logs = Vec<(usize, u64)>;
+/// The log of a partition in one directory.
+#[derive(Clone, Copy)]
+struct PartLog {
+    part: usize,
+    size_bytes: u64,
+}
+
+/// The logs that are not empty, by node and directory. [`Planner::logs_of`] fills it on first use.
+type LogIndex = Vec<Vec<Vec<PartLog>>>;
+
+/// The fullest and the emptiest directory of a node.
+struct UnevenDirs {
+    fullest: usize,
+    emptiest: usize,
+    /// Moving this many bytes would make them equally full.
+    surplus_bytes: u64,
+}
 
 impl Planner<'_> {
+    /// Plans the moves out of the directories that are filling up.
     pub(super) fn shed_replicas(&mut self, scope: &Scope) {
-        for &(node, dir, _) in &scope.shedding {
-            self.model.nodes[node].dirs[dir].is_shedding = true;
+        // All directories are marked first, so that none receives the replicas of another.
+        for shedding in &scope.shedding {
+            self.model.nodes[shedding.node].dirs[shedding.dir].is_shedding = true;
         }
-        let mut logs = Vec::new();
-        for &(node, dir, used_bytes) in &scope.shedding {
+
+        let mut index = LogIndex::new();
+        for shedding in &scope.shedding {
             self.count_topic_replicas();
-            let above = |planner: &Self, percent| {
-                let dir = &planner.model.nodes[node].dirs[dir];
-                let [used_bytes, log_bytes] = [used_bytes, dir.log_bytes]
-                    .map(|bytes| bytes.saturating_sub(dir.outgoing_bytes));
-                // Exactly the limit is good enough.
-                dir.bytes_above(percent, used_bytes, log_bytes)
-                    .saturating_sub(1)
-            };
-            // The replicas that grow fastest for their size come first. If that is not enough, the
-            // smallest that fits follows.
-            let mut replicas = self.logs_of(&mut logs, node)[dir].clone();
-            let growth = |(part, bytes): &(usize, u64)| {
-                self.model.parts[*part].traffic.produced_bytes_per_s as f64 / *bytes as f64
-            };
-            replicas.sort_by(|a, b| growth(b).total_cmp(&growth(a)).then(b.1.cmp(&a.1)));
-            replicas.retain(|(part, bytes)| {
-                *bytes > above(self, self.limits.shed_to) || !self.shed(*part, node)
-            });
-            replicas.sort_by_key(|(_, bytes)| *bytes);
-            for (part, _) in replicas {
-                if above(self, self.limits.shed_to) > 0 {
-                    self.shed(part, node);
-                }
-            }
-            if above(self, self.limits.shed_from) > 0 {
-                let (node, percent) = (&self.model.nodes[node], self.limits.shed_from);
-                let (reason, advice) = obstacles::no_space(self.limits.moves);
-                let message = format!(
-                    "{} of broker {} is more than {percent} % full. {advice}",
-                    node.path(dir),
-                    node.id
-                );
-                self.obstacles.add(Cause::Disk, (reason, message), None);
+            let logs = self.logs_of(&mut index, shedding.node)[shedding.dir].clone();
+            self.shed_logs(shedding, logs);
+
+            if self.excess_bytes(shedding, self.limits.shed_from) > 0 {
+                self.report_full_dir(shedding);
             }
         }
     }
 
-    /// Returns whether the replica has found another directory or broker.
-    fn shed(&mut self, part: usize, node: usize) -> bool {
+    /// Moves `logs` out of their directory until it is down to the level at which shedding ends.
+    fn shed_logs(&mut self, shedding: &SheddingDir, mut logs: Vec<PartLog>) {
+        let percent = self.limits.shed_to;
+
+        // The logs that grow fastest for their size come first, unless they are larger than the
+        // excess.
+        let growth = |log: &PartLog| {
+            let traffic = self.model.parts[log.part].traffic;
+            traffic.produced_bytes_per_s as f64 / log.size_bytes as f64
+        };
+        logs.sort_by(|a, b| {
+            let fastest_first = growth(b).total_cmp(&growth(a));
+            fastest_first.then(b.size_bytes.cmp(&a.size_bytes))
+        });
+
+        let mut remaining = Vec::new();
+        for log in logs {
+            let is_too_large = log.size_bytes > self.excess_bytes(shedding, percent);
+            if is_too_large || !self.try_shed(log.part, shedding.node) {
+                remaining.push(log);
+            }
+        }
+
+        // If that is not enough, the smallest log that has a destination follows.
+        remaining.sort_by_key(|log| log.size_bytes);
+        for log in remaining {
+            if self.excess_bytes(shedding, percent) > 0 {
+                self.try_shed(log.part, shedding.node);
+            }
+        }
+    }
+
+    /// Returns by how many bytes a directory exceeds `percent` after the running and the planned
+    /// moves.
+    fn excess_bytes(&self, shedding: &SheddingDir, percent: u64) -> u64 {
+        let dir = &self.model.nodes[shedding.node].dirs[shedding.dir];
+        let used_bytes = shedding.used_bytes.saturating_sub(dir.outgoing_bytes);
+        let log_bytes = dir.log_bytes.saturating_sub(dir.outgoing_bytes);
+
+        // `bytes_above` counts to one byte below the limit. Here, exactly the limit is good enough.
+        dir.bytes_above(percent, used_bytes, log_bytes)
+            .saturating_sub(1)
+    }
+
+    /// Plans the move of a replica to another directory or broker. Returns whether that was
+    /// possible.
+    fn try_shed(&mut self, part: usize, node: usize) -> bool {
+        if self.cause_of(part).is_some() || self.check_movable(part).is_err() {
+            return false;
+        }
+
         let mut draft = self.draft(part);
-        self.cause_of(part).is_none()
-            && self.check_movable(part).is_ok()
-            && self.relocate(&mut draft, node, self.limits.moves).is_ok()
-            && self.finish(draft, Cause::Disk).is_ok()
+        if self.relocate(&mut draft, node, self.limits.moves).is_err() {
+            return false;
+        }
+
+        self.finish(draft, Cause::Disk).is_ok()
+    }
+
+    fn report_full_dir(&mut self, shedding: &SheddingDir) {
+        let node = &self.model.nodes[shedding.node];
+        let percent = self.limits.shed_from;
+        let (reason, advice) = obstacles::no_space(self.limits.moves);
+
+        let message = format!(
+            "{} of broker {} is more than {percent} % full. {advice}",
+            node.path(shedding.dir),
+            node.id
+        );
+        self.obstacles.add(Cause::Disk, (reason, message), None);
     }
 
     /// Moves replicas from the fullest to the emptiest directory of each broker, until both are
     /// within the tolerance.
     pub(super) fn balance_dirs(&mut self, scope: &Scope) {
-        let mut logs = Vec::new();
+        let mut index = LogIndex::new();
+
         for node in 0..self.model.nodes.len() {
             let broker = &self.model.nodes[node];
-            if !broker.is_active()
-                || broker.dirs.len() < 2
-                || !scope.replica_destinations.contains(&broker.id)
-            {
+            let is_in_scope = scope.replica_destinations.contains(&broker.id);
+            if !is_in_scope || !broker.is_active() || broker.dirs.len() < 2 {
                 continue;
             }
-            while let Some((from, to, bytes_max)) = self.uneven_dirs(node) {
-                let candidates = self.logs_of(&mut logs, node);
-                let destination = &self.model.nodes[node].dirs[to];
-                let fits = |(part, bytes): &&(usize, u64)| {
-                    *bytes <= bytes_max
-                        && self.cause_of(*part).is_none()
-                        && self.is_optionally_movable(*part)
-                        && !scope.copied.contains(&self.model.parts[*part].id())
-                        && destination
-                            .has_room(self.model.parts[*part].space_bytes(), self.limits.moves)
-                };
-                let Some(&(part, _)) = candidates[from]
+
+            while let Some(uneven) = self.uneven_dirs(node) {
+                let logs = &self.logs_of(&mut index, node)[uneven.fullest];
+                let destination = &self.model.nodes[node].dirs[uneven.emptiest];
+                let largest = logs
                     .iter()
-                    .filter(fits)
-                    .max_by_key(|(_, bytes)| *bytes)
-                else {
+                    .filter(|log| log.size_bytes <= uneven.surplus_bytes)
+                    .filter(|log| self.can_change_dir(scope, log.part, destination))
+                    .max_by_key(|log| log.size_bytes);
+                let Some(log) = largest else {
                     break;
                 };
-                let replicas = self.model.parts[part].replicas.clone();
-                self.commit(part, Cause::Load, replicas, &[(node, Some(to))]);
+
+                let replicas = self.model.parts[log.part].replicas.clone();
+                let copy = Destination {
+                    node,
+                    dir: Some(uneven.emptiest),
+                };
+                self.commit(log.part, Cause::Load, replicas, &[copy]);
             }
         }
     }
 
-    /// Returns the fullest and the emptiest directory, and the number of bytes that would make them
-    /// equal.
-    fn uneven_dirs(&self, node: usize) -> Option<(usize, usize, u64)> {
+    /// Returns whether a partition may move to `destination` to even out the directories.
+    fn can_change_dir(&self, scope: &Scope, index: usize, destination: &Dir) -> bool {
+        let part = &self.model.parts[index];
+        self.cause_of(index).is_none()
+            && self.is_optionally_movable(index)
+            && !scope.copied.contains(&part.id())
+            && destination.has_room(part.space_bytes(), self.limits.moves)
+    }
+
+    /// Returns the fullest and the emptiest directory of a node, if they differ by more than the
+    /// tolerance.
+    fn uneven_dirs(&self, node: usize) -> Option<UnevenDirs> {
         let dirs = &self.model.nodes[node].dirs;
-        let bytes = |dir: &Dir| {
+        let planned_bytes = |dir: &Dir| {
             (dir.log_bytes + dir.incoming_bytes).saturating_sub(dir.outgoing_bytes) as f64
         };
-        let usage = |index: &usize| bytes(&dirs[*index]) / dirs[*index].total_bytes as f64;
+        let usage = |index: &usize| planned_bytes(&dirs[*index]) / dirs[*index].total_bytes as f64;
+        let by_usage = |a: &usize, b: &usize| usage(a).total_cmp(&usage(b));
+
         let usable = (0..dirs.len())
             .filter(|index| dirs[*index].takes_replicas && dirs[*index].total_bytes > 0);
-        let from = usable
-            .clone()
-            .max_by(|a, b| usage(a).total_cmp(&usage(b)))?;
-        let to = usable.min_by(|a, b| usage(a).total_cmp(&usage(b)))?;
-        let (full, empty) = (&dirs[from], &dirs[to]);
-        let level =
-            (bytes(full) + bytes(empty)) / (full.total_bytes as f64 + empty.total_bytes as f64);
-        let surplus = bytes(full) - level * full.total_bytes as f64;
+        let fullest = usable.clone().max_by(by_usage)?;
+        let emptiest = usable.min_by(by_usage)?;
+
+        let source = &dirs[fullest];
+        let destination = &dirs[emptiest];
+        let capacity_bytes = source.total_bytes as f64 + destination.total_bytes as f64;
+        let even_usage = (planned_bytes(source) + planned_bytes(destination)) / capacity_bytes;
+        let surplus_bytes = planned_bytes(source) - even_usage * source.total_bytes as f64;
+
         let tolerance = self.model.cluster.settings.tolerance_percent as f64 / 100.0;
-        let band = tolerance * level * full.total_bytes.min(empty.total_bytes) as f64;
-        (surplus > band.max(NEGLIGIBLE_BYTES)).then_some((from, to, surplus as u64))
+        let smaller_bytes = source.total_bytes.min(destination.total_bytes) as f64;
+        let band_bytes = (tolerance * even_usage * smaller_bytes).max(NEGLIGIBLE_BYTES);
+
+        (surplus_bytes > band_bytes).then_some(UnevenDirs {
+            fullest,
+            emptiest,
+            surplus_bytes: surplus_bytes as u64,
+        })
     }
 
     /// Returns the logs that are not empty in each directory of a node. The first call fills
     /// `index` for all nodes.
-    fn logs_of<'i>(&self, index: &'i mut Vec<Vec<Logs>>, node: usize) -> &'i [Logs] {
+    fn logs_of<'i>(&self, index: &'i mut LogIndex, node: usize) -> &'i [Vec<PartLog>] {
         if index.is_empty() {
-            index.extend(
-                self.model
-                    .nodes
-                    .iter()
-                    .map(|node| vec![Logs::new(); node.dirs.len()]),
-            );
-            for (position, part) in self.model.parts.iter().enumerate() {
-                for node in &part.replicas {
-                    let log = part
-                        .replica(self.model.nodes[*node].id)
-                        .and_then(|replica| replica.log);
-                    if let Some(log) =
-                        log.filter(|log| log.size_bytes > 0 && log.dir < index[*node].len())
-                    {
-                        index[*node][log.dir].push((position, log.size_bytes));
-                    }
+            *index = self.index_logs();
+        }
+        &index[node]
+    }
+
+    fn index_logs(&self) -> LogIndex {
+        let nodes = &self.model.nodes;
+        let mut index: LogIndex = nodes
+            .iter()
+            .map(|node| vec![Vec::new(); node.dirs.len()])
+            .collect();
+
+        for (position, part) in self.model.parts.iter().enumerate() {
+            for &node in &part.replicas {
+                if let Some(log) = part.log(nodes[node].id)
+                    && log.size_bytes > 0
+                    && let Some(logs) = index[node].get_mut(log.dir)
+                {
+                    logs.push(PartLog {
+                        part: position,
+                        size_bytes: log.size_bytes,
+                    });
                 }
             }
         }
-        &index[node]
+
+        index
     }
 }

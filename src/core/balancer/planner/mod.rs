@@ -1,7 +1,11 @@
 //! The planner: finds the moves for a [`Scope`], class by class in the order of [`Cause`].
 //!
+//! Each class applies its changes to the model, so that later classes see their effect. The result
+//! depends only on the input.
+//!
 //! Reading order: [`model`], [`shares`], `replacement` (repairs, drains, replication factors and
-//! racks), `disks`, `balance`, [`obstacles`]. The result depends only on the input.
+//! racks), `disks`, `balance`, [`obstacles`]. `replacement`, `disks` and `balance` add the methods
+//! of their classes to [`Planner`].
 
 mod balance;
 mod disks;
@@ -15,6 +19,7 @@ pub(crate) mod target_tests;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::ops::Range;
 
 use ottla_base::TopicIdPartition;
 use ottla_config::balancer::Directive;
@@ -24,24 +29,38 @@ use self::model::{CLIENT, GOAL_NAMES, LEADERS, Model, Nodes, REPLICAS, SIZE, Vec
 use self::obstacles::Obstacles;
 use self::shares::Shares;
 use crate::ownership::Ownership;
-use crate::{BrokerBalance, Cause, Cluster, Load, Move, Plan, throttles};
+use crate::{BrokerBalance, Cause, Cluster, Load, Move, Plan, Replica, throttles};
+
+/// A move, with the index of its partition in [`Model::parts`].
+pub(crate) type PlannedMove = (usize, Move);
 
 /// The work to plan, in addition to the drains and replication factors in the directives.
 #[derive(Clone, Default)]
 pub(crate) struct Scope {
     /// Brokers whose offline replicas are replaced.
     pub lost: BTreeSet<i32>,
-    /// Node and index of the log directories that shed replicas, with their used bytes.
-    pub shedding: Vec<(usize, usize, u64)>,
+    pub shedding: Vec<SheddingDir>,
     pub repairs_racks: bool,
+
     /// Brokers that may receive replicas to even out the load.
     pub replica_destinations: BTreeSet<i32>,
-    /// The same for leaders.
+    /// Brokers that may become preferred leaders to even out the load.
     pub leader_destinations: BTreeSet<i32>,
+
     /// Partitions that must not be copied to even out the load.
     pub copied: HashSet<TopicIdPartition>,
     /// Partitions whose preferred leader must stay.
     pub reordered: HashSet<TopicIdPartition>,
+}
+
+/// A log directory that is filling up, so that replicas have to leave it.
+#[derive(Clone, Copy)]
+pub(crate) struct SheddingDir {
+    pub node: usize,
+    /// Index in [`model::Node::dirs`].
+    pub dir: usize,
+    /// Used space of the file system, without removed logs that await their deletion.
+    pub used_bytes: u64,
 }
 
 impl Scope {
@@ -62,6 +81,7 @@ impl Scope {
         }
     }
 
+    /// Returns the work that the directives of a cluster request.
     pub fn requested(cluster: &Cluster) -> Self {
         let mut scope = Self::default();
         for directive in &cluster.directives {
@@ -87,6 +107,7 @@ pub(crate) struct DiskLimits {
     pub moves: u64,
     /// Shedding starts here.
     pub shed_from: u64,
+    /// Replaces `moves` for the replacement of an offline replica.
     pub repairs: u64,
     /// Moves to the directory are cancelled.
     pub cancel: u64,
@@ -105,6 +126,7 @@ impl DiskLimits {
     }
 }
 
+/// The state of one planning run: the model, the changes made to it, and the obstacles found.
 pub(crate) struct Planner<'a> {
     pub model: Model<'a>,
     pub shares: Shares,
@@ -112,16 +134,20 @@ pub(crate) struct Planner<'a> {
     /// Draining brokers whose cordon would make the controller or the broker reject more urgent
     /// work.
     pub uncordoned: BTreeSet<i32>,
+
     ownership: &'a Ownership<'a>,
     limits: DiskLimits,
+
     /// For each partition of the model, its position in `changes`.
     change_of: Vec<Option<usize>>,
     /// In the order in which they were found.
     changes: Vec<Change>,
+
     /// For each topic, whether `exclude.topics` matches it.
     excluded: Vec<bool>,
     /// For each topic, its number of replicas on each node. Empty for topics with one partition.
-    spread: Vec<Vec<u16>>,
+    topic_replicas: Vec<Vec<u16>>,
+
     lower_bound_bytes: u64,
     warnings: Vec<String>,
 }
@@ -130,9 +156,16 @@ pub(crate) struct Planner<'a> {
 struct Change {
     part: usize,
     cause: Cause,
-    /// Node and log directory of each copy. The directory is `None` if the node has not described
-    /// its directories.
-    copies: Vec<(usize, Option<usize>)>,
+    /// The new replicas, and the replicas that change their log directory.
+    copies: Vec<Destination>,
+}
+
+/// The place to which a replica is copied.
+#[derive(Clone, Copy)]
+struct Destination {
+    node: usize,
+    /// `None` if the node has not described its log directories.
+    dir: Option<usize>,
 }
 
 impl<'a> Planner<'a> {
@@ -146,22 +179,26 @@ impl<'a> Planner<'a> {
             change_of: vec![None; model.parts.len()],
             changes: Vec::new(),
             excluded: Vec::new(),
-            spread: Vec::new(),
+            topic_replicas: Vec::new(),
             lower_bound_bytes: 0,
             warnings: Vec::new(),
             model,
         }
     }
 
+    /// Plans the work of a scope. [`Self::moves`] returns the result.
     pub fn run(&mut self, scope: &Scope) {
         self.replace_replicas(scope);
         self.shed_replicas(scope);
+
         if scope.has_optional_work() {
             self.find_excluded_topics();
         }
         if scope.repairs_racks {
             self.repair_racks();
         }
+
+        // Any plan needs the copies so far. They change the load that remains to be balanced.
         self.lower_bound_bytes = self
             .changes
             .iter()
@@ -170,50 +207,57 @@ impl<'a> Planner<'a> {
         if !self.changes.is_empty() {
             self.shares = Shares::of(&self.model);
         }
+
         if !scope.replica_destinations.is_empty() {
             self.lower_bound_bytes += self.shares.lower_bound_bytes(&self.model);
             self.balance_replicas(scope);
             self.balance_dirs(scope);
+            // A broker has a share of the leaders only once it has replicas.
             self.shares = Shares::of(&self.model);
         }
+
         if !scope.leader_destinations.is_empty() {
             self.balance_leaders(scope);
-        }
-        if self.changes.is_empty()
-            && !self.obstacles.blocks_this_or_lower(Cause::Load)
-            && !scope.leader_destinations.is_empty()
-        {
-            self.explain_imbalance(scope);
+            if self.changes.is_empty() && !self.obstacles.blocks_this_or_lower(Cause::Load) {
+                self.explain_imbalance(scope);
+            }
         }
     }
 
-    /// Returns the moves in the order of their priority, each with the index of its partition in
-    /// the model.
-    pub fn moves(&self) -> Vec<(usize, Move)> {
-        let moves = self
+    /// Returns the moves in the order of their priority.
+    pub fn moves(&self) -> Vec<PlannedMove> {
+        let mut moves: Vec<PlannedMove> = self
             .changes
             .iter()
-            .map(|change| (change.part, self.describe(change)));
-        let mut moves: Vec<_> = moves.collect();
+            .map(|change| (change.part, self.describe(change)))
+            .collect();
+
         // The search may have restored the original leader.
         moves.retain(|(part, change)| {
-            let is_led = change.to.first() == self.model.parts[*part].current.leader.as_ref();
-            change.cause != Cause::Leaders || change.from.first() != change.to.first() || !is_led
+            let preferred = change.to.first();
+            let leader = self.model.parts[*part].current.leader;
+            let changes_leader = preferred != change.from.first() || preferred != leader.as_ref();
+            change.cause != Cause::Leaders || changes_leader
         });
+
         moves.sort_by_key(|(_, change)| change.cause);
         moves
     }
 
-    pub fn into_plan(mut self, moves: Vec<(usize, Move)>) -> Plan {
+    /// Adds the totals, the obstacles and the warnings to the result of [`Self::moves`].
+    pub fn into_plan(mut self, moves: Vec<PlannedMove>) -> Plan {
         let copied_bytes = moves.iter().map(|(_, change)| change.copied_bytes).sum();
+        let brokers = (0..self.model.nodes.len())
+            .map(|node| self.broker_balance(node))
+            .collect();
+
         if copied_bytes > 0 || self.ownership.has_moves() {
             self.warnings.extend(throttles::warning(self.model.cluster));
         }
         self.warnings.extend(self.min_isr_warning(&moves));
+
         Plan {
-            brokers: (0..self.model.nodes.len())
-                .map(|node| self.broker_balance(node))
-                .collect(),
+            brokers,
             copied_bytes,
             // The bound may be out of reach for a plan that leaves a broker outside its band.
             lower_bound_bytes: self.lower_bound_bytes.min(copied_bytes),
@@ -224,13 +268,14 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Brokers limit `min.insync.replicas` to the number of replicas, which includes those that a
-    /// move is adding.
-    fn min_isr_warning(&self, moves: &[(usize, Move)]) -> Option<String> {
+    /// Returns a warning if a move makes its partition reject writes. Brokers limit
+    /// `min.insync.replicas` to the number of replicas, which includes those that a move is adding.
+    fn min_isr_warning(&self, moves: &[PlannedMove]) -> Option<String> {
         let (_, change) = moves.iter().find(|(part, change)| {
-            change.added().next().is_some()
-                && change.from.len() < self.model.parts[*part].topic.min_isr
+            let min_isr = self.model.parts[*part].topic.min_isr;
+            change.adds_replica() && change.from.len() < min_isr
         })?;
+
         Some(format!(
             "Partitions with fewer replicas than min.insync.replicas, such as {}-{}, reject \
              writes with acks=all while they are copied. To avoid that, lower min.insync.replicas \
@@ -239,87 +284,102 @@ impl<'a> Planner<'a> {
         ))
     }
 
-    /// Records a change of a partition. `copies` are the new replicas, and replicas that change
-    /// their log directory.
-    fn commit(
-        &mut self,
-        part: usize,
-        cause: Cause,
-        replicas: Nodes,
-        copies: &[(usize, Option<usize>)],
-    ) {
-        let Model { nodes, parts, .. } = &mut self.model;
-        let changed = &parts[part];
-        for node in &changed.replicas {
-            let is_leaving = !replicas.contains(node) || copies.iter().any(|copy| copy.0 == *node);
-            let node = &mut nodes[*node];
-            let log = changed.replica(node.id).and_then(|replica| replica.log);
-            if let Some(log) = log.filter(|log| is_leaving && log.dir < node.dirs.len()) {
-                node.dirs[log.dir].outgoing_bytes += log.size_bytes;
-            }
-        }
-        for (node, dir) in copies {
-            if !changed.replicas.contains(node) {
-                nodes[*node].spare_replicas = nodes[*node].spare_replicas.saturating_sub(1);
-            }
-            if let Some(dir) = dir {
-                nodes[*node].dirs[*dir].incoming_bytes += changed.space_bytes();
-            }
-        }
-        if let Some(counts) = self
-            .spread
-            .get_mut(changed.topic_index)
-            .filter(|row| !row.is_empty())
-        {
-            for node in &changed.replicas {
-                counts[*node] = counts[*node].saturating_sub(1);
-            }
-            for node in &replicas {
-                counts[*node] = counts[*node].saturating_add(1);
-            }
-        }
+    /// Applies a change of a partition to the model, and records it. `copies` are the new replicas,
+    /// and the replicas that change their log directory.
+    fn commit(&mut self, part: usize, cause: Cause, replicas: Nodes, copies: &[Destination]) {
+        // These two compare with the previous replicas, so the model changes last.
+        self.account_space(part, &replicas, copies);
+        self.update_topic_replicas(part, &replicas);
         self.model.set_replicas(part, replicas);
-        let position = *self.change_of[part].get_or_insert(self.changes.len());
-        if position == self.changes.len() {
-            let copies = Vec::new();
+
+        // A partition has at most one change, which keeps its first cause.
+        if let Some(position) = self.change_of[part] {
+            self.changes[position].copies.extend(copies);
+        } else {
+            self.change_of[part] = Some(self.changes.len());
             self.changes.push(Change {
                 part,
                 cause,
-                copies,
+                copies: copies.to_vec(),
             });
         }
-        self.changes[position].copies.extend(copies);
     }
 
+    /// Records the bytes that a change moves out of and into log directories, and the replicas that
+    /// it adds to nodes.
+    fn account_space(&mut self, part: usize, replicas: &[usize], copies: &[Destination]) {
+        let part = &self.model.parts[part];
+
+        for &index in &part.replicas {
+            let is_removed = !replicas.contains(&index);
+            let changes_dir = copies.iter().any(|copy| copy.node == index);
+            let node = &mut self.model.nodes[index];
+            if (is_removed || changes_dir)
+                && let Some(log) = part.log(node.id)
+                && let Some(dir) = node.dirs.get_mut(log.dir)
+            {
+                dir.outgoing_bytes += log.size_bytes;
+            }
+        }
+
+        for copy in copies {
+            let node = &mut self.model.nodes[copy.node];
+            if !part.replicas.contains(&copy.node) {
+                node.spare_replicas = node.spare_replicas.saturating_sub(1);
+            }
+            if let Some(dir) = copy.dir {
+                node.dirs[dir].incoming_bytes += part.space_bytes();
+            }
+        }
+    }
+
+    /// Updates [`Self::topic_replicas`] for the new `replicas` of a partition, if its topic is
+    /// counted.
+    fn update_topic_replicas(&mut self, part: usize, replicas: &[usize]) {
+        let part = &self.model.parts[part];
+        let counts = match self.topic_replicas.get_mut(part.topic_index) {
+            Some(counts) if !counts.is_empty() => counts,
+            _ => return,
+        };
+
+        for node in &part.replicas {
+            counts[*node] = counts[*node].saturating_sub(1);
+        }
+        for node in replicas {
+            counts[*node] = counts[*node].saturating_add(1);
+        }
+    }
+
+    /// Returns the cause of the planned change of a partition, or `None` if it has none yet.
     fn cause_of(&self, part: usize) -> Option<Cause> {
         self.change_of[part].map(|position| self.changes[position].cause)
     }
 
-    /// Returns whether the classes that can wait may change a partition.
+    /// Returns whether the optional work (racks, load and leaders) may change a partition.
     fn is_optionally_movable(&self, part: usize) -> bool {
         let part = &self.model.parts[part];
-        let mut replicas = part.current.replicas.iter();
-        !self.excluded[part.topic_index]
-            && part.current.leader.is_some()
-            && !part.is_moving()
-            && replicas
-                .all(|replica| replica.is_in_sync && !replica.is_offline && !replica.is_damaged)
-            && part
-                .replicas
-                .iter()
-                .all(|node| self.model.nodes[*node].is_active())
+        if self.excluded[part.topic_index] || part.current.leader.is_none() || part.is_moving() {
+            return false;
+        }
+
+        let is_healthy =
+            |replica: &Replica| replica.is_in_sync && !replica.is_offline && !replica.is_damaged;
+        let is_active = |node: &usize| self.model.nodes[*node].is_active();
+        part.current.replicas.iter().all(is_healthy) && part.replicas.iter().all(is_active)
     }
 
+    /// Fills [`Self::excluded`]. If the pattern cannot be evaluated for a topic, the topic is
+    /// excluded.
     fn find_excluded_topics(&mut self) {
-        let Cluster {
-            topics, settings, ..
-        } = self.model.cluster;
-        self.excluded = match JavaPattern::whole(&settings.exclude_topics, Limits::NAMES) {
-            Ok(_) if settings.exclude_topics.is_empty() => vec![false; topics.len()],
-            Ok(pattern) => {
-                let matches = topics.iter().map(|topic| pattern.is_match(&topic.name));
-                matches.map(|is_match| is_match.unwrap_or(true)).collect()
-            }
+        let topics = &self.model.cluster.topics;
+        let expression = &self.model.cluster.settings.exclude_topics;
+
+        self.excluded = match JavaPattern::whole(expression, Limits::NAMES) {
+            Ok(_) if expression.is_empty() => vec![false; topics.len()],
+            Ok(pattern) => topics
+                .iter()
+                .map(|topic| pattern.is_match(&topic.name).unwrap_or(true))
+                .collect(),
             Err(error) => {
                 let warning = format!(
                     "ottla.balancer.exclude.topics is invalid ({error}), so it excludes all \
@@ -331,132 +391,138 @@ impl<'a> Planner<'a> {
         };
     }
 
-    /// Fills [`Self::spread`]. A round without work does not need it.
+    /// Fills [`Self::topic_replicas`] on the first call. A round without work does not need it.
     fn count_topic_replicas(&mut self) {
-        if !self.spread.is_empty() {
+        if !self.topic_replicas.is_empty() {
             return;
         }
-        let row = |partitions| {
-            vec![
-                0;
-                if partitions > 1 {
-                    self.model.nodes.len()
-                } else {
-                    0
-                }
-            ]
-        };
-        let topics = self.model.cluster.topics.iter();
-        self.spread = topics.map(|topic| row(topic.partitions.len())).collect();
+
+        for topic in &self.model.cluster.topics {
+            let counts = if topic.partitions.len() > 1 {
+                vec![0; self.model.nodes.len()]
+            } else {
+                Vec::new()
+            };
+            self.topic_replicas.push(counts);
+        }
+
         for part in &self.model.parts {
+            let counts = &mut self.topic_replicas[part.topic_index];
             for node in &part.replicas {
-                if let Some(count) = self.spread[part.topic_index].get_mut(*node) {
+                if let Some(count) = counts.get_mut(*node) {
                     *count = count.saturating_add(1);
                 }
             }
         }
     }
 
-    /// Returns how unattractive a node is for a partition: its load in the partition's own goals,
-    /// with `fraction` of the partition added. Among equal nodes, the one with fewer replicas of
-    /// the topic is better.
-    fn pressure(
-        &self,
-        part: usize,
-        node: usize,
-        goals: std::ops::Range<usize>,
-        fraction: f64,
-    ) -> f64 {
+    /// Returns how unattractive a node is for a partition.
+    ///
+    /// The result combines the node's deviations after `fraction` of the partition has been added.
+    /// A goal weighs as much as the partition contributes to it: for a large, idle partition, the
+    /// size counts and the writes do not. Among equal nodes, the one with fewer replicas of the
+    /// topic is better.
+    fn pressure(&self, part: usize, node: usize, goals: Range<usize>, fraction: f64) -> f64 {
         const TIE_BREAK: f64 = 1e-4;
+
         let part = &self.model.parts[part];
-        let (vector, load) = (part.vector(), &self.model.nodes[node].load);
-        let (mut sum, mut square) = (0.0, 0.0);
+        let vector = part.vector();
+        let load = &self.model.nodes[node].load;
+
+        let mut weighted_deviations = 0.0;
+        let mut squared_weights = 0.0;
         for goal in goals {
             let weight = vector[goal] / self.shares.unit[goal];
-            sum += weight
-                * self
-                    .shares
-                    .deviation(node, goal, load[goal] + fraction * vector[goal]);
-            square += weight * weight;
+            let new_load = load[goal] + fraction * vector[goal];
+            weighted_deviations += weight * self.shares.deviation(node, goal, new_load);
+            squared_weights += weight * weight;
         }
-        let of_topic = self
-            .spread
-            .get(part.topic_index)
-            .and_then(|row| row.get(node));
-        sum / square.sqrt() + TIE_BREAK * f64::from(of_topic.copied().unwrap_or(0))
+
+        let counts = self.topic_replicas.get(part.topic_index);
+        let topic_replicas = counts.and_then(|counts| counts.get(node).copied());
+        let tie_break = TIE_BREAK * f64::from(topic_replicas.unwrap_or(0));
+
+        weighted_deviations / squared_weights.sqrt() + tie_break
     }
 
     fn copied_bytes(&self, change: &Change) -> u64 {
         self.model.parts[change.part].size_bytes * change.copies.len() as u64
     }
 
+    /// Translates the indexes of a change to broker ids and paths.
     fn describe(&self, change: &Change) -> Move {
         let part = &self.model.parts[change.part];
-        let dirs = change.copies.iter().filter_map(|(node, dir)| {
-            let node = &self.model.nodes[*node];
-            Some((
-                node.id,
-                node.path(dir.filter(|_| node.dirs.len() > 1)?).to_owned(),
-            ))
-        });
+
+        // A broker with a single log directory has no choice, so it needs no AlterReplicaLogDirs.
+        let mut dirs = Vec::new();
+        for copy in &change.copies {
+            let node = &self.model.nodes[copy.node];
+            if node.dirs.len() > 1
+                && let Some(dir) = copy.dir
+            {
+                dirs.push((node.id, node.path(dir).to_owned()));
+            }
+        }
+
         Move {
             topic: part.topic.name.clone(),
             partition: part.current.index,
             cause: change.cause,
             from: part.current.brokers(),
             to: self.model.ids(&part.replicas),
-            dirs: dirs.collect(),
+            dirs,
             copied_bytes: self.copied_bytes(change),
         }
     }
 
     /// Returns the time that the busiest broker needs to send or to receive its copies.
     fn duration_ms(&self) -> u64 {
-        let mut bytes: BTreeMap<(i32, bool), u64> = BTreeMap::new();
+        let mut sent: BTreeMap<i32, u64> = BTreeMap::new();
+        let mut received: BTreeMap<i32, u64> = BTreeMap::new();
+
         for change in &self.changes {
             let part = &self.model.parts[change.part];
-            for (node, _) in &change.copies {
-                let destination = self.model.nodes[*node].id;
-                let source = part
-                    .current
-                    .leader
-                    .filter(|_| part.replica(destination).is_none());
-                for end in source
-                    .map(|id| (id, false))
-                    .into_iter()
-                    .chain([(destination, true)])
-                {
-                    *bytes.entry(end).or_default() += part.size_bytes;
+            for copy in &change.copies {
+                let destination = self.model.nodes[copy.node].id;
+                *received.entry(destination).or_default() += part.size_bytes;
+
+                let is_local = part.replica(destination).is_some();
+                if !is_local && let Some(leader) = part.current.leader {
+                    *sent.entry(leader).or_default() += part.size_bytes;
                 }
             }
         }
-        let bytes_max = bytes.into_values().max().unwrap_or(0);
-        (bytes_max as f64 / throttles::ceiling_bytes_per_s(self.model.cluster) as f64 * 1000.0)
-            as u64
+
+        let totals = sent.into_values().chain(received.into_values());
+        let bytes_max = totals.max().unwrap_or(0);
+        let bytes_per_s = throttles::ceiling_bytes_per_s(self.model.cluster);
+        (bytes_max as f64 / bytes_per_s as f64 * 1000.0) as u64
     }
 
     fn broker_balance(&self, index: usize) -> BrokerBalance {
         let node = &self.model.nodes[index];
-        let load = |vector: &Vector| {
-            let deviation = self.shares.largest_deviation(index, vector);
-            Load {
-                replicas: vector[REPLICAS].round() as u64,
-                leaders: vector[LEADERS].round() as u64,
-                size_bytes: vector[SIZE].round() as u64,
-                written_bytes_per_s: vector[WRITTEN].round() as u64,
-                client_bytes_per_s: vector[CLIENT].round() as u64,
-                deviation_percent: deviation.map_or(0.0, |(_, percent)| percent),
-                deviation_of: deviation.map(|(goal, _)| GOAL_NAMES[goal]),
-            }
-        };
-        let capacity_bytes = node.dirs.iter().map(|dir| dir.total_bytes).sum();
+        let capacity_bytes: u64 = node.dirs.iter().map(|dir| dir.total_bytes).sum();
+
         BrokerBalance {
             broker: node.id,
             rack: node.broker.and_then(|broker| broker.rack.clone()),
             state: node.state,
-            capacity_bytes: Some(capacity_bytes).filter(|bytes| *bytes > 0),
-            before: load(&node.before),
-            after: load(&node.load),
+            capacity_bytes: (capacity_bytes > 0).then_some(capacity_bytes),
+            before: self.describe_load(index, &node.before),
+            after: self.describe_load(index, &node.load),
+        }
+    }
+
+    fn describe_load(&self, node: usize, load: &Vector) -> Load {
+        let deviation = self.shares.largest_deviation(node, load);
+        Load {
+            replicas: load[REPLICAS].round() as u64,
+            leaders: load[LEADERS].round() as u64,
+            size_bytes: load[SIZE].round() as u64,
+            written_bytes_per_s: load[WRITTEN].round() as u64,
+            client_bytes_per_s: load[CLIENT].round() as u64,
+            deviation_percent: deviation.map_or(0.0, |(_, percent)| percent),
+            deviation_of: deviation.map(|(goal, _)| GOAL_NAMES[goal]),
         }
     }
 }

@@ -1,5 +1,11 @@
 //! The cluster as it will be after the running and the planned moves, with the load of each broker
 //! and log directory.
+//!
+//! A [`Node`] models a broker, a [`Dir`] a log directory, and a [`Part`] a partition. The planner
+//! refers to them by index: a `node`, `dir` or `part` of type `usize` is a position in the
+//! corresponding list, and an `i32` is a broker id.
+//!
+//! A *goal* is a quantity that the balancer evens out. It is an index in a [`Vector`].
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,18 +14,25 @@ use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_config::balancer::Directive;
 use smallvec::SmallVec;
 
-use crate::{Broker, BrokerState, Cluster, Partition, Replica, Topic, Traffic};
+use crate::{Broker, BrokerState, Cluster, Log, LogDir, Partition, Replica, Topic, Traffic};
 
 /// One figure for each goal.
 pub(crate) type Vector = [f64; 5];
 
+/// Bytes on disk.
 pub(crate) const SIZE: usize = 0;
+/// Produced bytes per second, which each replica writes.
 pub(crate) const WRITTEN: usize = 1;
+/// Number of replicas.
 pub(crate) const REPLICAS: usize = 2;
+/// Produced and consumed bytes per second, which the leader serves.
 pub(crate) const CLIENT: usize = 3;
+/// Number of leaders.
 pub(crate) const LEADERS: usize = 4;
+
 pub(crate) const GOAL_NAMES: [&str; LEADERS + 1] =
     ["size", "writes", "replicas", "clients", "leaders"];
+pub(crate) const ALL_GOALS: Range<usize> = SIZE..LEADERS + 1;
 /// The goals to which each replica of a partition contributes.
 pub(crate) const REPLICA_GOALS: Range<usize> = SIZE..CLIENT;
 /// The goals to which only the leader contributes.
@@ -31,6 +44,7 @@ const GROWTH_HORIZON_S: u64 = 3600;
 /// Indexes in [`Model::nodes`].
 pub(crate) type Nodes = SmallVec<[usize; 3]>;
 
+/// An observed cluster, with the planned changes applied.
 pub(crate) struct Model<'a> {
     pub cluster: &'a Cluster,
     /// The registered brokers and those that partitions list, in the order of their ids.
@@ -39,6 +53,7 @@ pub(crate) struct Model<'a> {
     pub rack_count: usize,
 }
 
+/// A broker with its load.
 pub(crate) struct Node<'a> {
     pub id: i32,
     /// `None` if it is not registered.
@@ -47,39 +62,50 @@ pub(crate) struct Node<'a> {
     pub rack: usize,
     pub state: BrokerState,
     pub dirs: Vec<Dir>,
+
     /// Whether a partition lists it now.
     pub has_replicas: bool,
     pub has_offline_replicas: bool,
     /// Number of replicas that it can take before it reaches its limit. Those that are leaving
     /// count until they are gone.
     pub spare_replicas: usize,
-    /// Without the running moves, and with the current leaders.
+
+    /// The load without the running moves, and with the current leaders.
     pub before: Vector,
+    /// The load after the running and the planned moves, with the preferred leaders.
     pub load: Vector,
 }
 
+/// The space and the state of a log directory.
 #[derive(Clone, Default)]
 pub(crate) struct Dir {
+    /// Size of the file system; 0 if it is unknown.
     pub total_bytes: u64,
-    /// Of the whole file system.
+    /// Used space of the file system, including files other than logs.
     pub used_bytes: u64,
     pub log_bytes: u64,
     /// Expected growth of its logs.
     pub growth_bytes: u64,
     /// Bytes that running and planned moves will add, including their expected growth.
     pub incoming_bytes: u64,
+    /// Bytes that running and planned moves will remove.
     pub outgoing_bytes: u64,
+
+    /// The directory is neither cordoned, offline nor draining.
     pub takes_replicas: bool,
     pub is_full: bool,
     pub is_draining: bool,
     pub is_shedding: bool,
 }
 
+/// A partition with its planned replicas.
 pub(crate) struct Part<'a> {
     pub topic: &'a Topic,
     /// Index in [`Cluster::topics`].
     pub topic_index: usize,
+    /// The partition as it was observed.
     pub current: &'a Partition,
+    /// The replicas after the running and the planned moves, with the preferred leader first.
     pub replicas: Nodes,
     pub size_bytes: u64,
     pub traffic: Traffic,
@@ -89,7 +115,8 @@ impl<'a> Model<'a> {
     /// `estimate` returns the traffic of partitions for which the leader reports none.
     pub fn new(cluster: &'a Cluster, estimate: impl Fn(TopicIdPartition) -> Traffic) -> Self {
         let (nodes, rack_count) = nodes(cluster);
-        let count = cluster
+        let ids: Vec<i32> = nodes.iter().map(|node| node.id).collect();
+        let partition_count = cluster
             .topics
             .iter()
             .map(|topic| topic.partitions.len())
@@ -97,10 +124,10 @@ impl<'a> Model<'a> {
         let mut model = Self {
             cluster,
             nodes,
-            parts: Vec::with_capacity(count),
+            parts: Vec::with_capacity(partition_count),
             rack_count,
         };
-        let ids: Vec<i32> = model.nodes.iter().map(|node| node.id).collect();
+
         for (topic_index, topic) in cluster.topics.iter().enumerate() {
             for current in &topic.partitions {
                 let mut part = Part {
@@ -112,15 +139,21 @@ impl<'a> Model<'a> {
                     traffic: Traffic::default(),
                 };
                 part.traffic = current.traffic.unwrap_or_else(|| estimate(part.id()));
+
                 for replica in &current.replicas {
+                    // `ids` includes the broker of every replica, so this is its position.
                     let node = ids.partition_point(|id| *id < replica.broker);
                     model.nodes[node].add_current(&part, replica);
-                    part.replicas.extend((!replica.is_removing).then_some(node));
+                    if !replica.is_removing {
+                        part.replicas.push(node);
+                    }
                 }
+
                 model.parts.push(part);
                 model.account(model.parts.len() - 1, 1.0);
             }
         }
+
         model
     }
 
@@ -144,9 +177,9 @@ impl<'a> Model<'a> {
     /// Returns whether only some brokers have a rack, for example while `broker.rack` is being
     /// rolled out.
     pub fn has_mixed_racks(&self) -> bool {
-        let mut brokers = self.cluster.brokers.values();
-        brokers.clone().any(|broker| broker.rack.is_some())
-            && brokers.any(|broker| broker.rack.is_none())
+        let brokers = &self.cluster.brokers;
+        brokers.values().any(|broker| broker.rack.is_some())
+            && brokers.values().any(|broker| broker.rack.is_none())
     }
 
     /// Returns how many of `nodes` are in the rack of `node`.
@@ -158,31 +191,34 @@ impl<'a> Model<'a> {
             .count()
     }
 
+    /// Replaces the replicas of a partition, and moves its load with them.
     pub fn set_replicas(&mut self, part: usize, replicas: Nodes) {
         self.account(part, -1.0);
         self.parts[part].replicas = replicas;
         self.account(part, 1.0);
     }
 
-    /// Adds a partition to the load of its brokers, or subtracts it. The first running replica
-    /// counts as the leader.
+    /// Adds a partition to the load of its brokers (`sign` is 1), or subtracts it (-1). The first
+    /// replica on an unfenced broker counts as the leader.
     fn account(&mut self, part: usize, sign: f64) {
         let part = &self.parts[part];
         let vector = part.vector();
-        let mut goals = SIZE..LEADER_GOALS.end;
+
+        let mut has_leader = false;
         for node in &part.replicas {
             let node = &mut self.nodes[*node];
-            let leads = !node.is_fenced();
-            for goal in if leads { goals.clone() } else { REPLICA_GOALS } {
+            let is_leader = !has_leader && !node.is_fenced();
+            has_leader |= is_leader;
+
+            let goals = if is_leader { ALL_GOALS } else { REPLICA_GOALS };
+            for goal in goals {
                 node.load[goal] += sign * vector[goal];
-            }
-            if leads {
-                goals = REPLICA_GOALS;
             }
         }
     }
 }
 
+/// Returns the nodes of a cluster, still without their load, and the number of racks.
 fn nodes(cluster: &Cluster) -> (Vec<Node<'_>>, usize) {
     let mut ids: Vec<i32> = cluster.brokers.keys().copied().collect();
     let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
@@ -191,40 +227,53 @@ fn nodes(cluster: &Cluster) -> (Vec<Node<'_>>, usize) {
             ids.insert(position, replica.broker);
         }
     }
+
     let racks: BTreeSet<_> = cluster
         .brokers
         .values()
         .map(|broker| &broker.rack)
         .collect();
-    // The rack of a broker that is not registered is unknown, so it gets one of its own.
+    let rack_of = |broker: &Broker| racks.iter().position(|rack| **rack == broker.rack);
     let mut rack_count = racks.len();
-    let nodes = ids.into_iter().map(|id| {
+
+    let mut nodes = Vec::with_capacity(ids.len());
+    for id in ids {
         let broker = cluster.brokers.get(&id);
-        let known = broker.and_then(|broker| racks.iter().position(|rack| **rack == broker.rack));
-        rack_count += usize::from(known.is_none());
-        Node::new(cluster, id, broker, known.unwrap_or(rack_count - 1))
-    });
-    (nodes.collect(), rack_count)
+        let rack = match broker.and_then(rack_of) {
+            Some(rack) => rack,
+            None => {
+                // The rack of a broker that is not registered is unknown, so it gets one of its
+                // own.
+                rack_count += 1;
+                rack_count - 1
+            }
+        };
+        nodes.push(Node::new(cluster, id, broker, rack));
+    }
+
+    (nodes, rack_count)
 }
 
 impl<'a> Node<'a> {
     fn new(cluster: &Cluster, id: i32, broker: Option<&'a Broker>, rack: usize) -> Self {
-        let has = |directive| cluster.directives.contains(&directive);
-        let dirs = broker.iter().flat_map(|broker| &broker.dirs).map(|dir| {
-            let is_draining = has(Directive::DrainDir(id, dir.path.clone()));
-            Dir {
+        let has_directive = |directive| cluster.directives.contains(&directive);
+
+        let mut dirs = Vec::new();
+        for dir in broker.iter().flat_map(|broker| &broker.dirs) {
+            let is_draining = has_directive(Directive::DrainDir(id, dir.path.clone()));
+            dirs.push(Dir {
                 total_bytes: dir.total_bytes,
                 used_bytes: dir.total_bytes.saturating_sub(dir.usable_bytes),
                 takes_replicas: !dir.is_cordoned && !dir.is_offline && !is_draining,
                 is_full: dir.is_full,
                 is_draining,
                 ..Dir::default()
-            }
-        });
-        let dirs: Vec<Dir> = dirs.collect();
-        let state = if has(Directive::Drain(id)) {
+            });
+        }
+
+        let state = if has_directive(Directive::Drain(id)) {
             BrokerState::Draining
-        } else if has(Directive::Maintenance(id)) {
+        } else if has_directive(Directive::Maintenance(id)) {
             BrokerState::Maintenance
         } else if broker.is_none_or(|broker| broker.is_fenced) {
             BrokerState::Fenced
@@ -235,6 +284,8 @@ impl<'a> Node<'a> {
         } else {
             BrokerState::Active
         };
+
+        let replicas_max = broker.and_then(|broker| broker.replicas_max);
         Self {
             id,
             broker,
@@ -243,41 +294,58 @@ impl<'a> Node<'a> {
             dirs,
             has_replicas: false,
             has_offline_replicas: false,
-            spare_replicas: broker
-                .and_then(|broker| broker.replicas_max)
-                .unwrap_or(usize::MAX),
+            spare_replicas: replicas_max.unwrap_or(usize::MAX),
             before: Vector::default(),
             load: Vector::default(),
         }
     }
 
+    /// Adds an observed replica to the counts, to the load before the moves, and to its
+    /// directories.
     fn add_current(&mut self, part: &Part<'_>, replica: &Replica) {
         self.has_replicas = true;
         self.spare_replicas = self.spare_replicas.saturating_sub(1);
         self.has_offline_replicas |= replica.is_offline;
+
         let vector = part.vector();
-        let leads = part.current.leader == Some(self.id);
-        for goal in REPLICA_GOALS.filter(|_| !replica.is_adding) {
-            self.before[goal] += vector[goal];
+        if !replica.is_adding {
+            for goal in REPLICA_GOALS {
+                self.before[goal] += vector[goal];
+            }
         }
-        for goal in LEADER_GOALS.filter(|_| leads) {
-            self.before[goal] += vector[goal];
+        if part.current.leader == Some(self.id) {
+            for goal in LEADER_GOALS {
+                self.before[goal] += vector[goal];
+            }
         }
-        let is_leaving = replica.is_removing || replica.future_log.is_some();
-        for (log, is_copy) in [(replica.log, replica.is_adding), (replica.future_log, true)] {
-            let Some((dir, log)) = log.and_then(|log| Some((self.dirs.get_mut(log.dir)?, log)))
-            else {
-                continue;
-            };
+
+        self.add_logs(part, replica);
+    }
+
+    /// Adds the log and the future log of an observed replica to their directories.
+    fn add_logs(&mut self, part: &Part<'_>, replica: &Replica) {
+        let missing_bytes = |copy: Log| part.space_bytes().saturating_sub(copy.size_bytes);
+
+        if let Some(log) = replica.log
+            && let Some(dir) = self.dirs.get_mut(log.dir)
+        {
             dir.log_bytes += log.size_bytes;
-            if is_copy {
-                dir.incoming_bytes += part.space_bytes().saturating_sub(log.size_bytes);
-            } else if is_leaving {
+            if replica.is_adding {
+                dir.incoming_bytes += missing_bytes(log);
+            } else if replica.is_removing || replica.future_log.is_some() {
                 dir.outgoing_bytes += log.size_bytes;
             } else {
                 dir.growth_bytes += part.space_bytes() - part.size_bytes;
             }
         }
+
+        if let Some(log) = replica.future_log
+            && let Some(dir) = self.dirs.get_mut(log.dir)
+        {
+            dir.log_bytes += log.size_bytes;
+            dir.incoming_bytes += missing_bytes(log);
+        }
+
         // The broker has not created the log yet, so it may be in any directory.
         if replica.is_adding && replica.log.is_none() {
             for dir in &mut self.dirs {
@@ -290,18 +358,19 @@ impl<'a> Node<'a> {
         self.state == BrokerState::Active
     }
 
-    /// Returns whether it is expected to take replicas again soon.
+    /// Returns whether the broker takes no replicas now, but is expected to take them again soon.
     pub fn is_absent(&self) -> bool {
         matches!(self.state, BrokerState::Maintenance | BrokerState::Hanging)
             || (self.state == BrokerState::Fenced && self.has_replicas)
     }
 
-    /// Returns whether it should get more leaders. The controller refuses a preferred election on a
-    /// full disk.
+    /// Returns whether the broker may get more leaders. The controller refuses a preferred election
+    /// on a full disk.
     pub fn takes_leaders(&self) -> bool {
         self.is_active() && !self.has_disk_fault()
     }
 
+    /// Returns whether a disk of the broker hangs or is full.
     pub fn has_disk_fault(&self) -> bool {
         self.broker.is_some_and(|broker| {
             broker.has_hanging_disk || broker.dirs.iter().any(|dir| dir.is_full)
@@ -312,22 +381,37 @@ impl<'a> Node<'a> {
         self.broker.is_some_and(|broker| broker.has_hanging_disk)
     }
 
+    /// Returns whether the broker or one of its log directories is being drained.
     pub fn is_draining(&self) -> bool {
-        self.state == BrokerState::Draining || self.dirs.iter().any(|dir| dir.is_draining)
+        self.state == BrokerState::Draining || self.has_draining_dir()
     }
 
+    pub fn has_draining_dir(&self) -> bool {
+        self.dirs.iter().any(|dir| dir.is_draining)
+    }
+
+    /// Returns whether the broker is fenced or not registered, regardless of [`Self::state`].
     pub fn is_fenced(&self) -> bool {
         self.broker.is_none_or(|broker| broker.is_fenced)
     }
 
     /// Returns whether the controller rejects every reassignment whose target lists this broker.
     pub fn is_rejected(&self) -> bool {
-        self.broker.is_none_or(|broker| {
-            let mut online = broker.dirs.iter().filter(|dir| !dir.is_offline);
-            !broker.dirs.is_empty() && online.all(|dir| dir.is_cordoned)
-        })
+        let Some(broker) = self.broker else {
+            return true;
+        };
+
+        let takes_no_replicas = |dir: &LogDir| dir.is_offline || dir.is_cordoned;
+        !broker.dirs.is_empty() && broker.dirs.iter().all(takes_no_replicas)
     }
 
+    /// Returns each log directory together with the broker's description of it.
+    pub fn described_dirs(&self) -> impl Iterator<Item = (&Dir, &LogDir)> {
+        let described = self.broker.iter().flat_map(|broker| &broker.dirs);
+        self.dirs.iter().zip(described)
+    }
+
+    /// Returns the path of a log directory, or an empty string if the broker has not described it.
     pub fn path(&self, dir: usize) -> &'a str {
         let dir = self.broker.and_then(|broker| broker.dirs.get(dir));
         dir.map_or("", |dir| &dir.path)
@@ -336,26 +420,29 @@ impl<'a> Node<'a> {
     /// Returns the total size of the directories that take replicas, or `None` if it is unknown.
     pub fn capacity_bytes(&self) -> Option<u64> {
         let dirs = self.dirs.iter().filter(|dir| dir.takes_replicas);
-        Some(dirs.map(|dir| dir.total_bytes).sum()).filter(|bytes| *bytes > 0)
+        let total_bytes: u64 = dirs.map(|dir| dir.total_bytes).sum();
+        (total_bytes > 0).then_some(total_bytes)
     }
 
     /// Returns the emptiest directory that stays below `percent` with `bytes` more, other than
     /// `except`.
     pub fn dir_with_room(&self, bytes: u64, percent: u64, except: Option<usize>) -> Option<usize> {
-        let fits =
-            |(index, dir): &(usize, &Dir)| Some(*index) != except && dir.has_room(bytes, percent);
         let usage = |dir: &Dir| {
             (dir.log_bytes + dir.incoming_bytes + bytes) as f64 / dir.total_bytes.max(1) as f64
         };
-        let dirs = self.dirs.iter().enumerate().filter(fits);
-        dirs.min_by(|a, b| usage(a.1).total_cmp(&usage(b.1)))
+
+        self.dirs
+            .iter()
+            .enumerate()
+            .filter(|(index, dir)| Some(*index) != except && dir.has_room(bytes, percent))
+            .min_by(|(_, a), (_, b)| usage(a).total_cmp(&usage(b)))
             .map(|(index, _)| index)
     }
 }
 
 impl Dir {
-    /// Returns whether it stays below `percent` with `bytes` more, and would not have to shed
-    /// replicas afterwards.
+    /// Returns whether the directory stays below `percent` with `bytes` more, and would not have to
+    /// shed replicas afterwards.
     pub fn has_room(&self, bytes: u64, percent: u64) -> bool {
         let added_bytes = self.incoming_bytes + bytes;
         self.takes_replicas
@@ -371,33 +458,36 @@ impl Dir {
     /// the free space is ten times the size of the logs.
     pub fn is_below(&self, percent: u64, added_bytes: u64) -> bool {
         let used_bytes = self.used_bytes.saturating_add(added_bytes);
-        self.bytes_above(
-            percent,
-            used_bytes,
-            self.log_bytes.saturating_add(added_bytes),
-        ) == 0
+        let log_bytes = self.log_bytes.saturating_add(added_bytes);
+        self.bytes_above(percent, used_bytes, log_bytes) == 0
     }
 
-    /// Returns how many bytes would have to leave for [`Self::is_below`].
+    /// Returns how many bytes would have to leave for [`Self::is_below`]. A directory of unknown
+    /// size counts as below every limit.
     pub fn bytes_above(&self, percent: u64, used_bytes: u64, log_bytes: u64) -> u64 {
-        let above_limit = used_bytes
-            .saturating_add(1)
-            .saturating_sub(self.total_bytes / 100 * percent);
-        let above_tenth = log_bytes
-            .saturating_add(1)
-            .saturating_sub(self.total_bytes.saturating_sub(used_bytes) / 10);
         if self.total_bytes == 0 {
-            0
-        } else {
-            above_limit.min(above_tenth)
+            return 0;
         }
+
+        // A size has to be strictly below its limit, hence the additional byte.
+        let above = |bytes: u64, limit: u64| bytes.saturating_add(1).saturating_sub(limit);
+        let free_bytes = self.total_bytes.saturating_sub(used_bytes);
+        let above_percent = above(used_bytes, self.total_bytes / 100 * percent);
+        let above_tenth_of_free = above(log_bytes, free_bytes / 10);
+
+        above_percent.min(above_tenth_of_free)
     }
 
-    /// Returns whether it should start to shed replicas. Tiny logs get a margin, so that filling
-    /// and shedding do not alternate.
+    /// Returns whether the directory should start to shed replicas.
     pub fn is_filling_up(&self, percent: u64) -> bool {
-        let is_tiny = self.log_bytes < self.total_bytes.saturating_sub(self.used_bytes) / 5;
-        !is_tiny && (!self.is_below(percent, 0) || !self.is_below(100, self.growth_bytes))
+        // `is_below` lets moves add logs up to a tenth of the free space. Shedding starts only at a
+        // fifth, so that filling and shedding do not alternate.
+        let free_bytes = self.total_bytes.saturating_sub(self.used_bytes);
+        if self.log_bytes < free_bytes / 5 {
+            return false;
+        }
+
+        !self.is_below(percent, 0) || !self.is_below(100, self.growth_bytes)
     }
 }
 
@@ -413,6 +503,8 @@ impl Part<'_> {
         TopicPartition::new(self.topic.name.as_str(), self.current.index)
     }
 
+    /// Returns the load that the partition puts on its leader. A follower gets only the
+    /// [`REPLICA_GOALS`].
     pub fn vector(&self) -> Vector {
         let produced = self.traffic.produced_bytes_per_s as f64;
         let client = produced + self.traffic.consumed_bytes_per_s as f64;
@@ -431,24 +523,60 @@ impl Part<'_> {
 
     /// Returns the current replica on a broker.
     pub fn replica(&self, broker: i32) -> Option<&Replica> {
-        let mut replicas = self.current.replicas.iter();
-        replicas.find(|replica| replica.broker == broker)
+        self.current
+            .replicas
+            .iter()
+            .find(|replica| replica.broker == broker)
+    }
+
+    /// Returns the log of the current replica on a broker, if the broker has reported it.
+    pub fn log(&self, broker: i32) -> Option<Log> {
+        self.replica(broker)?.log
+    }
+
+    /// Returns the replicas that the running reassignment adds.
+    pub fn adding(&self) -> impl Iterator<Item = &Replica> {
+        self.current
+            .replicas
+            .iter()
+            .filter(|replica| replica.is_adding)
+    }
+
+    /// Returns the replicas that the running reassignment removes.
+    pub fn removing(&self) -> impl Iterator<Item = &Replica> {
+        self.current
+            .replicas
+            .iter()
+            .filter(|replica| replica.is_removing)
+    }
+
+    /// Returns the replicas from before the running reassignment, or all if there is none.
+    pub fn originals(&self) -> impl Iterator<Item = &Replica> {
+        self.current
+            .replicas
+            .iter()
+            .filter(|replica| !replica.is_adding)
     }
 
     /// Returns whether a reassignment or a move between log directories is running.
     pub fn is_moving(&self) -> bool {
-        let mut replicas = self.current.replicas.iter();
-        replicas
+        self.current
+            .replicas
+            .iter()
             .any(|replica| replica.is_adding || replica.is_removing || replica.future_log.is_some())
+    }
+
+    pub fn isr_size(&self) -> usize {
+        self.current
+            .replicas
+            .iter()
+            .filter(|replica| replica.is_in_sync)
+            .count()
     }
 
     /// Returns whether an ISR of this size is as safe as the current one.
     pub fn tolerates_isr(&self, size: usize) -> bool {
-        let in_sync = self
-            .current
-            .replicas
-            .iter()
-            .filter(|replica| replica.is_in_sync);
-        size >= in_sync.count().min(self.topic.min_isr).max(1)
+        let required = self.isr_size().min(self.topic.min_isr).max(1);
+        size >= required
     }
 }

@@ -5,20 +5,35 @@ use std::collections::BTreeMap;
 use super::model::Part;
 use crate::{Blocked, Cause, Reason};
 
+/// Number of partitions that are named for one obstacle.
 const EXAMPLES_MAX: usize = 3;
 
 /// A reason, with sentences for the operator.
 pub(crate) type Obstacle = (Reason, String);
 
+/// The obstacles of a round, in the order of their priority. Equal obstacles of several partitions
+/// are merged.
 #[derive(Default)]
-pub(crate) struct Obstacles(BTreeMap<(Cause, Obstacle), (usize, Vec<String>)>);
+pub(crate) struct Obstacles(BTreeMap<(Cause, Obstacle), Affected>);
+
+/// The partitions that one obstacle blocks.
+#[derive(Default)]
+struct Affected {
+    count: usize,
+    examples: Vec<String>,
+}
 
 impl Obstacles {
+    /// Records an obstacle. `part` is `None` if it concerns no particular partition.
     pub fn add(&mut self, cause: Cause, obstacle: Obstacle, part: Option<&Part<'_>>) {
-        let (count, examples) = self.0.entry((cause, obstacle)).or_default();
-        *count += usize::from(part.is_some());
-        if let Some(part) = part.filter(|_| examples.len() < EXAMPLES_MAX) {
-            examples.push(format!("{}-{}", part.topic.name, part.current.index));
+        let affected = self.0.entry((cause, obstacle)).or_default();
+
+        if let Some(part) = part {
+            affected.count += 1;
+            if affected.examples.len() < EXAMPLES_MAX {
+                let name = format!("{}-{}", part.topic.name, part.current.index);
+                affected.examples.push(name);
+            }
         }
     }
 
@@ -28,18 +43,22 @@ impl Obstacles {
 
     /// Returns whether an obstacle concerns this cause or one with a lower priority.
     pub fn blocks_this_or_lower(&self, cause: Cause) -> bool {
-        self.0.keys().any(|key| key.0 >= cause)
+        self.0.keys().any(|(blocked, _)| *blocked >= cause)
     }
 
     pub fn into_list(self) -> Vec<Blocked> {
-        let blocked = |((cause, (reason, message)), (partitions, examples))| Blocked {
-            cause,
-            reason,
-            message,
-            partitions,
-            examples,
-        };
-        self.0.into_iter().map(blocked).collect()
+        let mut list = Vec::new();
+        for ((cause, obstacle), affected) in self.0 {
+            let (reason, message) = obstacle;
+            list.push(Blocked {
+                cause,
+                reason,
+                message,
+                partitions: affected.count,
+                examples: affected.examples,
+            });
+        }
+        list
     }
 }
 

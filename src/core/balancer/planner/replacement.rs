@@ -1,6 +1,9 @@
 //! Replaces, adds and removes the replicas that a repair, a drain, a replication factor or the rack
 //! rule names.
 //!
+//! Each affected partition becomes a [`Task`]. The planner edits a [`Draft`] of its replicas, and
+//! commits the draft only if the result is safe.
+//!
 //! The rack rule: a change must not raise the number of replicas that share a rack, and prefers
 //! racks with few of them.
 
@@ -9,16 +12,16 @@ use std::collections::HashMap;
 
 use ottla_config::balancer::Directive;
 
-use super::model::{Model, Node, Nodes, REPLICA_GOALS};
+use super::model::{Model, Node, Nodes, Part, REPLICA_GOALS};
 use super::obstacles::{self, Obstacle};
-use super::{Planner, Scope};
+use super::{Destination, Planner, Scope};
 use crate::{BrokerState, Cause, Log, Reason};
 
 /// The replicas of one partition while it is being planned.
 pub(super) struct Draft {
     part: usize,
     replicas: Nodes,
-    copies: Vec<(usize, Option<usize>)>,
+    copies: Vec<Destination>,
 }
 
 /// Work for one partition.
@@ -27,116 +30,180 @@ struct Task {
     cause: Cause,
     /// Nodes whose replica must leave its log directory.
     leaving: Nodes,
+    /// The number of replicas that the partition should have.
     factor: usize,
+}
+
+/// Rank of a node as the destination of a new replica. The fields are compared in order, and the
+/// lowest rank wins.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+struct DestinationRank {
+    replicas_in_rack: usize,
+    has_unknown_space: bool,
+    pressure: f64,
+}
+
+/// Reasons to remove a replica. The fields are compared in order, and the highest rank is removed
+/// first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RemovalRank {
+    is_lagging_or_damaged: bool,
+    must_leave: bool,
+    replicas_in_rack: usize,
+    has_disk_fault: bool,
+    /// False for a replica that the draft has just added.
+    exists: bool,
+    is_follower: bool,
+}
+
+impl Draft {
+    /// Replaces the replica at `position` by a new one.
+    fn replace(&mut self, position: usize, destination: Destination) {
+        self.replicas[position] = destination.node;
+        self.copies.push(destination);
+    }
 }
 
 impl Planner<'_> {
     /// Plans repairs, drains and replication factors.
     pub(super) fn replace_replicas(&mut self, scope: &Scope) {
-        for directive in &self.model.cluster.directives {
-            if let Directive::DrainDir(id, path) = directive
-                && self
-                    .model
-                    .node(*id)
-                    .is_some_and(|node| node.dirs.is_empty())
-            {
-                let message =
-                    format!("Broker {id} has to run and respond while {path} is drained.");
-                self.obstacles
-                    .add(Cause::Drain, (Reason::Waiting, message), None);
-            }
-        }
+        self.report_unresponsive_drains();
+
+        // The partitions with the fewest in-sync replicas get the first choice. Among equals, large
+        // partitions come first, so that the small ones can even out the destinations.
         let mut tasks = self.tasks(scope);
-        // Large partitions come first, so that the small ones can even out the destinations.
         tasks.sort_by_cached_key(|task| {
             let part = &self.model.parts[task.part];
-            let in_sync = part
-                .current
-                .replicas
-                .iter()
-                .filter(|replica| replica.is_in_sync);
-            (task.cause, in_sync.count(), Reverse(part.size_bytes))
+            (task.cause, part.isr_size(), Reverse(part.size_bytes))
         });
+
         for task in tasks {
+            // The balancer's own move is no obstacle. A later round plans the work that remains
+            // after it.
             let part = &self.model.parts[task.part];
             if part.is_moving() && self.ownership.owns_all_moves(part) {
                 continue;
             }
+
             self.count_topic_replicas();
-            let mut problems = Vec::new();
-            let draft = self
-                .check_movable(task.part)
-                .map(|()| self.draft_task(&task, &mut problems));
-            problems.extend(draft.and_then(|draft| self.finish(draft, task.cause)).err());
-            if let Some(problem) = problems.into_iter().next() {
-                self.obstacles
-                    .add(task.cause, problem, Some(&self.model.parts[task.part]));
+            if let Err(obstacle) = self.plan_task(&task) {
+                let part = &self.model.parts[task.part];
+                self.obstacles.add(task.cause, obstacle, Some(part));
             }
         }
     }
 
-    fn tasks(&self, scope: &Scope) -> Vec<Task> {
-        let directives = self.model.cluster.directives.iter();
-        let factors = directives.filter_map(|directive| match directive {
-            Directive::Replicas(topic, factor) => Some((*topic, *factor)),
-            _ => None,
-        });
-        let factors: HashMap<_, _> = factors.collect();
-        let nodes = self.model.nodes.iter();
-        let is_affected = nodes.map(|node| node.is_draining() || scope.lost.contains(&node.id));
-        let is_affected: Vec<bool> = is_affected.collect();
-        let tasks = self
-            .model
-            .parts
-            .iter()
-            .enumerate()
-            .filter_map(|(index, part)| {
-                let affected = part.replicas.iter().filter(|node| is_affected[**node]);
-                let causes = affected
-                    .filter_map(|node| Some((self.cause_to_leave(scope, index, *node)?, *node)));
-                let causes: Vec<_> = causes.collect();
-                let factor = factors
-                    .get(&part.topic.id)
-                    .copied()
-                    .unwrap_or(part.replicas.len());
-                let resize = (factor != part.replicas.len()).then_some(Cause::ReplicationFactor);
-                Some(Task {
-                    part: index,
-                    cause: causes.iter().map(|leaving| leaving.0).min().or(resize)?,
-                    leaving: causes.iter().map(|leaving| leaving.1).collect(),
-                    factor,
-                })
-            });
-        tasks.collect()
+    /// Reports the draining log directories whose brokers have not described them, so that their
+    /// replicas are unknown.
+    fn report_unresponsive_drains(&mut self) {
+        for directive in &self.model.cluster.directives {
+            if let Directive::DrainDir(id, path) = directive
+                && let Some(node) = self.model.node(*id)
+                && node.dirs.is_empty()
+            {
+                let message =
+                    format!("Broker {id} has to run and respond while {path} is drained.");
+                let obstacle = (Reason::Waiting, message);
+                self.obstacles.add(Cause::Drain, obstacle, None);
+            }
+        }
     }
 
+    /// Returns a task for each partition that has to lose a replica or change its replication
+    /// factor.
+    fn tasks(&self, scope: &Scope) -> Vec<Task> {
+        let mut factors = HashMap::new();
+        for directive in &self.model.cluster.directives {
+            if let Directive::Replicas(topic_id, factor) = directive {
+                factors.insert(*topic_id, *factor);
+            }
+        }
+
+        let is_affected: Vec<bool> = self
+            .model
+            .nodes
+            .iter()
+            .map(|node| node.is_draining() || scope.lost.contains(&node.id))
+            .collect();
+
+        let mut tasks = Vec::new();
+        for (index, part) in self.model.parts.iter().enumerate() {
+            let mut causes = Vec::new();
+            let mut leaving = Nodes::new();
+            for &node in &part.replicas {
+                if is_affected[node]
+                    && let Some(cause) = self.cause_to_leave(scope, index, node)
+                {
+                    causes.push(cause);
+                    leaving.push(node);
+                }
+            }
+
+            let current_factor = part.replicas.len();
+            let factor = *factors.get(&part.topic.id).unwrap_or(&current_factor);
+            let cause = match causes.into_iter().min() {
+                Some(most_urgent) => most_urgent,
+                None if factor != current_factor => Cause::ReplicationFactor,
+                None => continue,
+            };
+
+            tasks.push(Task {
+                part: index,
+                cause,
+                leaving,
+                factor,
+            });
+        }
+
+        tasks
+    }
+
+    /// Returns why the replica on a node has to leave its log directory, or `None` if it can stay.
     fn cause_to_leave(&self, scope: &Scope, part: usize, node: usize) -> Option<Cause> {
         let node = &self.model.nodes[node];
         let replica = self.model.parts[part].replica(node.id)?;
+
         let is_in_draining_dir = match replica.log {
             Some(log) => node.dirs.get(log.dir).is_some_and(|dir| dir.is_draining),
             // A failed directory does not list its replicas.
-            None => {
-                let described = node.broker.iter().flat_map(|broker| &broker.dirs);
-                let mut dirs = node.dirs.iter().zip(described);
-                replica.is_offline
-                    && dirs.any(|(dir, described)| dir.is_draining && described.is_offline)
-            }
+            None if replica.is_offline => node
+                .described_dirs()
+                .any(|(dir, described)| dir.is_draining && described.is_offline),
+            None => false,
         };
         let is_draining = node.state == BrokerState::Draining || is_in_draining_dir;
-        if replica.is_offline {
-            (is_draining || scope.lost.contains(&node.id)).then_some(Cause::Repair)
+
+        if replica.is_offline && (is_draining || scope.lost.contains(&node.id)) {
+            Some(Cause::Repair)
+        } else if is_draining {
+            Some(Cause::Drain)
         } else {
-            is_draining.then_some(Cause::Drain)
+            None
         }
     }
 
-    /// Does as much of a task as possible, and adds the obstacles of the rest to `problems`.
+    /// Commits as much of a task as possible. Returns the first obstacle to the rest.
+    fn plan_task(&mut self, task: &Task) -> Result<(), Obstacle> {
+        self.check_movable(task.part)?;
+
+        let mut problems = Vec::new();
+        let draft = self.draft_task(task, &mut problems);
+        let finished = self.finish(draft, task.cause);
+
+        match problems.into_iter().next() {
+            Some(first) => Err(first),
+            None => finished,
+        }
+    }
+
+    /// Drafts as much of a task as possible, and adds the obstacles of the rest to `problems`.
     fn draft_task(&self, task: &Task, problems: &mut Vec<Obstacle>) -> Draft {
         let part = &self.model.parts[task.part];
         let mut draft = self.draft(task.part);
+
         let min_isr = part.topic.min_isr;
-        let factor = if task.factor < draft.replicas.len().min(min_isr) {
+        let shrinks_below_min_isr = task.factor < draft.replicas.len() && task.factor < min_isr;
+        let factor = if shrinks_below_min_isr {
             let message = format!(
                 "Topic {} has min.insync.replicas={min_isr}, which is more than the replication \
                  factor {}. Lower it first.",
@@ -147,62 +214,67 @@ impl Planner<'_> {
         } else {
             task.factor
         };
+
+        // Removals come first, because a leaving replica that is removed needs no copy.
         while draft.replicas.len() > factor {
             let position = self.most_dispensable(&draft, &task.leaving);
             draft.replicas.remove(position);
         }
-        for node in &task.leaving {
-            let is_offline = part
-                .replica(self.model.nodes[*node].id)
-                .is_some_and(|replica| replica.is_offline);
-            let percent = if is_offline {
-                self.limits.repairs
-            } else {
-                self.limits.moves
+
+        for &node in &task.leaving {
+            let replica = part.replica(self.model.nodes[node].id);
+            let percent = match replica {
+                Some(replica) if replica.is_offline => self.limits.repairs,
+                _ => self.limits.moves,
             };
-            problems.extend(self.relocate(&mut draft, *node, percent).err());
+            if let Err(problem) = self.relocate(&mut draft, node, percent) {
+                problems.push(problem);
+            }
         }
+
         while draft.replicas.len() < factor {
             if let Err(problem) = self.grow(&mut draft, factor) {
                 problems.push(problem);
                 break;
             }
         }
+
         draft
     }
 
     /// Moves replicas out of racks that have at least two more of a partition than another rack.
     pub(super) fn repair_racks(&mut self) {
         if self.model.has_mixed_racks() {
-            return self.warnings.push(obstacles::MIXED_RACKS.to_owned());
+            self.warnings.push(obstacles::MIXED_RACKS.to_owned());
+            return;
         }
-        let mut representatives: Vec<usize> = self.model.active().collect();
-        representatives.sort_by_key(|node| self.model.nodes[*node].rack);
-        representatives.dedup_by_key(|node| self.model.nodes[*node].rack);
+
+        let mut one_node_per_rack: Vec<usize> = self.model.active().collect();
+        one_node_per_rack.sort_by_key(|node| self.model.nodes[*node].rack);
+        one_node_per_rack.dedup_by_key(|node| self.model.nodes[*node].rack);
+
         let mut without_space = 0;
         for part in 0..self.model.parts.len() {
-            let replicas = &self.model.parts[part].replicas;
-            let most = replicas
-                .iter()
-                .map(|node| self.model.in_rack_of(*node, replicas))
-                .max();
-            let is_far_below =
-                |rack: &usize| Some(self.model.in_rack_of(*rack, replicas) + 2) <= most;
-            let is_uneven = most > Some(1) && representatives.iter().any(is_far_below);
-            if !is_uneven || self.cause_of(part).is_some() || !self.is_optionally_movable(part) {
+            let needs_repair = self.has_uneven_racks(part, &one_node_per_rack);
+            if !needs_repair || self.cause_of(part).is_some() || !self.is_optionally_movable(part) {
                 continue;
             }
+
             self.count_topic_replicas();
             let mut draft = self.draft(part);
-            let problem = loop {
+            let reason_to_stop = loop {
                 if let Err(reason) = self.spread_further(&mut draft) {
                     break reason;
                 }
             };
-            without_space += usize::from(matches!(problem, Reason::NoSpace | Reason::ReplicaLimit));
+            if matches!(reason_to_stop, Reason::NoSpace | Reason::ReplicaLimit) {
+                without_space += 1;
+            }
+
             // Replacing in-sync replicas one for one cannot fail these checks.
             let _ = self.finish(draft, Cause::Racks);
         }
+
         if without_space > 0 {
             self.warnings.push(format!(
                 "Partitions that keep too many replicas in one rack, because the other racks have \
@@ -211,20 +283,31 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns whether a rack has at least two more replicas of a partition than the rack of one of
+    /// `nodes`.
+    fn has_uneven_racks(&self, part: usize, nodes: &[usize]) -> bool {
+        let replicas = &self.model.parts[part].replicas;
+        let in_rack = |node: &usize| self.model.in_rack_of(*node, replicas);
+
+        let most = replicas.iter().map(in_rack).max().unwrap_or(0);
+        most >= 2 && nodes.iter().any(|node| in_rack(node) + 2 <= most)
+    }
+
     /// Replaces one replica of the most crowded rack by one in a rack with at least two replicas
     /// fewer.
     fn spread_further(&self, draft: &mut Draft) -> Result<(), Reason> {
         let position = self.most_dispensable(draft, &[]);
-        let crowd = self
-            .model
-            .in_rack_of(draft.replicas[position], &draft.replicas);
-        let in_rack_max = crowd.checked_sub(2).ok_or(Reason::Racks)?;
-        let copy = self.destination(draft, &draft.replicas, in_rack_max, self.limits.moves)?;
-        draft.replicas[position] = copy.0;
-        draft.copies.push(copy);
+        let source = draft.replicas[position];
+        let in_source_rack = self.model.in_rack_of(source, &draft.replicas);
+        let in_rack_max = in_source_rack.checked_sub(2).ok_or(Reason::Racks)?;
+
+        let destination =
+            self.destination(draft, &draft.replicas, in_rack_max, self.limits.moves)?;
+        draft.replace(position, destination);
         Ok(())
     }
 
+    /// Starts a draft from the planned replicas of a partition.
     pub(super) fn draft(&self, part: usize) -> Draft {
         Draft {
             part,
@@ -233,6 +316,7 @@ impl Planner<'_> {
         }
     }
 
+    /// Checks that a partition is not moving already, and has a leader to copy from.
     pub(super) fn check_movable(&self, part: usize) -> Result<(), Obstacle> {
         let part = &self.model.parts[part];
         if part.is_moving() {
@@ -245,37 +329,61 @@ impl Planner<'_> {
     }
 
     /// Moves the replica of a node to another of its log directories, or else to another broker.
+    /// The new directory must stay below `percent`.
     pub(super) fn relocate(
         &self,
         draft: &mut Draft,
         node: usize,
         percent: u64,
     ) -> Result<(), Obstacle> {
+        // A lower replication factor may have removed the replica already.
         let Some(position) = draft.replicas.iter().position(|listed| *listed == node) else {
             return Ok(());
         };
-        let (part, source) = (&self.model.parts[draft.part], &self.model.nodes[node]);
-        let log = part.replica(source.id).and_then(|replica| replica.log);
-        let local =
-            log.and_then(|log| source.dir_with_room(part.space_bytes(), percent, Some(log.dir)));
-        if local.is_some() && source.is_active() {
-            draft.copies.push((node, local));
+        let part = &self.model.parts[draft.part];
+        let source = &self.model.nodes[node];
+
+        if source.is_active()
+            && let Some(log) = part.log(source.id)
+            && let Some(dir) = source.dir_with_room(part.space_bytes(), percent, Some(log.dir))
+        {
+            draft.copies.push(Destination {
+                node,
+                dir: Some(dir),
+            });
             return Ok(());
         }
+
         let mut others = draft.replicas.clone();
         others.remove(position);
-        let is_relaxed = self
-            .model
-            .cluster
-            .directives
-            .contains(&Directive::RelaxRacks(source.id));
+
+        // The rack of a broker that is not registered is unknown, so the rack rule cannot apply.
+        let directives = &self.model.cluster.directives;
+        let is_relaxed = directives.contains(&Directive::RelaxRacks(source.id));
         let in_rack_max = if is_relaxed || source.broker.is_none() {
             usize::MAX
         } else {
             self.model.in_rack_of(node, &others)
         };
-        let copy = self.destination(draft, &others, in_rack_max, percent);
-        let copy = copy.map_err(|reason| match reason {
+
+        let destination = self
+            .destination(draft, &others, in_rack_max, percent)
+            .map_err(|reason| self.explain_failed_relocation(reason, draft, source, percent))?;
+        draft.replace(position, destination);
+        Ok(())
+    }
+
+    /// Tells the operator why the replica on `source` has no destination, and what would help.
+    fn explain_failed_relocation(
+        &self,
+        reason: Reason,
+        draft: &Draft,
+        source: &Node<'_>,
+        percent: u64,
+    ) -> Obstacle {
+        let log = self.model.parts[draft.part].log(source.id);
+
+        match reason {
             Reason::Racks => same_rack(source, log),
             Reason::ReplicaLimit => obstacles::replica_limit(),
             Reason::Waiting => obstacles::absent_destination(),
@@ -291,134 +399,161 @@ impl Planner<'_> {
                 (reason, message)
             }
             _ => obstacles::no_space(percent),
-        })?;
-        draft.replicas[position] = copy.0;
-        draft.copies.push(copy);
-        Ok(())
+        }
     }
 
     /// Adds a replica in one of the racks that have the fewest.
     fn grow(&self, draft: &mut Draft, factor: usize) -> Result<(), Obstacle> {
-        let nodes = self.model.nodes.iter().enumerate();
-        let candidates = nodes
+        // Absent brokers count, so that the replica waits for their rack instead of sharing
+        // another.
+        let fewest_in_rack = self
+            .model
+            .nodes
+            .iter()
+            .enumerate()
             .filter(|(_, node)| node.is_active() || node.is_absent())
-            .map(|(index, _)| index);
-        let candidates = candidates.filter(|node| !draft.replicas.contains(node));
-        let fewest = candidates
-            .map(|node| self.model.in_rack_of(node, &draft.replicas))
-            .min();
-        let copy = self.destination(
-            draft,
-            &draft.replicas,
-            fewest.unwrap_or(0),
-            self.limits.moves,
-        );
-        let copy = copy.map_err(|reason| match reason {
-            Reason::NoSpace => obstacles::no_space(self.limits.moves),
-            Reason::ReplicaLimit => obstacles::replica_limit(),
-            Reason::Waiting => obstacles::absent_destination(),
-            _ => too_few_brokers(&self.model, factor),
-        })?;
-        draft.replicas.push(copy.0);
-        draft.copies.push(copy);
+            .filter(|(index, _)| !draft.replicas.contains(index))
+            .map(|(index, _)| self.model.in_rack_of(index, &draft.replicas))
+            .min()
+            .unwrap_or(0);
+
+        let percent = self.limits.moves;
+        let destination = self
+            .destination(draft, &draft.replicas, fewest_in_rack, percent)
+            .map_err(|reason| match reason {
+                Reason::NoSpace => obstacles::no_space(percent),
+                Reason::ReplicaLimit => obstacles::replica_limit(),
+                Reason::Waiting => obstacles::absent_destination(),
+                _ => too_few_brokers(&self.model, factor),
+            })?;
+
+        draft.replicas.push(destination.node);
+        draft.copies.push(destination);
         Ok(())
     }
 
     /// Returns the best node and log directory for a new replica. Its rack has at most
     /// `in_rack_max` of `others`.
+    ///
+    /// If no node qualifies, the error is the greatest of their reasons. It is therefore
+    /// [`Reason::Waiting`] if waiting for any of them could help.
     fn destination(
         &self,
         draft: &Draft,
         others: &[usize],
         in_rack_max: usize,
         percent: u64,
-    ) -> Result<(usize, Option<usize>), Reason> {
+    ) -> Result<Destination, Reason> {
         let part = &self.model.parts[draft.part];
+
+        // Only a repair accepts a broker whose free space is unknown, unless no broker reports its
+        // space.
+        let is_repair = percent >= self.limits.repairs;
+        let needs_known_space =
+            !is_repair && self.model.nodes.iter().any(|node| !node.dirs.is_empty());
+
         let mut reason = Reason::TooFewBrokers;
         let mut best = None;
-        let needs_figures = percent < self.limits.repairs
-            && self.model.nodes.iter().any(|node| !node.dirs.is_empty());
         for (index, node) in self.model.nodes.iter().enumerate() {
-            let is_listed = draft.replicas.contains(&index) || part.replica(node.id).is_some();
-            if is_listed || !(node.is_active() || node.is_absent()) {
+            let has_replica = draft.replicas.contains(&index) || part.replica(node.id).is_some();
+            let is_candidate = node.is_active() || node.is_absent();
+            if has_replica || !is_candidate {
                 continue;
             }
-            let in_rack = self.model.in_rack_of(index, others);
+
+            let replicas_in_rack = self.model.in_rack_of(index, others);
+            let has_unknown_space = node.dirs.is_empty();
             let dir = node.dir_with_room(part.space_bytes(), percent, None);
-            let obstacle = if in_rack > in_rack_max {
+            let obstacle = if replicas_in_rack > in_rack_max {
                 Some(Reason::Racks)
             } else if node.spare_replicas == 0 {
                 Some(Reason::ReplicaLimit)
-            } else if node.is_absent() || (node.dirs.is_empty() && needs_figures) {
+            } else if node.is_absent() || (has_unknown_space && needs_known_space) {
                 Some(Reason::Waiting)
+            } else if dir.is_none() && !has_unknown_space {
+                Some(Reason::NoSpace)
             } else {
-                (dir.is_none() && !node.dirs.is_empty()).then_some(Reason::NoSpace)
+                None
             };
             if let Some(obstacle) = obstacle {
                 reason = reason.max(obstacle);
                 continue;
             }
-            // A broker whose free space is unknown is the last choice.
-            let rank = (
-                in_rack,
-                dir.is_none(),
-                self.pressure(draft.part, index, REPLICA_GOALS, 0.5),
-            );
-            if best.is_none_or(|(best, _)| rank < best) {
-                best = Some((rank, (index, dir)));
+
+            let rank = DestinationRank {
+                replicas_in_rack,
+                has_unknown_space,
+                pressure: self.pressure(draft.part, index, REPLICA_GOALS, 0.5),
+            };
+            if best.is_none_or(|(best_rank, _)| rank < best_rank) {
+                best = Some((rank, Destination { node: index, dir }));
             }
         }
-        best.map(|(_, copy)| copy).ok_or(reason)
+
+        best.map(|(_, destination)| destination).ok_or(reason)
     }
 
-    /// Returns the position of the replica whose removal does the least harm.
+    /// Returns the position of the replica whose removal does the least harm. Among equal replicas,
+    /// it is the one whose broker is under the most pressure.
     fn most_dispensable(&self, draft: &Draft, leaving: &[usize]) -> usize {
+        let rank = |node| self.removal_rank(draft, node, leaving);
+        let pressure = |node| self.pressure(draft.part, node, REPLICA_GOALS, -0.5);
+
+        let best = draft
+            .replicas
+            .iter()
+            .enumerate()
+            .max_by(|&(_, &a), &(_, &b)| {
+                let by_rank = rank(a).cmp(&rank(b));
+                by_rank.then_with(|| pressure(a).total_cmp(&pressure(b)))
+            });
+        best.map_or(0, |(position, _)| position)
+    }
+
+    fn removal_rank(&self, draft: &Draft, index: usize, leaving: &[usize]) -> RemovalRank {
         let part = &self.model.parts[draft.part];
-        let rank = |position: &usize| {
-            let index = draft.replicas[*position];
-            let node = &self.model.nodes[index];
-            let replica = part.replica(node.id);
-            let is_behind =
-                replica.is_some_and(|replica| !replica.is_in_sync || replica.is_damaged);
-            let must_go = leaving.contains(&index) || node.is_rejected();
-            let crowd = self.model.in_rack_of(index, &draft.replicas);
-            let is_follower = part.current.leader != Some(node.id);
-            let pressure = self.pressure(draft.part, index, REPLICA_GOALS, -0.5);
-            (
-                (
-                    is_behind,
-                    must_go,
-                    crowd,
-                    node.has_disk_fault(),
-                    replica.is_some(),
-                    is_follower,
-                ),
-                pressure,
-            )
-        };
-        let positions = 0..draft.replicas.len();
-        let ranked = positions.map(|position| (rank(&position), position));
-        let best = ranked.max_by(|(a, _), (b, _)| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)));
-        best.map_or(0, |(_, position)| position)
+        let node = &self.model.nodes[index];
+        let replica = part.replica(node.id);
+
+        RemovalRank {
+            is_lagging_or_damaged: replica
+                .is_some_and(|replica| !replica.is_in_sync || replica.is_damaged),
+            must_leave: leaving.contains(&index) || node.is_rejected(),
+            replicas_in_rack: self.model.in_rack_of(index, &draft.replicas),
+            has_disk_fault: node.has_disk_fault(),
+            exists: replica.is_some(),
+            is_follower: part.current.leader != Some(node.id),
+        }
     }
 
     /// Commits a draft that changes something, if it is safe and the controller would accept it.
     pub(super) fn finish(&mut self, draft: Draft, cause: Cause) -> Result<(), Obstacle> {
-        let part = &self.model.parts[draft.part];
-        if draft.replicas != part.replicas {
-            let kept = draft.replicas.iter().map(|node| &self.model.nodes[*node]);
-            let draining = kept.filter(|node| node.is_draining() && cause < Cause::Drain);
-            self.uncordoned.extend(draining.map(|node| node.id));
-            self.check_reassignment(&draft)?;
-        } else if draft.copies.is_empty() {
+        let is_reassignment = draft.replicas != self.model.parts[draft.part].replicas;
+        if !is_reassignment && draft.copies.is_empty() {
             return Ok(());
         }
+
+        if is_reassignment {
+            // The controller rejects a target with a cordoned broker. Work that is more urgent than
+            // a drain lifts the drain's cordon, so that a later round passes the check.
+            if cause < Cause::Drain {
+                let nodes = draft.replicas.iter().map(|node| &self.model.nodes[*node]);
+                let draining = nodes.filter(|node| node.is_draining());
+                self.uncordoned.extend(draining.map(|node| node.id));
+            }
+            self.check_reassignment(&draft)?;
+        }
+
         self.commit(draft.part, cause, draft.replicas, &draft.copies);
         Ok(())
     }
 
+    /// Checks that the controller accepts the new replicas, and that they endanger neither the
+    /// availability nor the data of the partition.
     fn check_reassignment(&self, draft: &Draft) -> Result<(), Obstacle> {
         let part = &self.model.parts[draft.part];
+        let target = self.model.ids(&draft.replicas);
+
         let mut nodes = draft.replicas.iter().map(|node| &self.model.nodes[*node]);
         if let Some(node) = nodes.find(|node| node.is_rejected()) {
             let id = node.id;
@@ -429,42 +564,30 @@ impl Planner<'_> {
             );
             return Err((Reason::Cordoned, message));
         }
-        let target = self.model.ids(&draft.replicas);
-        let in_sync = target
+
+        // New replicas count as in sync. The controller completes a reassignment to fewer replicas
+        // only when all of them are in sync.
+        let isr_size = target
             .iter()
-            .filter(|id| part.replica(**id).is_none_or(|replica| replica.is_in_sync));
-        // The controller completes a reassignment to fewer replicas only when all of them are in
-        // sync.
-        let (in_sync, is_shorter) = (in_sync.count(), target.len() < part.replicas.len());
-        if !part.tolerates_isr(in_sync) || (is_shorter && in_sync < target.len()) {
+            .filter(|id| part.replica(**id).is_none_or(|replica| replica.is_in_sync))
+            .count();
+        let is_shrinking = target.len() < part.replicas.len();
+        let cannot_complete = is_shrinking && isr_size < target.len();
+        if !part.tolerates_isr(isr_size) || cannot_complete {
             let message = "Too few of the remaining replicas are in sync.";
             return Err((Reason::Waiting, message.to_owned()));
         }
-        // A broker in maintenance may stop at any time.
-        let is_available = |id: &&i32| {
-            let is_in_sync = part.replica(**id).is_none_or(|replica| replica.is_in_sync);
-            // A new replica gets a directory with room.
-            let has_fault = part.replica(**id).is_some()
-                && self.model.node(**id).is_some_and(Node::has_disk_fault);
-            is_in_sync
-                && !has_fault
-                && !self
-                    .model
-                    .cluster
-                    .directives
-                    .contains(&Directive::Maintenance(**id))
+
+        let reliable_count = |ids: &[i32]| {
+            let reliable = ids.iter().filter(|id| self.is_reliable(part, **id));
+            reliable.count().min(part.topic.min_isr)
         };
-        let available = |ids: &[i32]| {
-            ids.iter()
-                .filter(is_available)
-                .count()
-                .min(part.topic.min_isr)
-        };
-        if available(&target) < available(&part.current.brokers()) {
+        if reliable_count(&target) < reliable_count(&part.current.brokers()) {
             let message = "Too many of the remaining replicas are on brokers that are in \
                            maintenance, or whose disk is full or hangs.";
             return Err((Reason::Waiting, message.to_owned()));
         }
+
         // A replica that is removed may have the only intact copy of a damaged range.
         let replicas = &part.current.replicas;
         let removes_copy = replicas
@@ -475,7 +598,25 @@ impl Planner<'_> {
                 "A damaged replica has to be repaired first. `ottla repair` shows its state.";
             return Err((Reason::Waiting, message.to_owned()));
         }
+
         Ok(())
+    }
+
+    /// Returns whether the current or new replica on a broker can be expected to stay in the ISR.
+    fn is_reliable(&self, part: &Part<'_>, broker: i32) -> bool {
+        // A broker in maintenance may stop at any time.
+        let directives = &self.model.cluster.directives;
+        if directives.contains(&Directive::Maintenance(broker)) {
+            return false;
+        }
+
+        // A new replica gets a directory with room, so a full disk of its broker does not matter.
+        let Some(replica) = part.replica(broker) else {
+            return true;
+        };
+
+        let has_disk_fault = self.model.node(broker).is_some_and(Node::has_disk_fault);
+        replica.is_in_sync && !has_disk_fault
     }
 }
 
@@ -489,17 +630,21 @@ fn too_few_brokers(model: &Model<'_>, factor: usize) -> Obstacle {
     (Reason::TooFewBrokers, message)
 }
 
+/// Returns the obstacle for a replica that the rack rule keeps on `node`. It offers `--relax-racks`
+/// where a decommission would apply.
 fn same_rack(node: &Node<'_>, log: Option<Log>) -> Obstacle {
     let id = node.id;
-    let dir = log.filter(|log| node.dirs.get(log.dir).is_some_and(|dir| dir.is_draining));
-    let advice = match dir {
-        Some(log) => format!(
+    let is_draining = |log: Log| node.dirs.get(log.dir).is_some_and(|dir| dir.is_draining);
+
+    let advice = match log {
+        Some(log) if is_draining(log) => format!(
             ", or accept that with `ottla broker decommission {id} --log-dir {} --relax-racks`",
             node.path(log.dir)
         ),
-        None if node.is_active() => String::new(),
-        None => format!(", or accept that with `ottla broker decommission {id} --relax-racks`"),
+        _ if node.is_active() => String::new(),
+        _ => format!(", or accept that with `ottla broker decommission {id} --relax-racks`"),
     };
+
     let message = format!(
         "The replicas of broker {id} could only move to racks that already have a replica of the \
          partition. Add a broker to its rack{advice}."

@@ -1,15 +1,22 @@
 //! The share of the load that each broker should have, and the band around it in which the broker
 //! counts as balanced.
+//!
+//! The load of a goal is divided among the racks first, within the bounds of the rack rule, and
+//! then among the brokers of each rack.
 
-use super::model::{LEADER_GOALS, Model, REPLICA_GOALS, REPLICAS, SIZE, Vector};
+use super::model::{ALL_GOALS, LEADER_GOALS, Model, Node, REPLICAS, SIZE, Vector};
 
 const MIB: f64 = (1 << 20) as f64;
 /// Smaller deviations are ignored. A count is balanced if it is the share, rounded up or down.
 const NEGLIGIBLE: Vector = [1024.0 * MIB, MIB, 0.99, MIB, 0.99];
 
+/// Number of steps of the bisection in [`distribute`].
+const BISECTION_STEPS: usize = 128;
+
+/// The target load of each node, and the permitted deviation from it.
 pub(crate) struct Shares {
-    /// For each node; 0 for those that are not active.
-    pub shares: Vec<Vector>,
+    /// The share of each node; 0 for those that are not active.
+    pub by_node: Vec<Vector>,
     /// Permitted deviation of each node.
     pub bands: Vec<Vector>,
     /// The band of an average broker, which makes the goals comparable.
@@ -30,61 +37,56 @@ struct RackBounds {
     per_broker_most: Vector,
 }
 
+/// The claim of one rack on the load of one goal.
+struct RackClaim {
+    /// Sum of the weights of its brokers.
+    weight: f64,
+    least: f64,
+    most: f64,
+}
+
 impl Shares {
     pub fn of(model: &Model<'_>) -> Self {
-        let mut racks = vec![Vec::new(); model.rack_count];
-        for node in model.active() {
-            racks[model.nodes[node].rack].push(node);
-        }
-        racks.retain(|nodes| !nodes.is_empty());
+        let racks = active_nodes_by_rack(model);
         let (bounds, largest) = rack_bounds(model, racks.len().max(1));
         let has_capacities = model
             .active()
             .all(|node| model.nodes[node].capacity_bytes().is_some());
+        let active_count = model.active().count().max(1);
         let tolerance = model.cluster.settings.tolerance_percent as f64 / 100.0;
-        let mut shares = vec![Vector::default(); model.nodes.len()];
+
+        let mut by_node = vec![Vector::default(); model.nodes.len()];
         let mut unit = NEGLIGIBLE;
-        for goal in SIZE..LEADER_GOALS.end {
-            let weight = |node: &usize| match &model.nodes[*node] {
-                node if goal == SIZE && has_capacities => node.capacity_bytes().unwrap_or(1) as f64,
-                node if LEADER_GOALS.contains(&goal) && node.load[REPLICAS] < 1.0 => 0.0,
-                _ => 1.0,
-            };
-            let weights: Vec<f64> = racks
-                .iter()
-                .map(|nodes| nodes.iter().map(weight).sum())
-                .collect();
-            let limits = racks.iter().map(|nodes| {
-                if REPLICA_GOALS.contains(&goal) {
-                    let most =
-                        bounds.most[goal].min(bounds.per_broker_most[goal] * nodes.len() as f64);
-                    (bounds.least[goal].min(most), most)
-                } else {
-                    (0.0, f64::MAX)
-                }
-            });
+        for goal in ALL_GOALS {
+            let weight_of = |node: &usize| weight(&model.nodes[*node], goal, has_capacities);
             let total: f64 = model
                 .active()
                 .map(|node| model.nodes[node].load[goal])
                 .sum();
-            let of_racks = distribute(total, &weights, &limits.collect::<Vec<_>>());
-            for (rack, nodes) in racks
-                .iter()
-                .enumerate()
-                .filter(|(rack, _)| weights[*rack] > 0.0)
-            {
-                for node in nodes {
-                    shares[*node][goal] = of_racks[rack] * weight(node) / weights[rack];
+            unit[goal] = unit[goal].max(tolerance * total / active_count as f64);
+
+            let mut claims = Vec::new();
+            for nodes in &racks {
+                let weight = nodes.iter().map(weight_of).sum();
+                claims.push(bounds.claim(goal, weight, nodes.len()));
+            }
+            let rack_shares = distribute(total, &claims);
+
+            for (rack, claim) in claims.iter().enumerate() {
+                if claim.weight > 0.0 {
+                    for node in &racks[rack] {
+                        by_node[*node][goal] = rack_shares[rack] * weight_of(node) / claim.weight;
+                    }
                 }
             }
-            unit[goal] = unit[goal].max(tolerance * total / model.active().count().max(1) as f64);
         }
+
         let band = |share: &Vector| {
             std::array::from_fn(|goal| NEGLIGIBLE[goal].max(tolerance * share[goal]))
         };
         Self {
-            bands: shares.iter().map(band).collect(),
-            shares,
+            bands: by_node.iter().map(band).collect(),
+            by_node,
             unit,
             largest,
             are_racks_fixed: bounds.least[REPLICAS] == bounds.most[REPLICAS],
@@ -93,80 +95,145 @@ impl Shares {
 
     /// Returns the deviation of a load from the node's share, in bands.
     pub fn deviation(&self, node: usize, goal: usize, load: f64) -> f64 {
-        (load - self.shares[node][goal]) / self.bands[node][goal]
+        (load - self.by_node[node][goal]) / self.bands[node][goal]
     }
 
     /// Returns the goal with the largest deviation, and that deviation in percent of the share,
     /// with its sign.
     pub fn largest_deviation(&self, node: usize, load: &Vector) -> Option<(usize, f64)> {
-        let share = &self.shares[node];
+        let share = &self.by_node[node];
         let is_notable = |goal: &usize| {
             share[*goal] > 0.0 && (load[*goal] - share[*goal]).abs() > NEGLIGIBLE[*goal]
         };
-        let percents = (SIZE..LEADER_GOALS.end).filter(is_notable);
-        let percents = percents.map(|goal| (goal, 100.0 * (load[goal] / share[goal] - 1.0)));
-        percents.max_by(|a, b| a.1.abs().total_cmp(&b.1.abs()))
+
+        ALL_GOALS
+            .filter(is_notable)
+            .map(|goal| (goal, 100.0 * (load[goal] / share[goal] - 1.0)))
+            .max_by(|(_, a), (_, b)| a.abs().total_cmp(&b.abs()))
     }
 
     /// Returns the number of bytes that any plan has to copy to bring all sizes into their bands.
     pub fn lower_bound_bytes(&self, model: &Model<'_>) -> u64 {
-        let mut groups = vec![(0.0, 0.0); model.rack_count];
+        // Replicas move within a group: a rack if the racks are fixed, or else the whole cluster.
+        let mut groups: Vec<(f64, f64)> = vec![(0.0, 0.0); model.rack_count];
         for node in model.active() {
             let group = if self.are_racks_fixed {
                 model.nodes[node].rack
             } else {
                 0
             };
-            let difference = model.nodes[node].load[SIZE] - self.shares[node][SIZE];
+            let difference = model.nodes[node].load[SIZE] - self.by_node[node][SIZE];
+            let band = self.bands[node][SIZE];
+
             let (missing, surplus) = &mut groups[group];
-            *missing += (-difference - self.bands[node][SIZE]).max(0.0);
-            *surplus += (difference - self.bands[node][SIZE]).max(0.0);
+            *missing += (-difference - band).max(0.0);
+            *surplus += (difference - band).max(0.0);
         }
-        let bounds = groups
+
+        // One copy can reduce a surplus and a shortfall at once, so only the larger sum counts.
+        let bytes: f64 = groups
             .into_iter()
-            .map(|(missing, surplus): (f64, f64)| missing.max(surplus));
-        bounds.sum::<f64>() as u64
+            .map(|(missing, surplus)| missing.max(surplus))
+            .sum();
+        bytes as u64
     }
 }
 
-/// Also returns the largest figures of a single partition.
-fn rack_bounds(model: &Model<'_>, racks: usize) -> (RackBounds, Vector) {
-    let (mut bounds, mut largest) = (RackBounds::default(), Vector::default());
+impl RackBounds {
+    /// Returns the claim of a rack with `node_count` brokers. The rack rule does not restrict
+    /// leaders.
+    fn claim(&self, goal: usize, weight: f64, node_count: usize) -> RackClaim {
+        if LEADER_GOALS.contains(&goal) {
+            return RackClaim {
+                weight,
+                least: 0.0,
+                most: f64::MAX,
+            };
+        }
+
+        let most = self.most[goal].min(self.per_broker_most[goal] * node_count as f64);
+        RackClaim {
+            weight,
+            least: self.least[goal].min(most),
+            most,
+        }
+    }
+}
+
+/// Returns the active nodes of each rack that has any.
+fn active_nodes_by_rack(model: &Model<'_>) -> Vec<Vec<usize>> {
+    let mut racks = vec![Vec::new(); model.rack_count];
+    for node in model.active() {
+        racks[model.nodes[node].rack].push(node);
+    }
+
+    racks.retain(|nodes| !nodes.is_empty());
+    racks
+}
+
+/// Returns the relative size of a node's share in a goal. `has_capacities` is true if the
+/// capacities of all active nodes are known.
+fn weight(node: &Node<'_>, goal: usize, has_capacities: bool) -> f64 {
+    if goal == SIZE && has_capacities {
+        node.capacity_bytes().unwrap_or(1) as f64
+    } else if LEADER_GOALS.contains(&goal) && node.load[REPLICAS] < 1.0 {
+        // A broker without replicas cannot lead.
+        0.0
+    } else {
+        1.0
+    }
+}
+
+/// Returns the bounds for one of `rack_count` racks, and the largest figures of a single partition.
+fn rack_bounds(model: &Model<'_>, rack_count: usize) -> (RackBounds, Vector) {
+    let mut bounds = RackBounds::default();
+    let mut largest = Vector::default();
+
     for part in &model.parts {
         let replicas = part
             .replicas
             .iter()
-            .filter(|node| model.nodes[**node].is_active());
-        let replicas = replicas.count();
-        let (least, most) = ((replicas / racks) as f64, replicas.div_ceil(racks) as f64);
+            .filter(|node| model.nodes[**node].is_active())
+            .count();
+        let least_per_rack = (replicas / rack_count) as f64;
+        let most_per_rack = replicas.div_ceil(rack_count) as f64;
+
         for (goal, figure) in part.vector().into_iter().enumerate() {
-            bounds.least[goal] += figure * least;
-            bounds.most[goal] += figure * most;
+            bounds.least[goal] += figure * least_per_rack;
+            bounds.most[goal] += figure * most_per_rack;
             bounds.per_broker_most[goal] += figure;
             largest[goal] = largest[goal].max(figure);
         }
     }
+
     (bounds, largest)
 }
 
-/// Divides `total` in proportion to the weights, as far as the lower and upper limits permit.
-fn distribute(total: f64, weights: &[f64], limits: &[(f64, f64)]) -> Vec<f64> {
-    let at = |level: f64| {
-        let parts = weights.iter().zip(limits);
-        parts.map(move |(weight, (least, most))| (level * weight).max(*least).min(*most))
+/// Divides `total` among the racks in proportion to their weights, as far as their bounds permit.
+///
+/// A bisection finds the *level*: the load per unit of weight at which the shares add up to
+/// `total`.
+fn distribute(total: f64, claims: &[RackClaim]) -> Vec<f64> {
+    let shares_at = |level: f64| {
+        claims
+            .iter()
+            .map(move |claim| (level * claim.weight).max(claim.least).min(claim.most))
     };
+
     // A weight is 0 or at least 1, so the level is at most the total.
-    let (mut low, mut high) = (0.0, total);
-    for _ in 0..128 {
+    let mut low = 0.0;
+    let mut high = total;
+    for _ in 0..BISECTION_STEPS {
         let level = f64::midpoint(low, high);
-        if at(level).sum::<f64>() < total {
+        if shares_at(level).sum::<f64>() < total {
             low = level;
         } else {
             high = level;
         }
     }
+
     // The sum is too small if small racks cannot take their part of the replicas.
-    let sum: f64 = at(high).sum();
+    let sum: f64 = shares_at(high).sum();
     let scale = if sum > 0.0 { total / sum } else { 0.0 };
-    at(high).map(|part| part * scale).collect()
+    shares_at(high).map(|share| share * scale).collect()
 }
