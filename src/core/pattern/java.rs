@@ -73,9 +73,11 @@ impl JavaPattern {
             .backtrack_limit(limits.backtracks)
             .delegate_size_limit(limits.program_bytes)
             .max_prog_size(limits.program_bytes / INSTRUCTION_BYTES)
-            .build();
+            .build()
+            .map_err(compile_error)?;
+
         Ok(Self {
-            regex: Arc::new(regex.map_err(compile_error)?),
+            regex: Arc::new(regex),
             group_names: translation.group_names.into(),
         })
     }
@@ -88,25 +90,41 @@ impl JavaPattern {
     /// Returns the first `count_max` matches. As in Java, an empty match may directly follow
     /// another match, so `.*` matches twice.
     pub fn find_all(&self, text: &str, count_max: usize) -> Result<Vec<Match>, MatchError> {
-        let (mut matches, mut from) = (Vec::new(), 0);
-        while matches.len() < count_max && text.is_char_boundary(from) {
-            let captures = self.regex.captures_from_pos(text, from);
-            let Some(captures) = captures.map_err(|_| MatchError)? else {
+        let mut matches = Vec::new();
+        let mut position = 0;
+
+        // A position beyond the end of the text is no boundary, which ends the search.
+        while matches.len() < count_max && text.is_char_boundary(position) {
+            let Some(found) = self.find_from(text, position)? else {
                 break;
             };
-            let groups = captures
-                .iter()
-                .map(|group| group.map(|group| group.range()));
-            let groups: Vec<_> = groups.collect();
-            let range = groups.first().cloned().flatten().ok_or(MatchError)?;
-            let next = text.get(range.end..).and_then(|rest| rest.chars().next());
-            from = range.end;
-            if range.is_empty() {
-                from += next.map_or(1, char::len_utf8);
+
+            // After an empty match, the search skips a character, or it would find the same match
+            // again.
+            position = found.range.end;
+            if found.range.is_empty() {
+                let next = text.get(position..).and_then(|rest| rest.chars().next());
+                position += next.map_or(1, char::len_utf8);
             }
-            matches.push(Match { range, groups });
+            matches.push(found);
         }
+
         Ok(matches)
+    }
+
+    /// Returns the first match that starts at or after the byte offset `position`.
+    fn find_from(&self, text: &str, position: usize) -> Result<Option<Match>, MatchError> {
+        let captures = self.regex.captures_from_pos(text, position);
+        let Some(captures) = captures.map_err(|_| MatchError)? else {
+            return Ok(None);
+        };
+
+        let groups: Vec<_> = captures
+            .iter()
+            .map(|group| group.map(|group| group.range()))
+            .collect();
+        let range = groups.first().cloned().flatten().ok_or(MatchError)?;
+        Ok(Some(Match { range, groups }))
     }
 
     /// Returns the number of capturing groups, without group 0.
@@ -116,12 +134,16 @@ impl JavaPattern {
 
     /// Returns the number of the group `(?<name>...)`.
     pub fn group_number(&self, name: &str) -> Option<usize> {
-        let mut names = self.group_names.iter();
-        let index = names.position(|known| known.as_deref() == Some(name))?;
+        let index = self
+            .group_names
+            .iter()
+            .position(|group| group.as_deref() == Some(name))?;
         Some(index + 1)
     }
 }
 
+/// Converts an error of `fancy-regex`. The translation has checked the syntax already, so the
+/// expression is either too large or not supported.
 fn compile_error(error: Error) -> PatternError {
     match &error {
         Error::CompileError(error) => match &**error {

@@ -40,12 +40,12 @@ impl Re2Pattern {
 
     fn compile(text: &str, is_unicode: bool) -> Result<Self, PatternError> {
         let translation = translate(text, Dialect::Re2 { is_unicode }, Extent::Whole)?;
-        let mut builder = RegexBuilder::new(&translation.expression);
-        match builder
+        let compiled = RegexBuilder::new(&translation.expression)
             .size_limit(RE2_PROGRAM_BYTES_MAX)
             .unicode(is_unicode)
-            .build()
-        {
+            .build();
+
+        match compiled {
             Ok(regex) => Ok(Self(regex)),
             // The translation has checked the syntax, except for the names of Unicode classes.
             Err(regex::Error::Syntax(reason)) if reason.contains("Unicode") => Err(BAD_RANGE),

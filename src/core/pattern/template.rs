@@ -1,5 +1,8 @@
 //! Replacement strings of `java.util.regex.Matcher`.
 
+use std::iter::Peekable;
+use std::str::Chars;
+
 use crate::{JavaPattern, Match};
 
 /// Text with references to the groups of a pattern.
@@ -31,54 +34,91 @@ impl Template {
         pattern: &JavaPattern,
         missing: MissingGroup,
     ) -> Result<Self, &'static str> {
-        let groups = pattern.group_count();
         let mut parts = Vec::new();
         let mut chars = replacement.chars().peekable();
+
         while let Some(c) = chars.next() {
-            let digit =
-                |c: Option<&char>| c.and_then(|c| c.to_digit(10)).map(|digit| digit as usize);
-            parts.push(match c {
+            let part = match c {
                 '\\' => Part::Text(chars.next().ok_or("a character after \\")?),
-                '$' if chars.next_if_eq(&'{').is_some() => {
-                    let name: String =
-                        std::iter::from_fn(|| chars.next_if(|c| *c != '}')).collect();
-                    let group = chars.next().and_then(|_| pattern.group_number(&name));
-                    Part::Group(group.ok_or("the name of a group in ${...}")?)
-                }
-                '$' => match digit(chars.peek()) {
-                    Some(first) if first <= groups => {
-                        chars.next();
-                        let mut group = first;
-                        while let Some(next) = digit(chars.peek()).map(|next| group * 10 + next) {
-                            if next > groups {
-                                break;
-                            }
-                            chars.next();
-                            group = next;
-                        }
-                        Part::Group(group)
-                    }
-                    Some(_) if groups > 0 && missing == MissingGroup::Literal => Part::Text('$'),
-                    _ => return Err("the number of a group after $"),
-                },
+                '$' if chars.peek() == Some(&'{') => named_reference(&mut chars, pattern)?,
+                '$' => numbered_reference(&mut chars, pattern.group_count(), missing)?,
                 c => Part::Text(c),
-            });
+            };
+            parts.push(part);
         }
+
         Ok(Self(parts))
     }
 
-    /// Returns the replacement for a match in `text`.
+    /// Returns the replacement for a match in `text`. A group that is not part of the match expands
+    /// to nothing.
     pub fn expand(&self, text: &str, found: &Match) -> String {
-        let mut out = String::new();
+        let mut expanded = String::new();
+
         for part in &self.0 {
             match part {
-                Part::Text(c) => out.push(*c),
+                Part::Text(c) => expanded.push(*c),
                 Part::Group(number) => {
-                    let range = found.groups.get(*number).cloned().flatten();
-                    out.extend(range.and_then(|range| text.get(range)));
+                    if let Some(Some(range)) = found.groups.get(*number) {
+                        expanded.push_str(text.get(range.clone()).unwrap_or_default());
+                    }
                 }
             }
         }
-        out
+
+        expanded
     }
+}
+
+/// Parses the `{name}` after a `$`.
+fn named_reference(
+    chars: &mut Peekable<Chars<'_>>,
+    pattern: &JavaPattern,
+) -> Result<Part, &'static str> {
+    const EXPECTED: &str = "the name of a group in ${...}";
+
+    let mut name = String::new();
+    for c in chars.skip(1) {
+        if c == '}' {
+            let group = pattern.group_number(&name).ok_or(EXPECTED)?;
+            return Ok(Part::Group(group));
+        }
+        name.push(c);
+    }
+
+    Err(EXPECTED)
+}
+
+/// Parses the digits after a `$`. Consumes nothing if the `$` is literal text.
+fn numbered_reference(
+    chars: &mut Peekable<Chars<'_>>,
+    group_count: usize,
+    missing: MissingGroup,
+) -> Result<Part, &'static str> {
+    const EXPECTED: &str = "the number of a group after $";
+
+    let mut group = peek_digit(chars).ok_or(EXPECTED)?;
+    if group > group_count {
+        return match missing {
+            MissingGroup::Literal if group_count > 0 => Ok(Part::Text('$')),
+            _ => Err(EXPECTED),
+        };
+    }
+    chars.next();
+
+    while let Some(digit) = peek_digit(chars) {
+        let longer = group * 10 + digit;
+        if longer > group_count {
+            break;
+        }
+        chars.next();
+        group = longer;
+    }
+
+    Ok(Part::Group(group))
+}
+
+fn peek_digit(chars: &mut Peekable<Chars<'_>>) -> Option<usize> {
+    let digit = chars.peek()?.to_digit(10)?;
+    Some(digit as usize)
 }

@@ -13,7 +13,9 @@ const WORK_MAX: u32 = 2 * 0x11_0000;
 /// Work that is charged for a class such as `\p{L}`.
 const PROPERTY_WORK: u32 = 10_000;
 
+/// The characters of `\w` with Java's flag `U`.
 const UNICODE_WORD: &str = r"\p{Alphabetic}\p{M}\p{Nd}\p{Pc}\p{Join_Control}";
+/// All letters that have a case.
 const CASED: &str = r"\p{Lowercase}\p{Uppercase}\p{Lt}";
 
 /// POSIX classes: the name in Java, the ASCII characters, and the characters with Java's flag `U`.
@@ -44,50 +46,53 @@ const JAVA_METHODS: &[(&str, &str)] = &[
 ];
 
 impl Translator<'_> {
+    /// Translates a character. With the flag `i`, a letter becomes the class of its cases.
     pub(super) fn literal(&self, c: char) -> String {
-        match self.range(c, c) {
-            single if single == escaped(c) => single,
-            cases => format!("[{cases}]"),
+        let content = self.range(c, c);
+        if content == escaped(c) {
+            content
+        } else {
+            format!("[{content}]")
         }
     }
 
     /// Returns a range as the content of a class, with the other cases of its letters if the flag
     /// `i` is set.
     fn range(&self, first: char, last: char) -> String {
-        let class_of = |first, last| ClassUnicode::new([ClassUnicodeRange::new(first, last)]);
-        let mut class = class_of(first, last);
+        let mut class = ClassUnicode::new([ClassUnicodeRange::new(first, last)]);
+
         if self.flags.ignores_case && self.flags.unicode_case {
             class.case_fold_simple();
         } else if self.flags.ignores_case {
-            let other_case = |c: char| [c.to_ascii_lowercase(), c.to_ascii_uppercase()];
-            let letters = (first..=last.min('z')).filter(char::is_ascii_alphabetic);
-            let ranges = letters
-                .flat_map(other_case)
+            let both_cases = (first..=last.min('z'))
+                .filter(char::is_ascii_alphabetic)
+                .flat_map(|c| [c.to_ascii_lowercase(), c.to_ascii_uppercase()])
                 .map(|c| ClassUnicodeRange::new(c, c));
-            class.union(&ClassUnicode::new(ranges));
+            class.union(&ClassUnicode::new(both_cases));
         }
-        let text = |range: &ClassUnicodeRange| match (range.start(), range.end()) {
-            // A colon is written as a range, because `fancy-regex` unescapes it, and `[:` starts a
-            // POSIX class.
-            (first, last) if first == last && first != ':' => escaped(first),
-            (first, last) => format!("{}-{}", escaped(first), escaped(last)),
-        };
-        class.iter().map(text).collect()
+
+        class.iter().map(escaped_range).collect()
     }
 
     /// Translates a class after its `[`. Only Java has nested classes and intersections.
     pub(super) fn class(&mut self) -> Result<String, PatternError> {
         let mut out = self.open_class().to_owned();
+        let mut depth = 1;
         // Whether the current class, or the current operand of `&&`, has no element yet.
-        let (mut depth, mut is_empty) = (1, true);
+        let mut is_empty = true;
+
         while depth > 0 {
             let next = self.next_significant().ok_or(OPEN_CLASS)?;
-            let was_empty = std::mem::take(&mut is_empty);
+            let was_empty = is_empty;
+            is_empty = false;
+
             match next {
                 '[' if self.is_java => {
                     out.push_str(self.open_class());
-                    (depth, is_empty) = (depth + 1, true);
+                    depth += 1;
+                    is_empty = true;
                 }
+                // A `]` in the first position is a literal.
                 ']' if !was_empty => {
                     out.push(']');
                     depth -= 1;
@@ -105,9 +110,11 @@ impl Translator<'_> {
                 first => out.push_str(&self.class_element(first)?),
             }
         }
+
         Ok(out)
     }
 
+    /// Consumes the `^` of a negated class, and returns the start of the translated class.
     fn open_class(&mut self) -> &'static str {
         if self.eat("^") { "[^" } else { "[" }
     }
@@ -119,12 +126,14 @@ impl Translator<'_> {
             Escape::Char(first) => first,
             Escape::Class(class) => return Ok(class),
         };
+
         self.skip_comments();
-        let is_literal =
+        let is_hyphen_literal =
             self.rest.starts_with("-]") || (self.is_java && self.rest.starts_with("-["));
-        if is_literal || !self.eat("-") {
+        if is_hyphen_literal || !self.eat("-") {
             return Ok(self.range(first, first));
         }
+
         let last = self.next_significant().ok_or(OPEN_CLASS)?;
         match self.char_or_escape(last)? {
             Escape::Char(last) if first <= last => {
@@ -154,25 +163,34 @@ impl Translator<'_> {
         }
     }
 
+    /// Returns whether `:name:]` or `:^name:]` comes next.
     fn is_at_re2_posix_class(&self) -> bool {
-        let name = self.rest.strip_prefix(':');
-        let after =
-            name.map(|name| name.trim_start_matches(|c: char| c == '^' || c.is_ascii_alphabetic()));
-        after.is_some_and(|after| after.starts_with(":]"))
+        let Some(rest) = self.rest.strip_prefix(':') else {
+            return false;
+        };
+        let after_name = rest.trim_start_matches(|c: char| c == '^' || c.is_ascii_alphabetic());
+        after_name.starts_with(":]")
     }
 
     /// Translates `[:alpha:]` or `[:^alpha:]` after its `[`.
     fn re2_posix_class(&mut self) -> Result<String, PatternError> {
-        let is_negated = self.eat(":^") || !self.eat(":");
-        let name = self.until(']').and_then(|name| name.strip_suffix(':'));
+        // `is_at_re2_posix_class` has seen the colon.
+        self.eat(":");
+        let is_negated = self.eat("^");
+        let name = self
+            .until(']')
+            .and_then(|name| name.strip_suffix(':'))
+            .ok_or(BAD_RANGE)?;
+
         let posix = POSIX
             .iter()
-            .find(|(known, ..)| name == Some(&known.to_ascii_lowercase()));
+            .find(|(java_name, ..)| java_name.to_ascii_lowercase() == name);
         let content = match posix {
             Some((_, ascii, _)) => self.with_other_case(ascii),
-            None if name == Some("word") => self.word(),
+            None if name == "word" => self.word(),
             None => return Err(BAD_RANGE),
         };
+
         Ok(class(content, is_negated))
     }
 
@@ -199,26 +217,31 @@ impl Translator<'_> {
             'v' if self.is_java => r"\n-\r\x{85}\x{2028}\x{2029}",
             _ => return None,
         };
+
         Some(class(content, letter.is_ascii_uppercase()))
     }
 
     /// Translates the `L` or `{name}` after `\p` or `\P`.
     pub(super) fn property_class(&mut self, mut is_negated: bool) -> Result<String, PatternError> {
         self.charge(PROPERTY_WORK)?;
+
         let name = match self.next().ok_or(BAD_RANGE)? {
             '{' => {
-                is_negated ^= !self.is_java && self.eat("^");
+                // RE2/J also negates with `\p{^name}`.
+                if !self.is_java && self.eat("^") {
+                    is_negated = !is_negated;
+                }
                 self.until('}').ok_or(BAD_RANGE)?.to_owned()
             }
             letter => letter.to_string(),
         };
-        if name.is_empty()
-            || !name
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "_=".contains(c))
-        {
+
+        // The name is copied to the translation, so it must not contain any syntax.
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || "_=".contains(c);
+        if name.is_empty() || !name.chars().all(is_name_char) {
             return Err(BAD_RANGE);
         }
+
         let content = match name.as_str() {
             category if category.len() <= 2 => format!(r"\p{{{category}}}"),
             name if self.is_java => self.java_property(name)?,
@@ -228,31 +251,37 @@ impl Translator<'_> {
         Ok(class(self.with_other_case(&content), is_negated))
     }
 
+    /// Returns the content of Java's `\p{name}`: a POSIX class, a method of `Character`, a script,
+    /// a category or a binary property.
     fn java_property(&self, name: &str) -> Result<String, PatternError> {
+        // The prefix `Is` selects the Unicode version of a POSIX class, as the flag `U` does.
         let unicode_name = name.strip_prefix("Is");
-        let is_unicode = self.flags.unicode_classes || unicode_name.is_some();
-        let mut posix = POSIX.iter();
-        if let Some((_, ascii, unicode)) =
-            posix.find(|(known, ..)| *known == unicode_name.unwrap_or(name))
-        {
-            return Ok((*if is_unicode { unicode } else { ascii }).to_owned());
+        let posix_name = unicode_name.unwrap_or(name);
+        if let Some(&(_, ascii, unicode)) = POSIX.iter().find(|(name, ..)| *name == posix_name) {
+            let is_unicode = self.flags.unicode_classes || unicode_name.is_some();
+            let content = if is_unicode { unicode } else { ascii };
+            return Ok(content.to_owned());
         }
-        if let Some((_, content)) = JAVA_METHODS.iter().find(|(known, _)| *known == name) {
-            return Ok((*content).to_owned());
+
+        if let Some(&(_, content)) = JAVA_METHODS.iter().find(|(method, _)| *method == name) {
+            return Ok(content.to_owned());
         }
+
         match (name.split_once('='), unicode_name) {
             (Some(("sc" | "script", script)), _) => Ok(format!(r"\p{{sc={script}}}")),
-            (Some(("gc" | "general_category", name)), _) | (None, Some(name)) => {
-                Ok(format!(r"\p{{{name}}}"))
-            }
+            (Some(("gc" | "general_category", category)), _) => Ok(format!(r"\p{{{category}}}")),
+            (None, Some(property)) => Ok(format!(r"\p{{{property}}}")),
             _ => Err(Unsupported(format!(r"\p{{{name}}}"))),
         }
     }
 
     /// With the flag `i`, a class of the letters of one case contains the other cases, too.
     fn with_other_case<'c>(&self, content: &'c str) -> &'c str {
+        if !self.flags.ignores_case {
+            return content;
+        }
+
         match content {
-            _ if !self.flags.ignores_case => content,
             "a-z" | "A-Z" => "A-Za-z",
             r"\p{Ll}" | r"\p{Lu}" | r"\p{Lt}" => r"\p{Ll}\p{Lu}\p{Lt}",
             r"\p{Lowercase}" | r"\p{Uppercase}" | r"\p{Titlecase}" => CASED,
@@ -263,6 +292,20 @@ impl Translator<'_> {
 
 fn class(content: &str, is_negated: bool) -> String {
     format!("[{}{content}]", if is_negated { "^" } else { "" })
+}
+
+/// Returns a range as the content of a class.
+fn escaped_range(range: &ClassUnicodeRange) -> String {
+    let first = range.start();
+    let last = range.end();
+
+    // A colon is written as a range, because `fancy-regex` unescapes it, and `[:` starts a
+    // POSIX class.
+    if first == last && first != ':' {
+        escaped(first)
+    } else {
+        format!("{}-{}", escaped(first), escaped(last))
+    }
 }
 
 /// Returns a character in a form that has no special meaning, neither inside nor outside a class.

@@ -6,6 +6,9 @@
 //! difference could map a certificate to the wrong principal. The translation therefore copies
 //! nothing: it parses the expression, applies the flags itself, and writes explicit characters and
 //! ranges. Constructs without a translation are rejected.
+//!
+//! [`Translator`] works in a single pass. This file handles groups, quantifiers and anchors;
+//! `classes` and `escapes` add the methods for character classes and for escape sequences.
 
 mod classes;
 mod escapes;
@@ -27,6 +30,7 @@ const LINE_TERMINATORS: &str = r"\n\r\x{85}\x{2028}\x{2029}";
 /// Matches everywhere except inside `\r\n`, which Java treats as one line terminator.
 const OUTSIDE_CRLF: &str = r"(?!(?<=\r)\n)";
 
+/// The syntax in which an expression is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
     Java,
@@ -43,22 +47,29 @@ pub(crate) enum Extent {
     Anywhere,
 }
 
+/// An expression in the syntax of the Rust libraries.
 pub(crate) struct Translation {
     pub expression: String,
     /// Names of the capturing groups, from group 1 on. In the expression, all groups are unnamed.
     pub group_names: Vec<Option<String>>,
 }
 
+/// The inline flags, such as `(?i)`, that apply at a position of the expression.
 #[derive(Clone, Copy, Default)]
 struct Flags {
+    /// `i`
     ignores_case: bool,
-    /// Whether `ignores_case` also applies to letters outside ASCII.
+    /// `u`: `ignores_case` also applies to letters outside ASCII.
     unicode_case: bool,
+    /// `U`: `\w`, `\d`, `\s` and the POSIX classes cover all of Unicode.
     unicode_classes: bool,
+    /// `m`: `^` and `$` match at each line.
     multiline: bool,
+    /// `s`: `.` also matches line terminators.
     dot_all: bool,
-    /// Whether `\n` is the only line terminator.
+    /// `d`: `\n` is the only line terminator.
     unix_lines: bool,
+    /// `x`: white space and comments from `#` to the end of the line are ignored.
     comments: bool,
 }
 
@@ -70,27 +81,34 @@ enum Previous {
     Quantifier,
 }
 
+/// Parser that writes the translation while it reads the expression.
 struct Translator<'a> {
+    /// The part of the expression that has not been read yet.
     rest: &'a str,
     is_java: bool,
     extent: Extent,
+
     flags: Flags,
     /// Flags to restore at the end of each open group.
     outer_flags: Vec<Flags>,
     group_names: Vec<Option<String>>,
+
     /// Estimated work so far, in code points.
     work: u32,
+    /// The translation so far.
     out: String,
 }
 
+/// Checks the syntax of an expression and translates it.
 pub(crate) fn translate(
     text: &str,
     dialect: Dialect,
     extent: Extent,
 ) -> Result<Translation, PatternError> {
     let is_java = dialect == Dialect::Java;
+    let unquoted = escapes::expand_quotes(text);
     let mut translator = Translator {
-        rest: &escapes::expand_quotes(text),
+        rest: &unquoted,
         is_java,
         extent,
         flags: Flags {
@@ -103,6 +121,7 @@ pub(crate) fn translate(
         work: 0,
         out: String::new(),
     };
+
     let mut previous = Previous::Nothing;
     while let Some(next) = translator.next_significant() {
         previous = translator.element(next, previous)?;
@@ -110,16 +129,19 @@ pub(crate) fn translate(
     if !translator.outer_flags.is_empty() {
         return Err(OPEN_GROUP);
     }
+
+    let expression = match extent {
+        Extent::Whole => format!(r"\A(?:{})\z", translator.out),
+        Extent::Anywhere => translator.out,
+    };
     Ok(Translation {
-        expression: match extent {
-            Extent::Whole => format!(r"\A(?:{})\z", translator.out),
-            Extent::Anywhere => translator.out,
-        },
+        expression,
         group_names: translator.group_names,
     })
 }
 
 impl<'a> Translator<'a> {
+    /// Consumes one character.
     fn next(&mut self) -> Option<char> {
         let mut chars = self.rest.chars();
         let next = chars.next();
@@ -127,6 +149,7 @@ impl<'a> Translator<'a> {
         next
     }
 
+    /// Consumes the next character that the flag `x` does not hide.
     fn next_significant(&mut self) -> Option<char> {
         self.skip_comments();
         self.next()
@@ -145,10 +168,13 @@ impl<'a> Translator<'a> {
         }
     }
 
+    /// Consumes `prefix` if it comes next, and returns whether it did.
     fn eat(&mut self, prefix: &str) -> bool {
-        let rest = self.rest.strip_prefix(prefix);
-        self.rest = rest.unwrap_or(self.rest);
-        rest.is_some()
+        let Some(rest) = self.rest.strip_prefix(prefix) else {
+            return false;
+        };
+        self.rest = rest;
+        true
     }
 
     /// Consumes the text up to and including `end`, and returns it without `end`.
@@ -165,25 +191,32 @@ impl<'a> Translator<'a> {
                 self.out.push('|');
                 return Ok(Previous::Nothing);
             }
-            '(' => return self.open_group().map(|()| Previous::Nothing),
+            '(' => {
+                self.open_group()?;
+                return Ok(Previous::Nothing);
+            }
             ')' => {
                 self.flags = self.outer_flags.pop().ok_or(Syntax("unexpected )"))?;
                 ")".to_owned()
             }
+
             '*' | '+' | '?' => return self.quantifier(&first.to_string(), previous),
             '{' => match self.counts()? {
                 Some(counts) => return self.quantifier(&counts, previous),
                 None if self.is_java => return Err(BAD_COUNT),
                 None => self.literal('{'),
             },
+
             '[' => self.class()?,
             '.' if self.flags.dot_all => "(?s:.)".to_owned(),
             '.' if self.flags.unix_lines => ".".to_owned(),
             '.' => format!("[^{LINE_TERMINATORS}]"),
+
             '^' => self.line_start(),
             // The usual `$` at the end needs no look-ahead, and therefore no backtracking.
             '$' if self.rest.is_empty() && self.extent == Extent::Whole => String::new(),
-            '$' => self.line_end(self.flags.multiline),
+            '$' => self.line_end(),
+
             '\\' => match self.anchor_or_reference()? {
                 Some(translated) => translated,
                 None => match self.escape()? {
@@ -193,10 +226,12 @@ impl<'a> Translator<'a> {
             },
             c => self.literal(c),
         };
+
         self.out.push_str(&atom);
         Ok(Previous::Atom)
     }
 
+    /// Writes a quantifier, with the `?` (lazy) or `+` (possessive) that may follow it.
     fn quantifier(
         &mut self,
         quantifier: &str,
@@ -207,68 +242,80 @@ impl<'a> Translator<'a> {
             Previous::Quantifier => return Err(Syntax("invalid nested repetition operator")),
             Previous::Atom => self.out.push_str(quantifier),
         }
+
         self.skip_comments();
         if self.eat("?") {
             self.out.push('?');
         } else if self.is_java && self.eat("+") {
             self.out.push('+');
         }
+
         Ok(Previous::Quantifier)
     }
 
-    /// Parses `n}`, `n,}` or `n,m}`. Consumes nothing if the text has another form.
+    /// Translates the `n}`, `n,}` or `n,m}` after a `{`. Consumes nothing if the text has another
+    /// form.
     fn counts(&mut self) -> Result<Option<String>, PatternError> {
-        let after = self
+        let after_counts = self
             .rest
             .trim_start_matches(|c: char| c.is_ascii_digit() || c == ',');
-        let counts = self.rest.strip_suffix(after).unwrap_or_default();
-        let (min, max) = counts.split_once(',').unwrap_or((counts, counts));
-        let Some(after) = after
-            .strip_prefix('}')
-            .filter(|_| !min.is_empty() && !max.contains(','))
-        else {
+        let Some(after_brace) = after_counts.strip_prefix('}') else {
             return Ok(None);
         };
-        self.rest = after;
+
+        let counts = self.rest.strip_suffix(after_counts).unwrap_or_default();
+        let (min, max) = counts.split_once(',').unwrap_or((counts, counts));
+        if min.is_empty() || max.contains(',') {
+            return Ok(None);
+        }
+        self.rest = after_brace;
+
+        let min = self.parse_count(min)?;
+        if max.is_empty() {
+            return Ok(Some(format!("{{{min},}}")));
+        }
+
+        let max = self.parse_count(max)?;
+        if max < min {
+            return Err(BAD_COUNT);
+        }
+        Ok(Some(format!("{{{min},{max}}}")))
+    }
+
+    fn parse_count(&self, digits: &str) -> Result<u32, PatternError> {
         let count_max = if self.is_java {
             i32::MAX.unsigned_abs()
         } else {
             RE2_COUNT_MAX
         };
-        let count = |text: &str| {
-            text.parse()
-                .ok()
-                .filter(|count| *count <= count_max)
-                .ok_or(BAD_COUNT)
-        };
-        let min: u32 = count(min)?;
-        match max {
-            "" => Ok(Some(format!("{{{min},}}"))),
-            max if count(max)? >= min => Ok(Some(format!("{{{min},{}}}", count(max)?))),
+
+        match digits.parse() {
+            Ok(count) if count <= count_max => Ok(count),
             _ => Err(BAD_COUNT),
         }
     }
 
     /// Translates the start of a group, or flags such as `(?i)`, after the parenthesis.
     fn open_group(&mut self) -> Result<(), PatternError> {
-        let outer = self.flags;
-        let special = ["?=", "?!", "?<=", "?<!", "?>"];
-        if let Some(kind) = special.into_iter().find(|kind| self.eat(kind)) {
+        let outer_flags = self.flags;
+
+        let look_around_or_atomic = ["?=", "?!", "?<=", "?<!", "?>"];
+        if let Some(kind) = look_around_or_atomic
+            .into_iter()
+            .find(|kind| self.eat(kind))
+        {
             if !self.is_java {
                 return Err(BAD_GROUP);
             }
             self.out.extend(["(", kind]);
         } else if self.eat("?<") || (!self.is_java && self.eat("?P<")) {
-            let name = self.until('>').ok_or(BAD_NAME)?;
-            let is_valid =
-                !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-            if !is_valid || self.group_names.iter().flatten().any(|known| known == name) {
-                return Err(BAD_NAME);
-            }
+            let name = self.new_group_name()?;
             self.group_names.push(Some(name.to_owned()));
             self.out.push('(');
         } else if self.eat("?") {
-            if self.set_flags()? == ')' {
+            // `(?i)` opens no group. Its flags apply until the enclosing group ends.
+            let terminator = self.set_flags()?;
+            if terminator == ')' {
                 return Ok(());
             }
             self.out.push_str("(?:");
@@ -276,54 +323,98 @@ impl<'a> Translator<'a> {
             self.group_names.push(None);
             self.out.push('(');
         }
-        self.outer_flags.push(outer);
+
+        self.outer_flags.push(outer_flags);
         Ok(())
+    }
+
+    /// Parses the `name>` of a named group.
+    fn new_group_name(&mut self) -> Result<&'a str, PatternError> {
+        let name = self.until('>').ok_or(BAD_NAME)?;
+
+        let is_valid =
+            !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        if !is_valid || self.group_number(name).is_some() {
+            return Err(BAD_NAME);
+        }
+
+        Ok(name)
+    }
+
+    /// Returns the number of the group with this name, among those that have been opened.
+    fn group_number(&self, name: &str) -> Option<usize> {
+        let index = self
+            .group_names
+            .iter()
+            .position(|group| group.as_deref() == Some(name))?;
+        Some(index + 1)
     }
 
     /// Applies flags such as `i-s`, and returns the `:` or `)` after them.
     fn set_flags(&mut self) -> Result<char, PatternError> {
         let mut is_on = true;
         loop {
-            match (self.next().ok_or(BAD_GROUP)?, self.is_java) {
-                (end @ (':' | ')'), _) => return Ok(end),
-                ('-', _) if is_on => is_on = false,
-                ('i', _) => self.flags.ignores_case = is_on,
-                ('m', _) => self.flags.multiline = is_on,
-                ('s', _) => self.flags.dot_all = is_on,
-                ('d', true) => self.flags.unix_lines = is_on,
-                ('u', true) => self.flags.unicode_case = is_on,
-                ('x', true) => self.flags.comments = is_on,
-                ('U', true) => {
-                    (self.flags.unicode_classes, self.flags.unicode_case) = (is_on, is_on)
+            match self.next().ok_or(BAD_GROUP)? {
+                terminator @ (':' | ')') => return Ok(terminator),
+                '-' if is_on => is_on = false,
+
+                'i' => self.flags.ignores_case = is_on,
+                'm' => self.flags.multiline = is_on,
+                's' => self.flags.dot_all = is_on,
+
+                'd' if self.is_java => self.flags.unix_lines = is_on,
+                'u' if self.is_java => self.flags.unicode_case = is_on,
+                'x' if self.is_java => self.flags.comments = is_on,
+                'U' if self.is_java => {
+                    self.flags.unicode_classes = is_on;
+                    self.flags.unicode_case = is_on;
                 }
+
                 // In RE2/J, `U` makes quantifiers lazy. This does not change whether a whole name
                 // matches.
-                ('U', false) => {}
+                'U' => {}
                 _ => return Err(BAD_GROUP),
             }
         }
     }
 
+    /// Translates `^`.
     fn line_start(&self) -> String {
-        match (self.flags.multiline, self.is_java, self.flags.unix_lines) {
-            (false, ..) => r"\A".to_owned(),
-            (true, false, _) => "(?m:^)".to_owned(),
-            // In Java, no line starts at the end of the text.
-            (true, true, true) => r"(?:(?m:^)(?!\z))".to_owned(),
-            (true, true, false) => format!(r"(?:(?<![^{LINE_TERMINATORS}]){OUTSIDE_CRLF}(?!\z))"),
+        if !self.flags.multiline {
+            return r"\A".to_owned();
+        }
+        if !self.is_java {
+            return "(?m:^)".to_owned();
+        }
+
+        // In Java, no line starts at the end of the text.
+        if self.flags.unix_lines {
+            r"(?:(?m:^)(?!\z))".to_owned()
+        } else {
+            format!(r"(?:(?<![^{LINE_TERMINATORS}]){OUTSIDE_CRLF}(?!\z))")
         }
     }
 
-    /// Translates `$`. In Java, it also matches before a line terminator at the end of the text.
-    fn line_end(&self, is_multiline: bool) -> String {
-        match (is_multiline, self.is_java, self.flags.unix_lines) {
-            (true, _, true) => "(?m:$)".to_owned(),
-            (true, _, false) => format!("(?:(?![^{LINE_TERMINATORS}]){OUTSIDE_CRLF})"),
-            (false, false, _) => r"\z".to_owned(),
-            (false, true, true) => r"(?=\n?\z)".to_owned(),
-            (false, true, false) => {
-                format!(r"(?:(?=(?:\r\n|[{LINE_TERMINATORS}])?\z){OUTSIDE_CRLF})")
-            }
+    /// Translates `$`.
+    fn line_end(&self) -> String {
+        if !self.flags.multiline {
+            self.text_end()
+        } else if self.flags.unix_lines {
+            "(?m:$)".to_owned()
+        } else {
+            format!("(?:(?![^{LINE_TERMINATORS}]){OUTSIDE_CRLF})")
+        }
+    }
+
+    /// Translates `\Z`, and `$` without the flag `m`. In Java, they also match before a line
+    /// terminator at the end of the text.
+    fn text_end(&self) -> String {
+        if !self.is_java {
+            r"\z".to_owned()
+        } else if self.flags.unix_lines {
+            r"(?=\n?\z)".to_owned()
+        } else {
+            format!(r"(?:(?=(?:\r\n|[{LINE_TERMINATORS}])?\z){OUTSIDE_CRLF})")
         }
     }
 }
