@@ -8,15 +8,18 @@ use super::windows::{Meter, Windows};
 /// Tokens are added at the rate of the quota. The capacity is the amount that the quota permits in
 /// all windows together.
 #[derive(Debug, Default)]
-pub struct TokenBucket(Option<Level>);
+pub struct TokenBucket {
+    /// `None` until the first use, because the capacity depends on the quota.
+    level: Option<Level>,
+}
 
+/// The content of a bucket at the time `at_ms`.
 #[derive(Debug)]
 struct Level {
+    /// Negative while the client is in debt.
     tokens: f64,
-    /// Capacity of the bucket.
-    full: f64,
-    /// Tokens added per second.
-    limit: f64,
+    capacity: f64,
+    tokens_per_s: f64,
     at_ms: i64,
 }
 
@@ -31,19 +34,25 @@ impl TokenBucket {
         }
     }
 
+    /// Takes tokens, even if the bucket does not contain enough.
     pub fn consume(&mut self, windows: Windows, limit: f64, tokens: f64, now_ms: i64) {
         self.refilled(windows, limit, now_ms).tokens -= tokens;
     }
 
+    /// Adds the tokens that have accrued since the last use. A new bucket starts full.
     fn refilled(&mut self, windows: Windows, limit: f64, now_ms: i64) -> &mut Level {
-        let full = limit * windows.span_ms() as f64 / 1000.0;
-        let level = self.0.get_or_insert(Level {
-            tokens: full,
-            full,
-            limit,
+        let capacity = limit * windows.span_ms() as f64 / 1000.0;
+        let level = self.level.get_or_insert(Level {
+            tokens: capacity,
+            capacity,
+            tokens_per_s: limit,
             at_ms: now_ms,
         });
-        (level.full, level.limit) = (full, limit);
+
+        // The quota may have changed since the last use.
+        level.capacity = capacity;
+        level.tokens_per_s = limit;
+
         level.tokens = level.tokens_at(now_ms);
         level.at_ms = now_ms;
         level
@@ -53,14 +62,17 @@ impl TokenBucket {
 impl Level {
     fn tokens_at(&self, now_ms: i64) -> f64 {
         let elapsed_ms = (now_ms - self.at_ms).max(0) as f64;
-        (self.tokens + self.limit * elapsed_ms / 1000.0).min(self.full)
+        let accrued = self.tokens_per_s * elapsed_ms / 1000.0;
+        (self.tokens + accrued).min(self.capacity)
     }
 }
 
 impl Meter for TokenBucket {
     fn is_idle(&self, _windows: Windows, now_ms: i64) -> bool {
-        let level = self.0.as_ref();
-        level.is_none_or(|level| level.tokens_at(now_ms) >= level.full)
+        match &self.level {
+            Some(level) => level.tokens_at(now_ms) >= level.capacity,
+            None => true,
+        }
     }
 }
 
@@ -73,6 +85,7 @@ mod tests {
         let windows = Windows::new(11, 1);
         let mut bucket = TokenBucket::default();
         assert_eq!(bucket.wait_ms(windows, 2.0, 0), 0);
+
         bucket.consume(windows, 2.0, 100.0, 0);
         // The bucket contained 22 tokens, so the debt is 78 tokens.
         assert_eq!(bucket.wait_ms(windows, 2.0, 0), 39_000);
@@ -85,9 +98,11 @@ mod tests {
     fn new_limits_apply_immediately() {
         let windows = Windows::new(1, 1);
         let mut bucket = TokenBucket::default();
+
         bucket.consume(windows, 10.0, 20.0, 0);
         assert_eq!(bucket.wait_ms(windows, 10.0, 0), 1000);
         assert_eq!(bucket.wait_ms(windows, 100.0, 0), 100);
+
         // After a minute, the bucket contains only one token, which is its capacity.
         bucket.consume(windows, 1.0, 1.5, 60_000);
         assert_eq!(bucket.wait_ms(windows, 1.0, 60_000), 500);

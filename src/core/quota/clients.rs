@@ -17,6 +17,13 @@ use super::limits::{ApplicableQuota, Limits};
 use super::meters::Meters;
 use super::windows::{Meter, WindowedRate, Windows};
 
+/// Number of locks among which the meters of one quota type are divided.
+const SHARDS: usize = 16;
+/// Maximum number of entities in the result of [`ClientQuotas::usage`].
+const REPORTED_ENTITIES_MAX: usize = 500;
+/// Entities with longer names have no metrics. This bounds the memory of a meter.
+const ENTITY_BYTES_MAX: usize = 512;
+
 /// User and client id of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Client<'a> {
@@ -33,12 +40,14 @@ pub enum Measured {
     RequestTime,
 }
 
+/// The limits and the measured usage of all clients of a broker.
 pub struct ClientQuotas {
     is_any_set: AtomicBool,
     produced_bytes: Quota<ClientRate>,
     fetched_bytes: Quota<ClientRate>,
     request_time: Quota<ClientRate>,
     partition_changes: Quota<TokenBucket>,
+    /// Request time that no quota applies to. It is measured only for the metrics.
     exempt_time: PerCore<Mutex<WindowedRate>>,
 }
 
@@ -72,22 +81,16 @@ impl ClientQuotas {
     /// Replaces the limits. The measured values are kept.
     pub fn set(&self, limits: AllLimits) {
         let is_any_set = limits != AllLimits::default();
-        self.produced_bytes
-            .limits
-            .store(Arc::new(limits.produced_bytes));
-        self.fetched_bytes
-            .limits
-            .store(Arc::new(limits.fetched_bytes));
-        self.request_time
-            .limits
-            .store(Arc::new(limits.request_time));
-        self.partition_changes
-            .limits
-            .store(Arc::new(limits.partition_changes));
+
+        self.produced_bytes.set_limits(limits.produced_bytes);
+        self.fetched_bytes.set_limits(limits.fetched_bytes);
+        self.request_time.set_limits(limits.request_time);
+        self.partition_changes.set_limits(limits.partition_changes);
+
         self.is_any_set.store(is_any_set, Ordering::Relaxed);
     }
 
-    fn rate(&self, measured: Measured) -> &Quota<ClientRate> {
+    fn quota(&self, measured: Measured) -> &Quota<ClientRate> {
         match measured {
             Measured::ProducedBytes => &self.produced_bytes,
             Measured::FetchedBytes => &self.fetched_bytes,
@@ -97,18 +100,20 @@ impl ClientQuotas {
 
     /// Records an amount and returns the throttle time of the client in milliseconds.
     pub fn record(&self, measured: Measured, client: Client<'_>, amount: f64, now_ms: i64) -> i64 {
-        let quota = self.rate(measured);
+        let quota = self.quota(measured);
         let wait_ms_max = match measured {
             // Throttling by request time is limited to one window, because the client may have to
             // send heartbeats.
             Measured::RequestTime => quota.windows.length_ms(),
             Measured::ProducedBytes | Measured::FetchedBytes => i64::MAX,
         };
-        let wait_ms = quota.with(client, now_ms, |meter, applicable| {
+
+        let wait_ms = quota.with_meter(client, now_ms, |meter, applicable| {
             meter.set_entity(&applicable);
             meter.rate.record(quota.windows, amount, now_ms);
             meter.rate.wait_ms(quota.windows, applicable.limit, now_ms)
         });
+
         wait_ms.unwrap_or(0).min(wait_ms_max)
     }
 
@@ -120,30 +125,26 @@ impl ClientQuotas {
         wait_ms: i64,
         now_ms: i64,
     ) {
-        let quota = self.rate(measured);
-        quota.with(client, now_ms, |meter, _| {
-            meter
-                .throttled_requests
-                .record(throttle_windows(), 1.0, now_ms);
-            meter
-                .throttle_ms
-                .record(throttle_windows(), wait_ms as f64, now_ms);
+        let quota = self.quota(measured);
+        let windows = throttle_windows();
+
+        quota.with_meter(client, now_ms, |meter, _| {
+            meter.throttled_requests.record(windows, 1.0, now_ms);
+            meter.throttle_ms.record(windows, wait_ms as f64, now_ms);
         });
     }
 
     /// Records the time of a request that no quota applies to, in the unit of
     /// [`Measured::RequestTime`].
     pub fn record_exempt_time(&self, amount: f64, now_ms: i64) {
-        self.exempt_time
-            .local()
-            .lock()
-            .record(self.request_time.windows, amount, now_ms);
+        let mut rate = self.exempt_time.local().lock();
+        rate.record(self.request_time.windows, amount, now_ms);
     }
 
     /// Returns the time of the exempt requests in the last windows, in percent of one thread.
     pub fn exempt_time(&self, now_ms: i64) -> f64 {
-        let rates = self.exempt_time.iter();
-        rates
+        self.exempt_time
+            .iter()
             .map(|rate| rate.lock().per_second(self.request_time.windows, now_ms))
             .sum()
     }
@@ -153,28 +154,32 @@ impl ClientQuotas {
     /// ids, so the result has at most 500 entities: the throttled ones, and then those with the
     /// highest rates.
     pub fn usage(&self, measured: Measured, now_ms: i64) -> BTreeMap<(String, String), QuotaUsage> {
-        let quota = self.rate(measured);
-        let mut all = Vec::new();
+        let quota = self.quota(measured);
+
+        let mut usages = Vec::new();
         for shard in &quota.shards {
             let mut meters = shard.lock();
-            let active = meters
-                .unshared()
-                .filter(|meter| !meter.is_idle(quota.windows, now_ms));
-            all.extend(active.filter_map(|meter| {
-                Some((meter.entity.clone()?, meter.usage(quota.windows, now_ms)))
-            }));
+            for meter in meters.unshared() {
+                if !meter.is_idle(quota.windows, now_ms)
+                    && let Some(entity) = meter.entity.clone()
+                {
+                    usages.push((entity, meter.usage(quota.windows, now_ms)));
+                }
+            }
         }
-        all.sort_unstable_by(|(_, a), (_, b)| {
+
+        // The throttle time of an entity that was not throttled is NaN.
+        usages.sort_unstable_by(|(_, a), (_, b)| {
             let throttled_first = a.throttle_ms.is_nan().cmp(&b.throttle_ms.is_nan());
             throttled_first.then(b.per_second.total_cmp(&a.per_second))
         });
-        all.into_iter().take(REPORTED_ENTITIES_MAX).collect()
+        usages.into_iter().take(REPORTED_ENTITIES_MAX).collect()
     }
 
     /// Subtracts an amount that was recorded but not sent to the client.
     pub fn revert(&self, measured: Measured, client: Client<'_>, amount: f64, now_ms: i64) {
-        let quota = self.rate(measured);
-        quota.with(client, now_ms, |meter, _| {
+        let quota = self.quota(measured);
+        quota.with_meter(client, now_ms, |meter, _| {
             meter.rate.record(quota.windows, -amount, now_ms);
         });
     }
@@ -182,7 +187,7 @@ impl ClientQuotas {
     /// Returns the maximum amount that an idle client may take at once without being throttled, or
     /// `None` if there is no limit.
     pub fn burst_max(&self, measured: Measured, client: Client<'_>) -> Option<f64> {
-        let quota = self.rate(measured);
+        let quota = self.quota(measured);
         let applicable = quota.limits.load().find(client.user, client.client_id)?;
         Some(applicable.limit * quota.windows.full_ms() as f64 / 1000.0)
     }
@@ -196,23 +201,18 @@ impl ClientQuotas {
         now_ms: i64,
     ) -> Result<(), i64> {
         let quota = &self.partition_changes;
-        let changed =
-            quota.with(
-                client,
-                now_ms,
-                |bucket, ApplicableQuota { limit, .. }| match bucket.wait_ms(
-                    quota.windows,
-                    limit,
-                    now_ms,
-                ) {
-                    0 => {
-                        bucket.consume(quota.windows, limit, partitions as f64, now_ms);
-                        Ok(())
-                    }
-                    wait_ms => Err(wait_ms),
-                },
-            );
-        changed.unwrap_or(Ok(()))
+
+        let result = quota.with_meter(client, now_ms, |bucket, applicable| {
+            let wait_ms = bucket.wait_ms(quota.windows, applicable.limit, now_ms);
+            if wait_ms != 0 {
+                return Err(wait_ms);
+            }
+
+            bucket.consume(quota.windows, applicable.limit, partitions as f64, now_ms);
+            Ok(())
+        });
+
+        result.unwrap_or(Ok(()))
     }
 
     /// Like [`Self::change_partitions`], for clients that do not support THROTTLING_QUOTA_EXCEEDED.
@@ -220,10 +220,12 @@ impl ClientQuotas {
     /// throttled.
     pub fn changed_partitions(&self, client: Client<'_>, partitions: usize, now_ms: i64) -> i64 {
         let quota = &self.partition_changes;
-        let wait_ms = quota.with(client, now_ms, |bucket, ApplicableQuota { limit, .. }| {
-            bucket.consume(quota.windows, limit, partitions as f64, now_ms);
-            bucket.wait_ms(quota.windows, limit, now_ms)
+
+        let wait_ms = quota.with_meter(client, now_ms, |bucket, applicable| {
+            bucket.consume(quota.windows, applicable.limit, partitions as f64, now_ms);
+            bucket.wait_ms(quota.windows, applicable.limit, now_ms)
         });
+
         wait_ms.unwrap_or(0)
     }
 }
@@ -236,12 +238,8 @@ pub struct QuotaUsage {
     pub throttle_ms: f64,
 }
 
-const REPORTED_ENTITIES_MAX: usize = 500;
-/// Entities with longer names have no metrics. This bounds the memory of a meter.
-const ENTITY_BYTES_MAX: usize = 512;
-
-/// The default windows of Kafka's metrics. A throttle time can be longer than the windows of its
-/// quota.
+/// Returns the windows for throttle times, which are the defaults of Kafka's metrics. The windows
+/// of a quota would not do, because a throttle time can be longer than they are.
 fn throttle_windows() -> Windows {
     Windows::new(2, 30)
 }
@@ -250,27 +248,33 @@ fn throttle_windows() -> Windows {
 #[derive(Default)]
 struct ClientRate {
     rate: WindowedRate,
-    /// User and client id.
+    /// User and client id; `None` if they exceed [`ENTITY_BYTES_MAX`].
     entity: Option<(String, String)>,
     throttled_requests: WindowedRate,
     throttle_ms: WindowedRate,
 }
 
 impl ClientRate {
+    /// Stores the names for the metrics on first use. [`Meters`] knows only their hash.
     fn set_entity(&mut self, quota: &ApplicableQuota<'_>) {
-        let (user, client_id) = (quota.user.unwrap_or(""), quota.client_id.unwrap_or(""));
+        let user = quota.user.unwrap_or("");
+        let client_id = quota.client_id.unwrap_or("");
+
         if self.entity.is_none() && user.len() + client_id.len() <= ENTITY_BYTES_MAX {
             self.entity = Some((user.to_owned(), client_id.to_owned()));
         }
     }
 
     fn usage(&mut self, windows: Windows, now_ms: i64) -> QuotaUsage {
+        let per_second = self.rate.per_second(windows, now_ms);
+        let throttle_ms = self.throttle_ms.per_second(throttle_windows(), now_ms);
+        let throttled_requests = self
+            .throttled_requests
+            .per_second(throttle_windows(), now_ms);
+
         QuotaUsage {
-            per_second: self.rate.per_second(windows, now_ms),
-            throttle_ms: self.throttle_ms.per_second(throttle_windows(), now_ms)
-                / self
-                    .throttled_requests
-                    .per_second(throttle_windows(), now_ms),
+            per_second,
+            throttle_ms: throttle_ms / throttled_requests,
         }
     }
 }
@@ -280,8 +284,6 @@ impl Meter for ClientRate {
         self.rate.is_idle(windows, now_ms) && self.throttle_ms.is_idle(throttle_windows(), now_ms)
     }
 }
-
-const SHARDS: usize = 16;
 
 /// One quota type: its limits, and the meters of the clients that have one.
 struct Quota<M> {
@@ -301,19 +303,27 @@ impl<M: Meter> Quota<M> {
         }
     }
 
+    fn set_limits(&self, limits: Limits) {
+        self.limits.store(Arc::new(limits));
+    }
+
     /// Calls `f` with the client's meter and quota. Returns `None` if the client has no quota; then
     /// nothing is measured.
-    fn with<R>(
+    fn with_meter<R>(
         &self,
         client: Client<'_>,
         now_ms: i64,
         f: impl FnOnce(&mut M, ApplicableQuota<'_>) -> R,
     ) -> Option<R> {
         let quota = self.limits.load().find(client.user, client.client_id)?;
+
+        // Clients share a meter if they agree in the names on which the quota depends.
         let hash = self.hasher.hash_one((quota.user, quota.client_id));
         let shard = self.shards.get(hash as usize % SHARDS)?;
+
         let mut meters = shard.lock();
-        Some(f(meters.get(hash, self.windows, now_ms), quota))
+        let meter = meters.get(hash, self.windows, now_ms);
+        Some(f(meter, quota))
     }
 }
 
@@ -348,6 +358,7 @@ mod tests {
                 .set(Entity::User(Some("alice")), 100.0)
         });
         assert!(quotas.is_any_set());
+
         assert_eq!(quotas.record(ProducedBytes, ALICE, 1500.0, 0), 5000);
         let other_app = Client {
             client_id: "other",
@@ -356,10 +367,13 @@ mod tests {
         assert_eq!(quotas.record(ProducedBytes, other_app, 0.0, 0), 5000);
         assert_eq!(quotas.record(ProducedBytes, BOB, 1500.0, 0), 0);
         assert_eq!(quotas.record(FetchedBytes, ALICE, 1500.0, 0), 0);
+
         assert_eq!(quotas.burst_max(ProducedBytes, ALICE), Some(1000.0));
         assert_eq!(quotas.burst_max(FetchedBytes, ALICE), None);
+
         quotas.revert(ProducedBytes, ALICE, 1500.0, 0);
         assert_eq!(quotas.record(ProducedBytes, ALICE, 1000.0, 0), 0);
+
         quotas.set(AllLimits::default());
         assert!(!quotas.is_any_set());
         assert_eq!(quotas.record(ProducedBytes, ALICE, 1e9, 0), 0);
@@ -371,12 +385,14 @@ mod tests {
             limits.produced_bytes.set(Entity::ClientId(None), 1e9);
             limits.produced_bytes.set(Entity::User(Some("alice")), 1.0);
         });
+
         for number in 0..2 * REPORTED_ENTITIES_MAX {
             let client_id = &number.to_string();
             quotas.record(Measured::ProducedBytes, Client { client_id, ..BOB }, 1e3, 0);
         }
         quotas.record(Measured::ProducedBytes, ALICE, 100.0, 0);
         quotas.record_throttle(Measured::ProducedBytes, ALICE, 90_000, 0);
+
         let usage = quotas.usage(Measured::ProducedBytes, 0);
         assert_eq!(usage.len(), REPORTED_ENTITIES_MAX);
         assert!(usage.keys().any(|(user, _)| user == "alice"));
@@ -386,15 +402,20 @@ mod tests {
     #[test]
     fn each_client_id_is_measured_by_itself_where_the_quota_is_for_client_ids() {
         let quotas = quotas(|limits| limits.fetched_bytes.set(Entity::ClientId(None), 100.0));
-        let of = |client_id| Client {
+        let client = |client_id| Client {
             user: "alice",
             client_id,
         };
+
         assert_eq!(
-            quotas.record(Measured::FetchedBytes, of("a"), 1500.0, 0),
+            quotas.record(Measured::FetchedBytes, client("a"), 1500.0, 0),
             5000
         );
-        assert_eq!(quotas.record(Measured::FetchedBytes, of("b"), 900.0, 0), 0);
+        assert_eq!(
+            quotas.record(Measured::FetchedBytes, client("b"), 900.0, 0),
+            0
+        );
+
         // The quota applies to the client id, regardless of the user.
         let a = Client {
             user: "bob",
@@ -415,6 +436,7 @@ mod tests {
         assert_eq!(quotas.change_partitions(ALICE, 20, 0), Ok(()));
         assert_eq!(quotas.change_partitions(ALICE, 1, 0), Err(2000));
         assert_eq!(quotas.change_partitions(ALICE, 1, 2000), Ok(()));
+
         assert_eq!(quotas.changed_partitions(BOB, 20, 0), 2000);
         assert_eq!(quotas.changed_partitions(BOB, 5, 0), 3000);
     }

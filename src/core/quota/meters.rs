@@ -7,6 +7,7 @@ use super::windows::{Meter, Windows};
 
 /// Maximum number of meters. When all are in use, additional clients share one.
 const METERS_MAX: usize = 1024;
+/// Key of the meter that the additional clients share.
 const SHARED: u64 = 0;
 /// Minimum time between searches for idle meters.
 const SWEEP_INTERVAL_MS: i64 = 1000;
@@ -29,26 +30,33 @@ impl<M> Default for Meters<M> {
 }
 
 impl<M: Meter> Meters<M> {
+    /// Returns the meter of an entity. A new entity gets its own meter if the limit permits, and
+    /// the shared one otherwise.
     pub fn get(&mut self, hash: u64, windows: Windows, now_ms: i64) -> &mut M {
-        let is_known = self.by_hash.contains_key(&hash);
-        if !is_known {
+        let has_meter = self.by_hash.contains_key(&hash);
+        if !has_meter {
             self.sweep(windows, now_ms);
         }
-        let has_capacity = is_known || self.by_hash.len() < METERS_MAX;
-        self.by_hash
-            .entry(if has_capacity { hash } else { SHARED })
-            .or_default()
+
+        let has_capacity = has_meter || self.by_hash.len() < METERS_MAX;
+        let key = if has_capacity { hash } else { SHARED };
+        self.by_hash.entry(key).or_default()
     }
 
     /// Returns the meters that belong to a single entity.
     pub(crate) fn unshared(&mut self) -> impl Iterator<Item = &mut M> {
         self.by_hash
             .iter_mut()
-            .filter_map(|(hash, meter)| (*hash != SHARED).then_some(meter))
+            .filter(|(hash, _)| **hash != SHARED)
+            .map(|(_, meter)| meter)
     }
 
+    /// Removes the idle meters, at most once in [`SWEEP_INTERVAL_MS`].
     fn sweep(&mut self, windows: Windows, now_ms: i64) {
-        if now_ms.saturating_sub(self.swept_ms) >= SWEEP_INTERVAL_MS || now_ms < self.swept_ms {
+        let is_due = now_ms.saturating_sub(self.swept_ms) >= SWEEP_INTERVAL_MS;
+        let was_clock_set_back = now_ms < self.swept_ms;
+
+        if is_due || was_clock_set_back {
             self.by_hash
                 .retain(|_, meter| !meter.is_idle(windows, now_ms));
             self.swept_ms = now_ms;
@@ -65,13 +73,16 @@ mod tests {
     fn idle_meters_go_and_a_crowd_shares_one() {
         let windows = Windows::new(2, 1);
         let mut meters = Meters::<WindowedRate>::default();
+
         for client in 1..=5000 {
             meters.get(client, windows, 0).record(windows, 1.0, 0);
         }
         assert_eq!(meters.by_hash.len(), METERS_MAX + 1);
+
         let shared = meters.get(5001, windows, 10);
         assert!(shared.wait_ms(windows, 1000.0, 10) > 0, "3,976 in a second");
         assert_eq!(meters.get(1, windows, 10).wait_ms(windows, 1000.0, 10), 0);
+
         meters.get(5001, windows, 2000).record(windows, 1.0, 2000);
         assert_eq!(meters.by_hash.len(), 1);
     }

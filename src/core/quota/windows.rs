@@ -44,6 +44,7 @@ impl Windows {
     }
 }
 
+/// One sample window, with the sum of its values.
 #[derive(Clone, Copy, Debug)]
 struct Window {
     began_ms: i64,
@@ -60,8 +61,10 @@ pub struct WindowedRate {
 }
 
 impl WindowedRate {
+    /// Adds an amount to the current window, or starts a new window with it.
     pub fn record(&mut self, windows: Windows, amount: f64, now_ms: i64) {
         self.expire_old(windows, now_ms);
+
         match self.windows.back_mut() {
             Some(window) if now_ms - window.began_ms < windows.length_ms => {
                 window.amount += amount;
@@ -75,19 +78,25 @@ impl WindowedRate {
         }
     }
 
+    /// Returns the rate over the windows that have not expired.
     pub fn per_second(&mut self, windows: Windows, now_ms: i64) -> f64 {
         self.expire_old(windows, now_ms);
-        let amount = self
-            .windows
-            .iter()
-            .fold(0.0, |sum, window| sum + window.amount);
-        amount / (self.measured_ms(windows, now_ms) as f64 / 1000.0)
+
+        // `sum` would return -0.0 if there is no window.
+        let mut amount = 0.0;
+        for window in &self.windows {
+            amount += window.amount;
+        }
+
+        let measured_s = self.measured_ms(windows, now_ms) as f64 / 1000.0;
+        amount / measured_s
     }
 
     /// Returns the time until the rate is at most `limit` per second; 0 if it already is.
     pub fn wait_ms(&mut self, windows: Windows, limit: f64, now_ms: i64) -> i64 {
         let rate = self.per_second(windows, now_ms);
         let measured_ms = self.measured_ms(windows, now_ms) as f64;
+
         if rate > limit {
             // With a limit of 0, the quotient is infinite and the cast returns the maximum value.
             ((rate - limit) / limit * measured_ms).round() as i64
@@ -96,20 +105,28 @@ impl WindowedRate {
         }
     }
 
+    /// Returns the time by which the recorded amount is divided. It is never 0.
     fn measured_ms(&self, windows: Windows, now_ms: i64) -> i64 {
-        let oldest = self.windows.front();
-        let elapsed_ms = oldest.map_or(0, |window| (now_ms - window.began_ms).max(0));
-        let missing = (windows.count - 1 - elapsed_ms / windows.length_ms).max(0);
-        (elapsed_ms + missing * windows.length_ms).max(1)
+        let elapsed_ms = match self.windows.front() {
+            Some(oldest) => (now_ms - oldest.began_ms).max(0),
+            None => 0,
+        };
+
+        // A short history is padded with empty windows, or the first values would give a very high
+        // rate.
+        let full_windows = elapsed_ms / windows.length_ms;
+        let missing_windows = (windows.count - 1 - full_windows).max(0);
+        (elapsed_ms + missing_windows * windows.length_ms).max(1)
     }
 
     fn expire_old(&mut self, windows: Windows, now_ms: i64) {
         // Detects windows that are in the future because the clock was set back. Otherwise they
         // would not expire until the clock has caught up.
-        let is_later = |window: &Window| window.last_ms > now_ms + windows.length_ms;
-        if self.windows.back().is_some_and(is_later) {
+        let is_in_future = |window: &Window| window.last_ms > now_ms + windows.length_ms;
+        if self.windows.back().is_some_and(is_in_future) {
             self.windows.clear();
         }
+
         let is_old = |window: &Window| now_ms - window.last_ms >= windows.span_ms();
         while self.windows.front().is_some_and(is_old) {
             self.windows.pop_front();
@@ -138,8 +155,10 @@ mod tests {
         let mut rate = WindowedRate::default();
         rate.record(KAFKAS, 10_000.0, 0);
         assert_eq!(rate.wait_ms(KAFKAS, 1000.0, 0), 0);
+
         rate.record(KAFKAS, 5000.0, 0);
         assert_eq!(rate.wait_ms(KAFKAS, 1000.0, 0), 5000);
+
         // After this time, the client is within the limit again.
         assert_eq!(rate.wait_ms(KAFKAS, 1000.0, 5000), 5000);
         assert_eq!(rate.wait_ms(KAFKAS, 1000.0, 10_999), 4001);
@@ -150,14 +169,17 @@ mod tests {
     fn a_steady_sender_is_held_to_the_limit() {
         let windows = Windows::new(3, 1);
         let mut rate = WindowedRate::default();
-        let (mut now_ms, mut sent) = (0, 0.0);
+        let mut now_ms = 0;
+        let mut sent = 0.0;
+
         while now_ms < 60_000 {
             rate.record(windows, 500.0, now_ms);
             sent += 500.0;
             now_ms += rate.wait_ms(windows, 1000.0, now_ms) + 1;
         }
-        let a_second = sent / 60.0;
-        assert!((950.0..1100.0).contains(&a_second), "{a_second}");
+
+        let per_second = sent / 60.0;
+        assert!((950.0..1100.0).contains(&per_second), "{per_second}");
     }
 
     #[test]
@@ -181,6 +203,7 @@ mod tests {
         let mut rate = WindowedRate::default();
         rate.record(Windows::new(1, 1), 1.0, 0);
         assert_eq!(rate.wait_ms(Windows::new(1, 1), 0.0, 0), i64::MAX);
+
         assert!(WindowedRate::default().is_idle(KAFKAS, 0));
         assert!(!rate.is_idle(Windows::new(1, 1), 999) && rate.is_idle(Windows::new(1, 1), 1000));
     }
