@@ -13,6 +13,7 @@ pub struct RuleError {
     problem: RuleProblem,
 }
 
+/// The reason why a rule is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RuleProblem {
     #[error("expected {0}")]
@@ -22,6 +23,7 @@ pub enum RuleProblem {
 }
 
 impl RuleProblem {
+    /// Adds the text of the rule that has this problem.
     pub fn in_rule(self, rule: &str) -> RuleError {
         RuleError {
             rule: rule.to_owned(),
@@ -37,6 +39,7 @@ pub struct Replacement {
     template: Template,
 }
 
+/// The case to which a rule converts its result: `L` or `U` at the end of the rule.
 #[derive(Clone, Copy, Debug)]
 pub enum Case {
     Lower,
@@ -46,14 +49,17 @@ pub enum Case {
 impl Case {
     /// Parses the optional case flag at the end of a rule, and returns the rest.
     pub fn strip(text: &str) -> (Option<Self>, &str) {
-        match (text.strip_prefix('L'), text.strip_prefix('U')) {
-            (Some(rest), _) => (Some(Self::Lower), rest),
-            (_, Some(rest)) => (Some(Self::Upper), rest),
-            _ => (None, text),
+        if let Some(rest) = text.strip_prefix('L') {
+            (Some(Self::Lower), rest)
+        } else if let Some(rest) = text.strip_prefix('U') {
+            (Some(Self::Upper), rest)
+        } else {
+            (None, text)
         }
     }
 
-    pub fn of(case: Option<Self>, name: String) -> String {
+    /// Converts `name` to this case. Without a case, it stays unchanged.
+    pub fn convert(case: Option<Self>, name: String) -> String {
         match case {
             None => name,
             Some(Self::Lower) => name.to_lowercase(),
@@ -68,6 +74,8 @@ pub fn compile_full_match(pattern: &str) -> Result<JavaPattern, RuleProblem> {
 }
 
 impl Replacement {
+    /// Compiles a pattern that may match anywhere in a name. `missing` decides how a reference to a
+    /// group that the pattern lacks is treated.
     pub fn new(
         pattern: &str,
         replacement: &str,
@@ -82,14 +90,19 @@ impl Replacement {
     /// Behaves like Java's `replaceAll`, which also matches the empty string after a match, so `.*`
     /// is replaced twice. With a limit of one it behaves like `replaceFirst`.
     pub fn replace(&self, name: &str, replacements_max: usize) -> Result<String, MatchError> {
-        let mut out = String::with_capacity(name.len());
-        let mut copied = 0;
-        for found in self.pattern.find_all(name, replacements_max)? {
-            out.push_str(name.get(copied..found.range.start).unwrap_or_default());
-            out.push_str(&self.template.expand(name, &found));
-            copied = found.range.end;
+        let mut replaced = String::with_capacity(name.len());
+        let mut previous_end = 0;
+
+        for matched in self.pattern.find_all(name, replacements_max)? {
+            let unmatched = name
+                .get(previous_end..matched.range.start)
+                .unwrap_or_default();
+            replaced.push_str(unmatched);
+            replaced.push_str(&self.template.expand(name, &matched));
+            previous_end = matched.range.end;
         }
-        out.push_str(name.get(copied..).unwrap_or_default());
-        Ok(out)
+
+        replaced.push_str(name.get(previous_end..).unwrap_or_default());
+        Ok(replaced)
     }
 }

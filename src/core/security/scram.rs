@@ -7,6 +7,7 @@ use base64::{Engine as _, alphabet};
 use hmac::{Hmac, KeyInit, Mac};
 use ottla_config::java_trim;
 use sha2::{Digest, Sha256, Sha512};
+use subtle::ConstantTimeEq;
 use thiserror::Error;
 
 /// Kafka's minimum and default number of iterations. With fewer, passwords could easily be guessed
@@ -21,6 +22,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
+/// A SCRAM mechanism, named after its hash function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
     Sha256,
@@ -33,7 +35,9 @@ pub struct Credential {
     pub user: String,
     pub mechanism: Mechanism,
     pub salt: Vec<u8>,
+    /// Hash of the client key. It verifies the proof of a client.
     pub stored_key: Vec<u8>,
+    /// Key with which the server proves to the client that it has the credential.
     pub server_key: Vec<u8>,
     pub iterations: u32,
 }
@@ -112,6 +116,7 @@ impl Mechanism {
         }
     }
 
+    /// `H` of RFC 5802.
     pub fn hash(self, data: &[u8]) -> Vec<u8> {
         match self {
             Self::Sha256 => Sha256::digest(data).to_vec(),
@@ -119,6 +124,7 @@ impl Mechanism {
         }
     }
 
+    /// `HMAC` of RFC 5802.
     pub fn hmac(self, key: &[u8], data: &[u8]) -> Vec<u8> {
         match self {
             Self::Sha256 => mac::<Hmac<Sha256>>(key, data),
@@ -133,8 +139,14 @@ fn mac<M: Mac + KeyInit>(key: &[u8], data: &[u8]) -> Vec<u8> {
     let Ok(mut mac) = <M as KeyInit>::new_from_slice(key) else {
         return Vec::new();
     };
+
     mac.update(data);
     mac.finalize().into_bytes().to_vec()
+}
+
+/// `XOR` of RFC 5802, for two values of the same length.
+pub(crate) fn xor(left: &[u8], right: &[u8]) -> Vec<u8> {
+    left.iter().zip(right).map(|(a, b)| a ^ b).collect()
 }
 
 impl Credential {
@@ -147,6 +159,7 @@ impl Credential {
         iterations: u32,
     ) -> Self {
         let client_key = mechanism.hmac(salted_password, b"Client Key");
+
         Self {
             user,
             mechanism,
@@ -162,24 +175,33 @@ impl Credential {
     pub fn matches(&self, password: &[u8]) -> bool {
         let mechanism = self.mechanism;
         let salted = mechanism.salted_password(password, &self.salt, self.iterations);
-        let stored_key = mechanism.hash(&mechanism.hmac(&salted, b"Client Key"));
-        subtle::ConstantTimeEq::ct_eq(stored_key.as_slice(), self.stored_key.as_slice()).into()
+        let client_key = mechanism.hmac(&salted, b"Client Key");
+        let stored_key = mechanism.hash(&client_key);
+
+        stored_key.ct_eq(&self.stored_key).into()
     }
 
-    /// Parses
-    /// `SCRAM-SHA-256=[name=alice,iterations=8192,salt="..",password=..]`, the form of `format
-    /// --add-scram`. `fresh_salt` is used if the text contains no salt. As in Apache Kafka, white
-    /// space inside the text belongs to a key or a value.
+    /// Parses the argument of `format --add-scram`:
+    ///
+    /// ```text
+    /// SCRAM-SHA-256=[name=alice,iterations=8192,salt="..",password=..]
+    /// ```
+    ///
+    /// `fresh_salt` is used if the text contains no salt. As in Apache Kafka, white space inside
+    /// the text belongs to a key or a value.
     pub fn parse(text: &str, fresh_salt: &[u8]) -> Result<Self, ScramError> {
         let (mechanism, rest) = java_trim(text).split_once('=').ok_or(ScramError::Form)?;
         let mechanism = Mechanism::parse(mechanism).ok_or(ScramError::Mechanism)?;
-        let inner = rest
+
+        let pairs = rest
             .strip_prefix('[')
-            .and_then(|rest| rest.strip_suffix(']'));
-        Parts::read(inner.ok_or(ScramError::Form)?)?.credential(mechanism, fresh_salt)
+            .and_then(|rest| rest.strip_suffix(']'))
+            .ok_or(ScramError::Form)?;
+        Parts::read(pairs)?.into_credential(mechanism, fresh_salt)
     }
 }
 
+/// The values between the brackets of the text form, before they are validated.
 #[derive(Default)]
 struct Parts {
     name: Option<String>,
@@ -207,14 +229,20 @@ impl Parts {
             };
             *slot = Some(value);
         }
+
         Ok(parts)
     }
 
-    fn credential(self, mechanism: Mechanism, fresh_salt: &[u8]) -> Result<Credential, ScramError> {
+    fn into_credential(
+        self,
+        mechanism: Mechanism,
+        fresh_salt: &[u8],
+    ) -> Result<Credential, ScramError> {
         let name = self
             .name
             .filter(|name| !name.is_empty())
             .ok_or(ScramError::Missing("name"))?;
+
         let iterations = match self.iterations {
             Some(text) => text.parse().map_err(|_| ScramError::Iterations)?,
             None => ITERATIONS_MIN,
@@ -222,35 +250,31 @@ impl Parts {
         if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
             return Err(ScramError::Iterations);
         }
-        let salt = self.salt.map(|text| {
-            BASE64
-                .decode(text)
-                .map_err(|_| ScramError::NotBase64("salt"))
-        });
-        let salt = salt.transpose()?;
+
+        let salt = match self.salt {
+            Some(text) => Some(decode_base64("salt", &text)?),
+            None => None,
+        };
+
+        // As in Apache Kafka, a password takes precedence over a salted password.
         let (salted_password, salt) = match (self.password, self.salted_password) {
-            (None, None) => return Err(ScramError::Missing("password or saltedpassword")),
             (Some(password), _) => {
                 let salt = salt.unwrap_or_else(|| fresh_salt.to_vec());
-                (
-                    mechanism.salted_password(password.as_bytes(), &salt, iterations),
-                    salt,
-                )
+                let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
+                (salted, salt)
             }
-            (None, Some(salted)) => {
+            (None, Some(text)) => {
                 let salt =
                     salt.ok_or(ScramError::Missing("salt, since saltedpassword is given"))?;
-                (
-                    BASE64
-                        .decode(salted)
-                        .map_err(|_| ScramError::NotBase64("saltedpassword"))?,
-                    salt,
-                )
+                let salted = decode_base64("saltedpassword", &text)?;
+                (salted, salt)
             }
+            (None, None) => return Err(ScramError::Missing("password or saltedpassword")),
         };
         if salted_password.len() != mechanism.hash_bytes() {
             return Err(ScramError::SaltedPasswordLength(salted_password.len()));
         }
+
         Ok(Credential::derive(
             name,
             mechanism,
@@ -259,6 +283,11 @@ impl Parts {
             iterations,
         ))
     }
+}
+
+/// Decodes the value of `key`. The error names only the key, because the value may be a secret.
+fn decode_base64(key: &'static str, value: &str) -> Result<Vec<u8>, ScramError> {
+    BASE64.decode(value).map_err(|_| ScramError::NotBase64(key))
 }
 
 fn unquoted(text: &str) -> &str {
@@ -277,9 +306,11 @@ mod tests {
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
         let salted = Mechanism::Sha256.salted_password(b"pencil", &salt, 4096);
         let credential = Credential::derive("user".into(), Mechanism::Sha256, &salted, salt, 4096);
+
         let auth_message =
             b"n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
-            s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+              s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,\
+              c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let signature = Mechanism::Sha256.hmac(&credential.server_key, auth_message);
         assert_eq!(
             BASE64.encode(signature),
@@ -292,21 +323,15 @@ mod tests {
         let text = "SCRAM-SHA-256=[name=alice,salt=\"MTdwMjBvNzM1cnVhaWtiZ2E=\",iterations=8192,\
                     password=secret]";
         let credential = Credential::parse(text, b"").unwrap();
-        assert_eq!(
-            (credential.user.as_str(), credential.iterations),
-            ("alice", 8192)
-        );
+        assert_eq!(credential.user, "alice");
+        assert_eq!(credential.iterations, 8192);
         assert_eq!(credential.salt, b"17p20o735ruaikbga");
         assert_eq!(credential.stored_key.len(), 32);
+
         let fresh = Credential::parse("SCRAM-SHA-512=[name=bob,password=\"x\"]", b"fresh").unwrap();
-        assert_eq!(
-            (
-                fresh.salt.as_slice(),
-                fresh.iterations,
-                fresh.stored_key.len()
-            ),
-            (&b"fresh"[..], 4096, 64)
-        );
+        assert_eq!(fresh.salt, b"fresh");
+        assert_eq!(fresh.iterations, 4096);
+        assert_eq!(fresh.stored_key.len(), 64);
     }
 
     #[test]
@@ -337,6 +362,7 @@ mod tests {
                 ScramError::SaltedPasswordLength(2),
             ),
         ];
+
         for (text, error) in cases {
             let got = Credential::parse(text, b"salt").err();
             assert_eq!(got.as_ref(), Some(&error), "{text}");

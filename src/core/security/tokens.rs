@@ -16,13 +16,18 @@ pub struct TokenKey(Vec<u8>);
 impl TokenKey {
     /// Returns `None` for an empty key.
     pub fn new(text: &str) -> Option<Self> {
-        (!text.is_empty()).then(|| Self(text.as_bytes().to_vec()))
+        if text.is_empty() {
+            return None;
+        }
+        Some(Self(text.as_bytes().to_vec()))
     }
 
+    /// Returns the secret of a token, which Kafka's protocol calls its HMAC.
     pub fn secret(&self, token_id: &str) -> Vec<u8> {
         Mechanism::Sha512.hmac(&self.0, token_id.as_bytes())
     }
 
+    /// Returns whether `secret` is that of the token. The comparison takes constant time.
     pub fn is_secret_of(&self, token_id: &str, secret: &[u8]) -> bool {
         self.secret(token_id).ct_eq(secret).into()
     }

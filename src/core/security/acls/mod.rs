@@ -23,15 +23,17 @@ use std::sync::Arc;
 
 use ottla_config::AuthorizerSettings;
 
-use patterns::{Patterns, Rule};
+use patterns::{Entry, Patterns, Rule};
 
 /// Name of the only resource of type [`Resource::Cluster`].
 pub const CLUSTER: &str = "kafka-cluster";
 
 const WILDCARD_PRINCIPAL: &str = "User:*";
-const ALL: i8 = 2;
-const ALLOW: i8 = 3;
-const PREFIXED: i8 = 4;
+
+// Kafka's codes in the fields of an ACL.
+const OPERATION_ALL: i8 = 2;
+const PERMISSION_ALLOW: i8 = 3;
+const PATTERN_PREFIXED: i8 = 4;
 
 /// Resource types with Kafka's codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,34 +92,33 @@ const fn bit(operation: Operation) -> Operations {
 
 /// Returns the operations that a DENY for `operation` covers.
 fn denied(operation: i8) -> Operations {
-    match operation {
-        ALL => Operations::MAX,
-        // The ACL may contain an operation of a newer Kafka version. This broker never checks such
-        // operations, so their bits have no effect.
-        _ => u32::try_from(operation).map_or(0, |code| 1_u16.checked_shl(code).unwrap_or(0)),
+    if operation == OPERATION_ALL {
+        return Operations::MAX;
+    }
+
+    // The ACL may contain an operation of a newer Kafka version. This broker never checks such
+    // operations, so their bits have no effect.
+    match u32::try_from(operation) {
+        Ok(code) => 1_u16.checked_shl(code).unwrap_or(0),
+        Err(_) => 0,
     }
 }
 
 /// Returns the operations that an ALLOW for `operation` covers, including implied ones.
 fn allowed(operation: i8) -> Operations {
-    const DESCRIBE: Operations = bit(Operation::Describe);
-    const DESCRIBE_CONFIGS: Operations = bit(Operation::DescribeConfigs);
     const IMPLY_DESCRIBE: Operations = bit(Operation::Read)
         | bit(Operation::Write)
         | bit(Operation::Delete)
         | bit(Operation::Alter);
-    let own = denied(operation);
-    let describe = if own & IMPLY_DESCRIBE != 0 {
-        DESCRIBE
-    } else {
-        0
-    };
-    let configs = if own & bit(Operation::AlterConfigs) != 0 {
-        DESCRIBE_CONFIGS
-    } else {
-        0
-    };
-    own | describe | configs
+
+    let mut operations = denied(operation);
+    if operations & IMPLY_DESCRIBE != 0 {
+        operations |= bit(Operation::Describe);
+    }
+    if operations & bit(Operation::AlterConfigs) != 0 {
+        operations |= bit(Operation::DescribeConfigs);
+    }
+    operations
 }
 
 /// An ACL as stored, with Kafka's codes.
@@ -130,6 +131,32 @@ pub struct Acl<'a> {
     pub host: &'a str,
     pub operation: i8,
     pub permission_type: i8,
+}
+
+impl<'a> Acl<'a> {
+    /// Converts the ACL for the index of its principal. Returns `None` if it applies to no request,
+    /// because its resource type is unknown or its host matches no client.
+    fn to_entry(self) -> Option<Entry<'a>> {
+        let resource = Resource::from_code(self.resource_type)?;
+        let host = patterns::parse_host(self.host)?;
+
+        let (allows, denies) = match self.permission_type {
+            PERMISSION_ALLOW => (allowed(self.operation), 0),
+            _ => (0, denied(self.operation)),
+        };
+        let rule = Rule {
+            is_prefix: self.pattern_type == PATTERN_PREFIXED,
+            host,
+            allows,
+            denies,
+        };
+
+        Some(Entry {
+            resource,
+            name: self.resource_name,
+            rule,
+        })
+    }
 }
 
 /// Principal and address of a client.
@@ -163,78 +190,76 @@ impl Decision {
 /// Index of all ACLs of the cluster.
 pub struct Acls {
     settings: Arc<AuthorizerSettings>,
+    /// Patterns of `User:*`, which apply to all clients.
     wildcard: Arc<Patterns>,
+    /// Patterns of each other principal. Successive indexes share those that have not changed.
     by_principal: HashMap<Arc<str>, Arc<Patterns>>,
     /// Patterns of all principals, used only to determine whether a resource has any ACLs. `None`
     /// unless `allow.everyone.if.no.acl.found` is true.
-    any: Option<Patterns>,
+    all_patterns: Option<Patterns>,
 }
 
 impl Acls {
     pub fn new(settings: Arc<AuthorizerSettings>, acls: &[Acl<'_>]) -> Self {
-        let any = settings.allows_without_acls.then(|| any(acls));
-        let mut by_principal: HashMap<&str, Vec<(Resource, &str, Rule)>> = HashMap::new();
+        let all_patterns = settings.allows_without_acls.then(|| all_patterns(acls));
+
+        let mut entries: HashMap<&str, Vec<Entry<'_>>> = HashMap::new();
         for acl in acls {
-            let Some(resource) = Resource::from_code(acl.resource_type) else {
-                continue;
-            };
-            let is_prefix = acl.pattern_type == PREFIXED;
-            if let Some(host) = patterns::host(acl.host) {
-                let (allows, denies) = match acl.permission_type {
-                    ALLOW => (allowed(acl.operation), 0),
-                    _ => (0, denied(acl.operation)),
-                };
-                let rule = Rule {
-                    is_prefix,
-                    host,
-                    allows,
-                    denies,
-                };
-                by_principal.entry(acl.principal).or_default().push((
-                    resource,
-                    acl.resource_name,
-                    rule,
-                ));
+            if let Some(entry) = acl.to_entry() {
+                entries.entry(acl.principal).or_default().push(entry);
             }
         }
+
+        let wildcard_entries = entries.remove(WILDCARD_PRINCIPAL).unwrap_or_default();
+        let wildcard = Arc::new(Patterns::new(wildcard_entries));
+        let by_principal = entries
+            .into_iter()
+            .map(|(principal, entries)| (principal.into(), Arc::new(Patterns::new(entries))))
+            .collect();
+
         Self {
             settings,
-            wildcard: Arc::new(Patterns::new(
-                by_principal.remove(WILDCARD_PRINCIPAL).unwrap_or_default(),
-            )),
-            by_principal: by_principal
-                .into_iter()
-                .map(|(principal, rules)| (principal.into(), Arc::new(Patterns::new(rules))))
-                .collect(),
-            any,
+            wildcard,
+            by_principal,
+            all_patterns,
         }
     }
 
     /// Like [`Self::new`], if only the ACLs of these principals have changed. Rebuilds only the
     /// index of these principals, and the index that shows which resources have ACLs.
     pub fn with_changed(&self, acls: &[Acl<'_>], principals: &HashSet<&str>) -> Self {
+        // These settings skip `all_patterns`, which has to be built from the ACLs of all
+        // principals.
         let settings = AuthorizerSettings {
             allows_without_acls: false,
             ..AuthorizerSettings::default()
         };
-        let of_those = acls.iter().filter(|acl| principals.contains(acl.principal));
-        let of_those: Vec<Acl<'_>> = of_those.copied().collect();
-        let mut changed = Self::new(Arc::new(settings), &of_those);
-        let as_before = self.by_principal.iter();
-        let as_before = as_before.filter(|(principal, _)| !principals.contains(&***principal));
-        let as_before =
-            as_before.map(|(principal, patterns)| (principal.clone(), patterns.clone()));
-        changed.by_principal.extend(as_before);
-        if !principals.contains(WILDCARD_PRINCIPAL) {
-            changed.wildcard = self.wildcard.clone();
+        let changed_acls: Vec<Acl<'_>> = acls
+            .iter()
+            .filter(|acl| principals.contains(acl.principal))
+            .copied()
+            .collect();
+        let mut index = Self::new(Arc::new(settings), &changed_acls);
+
+        for (principal, patterns) in &self.by_principal {
+            if !principals.contains(&**principal) {
+                index
+                    .by_principal
+                    .insert(principal.clone(), patterns.clone());
+            }
         }
+        if !principals.contains(WILDCARD_PRINCIPAL) {
+            index.wildcard = self.wildcard.clone();
+        }
+
         Self {
             settings: self.settings.clone(),
-            any: self.any.as_ref().map(|_| any(acls)),
-            ..changed
+            all_patterns: self.all_patterns.is_some().then(|| all_patterns(acls)),
+            ..index
         }
     }
 
+    /// Decides whether the client may perform the operation on the resource with this name.
     pub fn decide(
         &self,
         client: Client<'_>,
@@ -245,22 +270,26 @@ impl Acls {
         if self.settings.super_users.contains(client.principal) {
             return Decision::SuperUser;
         }
+
+        // An ALLOW does not end the search, because a later DENY overrules it.
+        let requested = bit(operation);
         let mut is_allowed = false;
         for patterns in self.patterns_of(client) {
-            for rule in patterns
-                .fitting(resource, name)
-                .filter(|rule| rule.is_for(client))
-            {
-                if rule.denies & bit(operation) != 0 {
+            let rules = patterns.matching(resource, name);
+            for rule in rules.filter(|rule| rule.applies_to(client)) {
+                if rule.denies_any(requested) {
                     return Decision::DeniedByAcl;
                 }
-                is_allowed |= rule.allows & bit(operation) != 0;
+                is_allowed |= rule.allows_any(requested);
             }
         }
-        let has_acls = |any: &Patterns| any.fitting(resource, name).next().is_some();
-        match &self.any {
-            _ if is_allowed => Decision::AllowedByAcl,
-            Some(any) if !has_acls(any) => Decision::AllowedWithoutAcl,
+        if is_allowed {
+            return Decision::AllowedByAcl;
+        }
+
+        let has_acls = |patterns: &Patterns| patterns.matching(resource, name).next().is_some();
+        match &self.all_patterns {
+            Some(patterns) if !has_acls(patterns) => Decision::AllowedWithoutAcl,
             _ => Decision::NotAllowed,
         }
     }
@@ -279,22 +308,28 @@ impl Acls {
         if decision.is_allowed() {
             return true;
         }
-        let rules = || {
-            let all = self
-                .patterns_of(client)
-                .flat_map(|patterns| patterns.of(resource));
-            all.filter(|(_, rule)| rule.is_for(client))
-        };
-        let is_for_all = |name: &str, rule: &Rule| name == patterns::ANY_NAME && !rule.is_prefix;
+
         let requested = bit(operation);
-        if rules().any(|(name, rule)| rule.denies & requested != 0 && is_for_all(name, rule)) {
+        let rules = || {
+            self.patterns_of(client)
+                .flat_map(|patterns| patterns.of_type(resource))
+                .filter(|(_, rule)| rule.applies_to(client))
+        };
+        let matches_all_names =
+            |name: &str, rule: &Rule| name == patterns::ANY_NAME && !rule.is_prefix;
+
+        let are_all_names_denied =
+            rules().any(|(name, rule)| rule.denies_any(requested) && matches_all_names(name, rule));
+        if are_all_names_denied {
             return false;
         }
-        let mut allowed = rules().filter(|(_, rule)| rule.allows & requested != 0);
-        allowed.any(|(name, rule)| {
-            is_for_all(name, rule)
-                || !self.is_overruled(client, requested, resource, name, rule.is_prefix)
-        })
+
+        rules()
+            .filter(|(_, rule)| rule.allows_any(requested))
+            .any(|(name, rule)| {
+                matches_all_names(name, rule)
+                    || !self.is_overruled(client, requested, resource, name, rule.is_prefix)
+            })
     }
 
     /// Returns whether other patterns deny everything that this pattern allows. A DENY for a single
@@ -307,30 +342,30 @@ impl Acls {
         name: &str,
         is_prefix: bool,
     ) -> bool {
-        let mut fitting = self
-            .patterns_of(client)
-            .flat_map(|patterns| patterns.fitting(resource, name));
-        fitting.any(|rule| {
-            rule.is_for(client) && rule.denies & requested != 0 && (rule.is_prefix || !is_prefix)
-        })
+        self.patterns_of(client)
+            .flat_map(|patterns| patterns.matching(resource, name))
+            .filter(|rule| rule.applies_to(client) && rule.denies_any(requested))
+            .any(|deny| deny.is_prefix || !is_prefix)
     }
 
+    /// Returns the patterns of the client's principal and those of `User:*`.
     fn patterns_of(&self, client: Client<'_>) -> impl Iterator<Item = &Patterns> {
-        let own = self.by_principal.get(client.principal);
-        own.into_iter()
+        let of_principal = self.by_principal.get(client.principal);
+        of_principal
+            .into_iter()
             .chain([&self.wildcard])
             .map(|patterns| &**patterns)
     }
 }
 
-fn any(acls: &[Acl<'_>]) -> Patterns {
-    let rules = acls.iter().filter_map(|acl| {
-        let rule = Rule::of_nothing(acl.pattern_type == PREFIXED);
-        Some((
-            Resource::from_code(acl.resource_type)?,
-            acl.resource_name,
-            rule,
-        ))
+/// Indexes the patterns of all ACLs, whatever their principals, hosts and operations are.
+fn all_patterns(acls: &[Acl<'_>]) -> Patterns {
+    let entries = acls.iter().filter_map(|acl| {
+        Some(Entry {
+            resource: Resource::from_code(acl.resource_type)?,
+            name: acl.resource_name,
+            rule: Rule::without_operations(acl.pattern_type == PATTERN_PREFIXED),
+        })
     });
-    Patterns::new(rules.collect())
+    Patterns::new(entries.collect())
 }

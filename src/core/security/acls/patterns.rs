@@ -27,7 +27,8 @@ pub(super) struct Rule {
 }
 
 impl Rule {
-    pub fn of_nothing(is_prefix: bool) -> Self {
+    /// Returns a rule that only records that its pattern exists.
+    pub fn without_operations(is_prefix: bool) -> Self {
         Self {
             is_prefix,
             host: None,
@@ -36,28 +37,51 @@ impl Rule {
         }
     }
 
-    pub fn is_for(&self, client: Client<'_>) -> bool {
+    /// Returns whether the host of the rule matches the address of the client.
+    pub fn applies_to(&self, client: Client<'_>) -> bool {
         self.host.is_none_or(|host| host.contains(client.host))
+    }
+
+    pub fn allows_any(&self, operations: Operations) -> bool {
+        self.allows & operations != 0
+    }
+
+    pub fn denies_any(&self, operations: Operations) -> bool {
+        self.denies & operations != 0
     }
 }
 
 /// Parses the host of an ACL; `Some(None)` means all hosts. Kafka compares single addresses as
 /// text, so one that is not written as Java prints addresses matches no client.
-pub(super) fn host(text: &str) -> Option<Option<AddressRange>> {
+pub(super) fn parse_host(text: &str) -> Option<Option<AddressRange>> {
     if text == ANY_HOST {
         return Some(None);
     }
+
     if text.contains('/') {
-        return text.parse().ok().map(Some);
+        let range = text.parse().ok()?;
+        return Some(Some(range));
     }
+
     let address: IpAddr = text.parse().ok()?;
-    (java_text(address) == text).then_some(Some(AddressRange::single(address)))
+    if java_text(address) != text {
+        return None;
+    }
+    Some(Some(AddressRange::single(address)))
 }
 
-/// Patterns of a principal.
+/// One ACL, as input for [`Patterns::new`].
+pub(super) struct Entry<'a> {
+    pub resource: Resource,
+    pub name: &'a str,
+    pub rule: Rule,
+}
+
+/// Patterns of a principal, sorted by resource type and name.
 #[derive(Default)]
 pub(super) struct Patterns(Vec<Pattern>);
 
+/// A resource name with all its rules, both literal and prefix ones.
 struct Pattern {
     resource: Resource,
     name: Box<str>,
@@ -77,28 +101,41 @@ impl Pattern {
 }
 
 impl Patterns {
-    pub fn new(mut rules: Vec<(Resource, &str, Rule)>) -> Self {
-        rules.sort_by_key(|(resource, name, rule)| (*resource, *name, rule.is_prefix, rule.host));
-        let of_one_name = rules.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1));
+    pub fn new(mut entries: Vec<Entry<'_>>) -> Self {
+        entries.sort_by_key(|entry| {
+            (
+                entry.resource,
+                entry.name,
+                entry.rule.is_prefix,
+                entry.rule.host,
+            )
+        });
+
         let mut patterns: Vec<Pattern> = Vec::new();
-        // Prefixes of the previous name, the longest last.
-        let mut open: Vec<u32> = Vec::new();
-        for rules in of_one_name {
-            let Some((resource, name, _)) = rules.first().copied() else {
+        // Indexes of the patterns with prefix rules that match the previous name, the longest last.
+        let mut prefixes: Vec<u32> = Vec::new();
+
+        for same_name in entries.chunk_by(|a, b| a.resource == b.resource && a.name == b.name) {
+            let Some(&Entry { resource, name, .. }) = same_name.first() else {
                 continue;
             };
-            let is_open = |index: &u32| {
-                let pattern = patterns.get(*index as usize);
-                pattern.is_some_and(|pattern| pattern.is_prefix_of(resource, name))
-            };
-            while open.last().is_some_and(|index| !is_open(index)) {
-                open.pop();
+
+            // The names are sorted, so a prefix that does not match this name matches no later one.
+            while let Some(&index) = prefixes.last() {
+                match patterns.get(index as usize) {
+                    Some(prefix) if prefix.is_prefix_of(resource, name) => break,
+                    _ => prefixes.pop(),
+                };
             }
-            let parent = open.last().copied();
-            let rules = merged(rules.iter().map(|(_, _, rule)| *rule));
-            if rules.iter().any(|rule| rule.is_prefix) {
-                open.extend(u32::try_from(patterns.len()));
+            let parent = prefixes.last().copied();
+
+            let rules = merged(same_name.iter().map(|entry| entry.rule));
+            if rules.iter().any(|rule| rule.is_prefix)
+                && let Ok(index) = u32::try_from(patterns.len())
+            {
+                prefixes.push(index);
             }
+
             patterns.push(Pattern {
                 resource,
                 name: name.into(),
@@ -106,34 +143,44 @@ impl Patterns {
                 rules,
             });
         }
+
         patterns.shrink_to_fit();
         Self(patterns)
     }
 
-    /// Returns the rules that match a resource name.
-    pub fn fitting(&self, resource: Resource, name: &str) -> impl Iterator<Item = &Rule> {
-        let last = self.last_up_to(resource, name);
-        let chain = successors(last, |pattern| self.0.get(pattern.parent? as usize));
-        let prefixes = chain.skip_while(move |pattern| !pattern.is_prefix_of(resource, name));
-        let by_prefix =
-            prefixes.flat_map(|pattern| pattern.rules.iter().filter(|rule| rule.is_prefix));
-        let of_all = self.last_up_to(resource, ANY_NAME);
-        let literal = rules_of(last, (resource, name));
-        let literal = literal.iter().chain(rules_of(of_all, (resource, ANY_NAME)));
-        literal.filter(|rule| !rule.is_prefix).chain(by_prefix)
+    /// Returns the rules that match a resource name: those for this literal name, for `*`, and for
+    /// each prefix of the name.
+    pub fn matching(&self, resource: Resource, name: &str) -> impl Iterator<Item = &Rule> {
+        let nearest = self.last_up_to(resource, name);
+        let nearest_to_wildcard = self.last_up_to(resource, ANY_NAME);
+
+        let literal_rules = rules_of(nearest, (resource, name))
+            .iter()
+            .chain(rules_of(nearest_to_wildcard, (resource, ANY_NAME)))
+            .filter(|rule| !rule.is_prefix);
+
+        // Once a pattern is a prefix of the name, all its parents are prefixes too.
+        let prefix_rules = successors(nearest, |pattern| self.0.get(pattern.parent? as usize))
+            .skip_while(move |pattern| !pattern.is_prefix_of(resource, name))
+            .flat_map(|pattern| pattern.rules.iter().filter(|rule| rule.is_prefix));
+
+        literal_rules.chain(prefix_rules)
     }
 
     /// Returns all rules of a resource type with their pattern names.
-    pub fn of(&self, resource: Resource) -> impl Iterator<Item = (&str, &Rule)> {
+    pub fn of_type(&self, resource: Resource) -> impl Iterator<Item = (&str, &Rule)> {
         let start = self
             .0
             .partition_point(|pattern| pattern.resource < resource);
-        let patterns = self.0.iter().skip(start);
-        patterns
+
+        self.0
+            .iter()
+            .skip(start)
             .take_while(move |pattern| pattern.resource == resource)
             .flat_map(|pattern| pattern.rules.iter().map(|rule| (&*pattern.name, rule)))
     }
 
+    /// Returns the last pattern that does not sort after this resource name.
     fn last_up_to(&self, resource: Resource, name: &str) -> Option<&Pattern> {
         let end = self
             .0
@@ -144,9 +191,10 @@ impl Patterns {
 
 /// Returns the rules of the pattern if it matches the key.
 fn rules_of<'a>(pattern: Option<&'a Pattern>, key: (Resource, &str)) -> &'a [Rule] {
-    pattern
-        .filter(|pattern| pattern.key() == key)
-        .map_or(&[], |pattern| &pattern.rules)
+    match pattern {
+        Some(pattern) if pattern.key() == key => &pattern.rules,
+        _ => &[],
+    }
 }
 
 /// Combines rules with the same host and pattern type. The input is sorted by both.
@@ -154,12 +202,13 @@ fn merged(rules: impl Iterator<Item = Rule>) -> Box<[Rule]> {
     let mut merged: Vec<Rule> = Vec::new();
     for rule in rules {
         match merged.last_mut() {
-            Some(last) if (last.is_prefix, last.host) == (rule.is_prefix, rule.host) => {
+            Some(last) if last.is_prefix == rule.is_prefix && last.host == rule.host => {
                 last.allows |= rule.allows;
                 last.denies |= rule.denies;
             }
             _ => merged.push(rule),
         }
     }
+
     merged.into()
 }

@@ -2,15 +2,18 @@
 //! the service, and an authenticator, encrypted with the session key inside the ticket. The checks
 //! and their order match RFC 4120 and Java.
 
-use der::Decode;
+use std::ops::Range;
+
 use der::asn1::{GeneralizedTime, OctetStringRef};
+use der::{Decode, Encode};
 use ring::digest::{SHA256, digest};
 
 use super::cipher::{self, BLOCK_BYTES, Cipher, Key};
 use super::keytab::Keytab;
 use super::messages::{
     self, ApReply, ApRequest, Application, Authenticator, EncApRepPart, EncTicketPart,
-    EncryptedData, PrincipalName, Text, Typed,
+    EncryptedData, PrincipalName, TaggedApReply, TaggedApRequest, TaggedAuthenticator,
+    TaggedEncApRepPart, TaggedEncTicketPart, Text, Ticket, Typed,
 };
 use super::{AcceptError, Principal};
 
@@ -18,15 +21,23 @@ use super::{AcceptError, Principal};
 const KEY_USAGE_TICKET: u32 = 2;
 pub(super) const KEY_USAGE_AUTHENTICATOR: u32 = 11;
 pub(super) const KEY_USAGE_AP_REP: u32 = 12;
+
+/// Message type of an AP-REQ.
 pub(super) const KRB_AP_REQ: i32 = 14;
 /// Request option: the ticket is encrypted with the session key of another ticket.
 const OPTION_USE_SESSION_KEY: usize = 1;
 /// Ticket flag: postdated and not validated yet.
 const FLAG_INVALID: usize = 7;
+
 /// Type of the GSS-API checksum, which contains the client's flags (RFC 4121, section 4.1.1).
 pub(super) const GSS_CHECKSUM_TYPE: i32 = 0x8003;
+/// Position of the flags in the GSS-API checksum. They follow a length and 16 bytes for channel
+/// bindings, and are in little-endian order.
+pub(super) const GSS_CHECKSUM_FLAGS: Range<usize> = 20..24;
+/// GSS-API flag that requests mutual authentication.
 pub(super) const GSS_C_MUTUAL_FLAG: u8 = 2;
 
+/// Truncated hash of an encrypted authenticator, by which the replay cache recognizes it.
 pub type Fingerprint = [u8; 16];
 
 /// A client with a valid ticket and authenticator.
@@ -38,10 +49,16 @@ pub struct Login {
     pub subkey: Option<Key>,
     /// The client requests mutual authentication.
     pub requires_reply: bool,
+    /// Initial sequence number of the client.
     pub sequence: u32,
+
+    /// Time of the authenticator, which the AP-REP repeats together with `microseconds`.
     time: GeneralizedTime,
     microseconds: i32,
+
     pub(super) fingerprint: Fingerprint,
+    /// After this time the authenticator fails the check of the clock skew, so the replay cache can
+    /// drop it.
     pub(super) authenticator_expiry_ms: i64,
 }
 
@@ -52,6 +69,7 @@ pub struct ApReplyRandom {
     pub sequence: u32,
 }
 
+/// Returns a function that converts a DER error in this part of a message.
 fn malformed(what: &'static str) -> impl Fn(der::Error) -> AcceptError {
     move |_| AcceptError::Message(what)
 }
@@ -64,64 +82,58 @@ impl Login {
         now_ms: i64,
         skew_ms: i64,
     ) -> Result<Self, AcceptError> {
-        let request =
-            Application::<14, ApRequest>::from_der(message).map_err(malformed("the request"))?;
-        let ApRequest {
-            version,
-            kind,
-            options,
-            ticket: Application(ticket),
-            authenticator: encrypted,
-        } = request.0;
-        let is_ours = [version, ticket.version] == [messages::VERSION; 2] && kind == KRB_AP_REQ;
-        if !is_ours || has_bit(options.raw_bytes(), OPTION_USE_SESSION_KEY) {
-            return Err(AcceptError::Message("unexpected message type"));
-        }
-        let service = principal(&ticket.service, &ticket.realm)?;
-        let part = decrypt_ticket(&ticket.enc_part, keytab, service)?;
-        let part = Application::<3, EncTicketPart>::from_der(&part)
-            .map_err(malformed("the ticket"))?
-            .0;
-        let client = principal(&part.client, &part.realm)?;
-        let session_key = key(&part.key, "the ticket's session")?;
+        let Application(request) =
+            TaggedApRequest::from_der(message).map_err(malformed("the request"))?;
+        check_message_type(&request)?;
+        let Application(ticket) = &request.ticket;
 
-        let authenticator =
-            session_key.decrypt(KEY_USAGE_AUTHENTICATOR, encrypted.message.as_bytes());
-        let authenticator = authenticator.ok_or_else(|| AcceptError::Owner(client.clone()))?;
-        let authenticator = Application::<2, Authenticator>::from_der(&authenticator)
-            .map_err(malformed("the authenticator"))?
-            .0;
+        // Only the key distribution center shares the key of this service, so a ticket that can be
+        // decrypted is genuine.
+        let service = principal(&ticket.service, &ticket.realm)?;
+        let plaintext = decrypt_ticket(&ticket.enc_part, keytab, service)?;
+        let Application(ticket_part) =
+            TaggedEncTicketPart::from_der(&plaintext).map_err(malformed("the ticket"))?;
+        let client = principal(&ticket_part.client, &ticket_part.realm)?;
+        let session_key = key(&ticket_part.key, "the ticket's session")?;
+
+        // An eavesdropper can copy the ticket, but needs the session key to create an
+        // authenticator.
+        let ciphertext = request.authenticator.message;
+        let Some(plaintext) = session_key.decrypt(KEY_USAGE_AUTHENTICATOR, ciphertext.as_bytes())
+        else {
+            return Err(AcceptError::Owner(client));
+        };
+        let Application(authenticator) =
+            TaggedAuthenticator::from_der(&plaintext).map_err(malformed("the authenticator"))?;
         if principal(&authenticator.client, &authenticator.realm)? != client {
             return Err(AcceptError::Owner(client));
         }
+
         let client_time_ms =
             unix_ms(&authenticator.time) + i64::from(authenticator.microseconds / 1000);
-        check_times(&client, &part, client_time_ms, now_ms, skew_ms)?;
-        if part.addresses.is_some() {
+        check_times(&client, &ticket_part, client_time_ms, now_ms, skew_ms)?;
+        if ticket_part.addresses.is_some() {
             return Err(AcceptError::Addresses(client));
         }
+        check_ciphers(keytab, ticket, &ticket_part, &authenticator)?;
 
-        let ciphers = [ticket.enc_part.cipher, part.key.kind].into_iter();
-        let mut ciphers = ciphers.chain(authenticator.subkey.as_ref().map(|subkey| subkey.kind));
-        if let Some(number) = ciphers.find(|number| !keytab.permits(*number)) {
-            return Err(AcceptError::NotPermitted(cipher::name(number)));
-        }
+        let subkey = match &authenticator.subkey {
+            Some(subkey) => Some(key(subkey, "the session")?),
+            None => None,
+        };
+        let requires_reply = requires_reply(authenticator.checksum.as_ref())?;
 
-        let subkey = authenticator
-            .subkey
-            .as_ref()
-            .map(|subkey| key(subkey, "the session"));
         Ok(Self {
             client,
             session_key,
-            subkey: subkey.transpose()?,
-            requires_reply: requires_reply(authenticator.checksum.as_ref())?,
+            subkey,
+            requires_reply,
             // Some clients encode the sequence number as a negative integer, so only its low 32
             // bits are used.
             sequence: authenticator.sequence.unwrap_or(0) as u32,
             time: authenticator.time,
             microseconds: authenticator.microseconds,
-            fingerprint: fingerprint(encrypted.message),
+            fingerprint: fingerprint(ciphertext),
             authenticator_expiry_ms: client_time_ms.saturating_add(skew_ms),
         })
     }
@@ -138,11 +150,10 @@ impl Login {
     }
 
     fn try_reply(&self, fresh: &ApReplyRandom) -> der::Result<(Vec<u8>, Key)> {
-        use der::Encode;
-
         let cipher = self.key().cipher();
         let key_bytes = fresh.key.get(..cipher.key_bytes()).unwrap_or_default();
         let key = Key::new(cipher, key_bytes).ok_or(der::ErrorKind::Failed)?;
+
         let part = EncApRepPart {
             time: self.time,
             microseconds: self.microseconds,
@@ -152,10 +163,12 @@ impl Login {
             }),
             sequence: Some(i64::from(fresh.sequence)),
         };
-        let part = Application::<27, _>(part).to_der()?;
+        let part: TaggedEncApRepPart<'_> = Application(part);
+        let plaintext = part.to_der()?;
         let ciphertext = self
             .session_key
-            .encrypt(KEY_USAGE_AP_REP, &fresh.confounder, &part);
+            .encrypt(KEY_USAGE_AP_REP, &fresh.confounder, &plaintext);
+
         let reply = ApReply {
             version: messages::VERSION,
             kind: messages::KRB_AP_REP,
@@ -165,10 +178,26 @@ impl Login {
                 message: OctetStringRef::new(&ciphertext)?,
             },
         };
-        Ok((Application::<15, _>(reply).to_der()?, key))
+        let reply: TaggedApReply<'_> = Application(reply);
+
+        Ok((reply.to_der()?, key))
     }
 }
 
+/// Accepts only an AP-REQ of Kerberos 5 whose ticket is encrypted with the key of a service.
+fn check_message_type(request: &ApRequest<'_>) -> Result<(), AcceptError> {
+    let Application(ticket) = &request.ticket;
+    let is_version_5 = request.version == messages::VERSION && ticket.version == messages::VERSION;
+    let is_user_to_user = has_bit(request.options.raw_bytes(), OPTION_USE_SESSION_KEY);
+
+    if !is_version_5 || request.kind != KRB_AP_REQ || is_user_to_user {
+        return Err(AcceptError::Message("unexpected message type"));
+    }
+    Ok(())
+}
+
+/// Tries the keys of the keytab that have the encryption type of the ticket. `service` only appears
+/// in the error.
 fn decrypt_ticket(
     enc_part: &EncryptedData<'_>,
     keytab: &Keytab,
@@ -179,6 +208,7 @@ fn decrypt_ticket(
         what: "the ticket",
         cipher: name.clone(),
     })?;
+
     let mut keys = keytab.keys(cipher, enc_part.key_version);
     let plaintext = keys.find_map(|key| key.decrypt(KEY_USAGE_TICKET, enc_part.message.as_bytes()));
     plaintext.ok_or_else(|| AcceptError::Key {
@@ -188,6 +218,8 @@ fn decrypt_ticket(
     })
 }
 
+/// Checks the clock of the client and the validity period of the ticket, both with a tolerance of
+/// `skew_ms`.
 fn check_times(
     client: &Principal,
     part: &EncTicketPart<'_>,
@@ -202,35 +234,65 @@ fn check_times(
             seconds: clock_skew_ms / 1000,
         });
     }
+
     let starts_ms = unix_ms(part.start_time.as_ref().unwrap_or(&part.auth_time));
-    if starts_ms > now_ms.saturating_add(skew_ms) || has_bit(part.flags.raw_bytes(), FLAG_INVALID) {
+    let awaits_validation = has_bit(part.flags.raw_bytes(), FLAG_INVALID);
+    if starts_ms > now_ms.saturating_add(skew_ms) || awaits_validation {
         return Err(AcceptError::NotYet(client.clone()));
     }
+
     if now_ms > unix_ms(&part.end_time).saturating_add(skew_ms) {
         return Err(AcceptError::Expired(client.clone()));
     }
+
     Ok(())
 }
 
-/// Returns whether the client requests mutual authentication. The GSS-API checksum consists of a
-/// length, 16 bytes for channel bindings (ignored), and the flags in little-endian order.
+/// Checks that `permitted_enctypes` contains the encryption types of the ticket, the session key
+/// and the subkey.
+fn check_ciphers(
+    keytab: &Keytab,
+    ticket: &Ticket<'_>,
+    ticket_part: &EncTicketPart<'_>,
+    authenticator: &Authenticator<'_>,
+) -> Result<(), AcceptError> {
+    let subkey_cipher = authenticator.subkey.as_ref().map(|subkey| subkey.kind);
+    let mut ciphers = [ticket.enc_part.cipher, ticket_part.key.kind]
+        .into_iter()
+        .chain(subkey_cipher);
+
+    match ciphers.find(|number| !keytab.permits(*number)) {
+        Some(number) => Err(AcceptError::NotPermitted(cipher::name(number))),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether the client requests mutual authentication. Channel bindings are ignored.
 fn requires_reply(checksum: Option<&Typed<'_>>) -> Result<bool, AcceptError> {
-    let checksum = checksum.filter(|checksum| checksum.kind == GSS_CHECKSUM_TYPE);
-    let flags = checksum.and_then(|checksum| checksum.bytes.as_bytes().get(20..24)?.first());
-    flags
-        .map(|flags| flags & GSS_C_MUTUAL_FLAG != 0)
-        .ok_or(AcceptError::Message("not a GSS-API authenticator"))
+    if let Some(checksum) = checksum
+        && checksum.kind == GSS_CHECKSUM_TYPE
+        && let Some([low_flags, ..]) = checksum.bytes.as_bytes().get(GSS_CHECKSUM_FLAGS)
+    {
+        Ok(low_flags & GSS_C_MUTUAL_FLAG != 0)
+    } else {
+        Err(AcceptError::Message("not a GSS-API authenticator"))
+    }
 }
 
+/// Converts a name and a realm, which must be valid UTF-8.
 fn principal(name: &PrincipalName<'_>, realm: &Text<'_>) -> Result<Principal, AcceptError> {
-    let text = |text: &Text<'_>| str::from_utf8(text.0).ok().map(str::to_owned);
-    let parts: Option<Vec<String>> = name.parts.iter().map(text).collect();
-    let principal = parts
-        .zip(text(realm))
-        .map(|(parts, realm)| Principal { parts, realm });
-    principal.ok_or(AcceptError::Message("a name that is no text"))
+    let decode = |text: &Text<'_>| match str::from_utf8(text.0) {
+        Ok(text) => Ok(text.to_owned()),
+        Err(_) => Err(AcceptError::Message("a name that is no text")),
+    };
+
+    Ok(Principal {
+        parts: name.parts.iter().map(decode).collect::<Result<_, _>>()?,
+        realm: decode(realm)?,
+    })
 }
 
+/// Converts a key of a message. `what` describes it in the error.
 fn key(typed: &Typed<'_>, what: &'static str) -> Result<Key, AcceptError> {
     let cipher = Cipher::from_number(typed.kind).ok_or_else(|| AcceptError::Cipher {
         what,
@@ -245,17 +307,17 @@ pub(super) fn unix_ms(time: &GeneralizedTime) -> i64 {
 
 /// Bits are numbered from the most significant bit of the first byte.
 fn has_bit(bits: &[u8], index: usize) -> bool {
-    bits.get(index / 8)
-        .is_some_and(|byte| byte >> (7 - index % 8) & 1 == 1)
+    let mask = 0x80 >> (index % 8);
+    bits.get(index / 8).is_some_and(|byte| byte & mask != 0)
 }
 
 fn fingerprint(message: &OctetStringRef) -> Fingerprint {
     let hash = digest(&SHA256, message.as_bytes());
+
     let mut fingerprint = Fingerprint::default();
-    fingerprint
-        .iter_mut()
-        .zip(hash.as_ref())
-        .for_each(|(to, from)| *to = *from);
+    for (to, from) in fingerprint.iter_mut().zip(hash.as_ref()) {
+        *to = *from;
+    }
     fingerprint
 }
 
@@ -263,13 +325,11 @@ fn fingerprint(message: &OctetStringRef) -> Fingerprint {
 pub mod tests {
     //! Tests with valid and invalid tickets, as a key distribution center would create them.
 
-    use der::Encode;
     use der::asn1::{AnyRef, BitStringRef};
     use proptest::prelude::*;
 
     use super::*;
     use crate::kerberos::keytab::tests::entry;
-    use crate::kerberos::messages::Ticket;
 
     pub const NOW_MS: i64 = 1_800_000_000_000;
     pub const SKEW_MS: i64 = 300_000;
@@ -368,6 +428,7 @@ pub mod tests {
             };
             let part = Application::<3, _>(part).to_der().unwrap();
             let ciphertext = aes256(self.service_key).encrypt(KEY_USAGE_TICKET, &[1; 16], &part);
+
             let ticket = Ticket {
                 version: 5,
                 realm: text("REALM"),
@@ -386,6 +447,7 @@ pub mod tests {
             let ticket = self.ticket();
             let mut checksum = [0; 24];
             checksum[20] = self.gss_flags;
+
             let authenticator = Authenticator {
                 version: 5,
                 realm: text("REALM"),
@@ -409,6 +471,7 @@ pub mod tests {
                 &[2; 16],
                 &authenticator,
             );
+
             let request = ApRequest {
                 version: 5,
                 kind: KRB_AP_REQ,
@@ -434,6 +497,7 @@ pub mod tests {
             let keytab = keytab().permitting(Some(permitted.to_vec()));
             Login::read(&Forged::default().message(), &keytab, NOW_MS, SKEW_MS).err()
         };
+
         assert_eq!(read(&[18]), None);
         assert!(matches!(read(&[20]), Some(AcceptError::NotPermitted(_))));
     }
@@ -446,12 +510,13 @@ pub mod tests {
         assert_eq!(login.client.to_string(), "alice@REALM");
         assert_eq!((login.sequence, login.requires_reply), (u32::MAX - 1, true));
         assert_eq!(login.key().bytes(), SESSION_KEY);
-        let own = Forged {
+
+        let with_subkey = Forged {
             subkey: Some([9; 32]),
             gss_flags: 0,
             ..Forged::default()
         };
-        let login = own.read().unwrap_or_else(|why| panic!("{why}"));
+        let login = with_subkey.read().unwrap_or_else(|why| panic!("{why}"));
         assert!(!login.requires_reply);
         assert_eq!(login.key().bytes(), [9; 32]);
     }
@@ -461,50 +526,61 @@ pub mod tests {
         type Case = (fn(&mut Forged), &'static str);
         let cases: [Case; 14] = [
             (
-                |it| it.service_key = [1; 32],
+                |forged| forged.service_key = [1; 32],
                 "the keytab has no key for the ticket of kafka/host@REALM (aes256",
             ),
             (
-                |it| it.ticket_cipher = 23,
+                |forged| forged.ticket_cipher = 23,
                 "the ticket is encrypted with arcfour-hmac",
             ),
             (
-                |it| it.key_cipher = 3,
+                |forged| forged.key_cipher = 3,
                 "the ticket's session is encrypted with des",
             ),
-            (|it| it.key_cipher = 17, "the length of a key"),
+            (|forged| forged.key_cipher = 17, "the length of a key"),
             (
-                |it| it.authenticator_key = [1; 32],
+                |forged| forged.authenticator_key = [1; 32],
                 "does not match the session key",
             ),
             (
-                |it| it.authenticator_client = "bob",
+                |forged| forged.authenticator_client = "bob",
                 "the authenticator for alice@REALM",
             ),
             (
-                |it| it.ends_ms = NOW_MS - SKEW_MS - 1000,
+                |forged| forged.ends_ms = NOW_MS - SKEW_MS - 1000,
                 "the ticket of alice@REALM has expired",
             ),
-            (|it| it.starts_ms = NOW_MS + SKEW_MS + 1000, "not valid yet"),
-            (|it| it.flags = [1, 0, 0, 0], "not valid yet"),
             (
-                |it| it.authenticator_ms = NOW_MS - SKEW_MS - 1000,
+                |forged| forged.starts_ms = NOW_MS + SKEW_MS + 1000,
+                "not valid yet",
+            ),
+            (|forged| forged.flags = [1, 0, 0, 0], "not valid yet"),
+            (
+                |forged| forged.authenticator_ms = NOW_MS - SKEW_MS - 1000,
                 "differs by 300 seconds",
             ),
             (
-                |it| it.authenticator_ms = NOW_MS + SKEW_MS + 1000,
+                |forged| forged.authenticator_ms = NOW_MS + SKEW_MS + 1000,
                 "differs by -301 seconds",
             ),
-            (|it| it.has_addresses = true, "restricted to addresses"),
-            (|it| it.checksum_type = 16, "not a GSS-API authenticator"),
             (
-                |it| it.owner = "al\nice",
+                |forged| forged.has_addresses = true,
+                "restricted to addresses",
+            ),
+            (
+                |forged| forged.checksum_type = 16,
+                "not a GSS-API authenticator",
+            ),
+            (
+                |forged| forged.owner = "al\nice",
                 "authenticator for al\\nice@REALM",
             ),
         ];
+
         for (spoil, part) in cases {
             let mut forged = Forged::default();
             spoil(&mut forged);
+
             let why = forged
                 .read()
                 .err()
@@ -519,17 +595,20 @@ pub mod tests {
         let login = Forged::default()
             .read()
             .unwrap_or_else(|why| panic!("{why}"));
+
         let fresh = ApReplyRandom {
             key: [5; 32],
             confounder: [6; 16],
             sequence: 7,
         };
         let (reply, key) = login.reply(&fresh).unwrap();
+
         let reply = Application::<15, ApReply>::from_der(&reply).unwrap().0;
         let part = aes256(SESSION_KEY)
             .decrypt(KEY_USAGE_AP_REP, reply.enc_part.message.as_bytes())
             .unwrap();
         let part = Application::<27, EncApRepPart>::from_der(&part).unwrap().0;
+
         assert_eq!(
             (part.time, part.microseconds, part.sequence),
             (time(NOW_MS), 1000, Some(7))

@@ -13,6 +13,10 @@ use subtle::ConstantTimeEq;
 pub const BLOCK_BYTES: usize = 16;
 type Block = [u8; BLOCK_BYTES];
 
+/// The constant from which a key is derived: the usage number and the [`Purpose`].
+type Label = [u8; LABEL_BYTES];
+const LABEL_BYTES: usize = 5;
+
 /// Supported encryption types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cipher {
@@ -32,6 +36,7 @@ enum Purpose {
 }
 
 impl Cipher {
+    /// Returns the encryption type with this number in messages and keytabs, if it is supported.
     pub fn from_number(number: i32) -> Option<Self> {
         Some(match number {
             17 => Self::Aes128Sha1,
@@ -101,8 +106,13 @@ pub struct Key {
 impl Key {
     /// Returns `None` if the length does not match the encryption type.
     pub fn new(cipher: Cipher, bytes: &[u8]) -> Option<Self> {
-        let bytes = bytes.to_vec();
-        (bytes.len() == cipher.key_bytes()).then_some(Self { cipher, bytes })
+        if bytes.len() != cipher.key_bytes() {
+            return None;
+        }
+        Some(Self {
+            cipher,
+            bytes: bytes.to_vec(),
+        })
     }
 
     pub fn cipher(&self) -> Cipher {
@@ -121,19 +131,28 @@ impl Key {
         if encrypted.len() < BLOCK_BYTES {
             return None;
         }
+
         let aes = Aes::new(&self.derive(usage, Purpose::Encrypt))?;
         let plain = aes.decrypt(encrypted);
+
         let expected = self.integrity_tag(usage, encrypted, &plain);
-        bool::from(expected.ct_eq(mac))
-            .then(|| plain.get(BLOCK_BYTES..).unwrap_or_default().to_vec())
+        if !bool::from(expected.ct_eq(mac)) {
+            return None;
+        }
+
+        // The first block is the confounder.
+        Some(plain.get(BLOCK_BYTES..).unwrap_or_default().to_vec())
     }
 
     /// Encrypts a message. `confounder` must be random and never reused.
     pub fn encrypt(&self, usage: u32, confounder: &Block, text: &[u8]) -> Vec<u8> {
         let plain = [confounder, text].concat();
-        // A derived key always has a length that AES accepts.
-        let aes = Aes::new(&self.derive(usage, Purpose::Encrypt));
-        let mut message = aes.map_or_else(Vec::new, |aes| aes.encrypt(&plain));
+        let mut message = match Aes::new(&self.derive(usage, Purpose::Encrypt)) {
+            Some(aes) => aes.encrypt(&plain),
+            // Unreachable: a derived key always has a length that AES accepts.
+            None => Vec::new(),
+        };
+
         let mac = self.integrity_tag(usage, &message, &plain);
         message.extend(mac);
         message
@@ -156,20 +175,25 @@ impl Key {
         }
     }
 
+    /// Returns the truncated HMAC of the concatenated parts.
     fn mac(&self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
-        let mut mac = hmac::Context::with_key(&hmac::Key::new(self.cipher.algorithm(), key));
+        let key = hmac::Key::new(self.cipher.algorithm(), key);
+        let mut context = hmac::Context::with_key(&key);
         for part in parts {
-            mac.update(part);
+            context.update(part);
         }
-        let mut mac = mac.sign().as_ref().to_vec();
+
+        let mut mac = context.sign().as_ref().to_vec();
         mac.truncate(self.cipher.mac_bytes());
         mac
     }
 
+    /// Derives the key for one usage number and purpose.
     fn derive(&self, usage: u32, purpose: Purpose) -> Vec<u8> {
-        let mut label = [0; 5];
+        let mut label = [0; LABEL_BYTES];
         label[..4].copy_from_slice(&usage.to_be_bytes());
         label[4] = purpose as u8;
+
         match self.cipher {
             Cipher::Aes128Sha1 | Cipher::Aes256Sha1 => self.derive_by_aes(&label),
             Cipher::Aes128Sha256 | Cipher::Aes256Sha384 => self.derive_by_hmac(&label, purpose),
@@ -177,11 +201,12 @@ impl Key {
     }
 
     /// RFC 3961, section 5.1: encrypts the folded constant repeatedly.
-    fn derive_by_aes(&self, label: &[u8; 5]) -> Vec<u8> {
+    fn derive_by_aes(&self, label: &Label) -> Vec<u8> {
         let mut derived = Vec::with_capacity(self.bytes.len());
         let Some(aes) = Aes::new(&self.bytes) else {
             return derived;
         };
+
         let mut block = fold(label);
         while derived.len() < self.bytes.len() {
             aes.encrypt_block(&mut block);
@@ -190,16 +215,19 @@ impl Key {
         derived
     }
 
-    /// RFC 8009, section 3: no key is longer than one HMAC output.
-    fn derive_by_hmac(&self, label: &[u8; 5], purpose: Purpose) -> Vec<u8> {
+    /// RFC 8009, section 3. No key is longer than one HMAC output, so the counter is always 1.
+    fn derive_by_hmac(&self, label: &Label, purpose: Purpose) -> Vec<u8> {
         let derived_bytes = match purpose {
             Purpose::Encrypt => self.cipher.key_bytes(),
             Purpose::Integrity | Purpose::Checksum => self.cipher.mac_bytes(),
         };
-        let bits = u32::try_from(derived_bytes * 8).unwrap_or(0).to_be_bytes();
+
+        let counter = 1u32.to_be_bytes();
+        let derived_bits = u32::try_from(derived_bytes * 8).unwrap_or(0).to_be_bytes();
+        let input = [&counter[..], label, &[0], &derived_bits].concat();
+
         let key = hmac::Key::new(self.cipher.algorithm(), &self.bytes);
-        let text = [&1u32.to_be_bytes()[..], label, &[0], &bits].concat();
-        let mut derived = hmac::sign(&key, &text).as_ref().to_vec();
+        let mut derived = hmac::sign(&key, &input).as_ref().to_vec();
         derived.truncate(derived_bytes);
         derived
     }
@@ -207,49 +235,53 @@ impl Key {
 
 /// n-fold of RFC 3961 from 5 to 16 bytes: concatenates copies that are each rotated by 13 more
 /// bits, and adds the blocks with end-around carry.
-fn fold(label: &[u8; 5]) -> Block {
+fn fold(label: &Label) -> Block {
     const LABEL_BITS: u32 = 40;
     let label = label
         .iter()
-        .fold(0u64, |all, byte| all << 8 | u64::from(*byte));
-    let mut copies = [0; 80];
-    for (turn, copy) in (0..).zip(copies.chunks_exact_mut(5)) {
-        let turned_bits = 13 * turn % LABEL_BITS;
-        let turned = label >> turned_bits | label << (LABEL_BITS - turned_bits);
-        copy.copy_from_slice(&turned.to_be_bytes()[3..]);
+        .fold(0u64, |number, byte| number << 8 | u64::from(*byte));
+
+    // The copies fill the least common multiple of both lengths.
+    let mut copies = [0; LABEL_BYTES * BLOCK_BYTES];
+    for (index, copy) in (0..).zip(copies.chunks_exact_mut(LABEL_BYTES)) {
+        let rotation_bits = 13 * index % LABEL_BITS;
+        let rotated = label >> rotation_bits | label << (LABEL_BITS - rotation_bits);
+        copy.copy_from_slice(&rotated.to_be_bytes()[size_of::<u64>() - LABEL_BYTES..]);
     }
+
     let (blocks, _) = copies.as_chunks::<BLOCK_BYTES>();
-    let sum = blocks.iter().fold(0u128, |sum, block| {
-        let (sum, is_carried) = sum.overflowing_add(u128::from_be_bytes(*block));
-        sum + u128::from(is_carried)
-    });
+    let mut sum = 0u128;
+    for block in blocks {
+        let (wrapped, has_carry) = sum.overflowing_add(u128::from_be_bytes(*block));
+        sum = wrapped + u128::from(has_carry);
+    }
     sum.to_be_bytes()
 }
 
 /// AES-CBC with a zero initialization vector and ciphertext stealing (RFC 3962, section 5): the
 /// last two blocks are swapped, and the last one is truncated to the length of the text.
 enum Aes {
-    Short(Box<Aes128>),
-    Long(Box<Aes256>),
+    Aes128(Box<Aes128>),
+    Aes256(Box<Aes256>),
 }
 
 impl Aes {
+    /// Returns `None` unless the key has 16 or 32 bytes.
     fn new(key: &[u8]) -> Option<Self> {
-        match key.len() {
-            16 => Aes128::new_from_slice(key)
-                .ok()
-                .map(|aes| Self::Short(Box::new(aes))),
-            _ => Aes256::new_from_slice(key)
-                .ok()
-                .map(|aes| Self::Long(Box::new(aes))),
+        if key.len() == 16 {
+            let aes = Aes128::new_from_slice(key).ok()?;
+            Some(Self::Aes128(Box::new(aes)))
+        } else {
+            let aes = Aes256::new_from_slice(key).ok()?;
+            Some(Self::Aes256(Box::new(aes)))
         }
     }
 
     fn encrypt_block(&self, block: &mut Block) {
         let mut array = Array::from(*block);
         match self {
-            Self::Short(aes) => aes.encrypt_block(&mut array),
-            Self::Long(aes) => aes.encrypt_block(&mut array),
+            Self::Aes128(aes) => aes.encrypt_block(&mut array),
+            Self::Aes256(aes) => aes.encrypt_block(&mut array),
         }
         *block = array.into();
     }
@@ -257,36 +289,35 @@ impl Aes {
     fn decrypt_block(&self, block: &mut Block) {
         let mut array = Array::from(*block);
         match self {
-            Self::Short(aes) => aes.decrypt_block(&mut array),
-            Self::Long(aes) => aes.decrypt_block(&mut array),
+            Self::Aes128(aes) => aes.decrypt_block(&mut array),
+            Self::Aes256(aes) => aes.decrypt_block(&mut array),
         }
         *block = array.into();
     }
 
     fn encrypt(&self, text: &[u8]) -> Vec<u8> {
-        let mut last = [0; BLOCK_BYTES];
+        // Plain CBC. A short last part is implicitly padded with zeros.
+        let mut chained = [0; BLOCK_BYTES];
         let mut blocks: Vec<Block> = Vec::with_capacity(text.len().div_ceil(BLOCK_BYTES));
         for part in text.chunks(BLOCK_BYTES) {
-            xor(&mut last, part);
-            self.encrypt_block(&mut last);
-            blocks.push(last);
+            xor(&mut chained, part);
+            self.encrypt_block(&mut chained);
+            blocks.push(chained);
         }
-        if let [.., second, first] = blocks.as_mut_slice() {
-            std::mem::swap(second, first);
+
+        if let [.., second_last, last] = blocks.as_mut_slice() {
+            std::mem::swap(second_last, last);
         }
+
         let mut encrypted = blocks.concat();
         encrypted.truncate(text.len());
         encrypted
     }
 
     fn decrypt(&self, encrypted: &[u8]) -> Vec<u8> {
-        let padded = |part: &[u8]| {
-            let mut block = [0; BLOCK_BYTES];
-            xor(&mut block, part);
-            block
-        };
-        let mut blocks: Vec<Block> = encrypted.chunks(BLOCK_BYTES).map(padded).collect();
+        let mut blocks: Vec<Block> = encrypted.chunks(BLOCK_BYTES).map(zero_padded).collect();
         let last_bytes = encrypted.len() - blocks.len().saturating_sub(1) * BLOCK_BYTES;
+
         if let [.., full, short] = blocks.as_mut_slice() {
             // The plaintext was padded with zeros, so the bytes that were cut off the last
             // ciphertext block equal the end of the decrypted preceding block.
@@ -297,22 +328,32 @@ impl Aes {
             }
             std::mem::swap(full, short);
         }
-        let mut last = [0; BLOCK_BYTES];
+
+        // The blocks are now those of plain CBC.
+        let mut previous = [0; BLOCK_BYTES];
         for block in &mut blocks {
-            let encrypted = *block;
+            let ciphertext = *block;
             self.decrypt_block(block);
-            xor(block, &last);
-            last = encrypted;
+            xor(block, &previous);
+            previous = ciphertext;
         }
+
         let mut text = blocks.concat();
         text.truncate(encrypted.len());
         text
     }
 }
 
-fn xor(block: &mut Block, with: &[u8]) {
-    for (byte, with) in block.iter_mut().zip(with) {
-        *byte ^= with;
+fn zero_padded(part: &[u8]) -> Block {
+    let mut block = [0; BLOCK_BYTES];
+    xor(&mut block, part);
+    block
+}
+
+/// If `other` is shorter than a block, the remaining bytes stay unchanged.
+fn xor(block: &mut Block, other: &[u8]) {
+    for (byte, other) in block.iter_mut().zip(other) {
+        *byte ^= other;
     }
 }
 
@@ -337,8 +378,10 @@ mod tests {
             [
                 "1825de0924654ca1d2a2fcdc3bb0284d9061703bba0b637428119753",
                 "d5b3454acc99f9c98bf445fff1da92d36325ef37e950261406f1ce353fa97430f5",
-                "501eb7b61a5f5cebe7dc899bb1e591e643f678d7678b4f6fe7f0bd7d0e1e80fde6aa3a970709dd72420e0d32",
-                "00c92067b207c740db1954f26730fd80ca7652a1632dc10c87532be4d9a70d07a0add938971df1af27236e4fc03ff2a3588d1a",
+                "501eb7b61a5f5cebe7dc899bb1e591e643f678d7678b4f6fe7f0bd7d0e1e80fd\
+                 e6aa3a970709dd72420e0d32",
+                "00c92067b207c740db1954f26730fd80ca7652a1632dc10c87532be4d9a70d07\
+                 a0add938971df1af27236e4fc03ff2a3588d1a",
             ],
             "f1abe49f880ca37a87f7985c",
         ),
@@ -346,8 +389,10 @@ mod tests {
             [
                 "c7109f6ab5d999754c962204583ed4cec0f60a0482aee71ddec52d8e",
                 "f5e682000bf6ddb6ebf8c445c56200343bda2156a6a597863944d9faa472f3aa47",
-                "0054217d6acf151d801b0816270fa7ffc8e08f09c8a2d88cd7ebfd5c754567b0f6015dab49f123b956fbc74e",
-                "14d122660fe3e84e8553bcb4ec7c3b6d78e7206bee5b348ed81c04de1a2d62fba43f0989f9c8bddfac13eb2e87e38a901fbafa",
+                "0054217d6acf151d801b0816270fa7ffc8e08f09c8a2d88cd7ebfd5c754567b0\
+                 f6015dab49f123b956fbc74e",
+                "14d122660fe3e84e8553bcb4ec7c3b6d78e7206bee5b348ed81c04de1a2d62fb\
+                 a43f0989f9c8bddfac13eb2e87e38a901fbafa",
             ],
             "0dab77bba4c1f4ef111cffec",
         ),
@@ -355,17 +400,22 @@ mod tests {
             [
                 "d28ed59ed8d2481a590a11ba4c0cde2601d6d9064f6241891a1f5648d7cfa4eb",
                 "a2584c81b5fc56e56b0d934795ba5f8d88376f9a2a03c22ed58d93cfa981587788bb8a6fe1",
-                "cf7500e6c4ab0823e2507baf145e18aebd31a2ac4a829249038c1428587dc221a3db66e6d699b14df7726f999dd72971",
-                "c7f71045f37b1a37b688015c1a7a81115fbcf5ef11012754689b95dcbc18b4c4589b63e5e3c551e20c67e8edd715a53bce0322be39fef6",
+                "cf7500e6c4ab0823e2507baf145e18aebd31a2ac4a829249038c1428587dc221\
+                 a3db66e6d699b14df7726f999dd72971",
+                "c7f71045f37b1a37b688015c1a7a81115fbcf5ef11012754689b95dcbc18b4c4\
+                 589b63e5e3c551e20c67e8edd715a53bce0322be39fef6",
             ],
             "172e2ccf2c3149fe05731634c46a5091",
         ),
         (
             [
                 "0e590d4c5542d598d28ee48d9c33b90907092c2209603a0918bf9710ca291d7e3199db64283d8040",
-                "bb3466ec5e6e3b62f1d38e5f27d35cb2764944dc4a4cb1fdd681bf15573a3e8adb54e3bc8baedc733a71e7f975",
-                "0dc288caaf53571d48bc580603c5a066430d1f12e7d496c4e85a7f678d0fcd72330179551a0a821a8147c35f841010479da5e14faff05832",
-                "cda69398dddd00057e0131f2a4e798b99828e5d7735182d8a8f1a6cda44115305698543287e68296e4e9092d3b48432bf170c418201cc0d675142fdb1c0263",
+                "bb3466ec5e6e3b62f1d38e5f27d35cb2764944dc4a4cb1fdd681bf15573a3e8a\
+                 db54e3bc8baedc733a71e7f975",
+                "0dc288caaf53571d48bc580603c5a066430d1f12e7d496c4e85a7f678d0fcd72\
+                 330179551a0a821a8147c35f841010479da5e14faff05832",
+                "cda69398dddd00057e0131f2a4e798b99828e5d7735182d8a8f1a6cda4411530\
+                 5698543287e68296e4e9092d3b48432bf170c418201cc0d675142fdb1c0263",
             ],
             "73ce69e9a0638676ca8758386157ed37ffea2e2d8b63f7d6",
         ),
@@ -377,11 +427,9 @@ mod tests {
     }
 
     fn bytes(hex: &str) -> Vec<u8> {
-        let digits = hex
-            .as_bytes()
+        hex.as_bytes()
             .chunks(2)
-            .map(|pair| str::from_utf8(pair).unwrap());
-        digits
+            .map(|pair| str::from_utf8(pair).unwrap())
             .map(|pair| u8::from_str_radix(pair, 16).unwrap())
             .collect()
     }
@@ -403,6 +451,7 @@ mod tests {
                     "another use has another key"
                 );
             }
+
             assert_eq!(
                 key.sign(22, &[b"kaf", b"ka"]),
                 bytes(signature),
@@ -410,6 +459,7 @@ mod tests {
             );
             assert_eq!(Cipher::from_number(cipher.number()), Some(cipher));
         }
+
         assert_eq!(Cipher::from_number(23), None);
         assert!(Key::new(Cipher::Aes128Sha1, &[0; 32]).is_none());
     }
@@ -426,13 +476,17 @@ mod tests {
             let key = key(CIPHERS[which]);
             let mut message = key.encrypt(usage, &confounder, &text);
             prop_assert_eq!(key.decrypt(usage, &message), Some(text));
+
             let position = index.index(message.len());
             message[position] ^= 1;
             prop_assert_eq!(key.decrypt(usage, &message), None);
         }
 
         #[test]
-        fn any_bytes_are_refused(which in 0usize..4, message in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn any_bytes_are_refused(
+            which in 0usize..4,
+            message in prop::collection::vec(any::<u8>(), 0..80),
+        ) {
             prop_assert_eq!(key(CIPHERS[which]).decrypt(2, &message), None);
         }
     }

@@ -10,26 +10,34 @@ use thiserror::Error;
 
 use super::Principal;
 use super::ap_exchange::{
-    GSS_C_MUTUAL_FLAG, GSS_CHECKSUM_TYPE, KEY_USAGE_AP_REP, KEY_USAGE_AUTHENTICATOR, KRB_AP_REQ,
-    unix_ms,
+    GSS_C_MUTUAL_FLAG, GSS_CHECKSUM_FLAGS, GSS_CHECKSUM_TYPE, KEY_USAGE_AP_REP,
+    KEY_USAGE_AUTHENTICATOR, KRB_AP_REQ, unix_ms,
 };
 use super::cipher::{BLOCK_BYTES, Cipher, Key};
 use super::keytab::Keytab;
 use super::messages::{
-    self, ApReply, ApRequest, Application, AsReply, AsRequest, AsRequestBody, Authenticator,
-    EncApRepPart, EncKdcRepPart, EncryptedData, KdcError, PreAuthentication, PrincipalName, REPLY,
-    REQUEST, Text, Ticket, TimeStamp, Typed, unwrap_token, wrap_token,
+    self, ApRequest, Application, AsRequest, AsRequestBody, Authenticator, EncKdcRepPart,
+    EncryptedData, PreAuthentication, PrincipalName, REPLY, REQUEST, TaggedApReply,
+    TaggedApRequest, TaggedAsReply, TaggedAsRequest, TaggedAuthenticator, TaggedEncApRepPart,
+    TaggedEncAsRepPart, TaggedEncTgsRepPart, TaggedKdcError, Text, TimeStamp, Typed, unwrap_token,
+    wrap_token,
 };
 
 /// Key usage numbers (RFC 4120, section 7.5.1).
 const KEY_USAGE_PA_ENC_TIMESTAMP: u32 = 1;
 const KEY_USAGE_AS_REP: u32 = 3;
+
+/// Message type of an AS-REQ.
 const KRB_AS_REQ: i32 = 10;
+/// Type of the pre-authentication with an encrypted timestamp.
 const PA_ENC_TIMESTAMP: i32 = 2;
 /// Option of the AP-REQ that requests mutual authentication.
 const OPTION_MUTUAL_REQUIRED: [u8; 4] = [0x20, 0, 0, 0];
 /// GSS-API flag that requests integrity protection.
 const GSS_C_INTEG_FLAG: u8 = 32;
+/// Size of the channel bindings in the GSS-API checksum.
+const CHANNEL_BINDINGS_BYTES: u8 = 16;
+
 const REQUESTED_LIFETIME_MS: i64 = 24 * 3600 * 1000;
 
 /// Reason for a failed ticket request, or for rejecting the response of a service.
@@ -59,16 +67,19 @@ pub struct TicketRequest {
     nonce: u32,
 }
 
+/// A ticket of this node for one service.
 pub struct ClientTicket {
     client: Principal,
+    /// The encoded ticket, which only the service can decrypt.
     ticket: Vec<u8>,
-    key: Key,
+    session_key: Key,
     pub ends_ms: i64,
 }
 
 /// A Kerberos authentication that waits for the AP-REP of the service.
 pub struct PendingAuthentication {
-    key: Key,
+    session_key: Key,
+    /// Time of the authenticator, which the AP-REP must repeat together with `microseconds`.
     time: GeneralizedTime,
     microseconds: i32,
 }
@@ -85,15 +96,18 @@ impl TicketRequest {
     ) -> Result<(Self, Vec<u8>), TicketError> {
         let keys = keytab.newest();
         let key = *keys.first().ok_or(TicketError::Key)?;
+
+        // Pre-authentication: the encrypted current time proves that this node has the key.
         let (time, microseconds) = split_time(now_ms)?;
-        let stamp = TimeStamp { time, microseconds }.to_der()?;
-        let stamp = key.encrypt(KEY_USAGE_PA_ENC_TIMESTAMP, confounder, &stamp);
+        let timestamp = TimeStamp { time, microseconds }.to_der()?;
+        let ciphertext = key.encrypt(KEY_USAGE_PA_ENC_TIMESTAMP, confounder, &timestamp);
         let enc_timestamp = EncryptedData {
             cipher: key.cipher().number(),
             key_version: None,
-            message: OctetStringRef::new(&stamp)?,
+            message: OctetStringRef::new(&ciphertext)?,
         };
         let enc_timestamp = enc_timestamp.to_der()?;
+
         let request = AsRequest {
             version: messages::VERSION,
             kind: KRB_AS_REQ,
@@ -111,39 +125,54 @@ impl TicketRequest {
                 ciphers: keys.iter().map(|key| key.cipher().number()).collect(),
             },
         };
-        let message = Application::<10, _>(request).to_der()?;
+        let request: TaggedAsRequest<'_> = Application(request);
+        let message = request.to_der()?;
+
         Ok((Self { client, nonce }, message))
     }
 
+    /// Reads the response of the key distribution center to this request.
     pub fn read(self, response: &[u8], keytab: &Keytab) -> Result<ClientTicket, TicketError> {
-        if let Ok(Application(error)) = Application::<30, KdcError>::from_der(response) {
+        if let Ok(Application(error)) = TaggedKdcError::from_der(response) {
             return Err(TicketError::Refused(error.describe()));
         }
-        let reply = Application::<11, AsReply>::from_der(response)?.0;
-        let EncryptedData {
-            cipher,
-            key_version,
-            message,
-        } = reply.enc_part;
-        let cipher = Cipher::from_number(cipher).ok_or(TicketError::Key)?;
-        let mut keys = keytab.keys(cipher, key_version);
-        let part = keys.find_map(|key| key.decrypt(KEY_USAGE_AS_REP, message.as_bytes()));
-        let part = part.ok_or(TicketError::Key)?;
-        // Some key distribution centers use the tag of TGS responses (26) in AS responses.
-        let part = Application::<25, EncKdcRepPart>::from_der(&part)
-            .map(|part| part.0)
-            .or_else(|_| Application::<26, EncKdcRepPart>::from_der(&part).map(|part| part.0))?;
+        let Application(reply) = TaggedAsReply::from_der(response)?;
+
+        let encrypted = reply.enc_part;
+        let cipher = Cipher::from_number(encrypted.cipher).ok_or(TicketError::Key)?;
+        let plaintext = keytab
+            .keys(cipher, encrypted.key_version)
+            .find_map(|key| key.decrypt(KEY_USAGE_AS_REP, encrypted.message.as_bytes()))
+            .ok_or(TicketError::Key)?;
+
+        // The nonce shows that the response is not a replay of an earlier one.
+        let part = decode_reply_part(&plaintext)?;
         if part.nonce as u32 != self.nonce {
             return Err(TicketError::Message);
         }
-        let cipher = Cipher::from_number(part.key.kind).ok_or(TicketError::Key)?;
+
+        let session_cipher = Cipher::from_number(part.key.kind).ok_or(TicketError::Key)?;
+        let session_key =
+            Key::new(session_cipher, part.key.bytes.as_bytes()).ok_or(TicketError::Message)?;
+
         Ok(ClientTicket {
             client: self.client,
             ticket: reply.ticket.to_der()?,
-            key: Key::new(cipher, part.key.bytes.as_bytes()).ok_or(TicketError::Message)?,
+            session_key,
             ends_ms: unix_ms(&part.end_time),
         })
     }
+}
+
+/// Decodes the decrypted part of an AS-REP. Some key distribution centers give it the tag of TGS
+/// responses.
+fn decode_reply_part(plaintext: &[u8]) -> der::Result<EncKdcRepPart<'_>> {
+    if let Ok(Application(part)) = TaggedEncAsRepPart::from_der(plaintext) {
+        return Ok(part);
+    }
+
+    let Application(part) = TaggedEncTgsRepPart::from_der(plaintext)?;
+    Ok(part)
 }
 
 impl ClientTicket {
@@ -155,10 +184,12 @@ impl ClientTicket {
         confounder: &[u8; BLOCK_BYTES],
     ) -> Result<(PendingAuthentication, Vec<u8>), TicketError> {
         let (time, microseconds) = split_time(now_ms)?;
-        // No channel bindings.
-        let mut checksum = [0; 24];
-        checksum[0] = 16;
-        checksum[20] = GSS_C_MUTUAL_FLAG | GSS_C_INTEG_FLAG;
+
+        // The channel bindings stay zero, which means that there are none.
+        let mut checksum = [0; GSS_CHECKSUM_FLAGS.end];
+        checksum[0] = CHANNEL_BINDINGS_BYTES;
+        checksum[GSS_CHECKSUM_FLAGS.start] = GSS_C_MUTUAL_FLAG | GSS_C_INTEG_FLAG;
+
         let authenticator = Authenticator {
             version: messages::VERSION,
             realm: Text(self.client.realm.as_bytes()),
@@ -173,25 +204,27 @@ impl ClientTicket {
             sequence: Some(i64::from(sequence)),
             authorization: None,
         };
-        let authenticator = Application::<2, _>(authenticator).to_der()?;
-        let authenticator = self
-            .key
-            .encrypt(KEY_USAGE_AUTHENTICATOR, confounder, &authenticator);
-        let request = ApRequest {
+        let authenticator: TaggedAuthenticator<'_> = Application(authenticator);
+        let plaintext = authenticator.to_der()?;
+        let ciphertext = self
+            .session_key
+            .encrypt(KEY_USAGE_AUTHENTICATOR, confounder, &plaintext);
+
+        let request: TaggedApRequest<'_> = Application(ApRequest {
             version: messages::VERSION,
             kind: KRB_AP_REQ,
             options: BitStringRef::from_bytes(&OPTION_MUTUAL_REQUIRED)?,
-            ticket: Application::<1, Ticket>::from_der(&self.ticket)?,
+            ticket: Application::from_der(&self.ticket)?,
             authenticator: EncryptedData {
-                cipher: self.key.cipher().number(),
+                cipher: self.session_key.cipher().number(),
                 key_version: None,
-                message: OctetStringRef::new(&authenticator)?,
+                message: OctetStringRef::new(&ciphertext)?,
             },
-        };
-        let token = wrap_token(REQUEST, &Application::<14, _>(request).to_der()?)?;
-        let key = self.key.clone();
+        });
+        let token = wrap_token(REQUEST, &request.to_der()?)?;
+
         let pending = PendingAuthentication {
-            key,
+            session_key: self.session_key.clone(),
             time,
             microseconds,
         };
@@ -203,17 +236,22 @@ impl PendingAuthentication {
     /// Checks the AP-REP. Returns the key for further messages, and whether the service chose this
     /// key.
     pub fn check(self, token: &[u8]) -> Result<(Key, bool), TicketError> {
-        let reply = Application::<15, ApReply>::from_der(unwrap_token(token, REPLY)?)?.0;
-        let part = self
-            .key
-            .decrypt(KEY_USAGE_AP_REP, reply.enc_part.message.as_bytes());
-        let part = part.ok_or(TicketError::Service)?;
-        let part = Application::<27, EncApRepPart>::from_der(&part)?.0;
-        if (part.time, part.microseconds) != (self.time, self.microseconds) {
+        let message = unwrap_token(token, REPLY)?;
+        let Application(reply) = TaggedApReply::from_der(message)?;
+
+        // Only the real service can take the session key from the ticket and encrypt the time of
+        // the authenticator with it.
+        let plaintext = self
+            .session_key
+            .decrypt(KEY_USAGE_AP_REP, reply.enc_part.message.as_bytes())
+            .ok_or(TicketError::Service)?;
+        let Application(part) = TaggedEncApRepPart::from_der(&plaintext)?;
+        if part.time != self.time || part.microseconds != self.microseconds {
             return Err(TicketError::Service);
         }
+
         let Some(subkey) = part.subkey else {
-            return Ok((self.key, false));
+            return Ok((self.session_key, false));
         };
         let cipher = Cipher::from_number(subkey.kind).ok_or(TicketError::Message)?;
         let key = Key::new(cipher, subkey.bytes.as_bytes()).ok_or(TicketError::Message)?;
@@ -227,6 +265,7 @@ fn split_time(now_ms: i64) -> der::Result<(GeneralizedTime, i32)> {
     Ok((time_of(now_ms)?, microseconds))
 }
 
+/// Converts a time to whole seconds, because Kerberos allows no fractions in this type.
 fn time_of(ms: i64) -> der::Result<GeneralizedTime> {
     let seconds = u64::try_from(ms / 1000).unwrap_or(0);
     GeneralizedTime::from_unix_duration(Duration::from_secs(seconds))
@@ -245,6 +284,7 @@ mod tests {
         Forged, NOW_MS, SESSION_KEY, SKEW_MS, aes256, keytab, name, octets, text, time,
     };
     use crate::kerberos::keytab::tests::entry;
+    use crate::kerberos::messages::{AsReply, KdcError};
     use crate::kerberos::replay_cache::ReplayCache;
     use crate::sasl::gssapi::{Context, Service, choose};
 
@@ -261,7 +301,7 @@ mod tests {
         Keytab::parse(&[&[5, 2], &entries.concat()[..]].concat(), "alice@REALM").unwrap()
     }
 
-    fn ask() -> (TicketRequest, Vec<u8>) {
+    fn start_request() -> (TicketRequest, Vec<u8>) {
         let client = Principal::parse("alice@REALM").unwrap();
         let service = Principal::parse("kafka/host@REALM").unwrap();
         TicketRequest::start_request(
@@ -301,6 +341,7 @@ mod tests {
             &[2; 16],
             &Application::<25, _>(part).to_der().unwrap(),
         );
+
         let ticket = Forged::default().ticket();
         let reply = AsReply {
             version: 5,
@@ -320,12 +361,13 @@ mod tests {
 
     #[test]
     fn the_request_contains_pre_authentication() {
-        let (_, message) = ask();
+        let (_, message) = start_request();
         let request = Application::<10, AsRequest>::from_der(&message).unwrap().0;
         assert_eq!(
             (request.body.nonce, &request.body.ciphers[..]),
             (NONCE, &[18, 17][..])
         );
+
         let enc_timestamp = EncryptedData::from_der(request.padata[0].value.as_bytes()).unwrap();
         let stamp = aes256(OWN_KEY)
             .decrypt(KEY_USAGE_PA_ENC_TIMESTAMP, enc_timestamp.message.as_bytes())
@@ -336,12 +378,13 @@ mod tests {
 
     /// The client authenticates to this crate's own server code ([`Context`]).
     #[test]
-    fn with_its_ticket_this_node_is_let_in() {
-        let (request, _) = ask();
+    fn this_node_authenticates_with_its_ticket() {
+        let (request, _) = start_request();
         let ticket = request
             .read(&as_reply(&aes256(OWN_KEY), NONCE), &own_keytab())
-            .unwrap_or_else(|doubt| panic!("{doubt}"));
+            .unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(ticket.ends_ms, NOW_MS + 1000);
+
         let (pending, token) = ticket.create_ap_request(NOW_MS + 1, 9, &[3; 16]).unwrap();
         let service = Service {
             keytab: &keytab(),
@@ -356,8 +399,10 @@ mod tests {
         };
         let (context, reply) =
             Context::accept(&token, &service, &fresh).unwrap_or_else(|why| panic!("{why}"));
+
         let (key, is_acceptor_subkey) = pending.check(&reply.unwrap()).unwrap();
         assert!(is_acceptor_subkey);
+
         let offer = context.offer();
         assert_eq!(choose(&key, false, 9, &offer), Err(TicketError::Service));
         let choice = choose(&key, is_acceptor_subkey, 9, &offer).unwrap();
@@ -366,7 +411,7 @@ mod tests {
 
     #[test]
     fn a_response_that_is_not_for_this_request_is_refused() {
-        let read = |response: &[u8]| ask().0.read(response, &own_keytab()).err();
+        let read = |response: &[u8]| start_request().0.read(response, &own_keytab()).err();
         assert_eq!(
             read(&as_reply(&aes256([9; 32]), NONCE)),
             Some(TicketError::Key)
@@ -376,6 +421,7 @@ mod tests {
             Some(TicketError::Message)
         );
         assert_eq!(read(b"HTTP/1.1 400"), Some(TicketError::Message));
+
         let error = KdcError {
             version: 5,
             kind: 30,
@@ -391,8 +437,8 @@ mod tests {
             text: Some(text("LOOKING_UP_SERVER")),
             data: None,
         };
-        let refused =
-            read(&Application::<30, _>(error).to_der().unwrap()).map(|doubt| doubt.to_string());
+        let response = Application::<30, _>(error).to_der().unwrap();
+        let refused = read(&response).map(|error| error.to_string());
         assert!(refused.is_some_and(|why| why.contains("unknown service principal (error 7)")));
     }
 }

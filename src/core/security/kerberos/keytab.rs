@@ -3,8 +3,10 @@
 //! big-endian.
 //!
 //! ```text
-//! u16 number of components | realm | components... | u32 name type | u32 time | u8 version | u16 encryption type | key | u32 version (optional)
+//! principal:  u16 number of components | realm | components... | u32 name type
+//! key:        u32 time | u8 version | u16 encryption type | key | u32 version (optional)
 //! ```
+//!
 //! Strings and keys have a preceding u16 length.
 
 use thiserror::Error;
@@ -12,9 +14,13 @@ use thiserror::Error;
 use super::Principal;
 use super::cipher::{self, Cipher, Key};
 
+/// The first bytes of a keytab of version 2.
+const MAGIC: [u8; 2] = [5, 2];
+
 /// Keys of a service principal. The type does not implement `Debug`, so the keys cannot be logged.
 #[derive(Clone)]
 pub struct Keytab {
+    /// Keys with their key version numbers, in the order of the file.
     keys: Vec<(u32, Key)>,
     /// Numbers of the encryption types that clients may use. `None` if all are permitted.
     permitted: Option<Vec<i32>>,
@@ -30,58 +36,67 @@ pub enum KeytabError {
         principal: String,
         listed: Vec<String>,
     },
-    #[error("the keys for {principal} have insecure types ({}); create the keytab with AES keys", .ciphers.join(", "))]
+    #[error(
+        "the keys for {principal} have insecure types ({}); create the keytab with AES keys",
+        .ciphers.join(", ")
+    )]
     Insecure {
         principal: String,
         ciphers: Vec<String>,
     },
 }
 
+/// An entry of the file. Its encryption type may be unsupported.
 struct Entry {
     principal: Principal,
     version: u32,
-    kind: i32,
+    cipher_number: i32,
     key: Vec<u8>,
+}
+
+impl Entry {
+    /// Returns the key version number and the key, or `None` if the key cannot be used.
+    fn usable_key(&self) -> Option<(u32, Key)> {
+        let cipher = Cipher::from_number(self.cipher_number)?;
+        let key = Key::new(cipher, &self.key)?;
+        Some((self.version, key))
+    }
 }
 
 impl Keytab {
     /// Reads the keys of `principal`.
     pub fn parse(file: &[u8], principal: &str) -> Result<Self, KeytabError> {
-        let entries = entries(file).ok_or(KeytabError::Damaged)?;
-        let is_ours = |entry: &&Entry| entry.principal.name() == principal;
-        let ours: Vec<&Entry> = entries.iter().filter(is_ours).collect();
-        let usable = |entry: &&Entry| {
-            let key = Key::new(Cipher::from_number(entry.kind)?, &entry.key)?;
-            Some((entry.version, key))
-        };
-        let keys: Vec<(u32, Key)> = ours.iter().filter_map(usable).collect();
-        if !keys.is_empty() {
-            return Ok(Self {
-                keys,
-                permitted: None,
+        let entries = parse_entries(file).ok_or(KeytabError::Damaged)?;
+
+        let matching: Vec<&Entry> = entries
+            .iter()
+            .filter(|entry| entry.principal.name() == principal)
+            .collect();
+        if matching.is_empty() {
+            let principals = entries.iter().map(|entry| entry.principal.to_string());
+            return Err(KeytabError::Missing {
+                principal: principal.to_owned(),
+                listed: sorted_unique(principals),
             });
         }
-        let listed = |mut names: Vec<String>| {
-            names.sort_unstable();
-            names.dedup();
-            names
-        };
-        let principal = principal.to_owned();
-        Err(if ours.is_empty() {
-            KeytabError::Missing {
-                principal,
-                listed: listed(
-                    entries
-                        .iter()
-                        .map(|entry| entry.principal.to_string())
-                        .collect(),
-                ),
-            }
-        } else {
-            KeytabError::Insecure {
-                principal,
-                ciphers: listed(ours.iter().map(|entry| cipher::name(entry.kind)).collect()),
-            }
+
+        let keys: Vec<(u32, Key)> = matching
+            .iter()
+            .filter_map(|entry| entry.usable_key())
+            .collect();
+        if keys.is_empty() {
+            let ciphers = matching
+                .iter()
+                .map(|entry| cipher::name(entry.cipher_number));
+            return Err(KeytabError::Insecure {
+                principal: principal.to_owned(),
+                ciphers: sorted_unique(ciphers),
+            });
+        }
+
+        Ok(Self {
+            keys,
+            permitted: None,
         })
     }
 
@@ -100,86 +115,113 @@ impl Keytab {
     /// Returns the keys of this encryption type, starting with the requested key version. Other
     /// versions follow, because some key distribution centers store only eight bits of the version.
     pub fn keys(&self, cipher: Cipher, version: Option<i64>) -> impl Iterator<Item = &Key> {
-        let is_named = move |of: u32| version.is_none_or(|version| version == i64::from(of));
-        let keys = move |named: bool| {
-            let keys = self.keys.iter();
-            keys.filter(move |(of, key)| key.cipher() == cipher && is_named(*of) == named)
-        };
-        keys(true).chain(keys(false)).map(|(_, key)| key)
-    }
-}
+        let is_requested =
+            move |stored: u32| version.is_none_or(|version| version == i64::from(stored));
+        let of_cipher = self
+            .keys
+            .iter()
+            .filter(move |(_, key)| key.cipher() == cipher);
 
-impl Keytab {
+        let requested = of_cipher
+            .clone()
+            .filter(move |(stored, _)| is_requested(*stored));
+        let others = of_cipher.filter(move |(stored, _)| !is_requested(*stored));
+        requested.chain(others).map(|(_, key)| key)
+    }
+
     /// Returns the keys of the latest version in the order of the file.
     pub fn newest(&self) -> Vec<&Key> {
         let newest = self.keys.iter().map(|(version, _)| *version).max();
-        let keys = self
-            .keys
+
+        self.keys
             .iter()
-            .filter(|(version, _)| Some(*version) == newest);
-        keys.map(|(_, key)| key).collect()
+            .filter(|(version, _)| Some(*version) == newest)
+            .map(|(_, key)| key)
+            .collect()
     }
 }
 
-fn entries(file: &[u8]) -> Option<Vec<Entry>> {
-    let mut rest = file.strip_prefix(&[5, 2])?;
+fn sorted_unique(names: impl Iterator<Item = String>) -> Vec<String> {
+    let mut names: Vec<String> = names.collect();
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+/// Returns the entries of all principals, or `None` if the file is damaged.
+fn parse_entries(file: &[u8]) -> Option<Vec<Entry>> {
+    let mut reader = Reader(file.strip_prefix(&MAGIC)?);
     let mut entries = Vec::new();
-    while !rest.is_empty() {
-        let (bytes, behind) = rest.split_first_chunk()?;
-        let bytes = i32::from_be_bytes(*bytes);
-        let (entry, behind) =
-            behind.split_at_checked(usize::try_from(bytes.unsigned_abs()).ok()?)?;
-        rest = behind;
-        match bytes {
-            // Some keytab files are padded with zeros, so a length of zero marks the end of the
-            // entries.
-            0 => break,
-            1.. => entries.push(Fields(entry).entry()?),
-            _ => {}
+
+    while !reader.is_empty() {
+        let len = i32::from_be_bytes(reader.array()?);
+        // Some keytab files are padded with zeros, so a length of zero marks the end of the
+        // entries.
+        if len == 0 {
+            break;
+        }
+
+        let entry = reader.take(usize::try_from(len.unsigned_abs()).ok()?)?;
+        let is_deleted = len < 0;
+        if !is_deleted {
+            entries.push(Reader(entry).entry()?);
         }
     }
+
     Some(entries)
 }
 
-/// The bytes of a keytab entry that are not parsed yet.
-struct Fields<'a>(&'a [u8]);
+/// The bytes of a keytab or of one entry that are not parsed yet.
+struct Reader<'a>(&'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> Reader<'a> {
     fn entry(&mut self) -> Option<Entry> {
-        let parts = u16::from_be_bytes(self.number()?);
+        let part_count = u16::from_be_bytes(self.array()?);
         let realm = self.text()?;
-        let parts: Option<Vec<String>> = (0..parts).map(|_| self.text()).collect();
-        let _kind_of_name: [u8; 4] = self.number()?;
-        let _time: [u8; 4] = self.number()?;
-        let [short_version] = self.number()?;
-        let kind = u16::from_be_bytes(self.number()?);
+        let parts = (0..part_count)
+            .map(|_| self.text())
+            .collect::<Option<_>>()?;
+        let _name_type: [u8; 4] = self.array()?;
+        let _time: [u8; 4] = self.array()?;
+
+        let [short_version] = self.array()?;
+        let cipher_number = u16::from_be_bytes(self.array()?);
         let key = self.bytes()?.to_vec();
-        let version = self
-            .number()
-            .map(u32::from_be_bytes)
-            .filter(|version| *version > 0);
+
+        // The optional 32-bit version replaces the 8-bit one, unless it is zero.
+        let version = match self.array().map(u32::from_be_bytes) {
+            None | Some(0) => u32::from(short_version),
+            Some(version) => version,
+        };
+
         Some(Entry {
-            principal: Principal {
-                parts: parts?,
-                realm,
-            },
-            version: version.unwrap_or(u32::from(short_version)),
-            kind: i32::from(kind),
+            principal: Principal { parts, realm },
+            version,
+            cipher_number: i32::from(cipher_number),
             key,
         })
     }
 
-    fn number<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (number, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
-        Some(*number)
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let len = u16::from_be_bytes(self.number()?);
-        let (bytes, rest) = self.0.split_at_checked(usize::from(len))?;
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (array, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(*array)
+    }
+
+    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
+        let (bytes, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
         Some(bytes)
+    }
+
+    /// Reads a length and that many bytes.
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let len = u16::from_be_bytes(self.array()?);
+        self.take(usize::from(len))
     }
 
     fn text(&mut self) -> Option<String> {
@@ -198,6 +240,7 @@ pub mod tests {
         let (parts, realm) = name.split_once('@').unwrap();
         let parts: Vec<&str> = parts.split('/').collect();
         let counted = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes(), bytes].concat();
+
         let mut entry = (parts.len() as u16).to_be_bytes().to_vec();
         entry.extend(counted(realm.as_bytes()));
         entry.extend(parts.iter().flat_map(|part| counted(part.as_bytes())));
@@ -205,6 +248,7 @@ pub mod tests {
         entry.extend(kind.to_be_bytes());
         entry.extend(counted(key));
         entry.extend(version.to_be_bytes());
+
         [&(entry.len() as i32).to_be_bytes()[..], &entry].concat()
     }
 
@@ -222,24 +266,29 @@ pub mod tests {
             entry("old/a@R", 1, 3, &[6; 8]),
         ]
         .concat();
+
         let keys = |principal: &str, cipher, version| {
             let keytab = Keytab::parse(&file, principal).map_err(|error| error.to_string())?;
             let keys = keytab.keys(cipher, version).map(|key| key.bytes()[0]);
             Ok::<Vec<u8>, String>(keys.collect())
         };
+
         assert_eq!(keys("kafka/a@R", Cipher::Aes256Sha1, None).unwrap(), [1, 2]);
         assert_eq!(
             keys("kafka/a@R", Cipher::Aes256Sha1, Some(301)).unwrap(),
             [2, 1]
         );
         assert_eq!(keys("kafka/a@R", Cipher::Aes128Sha1, Some(9)).unwrap(), [3]);
+
         let missing = keys("kafka/b@R", Cipher::Aes256Sha1, None).unwrap_err();
         assert!(
             missing.contains("only for [http/a@R, kafka/a@R, old/a@R]"),
             "{missing}"
         );
+
         let unsafe_keys = keys("old/a@R", Cipher::Aes256Sha1, None).unwrap_err();
         assert!(unsafe_keys.contains("(arcfour-hmac, des)"), "{unsafe_keys}");
+
         for cut in [1, 3, 20, file.len() - 1] {
             let damaged = Keytab::parse(&file[..cut], "kafka/a@R").err();
             assert_eq!(damaged, Some(KeytabError::Damaged), "{cut}");

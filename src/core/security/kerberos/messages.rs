@@ -17,12 +17,21 @@ const TOKEN: Tag = Tag::Application {
     constructed: true,
     number: TagNumber(0),
 };
+
+/// Type of a token with an AP-REQ (RFC 4121, section 4.1).
 pub const REQUEST: [u8; 2] = [1, 0];
+/// Type of a token with an AP-REP.
 pub const REPLY: [u8; 2] = [2, 0];
 
 /// Protocol version, contained in all messages.
 pub const VERSION: i32 = 5;
+/// Message type of an AP-REP.
 pub const KRB_AP_REP: i32 = 15;
+
+/// Name type of a user (RFC 4120, section 6.2).
+const NT_PRINCIPAL: i32 = 1;
+/// Name type of a service on a host, which has more than one component.
+const NT_SRV_HST: i32 = 3;
 
 /// A Kerberos name or a component of one. Key distribution centers do not restrict the characters,
 /// so it may contain any bytes.
@@ -33,12 +42,26 @@ pub struct Text<'a>(pub &'a [u8]);
 #[derive(Clone, Debug)]
 pub struct Application<const N: u32, T>(pub T);
 
+// The messages and the encrypted parts with their application tags (RFC 4120, section 5.10).
+pub(super) type TaggedAuthenticator<'a> = Application<2, Authenticator<'a>>;
+pub(super) type TaggedEncTicketPart<'a> = Application<3, EncTicketPart<'a>>;
+pub(super) type TaggedAsRequest<'a> = Application<10, AsRequest<'a>>;
+pub(super) type TaggedAsReply<'a> = Application<11, AsReply<'a>>;
+pub(super) type TaggedApRequest<'a> = Application<14, ApRequest<'a>>;
+pub(super) type TaggedApReply<'a> = Application<15, ApReply<'a>>;
+pub(super) type TaggedEncAsRepPart<'a> = Application<25, EncKdcRepPart<'a>>;
+pub(super) type TaggedEncTgsRepPart<'a> = Application<26, EncKdcRepPart<'a>>;
+pub(super) type TaggedEncApRepPart<'a> = Application<27, EncApRepPart<'a>>;
+pub(super) type TaggedKdcError<'a> = Application<30, KdcError<'a>>;
+
 sequence! {
+    /// A principal without its realm.
     pub struct PrincipalName<'a> {
         [0] kind: i32,
         [1] parts: Vec<Text<'a>>,
     }
 
+    /// A ciphertext with the encryption type and the version of its key.
     pub struct EncryptedData<'a> {
         [0] cipher: i32,
         [1?] key_version: Option<i64>,
@@ -51,6 +74,7 @@ sequence! {
         [1] bytes: &'a OctetStringRef,
     }
 
+    /// AP-REQ: the message with which a client authenticates to a service.
     pub struct ApRequest<'a> {
         [0] version: i32,
         [1] kind: i32,
@@ -59,6 +83,7 @@ sequence! {
         [4] authenticator: EncryptedData<'a>,
     }
 
+    /// A ticket of the key distribution center for one client and one service.
     pub struct Ticket<'a> {
         [0] version: i32,
         [1] realm: Text<'a>,
@@ -95,12 +120,14 @@ sequence! {
         [8?] authorization: Option<AnyRef<'a>>,
     }
 
+    /// AP-REP: the response of a service to a client that requests mutual authentication.
     pub struct ApReply<'a> {
         [0] version: i32,
         [1] kind: i32,
         [2] enc_part: EncryptedData<'a>,
     }
 
+    /// Encrypted part of an AP-REP. It repeats the time of the authenticator.
     pub struct EncApRepPart<'a> {
         [0] time: GeneralizedTime,
         [1] microseconds: i32,
@@ -116,6 +143,7 @@ sequence! {
         [4] body: AsRequestBody<'a>,
     }
 
+    /// PA-DATA: proves to the key distribution center that the client has its key.
     pub struct PreAuthentication<'a> {
         [1] kind: i32,
         [2] value: &'a OctetStringRef,
@@ -131,11 +159,13 @@ sequence! {
         [8] ciphers: Vec<i32>,
     }
 
+    /// The time that a client encrypts for pre-authentication.
     pub struct TimeStamp {
         [0] time: GeneralizedTime,
         [1] microseconds: i32,
     }
 
+    /// AS-REP: response of the key distribution center with a ticket.
     pub struct AsReply<'a> {
         [0] version: i32,
         [1] kind: i32,
@@ -164,6 +194,7 @@ sequence! {
         [12?] padata: Option<AnyRef<'a>>,
     }
 
+    /// KRB-ERROR: response of the key distribution center to a request that it refuses.
     pub struct KdcError<'a> {
         [0] version: i32,
         [1] kind: i32,
@@ -188,17 +219,21 @@ pub fn unwrap_token(token: &[u8], kind: [u8; 2]) -> der::Result<&[u8]> {
     header.tag().assert_eq(TOKEN)?;
     let body = reader.read_slice(header.length())?;
     reader.finish()?;
+
     let mut reader = SliceReader::new(body)?;
     let mechanism = ObjectIdentifier::decode(&mut reader)?;
     let message = reader.read_slice(reader.remaining_len())?;
+
     match message.strip_prefix(&kind) {
         Some(message) if mechanism == MECHANISM => Ok(message),
         _ => Err(TOKEN.value_error().into()),
     }
 }
 
+/// Returns a token of this type that contains the message.
 pub fn wrap_token(kind: [u8; 2], message: &[u8]) -> der::Result<Vec<u8>> {
     let body = [&MECHANISM.to_der()?, &kind[..], message].concat();
+
     let mut token = Header::new(TOKEN, Length::try_from(body.len())?).to_der()?;
     token.extend(body);
     Ok(token)
@@ -228,9 +263,13 @@ impl EncodeValue for Text<'_> {
 
 impl<'a> PrincipalName<'a> {
     pub fn of(principal: &'a Principal) -> Self {
-        // Name type 1 is a user; type 3 is a service on a host, which has more than one component.
-        let kind = if principal.parts.len() == 1 { 1 } else { 3 };
+        let kind = if principal.parts.len() == 1 {
+            NT_PRINCIPAL
+        } else {
+            NT_SRV_HST
+        };
         let parts = principal.parts.iter().map(|part| Text(part.as_bytes()));
+
         Self {
             kind,
             parts: parts.collect(),
@@ -250,6 +289,7 @@ impl KdcError<'_> {
             37 => "clock skew too great",
             _ => "see its log",
         };
+
         format!("{text} (error {})", self.code)
     }
 }

@@ -21,9 +21,13 @@ use std::fmt;
 
 use thiserror::Error;
 
+/// Maximum number of characters of a principal in a log message.
+const LOGGED_CHARS_MAX: usize = 200;
+
 /// A principal: `alice@REALM` or `kafka/host@REALM`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
+    /// The components of the name, which slashes separate.
     pub parts: Vec<String>,
     pub realm: String,
 }
@@ -92,9 +96,9 @@ impl Principal {
 /// characters are escaped.
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = self.name();
-        name.chars()
-            .take(200)
-            .try_for_each(|c| write!(f, "{}", c.escape_debug()))
+        for character in self.name().chars().take(LOGGED_CHARS_MAX) {
+            write!(f, "{}", character.escape_debug())?;
+        }
+        Ok(())
     }
 }

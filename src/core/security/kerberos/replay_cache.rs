@@ -13,46 +13,62 @@ const REMEMBERED_MAX: usize = if cfg!(test) { 1 << 10 } else { 1 << 19 };
 
 /// One cache is shared by all listeners, because they may use the same service key.
 #[derive(Default)]
-pub struct ReplayCache(Mutex<CachedAuthenticator>);
+pub struct ReplayCache(Mutex<Authenticators>);
 
+/// The authenticators that were accepted. Both collections contain the same fingerprints.
 #[derive(Default)]
-struct CachedAuthenticator {
+struct Authenticators {
     fingerprints: HashSet<Fingerprint>,
-    /// Authenticators with their expiry time, the oldest first.
-    by_age: VecDeque<(i64, Fingerprint)>,
+    /// In the order of their arrival, the oldest first.
+    by_age: VecDeque<Entry>,
+}
+
+struct Entry {
+    fingerprint: Fingerprint,
+    expiry_ms: i64,
 }
 
 impl ReplayCache {
     /// Accepts an authenticator if it was not used before.
     pub fn check(&self, login: &Login, now_ms: i64) -> Result<(), AcceptError> {
-        let mut remembered = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if remembered.is_new(login.fingerprint, login.authenticator_expiry_ms, now_ms) {
-            Ok(())
-        } else {
-            Err(AcceptError::Replay(login.client.clone()))
+        let mut authenticators = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let is_new =
+            authenticators.insert(login.fingerprint, login.authenticator_expiry_ms, now_ms);
+        if !is_new {
+            return Err(AcceptError::Replay(login.client.clone()));
         }
+        Ok(())
     }
 }
 
-impl CachedAuthenticator {
-    fn is_new(&mut self, fingerprint: Fingerprint, ends_ms: i64, now_ms: i64) -> bool {
-        let is_over = |(ends_ms, _): &(i64, Fingerprint)| *ends_ms < now_ms;
-        while self.by_age.front().is_some_and(is_over) {
+impl Authenticators {
+    /// Records an authenticator and drops expired ones. Returns false if it is recorded already.
+    fn insert(&mut self, fingerprint: Fingerprint, expiry_ms: i64, now_ms: i64) -> bool {
+        while let Some(oldest) = self.by_age.front()
+            && oldest.expiry_ms < now_ms
+        {
             self.remove_oldest();
         }
+
         if self.fingerprints.contains(&fingerprint) {
             return false;
         }
+
         if self.by_age.len() >= REMEMBERED_MAX {
             self.remove_oldest();
         }
-        self.by_age.push_back((ends_ms, fingerprint));
-        self.fingerprints.insert(fingerprint)
+        self.by_age.push_back(Entry {
+            fingerprint,
+            expiry_ms,
+        });
+        self.fingerprints.insert(fingerprint);
+        true
     }
 
     fn remove_oldest(&mut self) {
-        if let Some((_, forgotten)) = self.by_age.pop_front() {
-            self.fingerprints.remove(&forgotten);
+        if let Some(oldest) = self.by_age.pop_front() {
+            self.fingerprints.remove(&oldest.fingerprint);
         }
     }
 }
@@ -63,24 +79,24 @@ mod tests {
 
     #[test]
     fn authenticators_are_accepted_once_and_expire() {
-        let mut remembered = CachedAuthenticator::default();
-        assert!(remembered.is_new([1; 16], 100, 0));
-        assert!(remembered.is_new([2; 16], 100, 50));
-        assert!(!remembered.is_new([1; 16], 100, 100));
-        assert!(remembered.is_new([3; 16], 200, 101));
-        assert_eq!(
-            (remembered.fingerprints.len(), remembered.by_age.len()),
-            (1, 1)
-        );
+        let mut authenticators = Authenticators::default();
+        assert!(authenticators.insert([1; 16], 100, 0));
+        assert!(authenticators.insert([2; 16], 100, 50));
+        assert!(!authenticators.insert([1; 16], 100, 100));
+
+        assert!(authenticators.insert([3; 16], 200, 101));
+        assert_eq!(authenticators.fingerprints.len(), 1);
+        assert_eq!(authenticators.by_age.len(), 1);
     }
 
     #[test]
     fn the_replay_cache_is_bounded() {
-        let mut remembered = CachedAuthenticator::default();
+        let mut authenticators = Authenticators::default();
         for n in 0..=REMEMBERED_MAX as u128 {
-            assert!(remembered.is_new(n.to_be_bytes(), 100, 0));
+            assert!(authenticators.insert(n.to_be_bytes(), 100, 0));
         }
-        assert_eq!(remembered.fingerprints.len(), REMEMBERED_MAX);
-        assert!(!remembered.is_new(1u128.to_be_bytes(), 100, 0));
+
+        assert_eq!(authenticators.fingerprints.len(), REMEMBERED_MAX);
+        assert!(!authenticators.insert(1u128.to_be_bytes(), 100, 0));
     }
 }

@@ -1,9 +1,14 @@
 //! `sasl.kerberos.principal.to.local.rules`: maps Kerberos principals to user names for ACLs.
 //!
 //! ```text
-//! RULE:[2:$1@$0](kafka-.*@PROD)s/@.*//L     for two components: format (0 is the realm), pattern that must match, substitution
-//! DEFAULT                                   the first component, for the default realm of krb5.conf
+//! RULE:[2:$1@$0](kafka-.*@PROD)s/@.*//L
+//! DEFAULT
 //! ```
+//!
+//! A `RULE` has the number of components to which it applies, a format (`$0` is the realm), a
+//! pattern that the formatted name must match, and a substitution. `DEFAULT` returns the first
+//! component of principals in the default realm of `krb5.conf`.
+//!
 //! After the substitution, `g` replaces all occurrences, and `/L` and `/U` change the case. The
 //! first matching rule applies. A result with `/` or `@` is rejected.
 
@@ -14,6 +19,11 @@ use crate::mapping_rules::{
     Case, MissingGroup, Replacement, RuleError, RuleProblem, compile_full_match,
 };
 
+/// The error for a rule that lacks one of its delimiters.
+const INVALID_SYNTAX: RuleProblem =
+    RuleProblem::Syntax("DEFAULT or RULE:[n:format](filter)s/pattern/replacement/");
+
+/// The rules in order.
 pub struct Rules {
     rules: Vec<Rule>,
     default_realm: String,
@@ -21,104 +31,129 @@ pub struct Rules {
 
 enum Rule {
     Default,
-    Form(Box<Form>),
+    Mapping(Box<Mapping>),
 }
 
-struct Form {
+/// A rule that starts with `RULE:`. Its steps apply in the order of the fields.
+struct Mapping {
     /// Number of name components that a principal must have for the rule to apply.
-    parts: usize,
+    part_count: usize,
     format: Vec<Piece>,
+    /// Pattern that the formatted name must match for the rule to apply.
     filter: Option<JavaPattern>,
-    replacement: Option<(Replacement, usize)>,
+    substitution: Option<Substitution>,
     case: Option<Case>,
 }
 
+/// A piece of the format of a rule.
 enum Piece {
     Text(String),
     /// Component number; 0 is the realm.
     Part(usize),
 }
 
+/// `s/pattern/replacement/`, optionally followed by `g`.
+struct Substitution {
+    replacement: Replacement,
+    replacements_max: usize,
+}
+
 impl Rules {
     pub fn parse(rules: &[String], default_realm: String) -> Result<Self, RuleError> {
-        let rule = |text: &String| match text.as_str() {
-            "DEFAULT" => Ok(Rule::Default),
-            text => Form::parse(text)
-                .map(|form| Rule::Form(Box::new(form)))
-                .map_err(|problem| problem.in_rule(text)),
-        };
+        let rules = rules
+            .iter()
+            .map(|text| Rule::parse(text))
+            .collect::<Result<_, _>>()?;
         Ok(Self {
-            rules: rules.iter().map(rule).collect::<Result<_, _>>()?,
+            rules,
             default_realm,
         })
     }
 
+    /// Returns the user name that the first matching rule gives to the principal.
     pub fn short_name(&self, principal: &Principal) -> Result<String, AcceptError> {
-        let nobody = || AcceptError::NoName(principal.clone());
-        let is_simple = |text: &String| !text.contains(['/', '@']);
-        let names = principal.parts.iter().chain([&principal.realm]);
-        // Like Kafka, accept only principals with one or two name components.
-        if !matches!(principal.parts.len(), 1 | 2) || !names.clone().all(is_simple) {
-            return Err(nobody());
+        // Like Kafka, accept only principals with one or two name components. A separator inside a
+        // component could make it look like the name of another user.
+        let is_mappable = matches!(principal.parts.len(), 1 | 2)
+            && principal.parts.iter().all(|part| is_simple(part))
+            && is_simple(&principal.realm);
+        if !is_mappable {
+            return Err(AcceptError::NoName(principal.clone()));
         }
-        let mut results = self.rules.iter().map(|rule| match rule {
-            Rule::Default => {
-                let first = principal
-                    .parts
-                    .first()
-                    .filter(|_| principal.realm == self.default_realm);
-                Ok(first.map(|first| (first.clone(), None)))
+
+        match self.first_match(principal) {
+            Ok(Some((name, case))) if is_simple(&name) => Ok(Case::convert(case, name)),
+            Ok(_) => Err(AcceptError::NoName(principal.clone())),
+            Err(error) => Err(AcceptError::RuleAborted(principal.clone(), error)),
+        }
+    }
+
+    /// Returns the result of the first rule that applies, and the case to convert it to. An aborted
+    /// match ends the search, because a later rule could grant other permissions.
+    fn first_match(
+        &self,
+        principal: &Principal,
+    ) -> Result<Option<(String, Option<Case>)>, MatchError> {
+        for rule in &self.rules {
+            match rule {
+                Rule::Default => {
+                    if principal.realm == self.default_realm
+                        && let Some(first) = principal.parts.first()
+                    {
+                        return Ok(Some((first.clone(), None)));
+                    }
+                }
+                Rule::Mapping(mapping) => {
+                    if let Some(name) = mapping.apply(principal)? {
+                        return Ok(Some((name, mapping.case)));
+                    }
+                }
             }
-            Rule::Form(form) => Ok(form.apply(principal)?.map(|name| (name, form.case))),
-        });
-        // An aborted match ends the search, because a later rule could grant other permissions.
-        let short = results.find_map(Result::transpose).transpose();
-        let short = short.map_err(|error| AcceptError::RuleAborted(principal.clone(), error))?;
-        let short = short.filter(|(name, _)| is_simple(name));
-        short
-            .map(|(name, case)| Case::of(case, name))
-            .ok_or_else(nobody)
+        }
+
+        Ok(None)
     }
 }
 
-impl Form {
+/// Returns whether a name is free of the separators of a principal.
+fn is_simple(name: &str) -> bool {
+    !name.contains(['/', '@'])
+}
+
+impl Rule {
+    fn parse(text: &str) -> Result<Self, RuleError> {
+        if text == "DEFAULT" {
+            return Ok(Self::Default);
+        }
+
+        let mapping = Mapping::parse(text).map_err(|problem| problem.in_rule(text))?;
+        Ok(Self::Mapping(Box::new(mapping)))
+    }
+}
+
+impl Mapping {
     fn parse(text: &str) -> Result<Self, RuleProblem> {
-        let shape =
-            || RuleProblem::Syntax("DEFAULT or RULE:[n:format](filter)s/pattern/replacement/");
-        let rest = text.strip_prefix("RULE:[").ok_or_else(shape)?;
-        let (parts, rest) = rest.split_once(':').ok_or_else(shape)?;
-        let parts = parts.parse();
-        let parts = parts.map_err(|_| RuleProblem::Syntax("a number after RULE:["))?;
-        let (format, rest) = rest.split_once(']').ok_or_else(shape)?;
-        let (filter, rest) = match rest.strip_prefix('(') {
-            Some(rest) => {
-                let (filter, rest) = rest.split_once(')').ok_or_else(shape)?;
-                (Some(compile_full_match(filter)?), rest)
-            }
-            None => (None, rest),
-        };
-        let (substitution, rest) = match rest.strip_prefix("s/") {
-            Some(rest) => {
-                let (pattern, rest) = rest.split_once('/').ok_or_else(shape)?;
-                let (replacement, rest) = rest.split_once('/').ok_or_else(shape)?;
-                let substitution = Replacement::new(pattern, replacement, MissingGroup::Invalid)?;
-                let all = rest.strip_prefix('g');
-                let matches_max = if all.is_some() { usize::MAX } else { 1 };
-                (Some((substitution, matches_max)), all.unwrap_or(rest))
-            }
-            None => (None, rest),
-        };
+        let rest = text.strip_prefix("RULE:[").ok_or(INVALID_SYNTAX)?;
+        let (part_count, rest) = rest.split_once(':').ok_or(INVALID_SYNTAX)?;
+        let part_count = part_count
+            .parse()
+            .map_err(|_| RuleProblem::Syntax("a number after RULE:["))?;
+        let (format, rest) = rest.split_once(']').ok_or(INVALID_SYNTAX)?;
+
+        let (filter, rest) = parse_filter(rest)?;
+        let (substitution, rest) = parse_substitution(rest)?;
         let (case, rest) = Case::strip(rest.strip_prefix('/').unwrap_or(rest));
         if !rest.is_empty() {
             return Err(RuleProblem::Syntax(
                 "only g, /L or /U after the replacement",
             ));
         }
+
         Ok(Self {
-            parts,
-            format: pieces(format, parts)?,
+            part_count,
+            format: parse_format(format, part_count)?,
             filter,
-            replacement: substitution,
+            substitution,
             case,
         })
     }
@@ -128,47 +163,92 @@ impl Form {
         let Some(name) = self.formatted(principal) else {
             return Ok(None);
         };
-        match (&self.filter, &self.replacement) {
-            (Some(filter), _) if !filter.is_match(&name)? => Ok(None),
-            (_, Some((substitution, matches_max))) => {
-                substitution.replace(&name, *matches_max).map(Some)
-            }
-            (_, None) => Ok(Some(name)),
+        if let Some(filter) = &self.filter
+            && !filter.is_match(&name)?
+        {
+            return Ok(None);
         }
+
+        let name = match &self.substitution {
+            Some(Substitution {
+                replacement,
+                replacements_max,
+            }) => replacement.replace(&name, *replacements_max)?,
+            None => name,
+        };
+        Ok(Some(name))
     }
 
+    /// Fills in the format. Returns `None` if the principal has another number of components.
     fn formatted(&self, principal: &Principal) -> Option<String> {
-        if principal.parts.len() != self.parts {
+        if principal.parts.len() != self.part_count {
             return None;
         }
+
         let mut name = String::new();
         for piece in &self.format {
-            name.push_str(match piece {
+            let text = match piece {
                 Piece::Text(text) => text,
                 Piece::Part(0) => &principal.realm,
                 Piece::Part(part) => principal.parts.get(part - 1)?,
-            });
+            };
+            name.push_str(text);
         }
         Some(name)
     }
 }
 
 /// Parses the format: text and `$` references.
-fn pieces(format: &str, parts: usize) -> Result<Vec<Piece>, RuleProblem> {
-    const NUMBER: RuleProblem =
+fn parse_format(format: &str, part_count: usize) -> Result<Vec<Piece>, RuleProblem> {
+    const INVALID_NUMBER: RuleProblem =
         RuleProblem::Syntax("the number of a component after $, or 0 for the realm");
-    let (text, numbered) = format
-        .split_once('$')
-        .map_or((format, None), |(text, rest)| (text, Some(rest)));
-    let mut pieces = vec![Piece::Text(text.to_owned())];
-    for piece in numbered.into_iter().flat_map(|rest| rest.split('$')) {
-        let digits = piece.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, text) = piece.split_at(digits);
-        let number = number.parse().ok().filter(|number| *number <= parts);
-        let number = number.ok_or(NUMBER)?;
+
+    let mut segments = format.split('$');
+    let leading_text = segments.next().unwrap_or_default();
+    let mut pieces = vec![Piece::Text(leading_text.to_owned())];
+
+    // Each further segment followed a `$`, so it starts with a number.
+    for segment in segments {
+        let digits = segment.bytes().take_while(u8::is_ascii_digit).count();
+        let (number, text) = segment.split_at(digits);
+        let number = match number.parse() {
+            Ok(number) if number <= part_count => number,
+            _ => return Err(INVALID_NUMBER),
+        };
         pieces.extend([Piece::Part(number), Piece::Text(text.to_owned())]);
     }
+
     Ok(pieces)
+}
+
+/// Parses `(filter)` if the text starts with it, and returns the rest.
+fn parse_filter(text: &str) -> Result<(Option<JavaPattern>, &str), RuleProblem> {
+    let Some(rest) = text.strip_prefix('(') else {
+        return Ok((None, text));
+    };
+
+    let (filter, rest) = rest.split_once(')').ok_or(INVALID_SYNTAX)?;
+    Ok((Some(compile_full_match(filter)?), rest))
+}
+
+/// Parses a substitution if the text starts with one, and returns the rest.
+fn parse_substitution(text: &str) -> Result<(Option<Substitution>, &str), RuleProblem> {
+    let Some(rest) = text.strip_prefix("s/") else {
+        return Ok((None, text));
+    };
+
+    let (pattern, rest) = rest.split_once('/').ok_or(INVALID_SYNTAX)?;
+    let (replacement, rest) = rest.split_once('/').ok_or(INVALID_SYNTAX)?;
+    let (replacements_max, rest) = match rest.strip_prefix('g') {
+        Some(rest) => (usize::MAX, rest),
+        None => (1, rest),
+    };
+
+    let substitution = Substitution {
+        replacement: Replacement::new(pattern, replacement, MissingGroup::Invalid)?,
+        replacements_max,
+    };
+    Ok((Some(substitution), rest))
 }
 
 #[cfg(test)]
@@ -178,6 +258,7 @@ mod tests {
     fn short(rules: &str, name: &str) -> Option<String> {
         let rules: Vec<String> = rules.split(", ").map(str::to_owned).collect();
         let rules = Rules::parse(&rules, "REALM".to_owned()).unwrap_or_else(|why| panic!("{why}"));
+
         let (parts, realm) = name.split_once('@').unwrap();
         let parts = parts.split('/').map(str::to_owned).collect();
         let realm = realm.to_owned();
@@ -229,11 +310,13 @@ mod tests {
     /// A name component with special characters could otherwise be mapped to the name of another
     /// user.
     #[test]
-    fn parts_with_signs_are_nobodys() {
+    fn components_with_separators_are_rejected() {
         let rules = Rules::parse(&["DEFAULT".to_owned()], "REALM".to_owned())
             .unwrap_or_else(|why| panic!("{why}"));
+
         for part in ["alice@REALM", "kafka/host"] {
-            let (parts, realm) = (vec![part.to_owned()], "REALM".to_owned());
+            let parts = vec![part.to_owned()];
+            let realm = "REALM".to_owned();
             assert!(
                 rules.short_name(&Principal { parts, realm }).is_err(),
                 "{part}"

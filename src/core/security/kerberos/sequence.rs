@@ -24,8 +24,12 @@ macro_rules! sequence {
         impl<'a> der::DecodeValue<'a> for $name $(<$lifetime>)? {
             type Error = der::Error;
 
-            fn decode_value<R: der::Reader<'a>>(reader: &mut R, _header: der::Header) -> der::Result<Self> {
+            fn decode_value<R: der::Reader<'a>>(
+                reader: &mut R,
+                _header: der::Header,
+            ) -> der::Result<Self> {
                 use super::sequence::{decode, required};
+
                 $(let $field = sequence!(@decode reader, $tag $($optional)?);)*
                 Ok(Self { $($field),* })
             }
@@ -34,22 +38,33 @@ macro_rules! sequence {
         impl $(<$lifetime>)? der::EncodeValue for $name $(<$lifetime>)? {
             fn value_len(&self) -> der::Result<der::Length> {
                 use super::sequence::tagged;
+
                 let len = der::Length::ZERO;
-                $(let len = (len + sequence!(@field self.$field, $tag $($optional)?).encoded_len()?)?;)*
+                $(
+                    let field = sequence!(@field self.$field, $tag $($optional)?);
+                    let len = (len + field.encoded_len()?)?;
+                )*
                 Ok(len)
             }
 
             fn encode_value(&self, writer: &mut impl der::Writer) -> der::Result<()> {
                 use super::sequence::tagged;
+
                 $(sequence!(@field self.$field, $tag $($optional)?).encode(writer)?;)*
                 Ok(())
             }
         }
     )*};
+
+    // Internal rules that decode a required or an optional field.
     (@decode $reader:ident, $tag:literal) => { required($tag, decode($reader, $tag)?)? };
     (@decode $reader:ident, $tag:literal ?) => { decode($reader, $tag)? };
+
+    // Internal rules that add the tag to a field for encoding. `None` is encoded as no bytes.
     (@field $self:ident.$field:ident, $tag:literal) => { Some(tagged($tag, &$self.$field)) };
-    (@field $self:ident.$field:ident, $tag:literal ?) => { $self.$field.as_ref().map(|field| tagged($tag, field)) };
+    (@field $self:ident.$field:ident, $tag:literal ?) => {
+        $self.$field.as_ref().map(|field| tagged($tag, field))
+    };
 }
 pub(super) use sequence;
 
@@ -58,13 +73,16 @@ pub fn decode<'a, T>(reader: &mut impl Reader<'a>, tag: u32) -> der::Result<Opti
 where
     T: Decode<'a, Error = der::Error>,
 {
-    Ok(ContextSpecific::decode_explicit(reader, TagNumber(tag))?.map(|field| field.value))
+    let field = ContextSpecific::decode_explicit(reader, TagNumber(tag))?;
+    Ok(field.map(|field| field.value))
 }
 
+/// Fails if the field with this tag is missing.
 pub fn required<T>(tag: u32, field: Option<T>) -> der::Result<T> {
     field.ok_or_else(|| TagNumber(tag).context_specific(true).value_error().into())
 }
 
+/// Adds an explicit tag to a value.
 pub fn tagged<T>(tag: u32, value: &T) -> ContextSpecificRef<'_, T> {
     ContextSpecificRef {
         tag_number: TagNumber(tag),

@@ -11,8 +11,12 @@ use serde::Deserialize;
 use serde_json::Value;
 use thiserror::Error;
 
-use super::{BASE64, BearerError};
+use super::{BASE64, BearerError, shortened};
 
+/// First byte of an EC point with both coordinates (SEC 1, section 2.3.3).
+const UNCOMPRESSED_POINT: u8 = 4;
+
+/// The keys of a provider that can verify signatures, in the order of its document.
 #[derive(Clone, Debug, Default)]
 pub struct KeySet(Vec<Key>);
 
@@ -28,10 +32,12 @@ pub(super) struct WantedKey<'a> {
     pub thumbprints: [Option<&'a str>; 2],
 }
 
+/// A public key, with the fields by which a token header selects it.
 #[derive(Clone, Debug)]
 struct Key {
     id: Option<String>,
     algorithm: Option<String>,
+    /// In the order of [`WantedKey::thumbprints`].
     thumbprints: [Option<String>; 2],
     material: Material,
 }
@@ -42,42 +48,59 @@ enum Material {
     Curve { name: String, point: Vec<u8> },
 }
 
+/// The JSON document. Its keys are decoded one by one, so that an invalid key does not affect the
+/// others.
 #[derive(Deserialize)]
 struct Set {
     keys: Vec<Value>,
 }
 
+/// A JSON Web Key. The fields have the names of RFC 7517 and RFC 7518.
 #[derive(Deserialize)]
 struct Jwk {
     kty: String,
     kid: Option<String>,
     alg: Option<String>,
+
+    // The certificate of the key: its thumbprints and its chain.
     x5t: Option<String>,
     #[serde(rename = "x5t#S256")]
     x5t_s256: Option<String>,
     x5c: Option<Vec<String>>,
+
+    // The permitted uses.
     #[serde(rename = "use")]
     usage: Option<String>,
     key_ops: Option<Vec<String>>,
+
+    // Modulus and exponent of an RSA key.
     n: Option<String>,
     e: Option<String>,
+
+    // Curve and coordinates of an EC key. An Ed25519 key has no `y`.
     crv: Option<String>,
     x: Option<String>,
     y: Option<String>,
 }
 
+/// The signature algorithm of a token, with the type of key that it requires.
 enum Verifier {
     Rsa(&'static RsaParameters),
-    Curve(&'static str, &'static dyn VerificationAlgorithm),
+    Curve {
+        name: &'static str,
+        algorithm: &'static dyn VerificationAlgorithm,
+    },
 }
 
 impl KeySet {
     pub fn parse(json: &[u8]) -> Result<Self, KeySetError> {
         let set: Set = serde_json::from_slice(json).map_err(KeySetError)?;
+
         let keys = set
             .keys
             .into_iter()
-            .filter_map(|key| Key::new(serde_json::from_value(key).ok()?));
+            .filter_map(|json| serde_json::from_value(json).ok())
+            .filter_map(Key::from_jwk);
         Ok(Self(keys.collect()))
     }
 
@@ -101,12 +124,15 @@ impl KeySet {
         let verifier =
             verifier(algorithm).ok_or_else(|| BearerError::Algorithm(shortened(algorithm)))?;
 
-        let fits = |key: &&Key| key.is_named_by(wanted) && key.is_for(&verifier);
-        let mut fitting: Vec<&Key> = self.0.iter().filter(fits).collect();
-        if fitting.len() > 1 {
-            fitting.retain(|key| key.algorithm.as_deref().is_none_or(|own| own == algorithm));
+        let mut candidates: Vec<&Key> = self
+            .0
+            .iter()
+            .filter(|key| key.is_named_by(wanted) && key.is_for(&verifier))
+            .collect();
+        if candidates.len() > 1 {
+            candidates.retain(|key| key.allows_algorithm(algorithm));
         }
-        let key = fitting
+        let key = candidates
             .first()
             .ok_or_else(|| BearerError::UnknownKey(wanted.id.map(shortened)))?;
 
@@ -118,69 +144,102 @@ impl KeySet {
     }
 }
 
-/// Shortens a text for the log.
-fn shortened(text: &str) -> String {
-    text.chars().take(100).collect()
+impl Jwk {
+    /// Returns whether the key may verify signatures. A key that declares no use may.
+    fn is_for_verification(&self) -> bool {
+        let usage_allows = self.usage.as_deref().is_none_or(|usage| usage == "sig");
+        let operations_allow = self
+            .key_ops
+            .as_ref()
+            .is_none_or(|ops| ops.iter().any(|op| op == "verify"));
+        usage_allows && operations_allow
+    }
+
+    /// Decodes the public key. Returns `None` if it is invalid or of an unsupported type.
+    fn material(&self) -> Option<Material> {
+        let decode = |field: &Option<String>| {
+            let text = field.as_deref()?;
+            BASE64.decode(text.trim_end_matches('=')).ok()
+        };
+
+        match self.kty.as_str() {
+            "RSA" => Some(Material::Rsa {
+                modulus: without_zeros(&decode(&self.n)?).to_vec(),
+                exponent: without_zeros(&decode(&self.e)?).to_vec(),
+            }),
+            "EC" => {
+                let name = self.crv.clone()?;
+                let coordinate_bytes = if name == "P-384" { 48 } else { 32 };
+                let x = padded(&decode(&self.x)?, coordinate_bytes)?;
+                let y = padded(&decode(&self.y)?, coordinate_bytes)?;
+
+                let point = [&[UNCOMPRESSED_POINT], x.as_slice(), &y].concat();
+                Some(Material::Curve { name, point })
+            }
+            "OKP" => Some(Material::Curve {
+                name: self.crv.clone()?,
+                point: decode(&self.x)?,
+            }),
+            _ => None,
+        }
+    }
+
+    /// Returns the certificate of the key in DER. Unlike the other fields, it is in standard
+    /// Base64.
+    fn certificate(&self) -> Option<Vec<u8>> {
+        let chain = self.x5c.as_ref()?;
+        STANDARD.decode(chain.first()?).ok()
+    }
 }
 
 impl Key {
-    fn new(jwk: Jwk) -> Option<Self> {
-        let is_to_verify = jwk.usage.as_deref().is_none_or(|usage| usage == "sig")
-            && jwk
-                .key_ops
-                .is_none_or(|ops| ops.iter().any(|op| op == "verify"));
-        let bytes = |text: Option<String>| BASE64.decode(text?.trim_end_matches('=')).ok();
-        let material = match jwk.kty.as_str() {
-            "RSA" => Material::Rsa {
-                modulus: without_zeros(&bytes(jwk.n)?).to_vec(),
-                exponent: without_zeros(&bytes(jwk.e)?).to_vec(),
-            },
-            "EC" => {
-                let name = jwk.crv?;
-                let len = if name == "P-384" { 48 } else { 32 };
-                let (x, y) = (padded(&bytes(jwk.x)?, len)?, padded(&bytes(jwk.y)?, len)?);
-                let point = [&[4], x.as_slice(), &y].concat();
-                Material::Curve { name, point }
-            }
-            "OKP" => Material::Curve {
-                name: jwk.crv?,
-                point: bytes(jwk.x)?,
-            },
-            _ => return None,
-        };
+    /// Returns `None` if the key cannot verify signatures.
+    fn from_jwk(jwk: Jwk) -> Option<Self> {
+        if !jwk.is_for_verification() {
+            return None;
+        }
+        let material = jwk.material()?;
 
-        let certificate = jwk
-            .x5c
-            .and_then(|chain| STANDARD.decode(chain.first()?).ok());
-        let [sha1, sha256] = [&SHA1_FOR_LEGACY_USE_ONLY, &SHA256].map(|hash| {
-            certificate
-                .as_ref()
-                .map(|der| BASE64.encode(digest(hash, der)))
-        });
+        // A thumbprint that the provider omits is computed from the certificate.
+        let certificate = jwk.certificate();
+        let thumbprint = |hash| Some(BASE64.encode(digest(hash, certificate.as_ref()?)));
+        let sha1 = jwk.x5t.or_else(|| thumbprint(&SHA1_FOR_LEGACY_USE_ONLY));
+        let sha256 = jwk.x5t_s256.or_else(|| thumbprint(&SHA256));
 
-        is_to_verify.then_some(Self {
+        Some(Self {
             id: jwk.kid,
             algorithm: jwk.alg,
-            thumbprints: [jwk.x5t.or(sha1), jwk.x5t_s256.or(sha256)],
+            thumbprints: [sha1, sha256],
             material,
         })
     }
 
     /// A key must have the id of the token. It may lack the thumbprints.
     fn is_named_by(&self, wanted: &WantedKey<'_>) -> bool {
-        let mut thumbprints = self.thumbprints.iter().zip(wanted.thumbprints);
-        let has_other_thumbprint = thumbprints.any(|(own, named)| {
-            own.as_deref()
-                .zip(named)
-                .is_some_and(|(own, named)| own != named)
-        });
-        !has_other_thumbprint && (wanted.id.is_none() || self.id.as_deref() == wanted.id)
+        for (of_key, of_token) in self.thumbprints.iter().zip(wanted.thumbprints) {
+            if let (Some(of_key), Some(of_token)) = (of_key, of_token)
+                && of_key != of_token
+            {
+                return false;
+            }
+        }
+
+        wanted.id.is_none() || self.id.as_deref() == wanted.id
     }
 
+    fn allows_algorithm(&self, algorithm: &str) -> bool {
+        self.algorithm
+            .as_deref()
+            .is_none_or(|declared| declared == algorithm)
+    }
+
+    /// Returns whether the key has the type and the curve that the algorithm requires.
     fn is_for(&self, verifier: &Verifier) -> bool {
         match (&self.material, verifier) {
             (Material::Rsa { .. }, Verifier::Rsa(_)) => true,
-            (Material::Curve { name, .. }, Verifier::Curve(curve, _)) => name == curve,
+            (Material::Curve { name, .. }, Verifier::Curve { name: required, .. }) => {
+                name == required
+            }
             _ => false,
         }
     }
@@ -194,7 +253,7 @@ impl Key {
                 };
                 key.verify(parameters, message, signature)
             }
-            (Material::Curve { point, .. }, Verifier::Curve(_, algorithm)) => {
+            (Material::Curve { point, .. }, Verifier::Curve { algorithm, .. }) => {
                 UnparsedPublicKey::new(*algorithm, point).verify(message, signature)
             }
             _ => return false,
@@ -203,7 +262,10 @@ impl Key {
     }
 }
 
+/// Returns the verifier for the `alg` of a token header, or `None` if it is not supported.
 fn verifier(algorithm: &str) -> Option<Verifier> {
+    let curve = |name, algorithm| Verifier::Curve { name, algorithm };
+
     Some(match algorithm {
         "RS256" => Verifier::Rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
         "RS384" => Verifier::Rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
@@ -211,9 +273,9 @@ fn verifier(algorithm: &str) -> Option<Verifier> {
         "PS256" => Verifier::Rsa(&signature::RSA_PSS_2048_8192_SHA256),
         "PS384" => Verifier::Rsa(&signature::RSA_PSS_2048_8192_SHA384),
         "PS512" => Verifier::Rsa(&signature::RSA_PSS_2048_8192_SHA512),
-        "ES256" => Verifier::Curve("P-256", &signature::ECDSA_P256_SHA256_FIXED),
-        "ES384" => Verifier::Curve("P-384", &signature::ECDSA_P384_SHA384_FIXED),
-        "EdDSA" => Verifier::Curve("Ed25519", &signature::ED25519),
+        "ES256" => curve("P-256", &signature::ECDSA_P256_SHA256_FIXED),
+        "ES384" => curve("P-384", &signature::ECDSA_P384_SHA384_FIXED),
+        "EdDSA" => curve("Ed25519", &signature::ED25519),
         _ => return None,
     })
 }
@@ -224,6 +286,8 @@ fn without_zeros(number: &[u8]) -> &[u8] {
     number.get(zeros..).unwrap_or_default()
 }
 
+/// Extends a big-endian number with leading zeros to `len` bytes. Returns `None` if it is too
+/// large.
 fn padded(number: &[u8], len: usize) -> Option<Vec<u8>> {
     let number = without_zeros(number);
     let mut padded = vec![0; len.checked_sub(number.len())?];

@@ -18,6 +18,9 @@ use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, MapAccess, Vi
 use serde_json::{Map, Value};
 use thiserror::Error;
 
+/// Maximum number of characters that an error quotes from a token or a claim name.
+const QUOTED_CHARS_MAX: usize = 100;
+
 /// Content of a valid token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bearer {
@@ -54,8 +57,13 @@ impl BearerError {
     }
 }
 
-/// Decodes one of the three parts of a token.
-fn part<T: DeserializeOwned>(text: &str) -> Result<T, BearerError> {
+/// Shortens a text for the log.
+fn shortened(text: &str) -> String {
+    text.chars().take(QUOTED_CHARS_MAX).collect()
+}
+
+/// Decodes the header or the claims of a token, which are JSON in base64url.
+fn decode_part<T: DeserializeOwned>(text: &str) -> Result<T, BearerError> {
     let json = BASE64
         .decode(text)
         .map_err(|_| BearerError::Malformed("not in base64url"))?;
@@ -82,7 +90,8 @@ impl<'de> Visitor<'de> for Claims {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut entries: A) -> Result<Self, A::Error> {
         while let Some((claim, value)) = entries.next_entry()? {
-            if self.0.insert(claim, value).is_some() {
+            let previous = self.0.insert(claim, value);
+            if previous.is_some() {
                 return Err(de::Error::custom("repeated claim"));
             }
         }
@@ -91,9 +100,17 @@ impl<'de> Visitor<'de> for Claims {
 }
 
 impl Claims {
-    fn wrong(claim: &str, why: &'static str) -> BearerError {
-        let claim = claim.chars().take(100).collect();
-        BearerError::Claim { claim, why }
+    /// Returns the error for a claim whose value is not acceptable.
+    fn invalid(claim: &str, why: &'static str) -> BearerError {
+        BearerError::Claim {
+            claim: shortened(claim),
+            why,
+        }
+    }
+
+    /// Returns the error for a required claim that the token lacks.
+    fn missing(claim: &str) -> BearerError {
+        Self::invalid(claim, "it is missing")
     }
 
     /// A claim with the value null counts as missing.
@@ -102,32 +119,37 @@ impl Claims {
     }
 
     fn text(&self, claim: &str) -> Result<Option<&str>, BearerError> {
-        let text = |value: &'_ Value| value.is_string();
         match self.get(claim) {
-            Some(value) if !text(value) => Err(Self::wrong(claim, "not a string")),
-            value => Ok(value.and_then(Value::as_str)),
+            None => Ok(None),
+            Some(Value::String(text)) => Ok(Some(text)),
+            Some(_) => Err(Self::invalid(claim, "not a string")),
         }
     }
 
     fn number(&self, claim: &str) -> Result<Option<f64>, BearerError> {
-        match self.get(claim).map(Value::as_f64) {
-            Some(None) => Err(Self::wrong(claim, "not a number")),
-            number => Ok(number.flatten()),
+        let Some(value) = self.get(claim) else {
+            return Ok(None);
+        };
+
+        match value.as_f64() {
+            Some(number) => Ok(Some(number)),
+            None => Err(Self::invalid(claim, "not a number")),
         }
     }
 
-    /// A string or a list of strings.
+    /// Reads a claim that is a string or a list of strings.
     fn texts(&self, claim: &str) -> Result<Option<Vec<&str>>, BearerError> {
         match self.get(claim) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(vec![text])),
-            Some(Value::Array(texts)) => {
-                let texts: Option<Vec<&str>> = texts.iter().map(Value::as_str).collect();
-                texts
-                    .map(Some)
-                    .ok_or(Self::wrong(claim, "not a list of strings"))
-            }
-            Some(_) => Err(Self::wrong(claim, "neither a string nor a list of strings")),
+            Some(Value::Array(values)) => match values.iter().map(Value::as_str).collect() {
+                Some(texts) => Ok(Some(texts)),
+                None => Err(Self::invalid(claim, "not a list of strings")),
+            },
+            Some(_) => Err(Self::invalid(
+                claim,
+                "neither a string nor a list of strings",
+            )),
         }
     }
 }

@@ -1,16 +1,17 @@
 //! Signed tokens. Claims are only read after the signature has been verified.
 
+use base64::Engine as _;
 use ottla_config::java_trim;
 use ottla_config::sasl::oauth::SignedRules;
 use serde_json::Value;
 
 use super::keys::{KeySet, WantedKey};
-use super::{BASE64, Bearer, BearerError, Claims, part};
-use base64::Engine as _;
+use super::{BASE64, Bearer, BearerError, Claims, decode_part};
 
 /// Content types that announce another token in place of the claims.
 const NESTED_TYPES: [&str; 2] = ["jwt", "application/jwt"];
 
+/// Validates a token with the rules of Kafka's validator.
 pub fn check(
     token: &str,
     keys: &KeySet,
@@ -19,10 +20,10 @@ pub fn check(
 ) -> Result<Bearer, BearerError> {
     let header = header(token)?;
     let content_type = header.text("cty")?.unwrap_or_default();
-    if NESTED_TYPES
+    let is_nested = NESTED_TYPES
         .iter()
-        .any(|nested| nested.eq_ignore_ascii_case(content_type))
-    {
+        .any(|nested| nested.eq_ignore_ascii_case(content_type));
+    if is_nested {
         return Err(BearerError::Malformed("nested tokens are not supported"));
     }
 
@@ -30,29 +31,30 @@ pub fn check(
         thumbprints: [header.text("x5t")?, header.text("x5t#S256")?],
         ..wanted_key(&header)?
     };
-    check_claims(
-        &verified_claims(token, keys, &wanted)?,
-        rules,
-        now_ms / 1000,
-    )
+    let claims = verified_claims(token, keys, &wanted)?;
+
+    check_claims(&claims, rules, now_ms / 1000)
 }
 
 /// Reads the header of a token (RFC 7515). Like the claims, it is an object without repeated keys.
 pub(super) fn header(token: &str) -> Result<Claims, BearerError> {
-    let header: Claims = part(token.split('.').next().unwrap_or_default())?;
+    let encoded = token.split('.').next().unwrap_or_default();
+    let header: Claims = decode_part(encoded)?;
+
     if header.get("b64").and_then(Value::as_bool) == Some(false) {
         return Err(BearerError::Malformed("unencoded claims are not supported"));
     }
 
     // `crit` lists the parameters that the recipient must support.
-    let is_supported = |critical: &Value| {
-        critical
-            .as_array()
-            .is_some_and(|names| names.iter().all(|name| name == "b64"))
+    let is_supported = match header.get("crit") {
+        None => true,
+        Some(Value::Array(names)) => names.iter().all(|name| name == "b64"),
+        Some(_) => false,
     };
-    if !header.get("crit").is_none_or(is_supported) {
+    if !is_supported {
         return Err(BearerError::Malformed("unsupported critical extensions"));
     }
+
     Ok(header)
 }
 
@@ -74,124 +76,157 @@ pub(super) fn verified_claims(
     keys: &KeySet,
     wanted: &WantedKey<'_>,
 ) -> Result<Claims, BearerError> {
-    let mut parts = token.split('.');
-    let (Some(header), Some(claims), Some(signature), None) =
-        (parts.next(), parts.next(), parts.next(), parts.next())
-    else {
-        return Err(BearerError::Malformed("expected three parts"));
-    };
+    const NOT_THREE_PARTS: BearerError = BearerError::Malformed("expected three parts");
 
-    let signed = token
-        .get(..header.len() + 1 + claims.len())
-        .unwrap_or_default();
+    // The signature covers the encoded header and claims, with the dot between them.
+    let (signed, signature) = token.rsplit_once('.').ok_or(NOT_THREE_PARTS)?;
+    let (_header, claims) = signed.split_once('.').ok_or(NOT_THREE_PARTS)?;
+    if claims.contains('.') {
+        return Err(NOT_THREE_PARTS);
+    }
+
     let signature = BASE64
         .decode(signature)
         .map_err(|_| BearerError::Malformed("signature is not base64url"))?;
     keys.verify(wanted, signed.as_bytes(), &signature)?;
-    part(claims)
+
+    decode_part(claims)
 }
 
 fn check_claims(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bearer, BearerError> {
-    let needed =
-        |claim: &str| claim_seconds(claims, claim)?.ok_or(Claims::wrong(claim, "it is missing"));
-    let (ends_s, issued_s) = (needed("exp")?, needed("iat")?);
-    let begins_s = claim_seconds(claims, "nbf")?;
-    if now_s.saturating_sub(rules.clock_skew_s) >= ends_s {
-        return Err(Claims::wrong("exp", "the token has expired"));
+    let ends_s = check_times(claims, rules.clock_skew_s, now_s)?;
+    if let Some(expected) = &rules.audiences {
+        check_audience(claims, expected)?;
     }
-    if ends_s < issued_s.max(begins_s.unwrap_or(issued_s)) {
-        return Err(Claims::wrong(
+    check_issuer(claims, rules)?;
+    check_scopes(claims, &rules.scope_claim)?;
+
+    // `sub` and `jti` must be strings, even if another claim contains the principal.
+    claims.text("sub")?;
+    claims.text("jti")?;
+
+    let subject = claims.text(&rules.subject_claim)?.unwrap_or_default();
+    let principal = java_trim(subject);
+    if principal.is_empty() {
+        return Err(Claims::missing(&rules.subject_claim));
+    }
+
+    Ok(Bearer {
+        principal: principal.to_owned(),
+        ends_ms: expiry_ms(ends_s)?,
+    })
+}
+
+/// Checks the validity period of a token, and returns its end in seconds.
+fn check_times(claims: &Claims, clock_skew_s: i64, now_s: i64) -> Result<i64, BearerError> {
+    let ends_s = required_seconds(claims, "exp")?;
+    let issued_s = required_seconds(claims, "iat")?;
+    let begins_s = claim_seconds(claims, "nbf")?;
+
+    if now_s.saturating_sub(clock_skew_s) >= ends_s {
+        return Err(Claims::invalid("exp", "the token has expired"));
+    }
+    if ends_s < issued_s || begins_s.is_some_and(|begins_s| ends_s < begins_s) {
+        return Err(Claims::invalid(
             "exp",
             "the token expires before it was issued",
         ));
     }
-    if begins_s.is_some_and(|begins_s| now_s.saturating_add(rules.clock_skew_s) < begins_s) {
-        return Err(Claims::wrong("nbf", "the token is not valid yet"));
+    if let Some(begins_s) = begins_s
+        && now_s.saturating_add(clock_skew_s) < begins_s
+    {
+        return Err(Claims::invalid("nbf", "the token is not valid yet"));
     }
     if ends_s < 0 || issued_s < 0 {
-        return Err(Claims::wrong("iat", "invalid issue time"));
+        return Err(Claims::invalid("iat", "invalid issue time"));
     }
-    if let Some(expected) = &rules.audiences {
-        audience(claims, expected)?;
-    }
-    issuer(claims, rules)?;
-    scopes(claims, &rules.scope_claim)?;
-    // `sub` and `jti` must be strings, even if another claim contains the principal.
-    claims.text("sub")?;
-    claims.text("jti")?;
-    let claim = &rules.subject_claim;
-    let subject = claims
-        .text(claim)?
-        .map(java_trim)
-        .filter(|subject| !subject.is_empty());
-    Ok(Bearer {
-        principal: subject
-            .ok_or(Claims::wrong(claim, "it is missing"))?
-            .to_owned(),
-        ends_ms: ends_s
-            .checked_mul(1000)
-            .ok_or(Claims::wrong("exp", "out of range"))?,
-    })
+
+    Ok(ends_s)
 }
 
 /// Reads a time in whole seconds.
-pub(super) fn claim_seconds(claims: &Claims, claim: &str) -> Result<Option<i64>, BearerError> {
+fn claim_seconds(claims: &Claims, claim: &str) -> Result<Option<i64>, BearerError> {
+    const PLAUSIBLE_MAX_S: f64 = 1e15;
+
     if let Some(time) = claims.get(claim).and_then(Value::as_i64) {
         return Ok(Some(time));
     }
-    // Maximum plausible time in seconds.
-    const FAR_S: f64 = 1e15;
+
+    // RFC 7519 also allows fractions of a second.
     match claims.number(claim)? {
-        Some(time) if time.abs() > FAR_S => Err(Claims::wrong(claim, "out of range")),
-        #[expect(clippy::cast_possible_truncation, reason = "it has just been compared")]
-        time => Ok(time.map(|time| time as i64)),
+        None => Ok(None),
+        Some(time) if time.abs() > PLAUSIBLE_MAX_S => Err(Claims::invalid(claim, "out of range")),
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "the range is checked above"
+        )]
+        Some(time) => Ok(Some(time as i64)),
     }
 }
 
-fn audience(claims: &Claims, expected: &[String]) -> Result<(), BearerError> {
+/// Reads a time in whole seconds that the token must have.
+pub(super) fn required_seconds(claims: &Claims, claim: &str) -> Result<i64, BearerError> {
+    claim_seconds(claims, claim)?.ok_or_else(|| Claims::missing(claim))
+}
+
+/// Converts the value of `exp` to milliseconds.
+pub(super) fn expiry_ms(ends_s: i64) -> Result<i64, BearerError> {
+    ends_s
+        .checked_mul(1000)
+        .ok_or_else(|| Claims::invalid("exp", "out of range"))
+}
+
+/// Checks that one audience of the token is expected. If none is expected, the token must have no
+/// `aud`.
+fn check_audience(claims: &Claims, expected: &[String]) -> Result<(), BearerError> {
     let is_expected = |audience: &&str| expected.iter().any(|expected| expected == audience);
+
     match claims.texts("aud")? {
         None if expected.is_empty() => Ok(()),
-        None => Err(Claims::wrong("aud", "it is missing")),
+        None => Err(Claims::missing("aud")),
         Some(audiences) if audiences.iter().any(is_expected) => Ok(()),
-        Some(_) => Err(Claims::wrong(
+        Some(_) => Err(Claims::invalid(
             "aud",
             "does not match sasl.oauthbearer.expected.audience",
         )),
     }
 }
 
-fn issuer(claims: &Claims, rules: &SignedRules) -> Result<(), BearerError> {
+fn check_issuer(claims: &Claims, rules: &SignedRules) -> Result<(), BearerError> {
     let issuer = claims.text("iss")?;
-    match &rules.issuer {
-        Some(expected) if issuer != Some(expected) => Err(Claims::wrong(
+    if let Some(expected) = &rules.issuer
+        && issuer != Some(expected)
+    {
+        return Err(Claims::invalid(
             "iss",
             "does not match sasl.oauthbearer.expected.issuer",
-        )),
-        _ => Ok(()),
+        ));
     }
+    Ok(())
 }
 
 /// Checks the scopes. Kafka does not use them, but requires them to be non-empty and unique.
-fn scopes(claims: &Claims, claim: &str) -> Result<(), BearerError> {
-    if !claims
-        .get(claim)
-        .is_some_and(|value| value.is_string() || value.is_array())
-    {
+fn check_scopes(claims: &Claims, claim: &str) -> Result<(), BearerError> {
+    let has_scopes = matches!(claims.get(claim), Some(Value::String(_) | Value::Array(_)));
+    if !has_scopes {
         return Ok(());
     }
+
     let mut scopes: Vec<&str> = claims.texts(claim)?.unwrap_or_default();
-    scopes
-        .iter_mut()
-        .for_each(|scope| *scope = java_trim(scope));
-    scopes.sort_unstable();
-    match scopes.first() {
-        Some(&"") => Err(Claims::wrong(claim, "a scope is empty")),
-        _ if scopes.windows(2).any(|pair| pair.first() == pair.last()) => {
-            Err(Claims::wrong(claim, "duplicate scope"))
-        }
-        _ => Ok(()),
+    for scope in &mut scopes {
+        *scope = java_trim(scope);
     }
+
+    // Sorting puts an empty scope first, and equal scopes next to each other.
+    scopes.sort_unstable();
+    if scopes.first() == Some(&"") {
+        return Err(Claims::invalid(claim, "a scope is empty"));
+    }
+    if scopes.windows(2).any(|pair| pair.first() == pair.last()) {
+        return Err(Claims::invalid(claim, "duplicate scope"));
+    }
+
+    Ok(())
 }
 
 #[cfg(test)]
@@ -219,6 +254,7 @@ mod tests {
 
     #[test]
     fn a_claim_must_not_be_repeated() {
-        assert!(part::<Claims>(&BASE64.encode(r#"{"sub":"alice","sub":"admin"}"#)).is_err());
+        let claims = BASE64.encode(r#"{"sub":"alice","sub":"admin"}"#);
+        assert!(decode_part::<Claims>(&claims).is_err());
     }
 }

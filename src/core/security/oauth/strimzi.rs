@@ -5,9 +5,10 @@ use ottla_config::sasl::oauth::strimzi::{StrimziRules, UsernameClaim};
 use serde_json::Value;
 
 use super::keys::KeySet;
-use super::signed::{claim_seconds, header, verified_claims, wanted_key};
+use super::signed::{expiry_ms, header, required_seconds, verified_claims, wanted_key};
 use super::{Bearer, BearerError, Claims};
 
+/// Validates a token with the rules of Strimzi's validator.
 pub fn check(
     token: &str,
     keys: &KeySet,
@@ -16,22 +17,22 @@ pub fn check(
 ) -> Result<Bearer, BearerError> {
     let header = header(token)?;
     let claims = verified_claims(token, keys, &wanted_key(&header)?)?;
-    let ends_s = claim_seconds(&claims, "exp")?.ok_or(Claims::wrong("exp", "it is missing"))?;
-    let ends_ms = ends_s
-        .checked_mul(1000)
-        .ok_or(Claims::wrong("exp", "out of range"))?;
+
+    let ends_ms = expiry_ms(required_seconds(&claims, "exp")?)?;
     if now_ms > ends_ms {
-        return Err(Claims::wrong("exp", "the token has expired"));
+        return Err(Claims::invalid("exp", "the token has expired"));
     }
-    if rules.issuer.is_some() && claims.text("iss")? != rules.issuer.as_deref() {
-        return Err(Claims::wrong(
+
+    if let Some(expected) = &rules.issuer
+        && claims.text("iss")? != Some(expected)
+    {
+        return Err(Claims::invalid(
             "iss",
             "does not match oauth.valid.issuer.uri",
         ));
     }
-    let kind = claims.0.get("typ").or(claims.get("token_type"));
-    if rules.checks_type && kind.and_then(Value::as_str) != Some("Bearer") {
-        return Err(Claims::wrong(
+    if rules.checks_type && token_type(&claims) != Some("Bearer") {
+        return Err(Claims::invalid(
             "typ",
             "is not Bearer (oauth.check.access.token.type)",
         ));
@@ -39,25 +40,38 @@ pub fn check(
     if let Some(expected) = &rules.audience
         && !has_audience(&claims, expected)
     {
-        return Err(Claims::wrong("aud", "does not contain oauth.client.id"));
+        return Err(Claims::invalid("aud", "does not contain oauth.client.id"));
     }
+
     let principal = rules
         .usernames
         .iter()
         .find_map(|name| username(&claims, name));
-    let first = rules.usernames.first().map_or("sub", |name| &name.claim);
-    let principal = principal.ok_or(Claims::wrong(first, "it is missing"))?;
+    let Some(principal) = principal else {
+        let preferred_claim = rules.usernames.first().map_or("sub", |name| &name.claim);
+        return Err(Claims::missing(preferred_claim));
+    };
+
     Ok(Bearer { principal, ends_ms })
 }
 
+/// Returns `typ`, or `token_type` if there is no `typ`. Here a `typ` of null does not count as
+/// missing.
+fn token_type(claims: &Claims) -> Option<&str> {
+    let value = claims.0.get("typ").or(claims.get("token_type"))?;
+    value.as_str()
+}
+
+/// Returns whether `aud` contains this audience. Spaces separate the audiences in a string.
 fn has_audience(claims: &Claims, expected: &str) -> bool {
     match claims.get("aud") {
         Some(Value::String(text)) => text.split(' ').any(|audience| audience == expected),
-        Some(Value::Array(all)) => all.iter().any(|audience| audience == expected),
+        Some(Value::Array(audiences)) => audiences.iter().any(|audience| audience == expected),
         _ => false,
     }
 }
 
+/// Returns the value of the claim after its prefix, if it is a non-empty string or a number.
 fn username(claims: &Claims, UsernameClaim { claim, prefix }: &UsernameClaim) -> Option<String> {
     match claims.get(claim)? {
         Value::String(name) if !name.is_empty() => Some(format!("{prefix}{name}")),

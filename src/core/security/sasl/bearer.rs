@@ -14,6 +14,7 @@ use super::Failure;
 pub const ERROR_ACKNOWLEDGEMENT: &[u8] = &[SEPARATOR as u8];
 const SEPARATOR: char = '\u{1}';
 
+/// The initial response of a client, with its token.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ClientFirst<'a> {
     pub token: &'a str,
@@ -28,63 +29,83 @@ impl<'a> ClientFirst<'a> {
 
     /// Rejects an authorization id other than the principal of the token.
     pub fn check_is(&self, principal: &str) -> Result<(), Failure> {
-        match self.authorization_id {
-            authorization_id if authorization_id.is_empty() || authorization_id == principal => {
-                Ok(())
-            }
-            authorization_id => Err(Failure::OtherPrincipal {
-                authorization_id: authorization_id.to_owned(),
-                principal: principal.to_owned(),
-            }),
+        if self.authorization_id.is_empty() || self.authorization_id == principal {
+            return Ok(());
         }
+
+        Err(Failure::OtherPrincipal {
+            authorization_id: self.authorization_id.to_owned(),
+            principal: principal.to_owned(),
+        })
     }
 
     fn parse(message: &'a [u8]) -> Option<Self> {
         let message = str::from_utf8(message).ok()?;
+
+        // The GS2 header: no channel binding, and an optional authorization id.
         let (authorization_id, pairs) = message.strip_prefix("n,")?.split_once(',')?;
         let authorization_id = match authorization_id {
             "" => "",
-            named => named.strip_prefix("a=").filter(|name| is_name(name))?,
+            attribute => attribute.strip_prefix("a=").filter(|name| is_name(name))?,
         };
-        let pairs = pairs.strip_prefix(SEPARATOR)?.strip_suffix(SEPARATOR)?;
-        let mut token = None;
-        // Every key-value pair ends with a separator, in addition to the separator at the end of
-        // the message.
-        for pair in pairs.strip_suffix(SEPARATOR)?.split(SEPARATOR) {
-            let (key, value) = pair.split_once('=')?;
-            let is_pair = !key.is_empty()
-                && key.bytes().all(|byte| byte.is_ascii_alphabetic())
-                && !value.is_empty()
-                && value
-                    .bytes()
-                    .all(|byte| matches!(byte, b'\t' | b'\r' | b'\n' | b' '..=b'~'));
-            if !is_pair {
-                return None;
-            }
-            if key == "auth" {
-                token = Some(value);
-            }
-        }
-        let (scheme, token) = token?.split_once(' ')?;
+
+        let (scheme, token) = auth_value(pairs)?.split_once(' ')?;
         let token = token.trim_start_matches(' ');
-        let is_token_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_~+/.".contains(&byte);
-        let text = token.trim_end_matches('=');
-        let is_token = !text.is_empty() && text.bytes().all(is_token_byte);
-        (scheme.eq_ignore_ascii_case("bearer") && is_token).then_some(Self {
+        if !scheme.eq_ignore_ascii_case("bearer") || !is_token(token) {
+            return None;
+        }
+
+        Some(Self {
             token,
             authorization_id,
         })
     }
 }
 
+/// Returns the last value of the key `auth`, or `None` if there is none or if any pair is invalid.
+fn auth_value(pairs: &str) -> Option<&str> {
+    // Every key-value pair ends with a separator, in addition to the separators before and after
+    // the list.
+    let pairs = pairs
+        .strip_prefix(SEPARATOR)?
+        .strip_suffix(SEPARATOR)?
+        .strip_suffix(SEPARATOR)?;
+
+    let mut auth = None;
+    for pair in pairs.split(SEPARATOR) {
+        let (key, value) = pair.split_once('=')?;
+        if !is_key(key) || !is_value(value) {
+            return None;
+        }
+        if key == "auth" {
+            auth = Some(value);
+        }
+    }
+    auth
+}
+
+fn is_key(key: &str) -> bool {
+    !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphabetic())
+}
+
+fn is_value(value: &str) -> bool {
+    let is_allowed = |byte| matches!(byte, b'\t' | b'\r' | b'\n' | b' '..=b'~');
+    !value.is_empty() && value.bytes().all(is_allowed)
+}
+
+/// Returns whether the text is a `b64token` (RFC 6750, section 2.1).
+fn is_token(token: &str) -> bool {
+    let unpadded = token.trim_end_matches('=');
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_~+/.".contains(&byte);
+    !unpadded.is_empty() && unpadded.bytes().all(is_allowed)
+}
+
 /// Returns whether a name is valid: commas are encoded as `=2C` and equals signs as `=3D`. Like
 /// Kafka, the broker compares the name without decoding it.
 fn is_name(name: &str) -> bool {
-    let rest = name.replace("=2C", "").replace("=3D", "");
-    !name.is_empty()
-        && rest
-            .bytes()
-            .all(|byte| (1..=0x7f).contains(&byte) && byte != b'=')
+    let without_escapes = name.replace("=2C", "").replace("=3D", "");
+    let is_allowed = |byte: u8| byte.is_ascii() && byte != 0 && byte != b'=';
+    !name.is_empty() && without_escapes.bytes().all(is_allowed)
 }
 
 /// Returns the message with which this node authenticates to another one.
@@ -109,6 +130,7 @@ mod tests {
             let first = ClientFirst::read(message.as_bytes()).ok();
             first.map(|first| (first.authorization_id, first.token))
         };
+
         for (message, expected) in [
             ("n,,\u{1}auth=Bearer a.b.c\u{1}\u{1}", Some(("", "a.b.c"))),
             (

@@ -3,7 +3,7 @@
 //! SCRAM has two messages, and the server proves that it has the user's credential:
 //!
 //! ```text
-//! Scram::begin -> client-first-message -> server-first-message -> prove
+//! Scram::start -> client-first-message -> server-first-message -> prove
 //!              -> client-final-message -> server-final-message -> ServerProof::check
 //! ```
 
@@ -12,13 +12,15 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use subtle::ConstantTimeEq;
 use thiserror::Error;
 
-use crate::scram::{ITERATIONS_MIN, Mechanism};
+use crate::scram::{ITERATIONS_MIN, Mechanism, xor};
 
 /// Maximum number of iterations that this node accepts from a server: more than any Kafka server
 /// uses, and about one second of CPU time.
-const ITERATIONS_DONE_MAX: u32 = 1 << 20;
+const ITERATIONS_ACCEPTED_MAX: u32 = 1 << 20;
 /// GS2 header without channel binding and authorization id.
 const GS2_HEADER: &str = "n,,";
+/// Maximum number of characters that an error quotes from the server.
+const QUOTED_CHARS_MAX: usize = 100;
 
 /// Reason for aborting the authentication: the server rejected it or did not prove its identity.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -29,7 +31,7 @@ pub enum ServerError {
     Nonce,
     #[error(
         "the server requires {0} SCRAM iterations; supported are {ITERATIONS_MIN} to \
-         {ITERATIONS_DONE_MAX}"
+         {ITERATIONS_ACCEPTED_MAX}"
     )]
     Iterations(u32),
     #[error("authentication failed: {0}")]
@@ -48,11 +50,19 @@ pub struct Scram {
     mechanism: Mechanism,
     nonce: String,
     /// First message without the GS2 header. It is part of the text that both sides sign.
-    bare: String,
+    first_message_bare: String,
 }
 
 /// Expected signature of the server.
 pub struct ServerProof(Vec<u8>);
+
+/// The server-first-message.
+struct Challenge<'a> {
+    /// The nonce of the client, followed by that of the server.
+    nonce: &'a str,
+    salt: Vec<u8>,
+    iterations: u32,
+}
 
 impl Scram {
     /// Starts the authentication. `nonce` must be printable, unique, and without commas.
@@ -72,12 +82,13 @@ impl Scram {
         extension: &str,
     ) -> (Self, Vec<u8>) {
         let user = user.replace('=', "=3D").replace(',', "=2C");
-        let bare = format!("n={user},r={nonce}{extension}");
-        let message = format!("{GS2_HEADER}{bare}").into_bytes();
+        let first_message_bare = format!("n={user},r={nonce}{extension}");
+        let message = format!("{GS2_HEADER}{first_message_bare}").into_bytes();
+
         let scram = Self {
             mechanism,
             nonce: nonce.to_owned(),
-            bare,
+            first_message_bare,
         };
         (scram, message)
     }
@@ -90,41 +101,61 @@ impl Scram {
         password: &str,
     ) -> Result<(ServerProof, Vec<u8>), ServerError> {
         let challenge = text(challenge)?;
-        let mut attributes = challenge.split(',');
-        let nonce = attribute(attributes.next(), "r=")?;
-        let salt = BASE64.decode(attribute(attributes.next(), "s=")?);
-        let salt = salt.map_err(|_| ServerError::Message)?;
-        let iterations = attribute(attributes.next(), "i=")?.parse();
-        let iterations = iterations.map_err(|_| ServerError::Message)?;
-        if nonce.len() <= self.nonce.len() || !nonce.starts_with(&self.nonce) {
+        let Challenge {
+            nonce,
+            salt,
+            iterations,
+        } = Challenge::parse(challenge)?;
+
+        let extends_client_nonce = nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce);
+        if !extends_client_nonce {
             return Err(ServerError::Nonce);
         }
-        if !(ITERATIONS_MIN..=ITERATIONS_DONE_MAX).contains(&iterations) {
+        if !(ITERATIONS_MIN..=ITERATIONS_ACCEPTED_MAX).contains(&iterations) {
             return Err(ServerError::Iterations(iterations));
         }
+
+        // The names below are those of RFC 5802, section 3.
         let mechanism = self.mechanism;
-        let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
-        let unproved = format!("c={},r={nonce}", BASE64.encode(GS2_HEADER));
-        let signed = format!("{},{challenge},{unproved}", self.bare);
-        let client_key = mechanism.hmac(&salted, b"Client Key");
-        let signature = mechanism.hmac(&mechanism.hash(&client_key), signed.as_bytes());
-        let proof: Vec<u8> = client_key
-            .iter()
-            .zip(&signature)
-            .map(|(a, b)| a ^ b)
-            .collect();
-        let server_key = mechanism.hmac(&salted, b"Server Key");
-        let expected = ServerProof(mechanism.hmac(&server_key, signed.as_bytes()));
-        let message = format!("{unproved},p={}", BASE64.encode(proof));
-        Ok((expected, message.into_bytes()))
+        let salted_password = mechanism.salted_password(password.as_bytes(), &salt, iterations);
+        let without_proof = format!("c={},r={nonce}", BASE64.encode(GS2_HEADER));
+        let auth_message = format!("{},{challenge},{without_proof}", self.first_message_bare);
+
+        let client_key = mechanism.hmac(&salted_password, b"Client Key");
+        let stored_key = mechanism.hash(&client_key);
+        let client_signature = mechanism.hmac(&stored_key, auth_message.as_bytes());
+        let client_proof = xor(&client_key, &client_signature);
+
+        let server_key = mechanism.hmac(&salted_password, b"Server Key");
+        let server_signature = mechanism.hmac(&server_key, auth_message.as_bytes());
+
+        let message = format!("{without_proof},p={}", BASE64.encode(client_proof));
+        Ok((ServerProof(server_signature), message.into_bytes()))
+    }
+}
+
+impl<'a> Challenge<'a> {
+    fn parse(message: &'a str) -> Result<Self, ServerError> {
+        let mut attributes = message.split(',');
+        let nonce = attribute(attributes.next(), "r=")?;
+        let salt = attribute(attributes.next(), "s=")?;
+        let iterations = attribute(attributes.next(), "i=")?;
+
+        Ok(Self {
+            nonce,
+            salt: BASE64.decode(salt).map_err(|_| ServerError::Message)?,
+            iterations: iterations.parse().map_err(|_| ServerError::Message)?,
+        })
     }
 }
 
 impl ServerProof {
     /// Verifies the signature in the server's last message.
     pub fn check(&self, message: &[u8]) -> Result<(), ServerError> {
-        let signature = attribute(text(message)?.split(',').next(), "v=")?;
+        let mut attributes = text(message)?.split(',');
+        let signature = attribute(attributes.next(), "v=")?;
         let signature = BASE64.decode(signature).map_err(|_| ServerError::Message)?;
+
         if bool::from(signature.ct_eq(&self.0)) {
             Ok(())
         } else {
@@ -136,14 +167,15 @@ impl ServerProof {
 /// Decodes a message of the server, which may contain an error instead.
 fn text(message: &[u8]) -> Result<&str, ServerError> {
     let text = str::from_utf8(message).map_err(|_| ServerError::Message)?;
-    match text.strip_prefix("e=") {
-        Some(error) => Err(ServerError::Refused(
-            error.escape_debug().take(100).collect(),
-        )),
-        None => Ok(text),
+
+    if let Some(error) = text.strip_prefix("e=") {
+        let quoted = error.escape_debug().take(QUOTED_CHARS_MAX).collect();
+        return Err(ServerError::Refused(quoted));
     }
+    Ok(text)
 }
 
+/// Returns the value of an attribute, which must exist and start with `key`.
 fn attribute<'a>(part: Option<&'a str>, key: &str) -> Result<&'a str, ServerError> {
     part.and_then(|part| part.strip_prefix(key))
         .ok_or(ServerError::Message)
@@ -173,12 +205,14 @@ mod tests {
         assert_eq!(first, b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let (_, by_token) = Scram::start_with_token(Mechanism::Sha256, "id", "x");
         assert_eq!(by_token, b"n,,n=id,r=x,tokenauth=true");
+
         let (server, last) = scram.prove(CHALLENGE.as_bytes(), "pencil").unwrap();
         assert_eq!(
             String::from_utf8(last).unwrap(),
             "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
              p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
         );
+
         assert_eq!(
             server.check(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="),
             Ok(())
@@ -196,7 +230,7 @@ mod tests {
     #[test]
     fn unexpected_server_messages_abort_the_login() {
         let respond = |challenge: &str| begin().prove(challenge.as_bytes(), "pencil").err();
-        for (challenge, doubt) in [
+        for (challenge, error) in [
             (CHALLENGE.replace("r=r", "r=x"), ServerError::Nonce),
             (format!("r={NONCE},s=AAAA,i=4096"), ServerError::Nonce),
             (
@@ -216,7 +250,7 @@ mod tests {
                 ServerError::Refused("unknown-user".to_owned()),
             ),
         ] {
-            assert_eq!(respond(&challenge), Some(doubt), "{challenge}");
+            assert_eq!(respond(&challenge), Some(error), "{challenge}");
         }
     }
 
@@ -231,10 +265,13 @@ mod tests {
         ) {
             let mechanism = if is_512 { Mechanism::Sha512 } else { Mechanism::Sha256 };
             let salted = mechanism.salted_password(password.as_bytes(), b"salt", 4096);
-            let credential = Credential::derive(user.clone(), mechanism, &salted, b"salt".to_vec(), 4096);
+            let credential =
+                Credential::derive(user.clone(), mechanism, &salted, b"salt".to_vec(), 4096);
+
             let (scram, first) = Scram::start(mechanism, &user, "abc");
             let first = ClientFirst::read(&first).unwrap();
             prop_assert_eq!(first.user(), &user);
+
             let (exchange, challenge) = first.challenge(credential, "def");
             let (server, last) = scram.prove(&challenge, &password).unwrap();
             prop_assert_eq!(server.check(&exchange.finish(&last).unwrap()), Ok(()));
@@ -245,7 +282,7 @@ mod tests {
         }
 
         #[test]
-        fn rubbish_is_doubted(message in prop::collection::vec(any::<u8>(), 0..120)) {
+        fn random_challenges_are_rejected(message in prop::collection::vec(any::<u8>(), 0..120)) {
             prop_assert!(begin().prove(&message, "pencil").is_err());
         }
     }

@@ -2,14 +2,19 @@
 //! security layer, because TLS provides encryption.
 //!
 //! ```text
-//! AP-REQ          -> Context::accept -> AP-REP if the client requests mutual authentication; it answers with an empty message
+//! AP-REQ          -> Context::accept -> AP-REP, only for mutual authentication
 //!                    Context::offer  -> supported security layers: none
 //! security layer  -> Context::finish -> principal of the client
 //! ```
-//! The last two messages have a checksum (RFC 4121, section 4.2.6.2):
+//!
+//! The client answers an AP-REP with an empty message. The last two messages have a checksum (RFC
+//! 4121, section 4.2.6.2):
+//!
 //! ```text
 //! 05 04 | u8 flags | ff | u16 checksum size | u16 rotation | u64 sequence number | text | checksum
 //! ```
+
+use std::ops::Range;
 
 use subtle::ConstantTimeEq;
 
@@ -21,16 +26,28 @@ use crate::kerberos::messages::{REPLY, REQUEST, unwrap_token, wrap_token};
 use crate::kerberos::replay_cache::ReplayCache;
 use crate::kerberos::{AcceptError, Principal};
 
+/// Type of a wrap token.
 const WRAP: [u8; 2] = [5, 4];
 const HEADER_BYTES: usize = 16;
+const FILLER: u8 = 0xff;
+
+// Positions in the header of a wrap token.
+const TYPE_AND_FLAGS: Range<usize> = 0..4;
+const CHECKSUM_SIZE: Range<usize> = 4..6;
+const ROTATION: Range<usize> = 6..8;
+const SEQUENCE: Range<usize> = 8..16;
+
+// Flags in the header. The service is the acceptor, and the client is the initiator.
 const FLAG_SENT_BY_ACCEPTOR: u8 = 1;
 const FLAG_ACCEPTOR_SUBKEY: u8 = 4;
+
 /// Key usage numbers of the checksums (RFC 4121, section 2).
 const KG_USAGE_ACCEPTOR_SEAL: u32 = 22;
 const KG_USAGE_INITIATOR_SEAL: u32 = 24;
 
-/// No security layer, and therefore no maximum message size.
+/// The bit for "no security layer" in an offer or a choice.
 const NO_LAYER: u8 = 1;
+/// No security layer, and therefore no maximum message size in the other three bytes.
 const OFFER: [u8; 4] = [NO_LAYER, 0, 0, 0];
 
 /// Security context with a key shared by both sides.
@@ -64,6 +81,7 @@ impl Context {
             .map_err(|_| AcceptError::Message("not a Kerberos token"))?;
         let login = Login::read(request, service.keytab, service.now_ms, service.skew_ms)?;
         service.replays.check(&login, service.now_ms)?;
+
         if !login.requires_reply {
             // Without an AP-REP, the service has no sequence number of its own and uses the
             // client's.
@@ -75,6 +93,7 @@ impl Context {
             };
             return Ok((context, None));
         }
+
         let (reply, key) = login.reply(fresh)?;
         let response = wrap_token(REPLY, &reply).map_err(|_| AcceptError::Message("the reply"))?;
         let context = Self {
@@ -88,7 +107,7 @@ impl Context {
 
     /// Returns the supported security layers.
     pub fn offer(&self) -> Vec<u8> {
-        let flags = FLAG_SENT_BY_ACCEPTOR | self.key_flag();
+        let flags = FLAG_SENT_BY_ACCEPTOR | subkey_flag(self.is_acceptor_subkey);
         wrap(
             &self.key,
             KG_USAGE_ACCEPTOR_SEAL,
@@ -100,50 +119,43 @@ impl Context {
 
     /// Accepts the client's choice. Kafka ignores the authorization id that follows it.
     pub fn finish(self, token: &[u8]) -> Result<Principal, AcceptError> {
-        let text = unwrap(&self.key, KG_USAGE_INITIATOR_SEAL, self.key_flag(), token);
-        match text
-            .ok_or(AcceptError::Message("the choice of a security layer"))?
-            .as_slice()
-        {
+        let flags = subkey_flag(self.is_acceptor_subkey);
+        let choice = unwrap(&self.key, KG_USAGE_INITIATOR_SEAL, flags, token)
+            .ok_or(AcceptError::Message("the choice of a security layer"))?;
+
+        match choice.as_slice() {
             [NO_LAYER, _, _, _, ..] => Ok(self.client),
             _ => Err(AcceptError::Layer(self.client)),
         }
     }
-
-    fn key_flag(&self) -> u8 {
-        if self.is_acceptor_subkey {
-            FLAG_ACCEPTOR_SUBKEY
-        } else {
-            0
-        }
-    }
 }
 
-/// Client: answers the offer of the service, which must include no security layer. The
-/// authorization id is empty.
+/// Returns a client's response to the offer of the service. The offer must permit a connection
+/// without a security layer. The authorization id is empty.
 pub fn choose(
     key: &Key,
     is_acceptor_subkey: bool,
     sequence: u32,
     offer: &[u8],
 ) -> Result<Vec<u8>, TicketError> {
-    let flag = if is_acceptor_subkey {
+    let flags = subkey_flag(is_acceptor_subkey);
+    let offer_flags = flags | FLAG_SENT_BY_ACCEPTOR;
+    let offer =
+        unwrap(key, KG_USAGE_ACCEPTOR_SEAL, offer_flags, offer).ok_or(TicketError::Service)?;
+
+    let layers = offer.first().copied().unwrap_or(0);
+    if layers & NO_LAYER == 0 {
+        return Err(TicketError::Layer);
+    }
+
+    Ok(wrap(key, KG_USAGE_INITIATOR_SEAL, flags, sequence, &OFFER))
+}
+
+fn subkey_flag(is_acceptor_subkey: bool) -> u8 {
+    if is_acceptor_subkey {
         FLAG_ACCEPTOR_SUBKEY
     } else {
         0
-    };
-    let offered = unwrap(
-        key,
-        KG_USAGE_ACCEPTOR_SEAL,
-        FLAG_SENT_BY_ACCEPTOR | flag,
-        offer,
-    )
-    .ok_or(TicketError::Service)?;
-    match offered.first() {
-        Some(layers) if layers & NO_LAYER != 0 => {
-            Ok(wrap(key, KG_USAGE_INITIATOR_SEAL, flag, sequence, &OFFER))
-        }
-        _ => Err(TicketError::Layer),
     }
 }
 
@@ -151,35 +163,49 @@ pub fn choose(
 /// zero.
 fn header(flags: u8, sequence: u64) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
-    header[..2].copy_from_slice(&WRAP);
-    header[2..4].copy_from_slice(&[flags, 0xff]);
-    header[8..].copy_from_slice(&sequence.to_be_bytes());
+    header[TYPE_AND_FLAGS].copy_from_slice(&[WRAP[0], WRAP[1], flags, FILLER]);
+    header[SEQUENCE].copy_from_slice(&sequence.to_be_bytes());
     header
 }
 
+/// Returns a token with the unencrypted text and its checksum.
 fn wrap(key: &Key, usage: u32, flags: u8, sequence: u32, text: &[u8]) -> Vec<u8> {
     let mut header = header(flags, u64::from(sequence));
-    let signature = key.sign(usage, &[text, &header]);
-    header[4..6].copy_from_slice(&u16::try_from(signature.len()).unwrap_or(0).to_be_bytes());
-    [&header, text, &signature].concat()
+    let checksum = key.sign(usage, &[text, &header]);
+
+    let checksum_bytes = u16::try_from(checksum.len()).unwrap_or(0);
+    header[CHECKSUM_SIZE].copy_from_slice(&checksum_bytes.to_be_bytes());
+    [&header, text, &checksum].concat()
 }
 
+/// Returns the text of a token, or `None` if the token has other flags or a wrong checksum.
 fn unwrap(key: &Key, usage: u32, flags: u8, token: &[u8]) -> Option<Vec<u8>> {
-    let (received, rest) = token.split_first_chunk::<HEADER_BYTES>()?;
-    let [_, _, _, _, s0, s1, t0, t1, sequence @ ..] = *received;
-    let signed = header(flags, u64::from_be_bytes(sequence));
+    let (received_header, body) = token.split_first_chunk::<HEADER_BYTES>()?;
+    let checksum_bytes = u16::from_be_bytes(received_header[CHECKSUM_SIZE].try_into().ok()?);
+    let rotation = u16::from_be_bytes(received_header[ROTATION].try_into().ok()?);
+    let sequence = u64::from_be_bytes(received_header[SEQUENCE].try_into().ok()?);
+
     // Encrypted messages have an additional flag in the header and are rejected, because no
     // security layer was negotiated.
-    if received[..4] != signed[..4] {
+    let signed_header = header(flags, sequence);
+    if received_header[TYPE_AND_FLAGS] != signed_header[TYPE_AND_FLAGS] {
         return None;
     }
-    let mut rest = rest.to_vec();
-    let right_rotation_count = usize::from(u16::from_be_bytes([t0, t1])) % rest.len().max(1);
-    rest.rotate_left(right_rotation_count);
-    let signature_bytes = usize::from(u16::from_be_bytes([s0, s1]));
-    let signature = rest.split_off(rest.len().checked_sub(signature_bytes)?);
-    let expected = key.sign(usage, &[&rest, &signed]);
-    bool::from(expected.ct_eq(&signature)).then_some(rest)
+
+    // The sender may have rotated the body to the right (RFC 4121, section 4.2.5).
+    let mut body = body.to_vec();
+    let rotation = usize::from(rotation) % body.len().max(1);
+    body.rotate_left(rotation);
+
+    let text_bytes = body.len().checked_sub(usize::from(checksum_bytes))?;
+    let checksum = body.split_off(text_bytes);
+    let text = body;
+
+    let expected = key.sign(usage, &[&text, &signed_header]);
+    if !bool::from(expected.ct_eq(&checksum)) {
+        return None;
+    }
+    Some(text)
 }
 
 #[cfg(test)]
@@ -219,14 +245,15 @@ mod tests {
 
     /// Clients with mutual authentication, without it, and with a key chosen by the client.
     fn clients() -> [(Forged, Key, u8, u64); 3] {
-        let quiet = Forged {
+        let one_way = Forged {
             gss_flags: 0,
             ..Forged::default()
         };
-        let own = Forged {
+        let with_subkey = Forged {
             subkey: Some([9; 32]),
-            ..quiet.clone()
+            ..one_way.clone()
         };
+
         [
             (
                 Forged::default(),
@@ -234,8 +261,8 @@ mod tests {
                 FLAG_ACCEPTOR_SUBKEY,
                 7,
             ),
-            (quiet, aes256(SESSION_KEY), 0, u64::from(u32::MAX - 1)),
-            (own, aes256([9; 32]), 0, u64::from(u32::MAX - 1)),
+            (one_way, aes256(SESSION_KEY), 0, u64::from(u32::MAX - 1)),
+            (with_subkey, aes256([9; 32]), 0, u64::from(u32::MAX - 1)),
         ]
     }
 
@@ -244,6 +271,7 @@ mod tests {
         for (forged, key, flag, sequence) in clients() {
             let (context, response) = accepted(&forged);
             assert_eq!(response.is_some(), flag != 0);
+
             let offer = context.offer();
             assert_eq!(offer[8..16], sequence.to_be_bytes());
             let offered = unwrap(
@@ -285,11 +313,13 @@ mod tests {
             let why = context.finish(&choice).unwrap_err().to_string();
             assert!(why.contains(part), "{why}");
         }
+
         // The service must reject its own offer when it is sent back, and a replayed message, which
         // is signed with the session key of the ticket.
         let (context, _) = accepted(&Forged::default());
         let offer = context.offer();
         assert!(context.finish(&offer).is_err());
+
         let (context, _) = accepted(&Forged::default());
         let old = wrap(
             &aes256(SESSION_KEY),

@@ -1,5 +1,5 @@
-//! SASL mechanisms of the server: messages of the client in, responses out, and finally a principal
-//! or a [`Failure`].
+//! SASL mechanisms of the server. Each one reads the messages of a client, returns the responses,
+//! and ends with a principal or a [`Failure`].
 //!
 //! [`plain`] and [`bearer`] have one message, [`scram`] two, [`gssapi`] two or three. Neither
 //! responses nor timing reveal whether a user exists. [`client`] contains the mechanisms for

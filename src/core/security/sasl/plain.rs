@@ -28,12 +28,14 @@ impl Users {
         let [authorization_id, user, password] = parts.as_slice() else {
             return Err(Failure::Tokens(parts.len()));
         };
+
         if user.is_empty() {
             return Err(Failure::NoUser);
         }
         if password.is_empty() {
             return Err(Failure::NoPassword);
         }
+
         let name = str::from_utf8(user).map_err(|_| Failure::Password)?;
         // Unknown users are compared with an all-zero hash, which matches no password, so the check
         // takes the same time as for a wrong password.
@@ -41,9 +43,12 @@ impl Users {
         if !bool::from(hash(password).ct_eq(&expected)) {
             return Err(Failure::Password);
         }
+
+        // A client cannot act as another user.
         if !authorization_id.is_empty() && authorization_id != user {
             return Err(Failure::AuthorizationId);
         }
+
         Ok(name.to_owned())
     }
 }
@@ -70,6 +75,7 @@ mod tests {
         assert_eq!(check("\0alice\0wonder land").as_deref(), Ok("alice"));
         assert_eq!(check("alice\0alice\0wonder land").as_deref(), Ok("alice"));
         assert_eq!(check("\0b\u{f6}b\0p\u{e4}ss").as_deref(), Ok("b\u{f6}b"));
+
         for (message, failure) in [
             ("", Failure::Tokens(1)),
             ("alice\0wonder land", Failure::Tokens(2)),

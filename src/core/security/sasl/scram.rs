@@ -2,8 +2,9 @@
 //! it.
 //!
 //! ```text
-//! ClientFirst::read -> user -> the caller looks up the credential, or creates a decoy
-//!                   -> challenge(credential, nonce) -> Exchange, server-first-message -> finish -> server-final-message
+//! client-first-message -> ClientFirst::read; the caller looks up the credential or creates a decoy
+//!                         ClientFirst::challenge -> server-first-message
+//! client-final-message -> Exchange::finish       -> server-final-message
 //! ```
 //!
 //! Unknown users get a constant salt and keys that match no password
@@ -18,7 +19,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use subtle::ConstantTimeEq;
 
 use super::Failure;
-use crate::scram::{Credential, Mechanism};
+use crate::scram::{Credential, ITERATIONS_MIN, Mechanism, xor};
 
 /// First message of the client, with the user name.
 pub struct ClientFirst {
@@ -36,41 +37,48 @@ pub struct ClientFirst {
 pub struct Exchange {
     credential: Credential,
     gs2_header: String,
+    /// The nonce of the client, followed by that of the server.
     nonce: String,
     /// Text that the client signs, except for the client's last message, which is appended when it
     /// arrives.
-    signed: String,
+    auth_message_prefix: String,
 }
 
 impl ClientFirst {
     pub fn read(message: &[u8]) -> Result<Self, Failure> {
         let message = text(message)?;
-        let (flag, rest) = message.split_once(',').ok_or(Failure::Scram)?;
+        let (binding_flag, rest) = message.split_once(',').ok_or(Failure::Scram)?;
         let (authorization_id, bare) = rest.split_once(',').ok_or(Failure::Scram)?;
         // Kafka also refuses "y", with which a client says that it could use channel binding.
-        if flag != "n" {
+        if binding_flag != "n" {
             return Err(Failure::Scram);
         }
-        let mut attributes = bare.split(',');
+
         // A message that starts with `m=` instead requires an extension. None is supported.
-        let user = attribute(attributes.next(), "n=").and_then(name)?;
+        let mut attributes = bare.split(',');
+        let user = decode_name(attribute(attributes.next(), "n=")?)?;
         let nonce = attribute(attributes.next(), "r=")?;
         if nonce.is_empty() || !nonce.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(Failure::Scram);
         }
-        if !authorization_id.is_empty()
-            && attribute(Some(authorization_id), "a=").and_then(name)? != user
-        {
-            return Err(Failure::AuthorizationId);
+
+        // A client cannot act as another user.
+        if !authorization_id.is_empty() {
+            let requested_user = decode_name(attribute(Some(authorization_id), "a=")?)?;
+            if requested_user != user {
+                return Err(Failure::AuthorizationId);
+            }
         }
 
         let extensions = extensions(attributes)?;
+        let is_token = extensions
+            .get("tokenauth")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+
         Ok(Self {
-            gs2_header: format!("{flag},{authorization_id},"),
+            gs2_header: format!("{binding_flag},{authorization_id},"),
             nonce: nonce.to_owned(),
-            is_token: extensions
-                .get("tokenauth")
-                .is_some_and(|value| value.eq_ignore_ascii_case("true")),
+            is_token,
             bare: bare.to_owned(),
             user,
         })
@@ -90,8 +98,9 @@ impl ClientFirst {
         let nonce = format!("{}{server_nonce}", self.nonce);
         let salt = BASE64.encode(&credential.salt);
         let challenge = format!("r={nonce},s={salt},i={}", credential.iterations);
+
         let exchange = Exchange {
-            signed: format!("{},{challenge},", self.bare),
+            auth_message_prefix: format!("{},{challenge},", self.bare),
             credential,
             gs2_header: self.gs2_header,
             nonce,
@@ -104,32 +113,48 @@ impl Exchange {
     /// Verifies the client's proof and returns the last message of the server.
     pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, Failure> {
         let message = text(message)?;
-        let (unproved, proof) = message.rsplit_once(",p=").ok_or(Failure::Scram)?;
+        let (without_proof, proof) = message.rsplit_once(",p=").ok_or(Failure::Scram)?;
         let proof = BASE64.decode(proof).map_err(|_| Failure::Scram)?;
-        let mut attributes = unproved.split(',');
+        self.check_attributes(without_proof)?;
+
+        // The names below are those of RFC 5802, section 3.
+        let Credential {
+            mechanism,
+            stored_key,
+            server_key,
+            ..
+        } = &self.credential;
+        let auth_message = format!("{}{without_proof}", self.auth_message_prefix);
+        let client_signature = mechanism.hmac(stored_key, auth_message.as_bytes());
+        if proof.len() != client_signature.len() {
+            return Err(Failure::Scram);
+        }
+
+        // The proof is the client key, masked with the signature. The server stores only the hash
+        // of that key.
+        let client_key = xor(&proof, &client_signature);
+        let is_proved = mechanism.hash(&client_key).ct_eq(stored_key);
+        if !bool::from(is_proved) {
+            return Err(Failure::Scram);
+        }
+
+        let server_signature = mechanism.hmac(server_key, auth_message.as_bytes());
+        Ok(format!("v={}", BASE64.encode(server_signature)).into_bytes())
+    }
+
+    /// Checks that the client's last message repeats the GS2 header and the nonce of this exchange.
+    fn check_attributes(&self, without_proof: &str) -> Result<(), Failure> {
+        let mut attributes = without_proof.split(',');
         let binding = attribute(attributes.next(), "c=")?;
         let nonce = attribute(attributes.next(), "r=")?;
+
         // Kafka omits extensions from the signed text, so it refuses the correct proof of a message
         // that has any.
         let has_extensions = attributes.next().is_some();
         if has_extensions || binding != BASE64.encode(&self.gs2_header) || nonce != self.nonce {
             return Err(Failure::Scram);
         }
-        let mechanism = self.credential.mechanism;
-        let signed = format!("{}{unproved}", self.signed);
-        let signature = mechanism.hmac(&self.credential.stored_key, signed.as_bytes());
-        if proof.len() != signature.len() {
-            return Err(Failure::Scram);
-        }
-        let client_key: Vec<u8> = proof.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
-        let is_proved = mechanism
-            .hash(&client_key)
-            .ct_eq(&self.credential.stored_key);
-        if !bool::from(is_proved) {
-            return Err(Failure::Scram);
-        }
-        let signature = mechanism.hmac(&self.credential.server_key, signed.as_bytes());
-        Ok(format!("v={}", BASE64.encode(signature)).into_bytes())
+        Ok(())
     }
 
     pub fn user(&self) -> &str {
@@ -142,16 +167,21 @@ impl Credential {
     /// like one created by Kafka's tools.
     pub fn unknown_user_credential(user: &str, mechanism: Mechanism, secret: &[u8]) -> Self {
         let derive = |what: &str| mechanism.hmac(secret, format!("{what} of {user}").as_bytes());
+
+        // Kafka's salt is a random number of 130 bits in base 36, which usually has 25 or 26
+        // digits.
+        let seed = derive("salt");
+        let is_long = seed.last().is_some_and(|byte| byte % 2 == 0);
+        let digit_count = if is_long { 26 } else { 25 };
         let digit = |byte: &u8| b"0123456789abcdefghijklmnopqrstuvwxyz"[usize::from(byte % 36)];
-        let salt = derive("salt");
-        let len = 25 + usize::from(salt.last().is_some_and(|byte| byte % 2 == 0));
+
         Self {
             user: user.to_owned(),
             mechanism,
-            salt: salt.iter().take(len).map(digit).collect(),
+            salt: seed.iter().take(digit_count).map(digit).collect(),
             stored_key: derive("stored key"),
             server_key: derive("server key"),
-            iterations: crate::scram::ITERATIONS_MIN,
+            iterations: ITERATIONS_MIN,
         }
     }
 }
@@ -160,6 +190,7 @@ fn text(message: &[u8]) -> Result<&str, Failure> {
     str::from_utf8(message).map_err(|_| Failure::Scram)
 }
 
+/// Returns the value of an attribute, which must exist and start with `key`.
 fn attribute<'a>(part: Option<&'a str>, key: &str) -> Result<&'a str, Failure> {
     part.and_then(|part| part.strip_prefix(key))
         .ok_or(Failure::Scram)
@@ -174,8 +205,12 @@ fn extensions<'a>(
     for part in parts {
         let (key, value) = part.split_once('=').ok_or(Failure::Scram)?;
         let is_key = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphabetic());
-        let is_value = !value.is_empty() && value.bytes().all(|byte| (1..=0x7f).contains(&byte));
-        if !is_key || !is_value || extensions.insert(key, value).is_some() {
+        if !is_key || !is_ascii_value(value) {
+            return Err(Failure::Scram);
+        }
+
+        let previous = extensions.insert(key, value);
+        if previous.is_some() {
             return Err(Failure::Scram);
         }
     }
@@ -183,20 +218,30 @@ fn extensions<'a>(
 }
 
 /// Decodes a name with "=2C" for a comma and "=3D" for an equals sign.
-fn name(text: &str) -> Result<String, Failure> {
-    let mut parts = text.split('=');
-    let mut name = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let (sign, rest) = match part.as_bytes() {
-            [b'2', b'C', ..] => (',', part.get(2..)),
-            [b'3', b'D', ..] => ('=', part.get(2..)),
+fn decode_name(text: &str) -> Result<String, Failure> {
+    let mut segments = text.split('=');
+    let mut name = segments.next().unwrap_or_default().to_owned();
+
+    // Each further segment followed an equals sign, so it starts with the code of a character.
+    for segment in segments {
+        let (character, rest) = match segment.split_at_checked(2) {
+            Some(("2C", rest)) => (',', rest),
+            Some(("3D", rest)) => ('=', rest),
             _ => return Err(Failure::Scram),
         };
-        name.push(sign);
-        name.push_str(rest.unwrap_or_default());
+        name.push(character);
+        name.push_str(rest);
     }
-    let is_name = !name.is_empty() && name.bytes().all(|byte| (1..=0x7f).contains(&byte));
-    is_name.then_some(name).ok_or(Failure::Scram)
+
+    if !is_ascii_value(&name) {
+        return Err(Failure::Scram);
+    }
+    Ok(name)
+}
+
+/// Returns whether the text is not empty and consists of ASCII characters other than NUL.
+fn is_ascii_value(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii() && byte != 0)
 }
 
 #[cfg(test)]
@@ -237,6 +282,7 @@ mod tests {
         let salted =
             mechanism.salted_password(password.as_bytes(), &BASE64.decode(salt).unwrap(), 4096);
         let client_key = mechanism.hmac(&salted, b"Client Key");
+
         let signed = format!("{bare},{challenge},{unproved}");
         let signature = mechanism.hmac(&mechanism.hash(&client_key), signed.as_bytes());
         let proof: Vec<u8> = client_key
@@ -253,6 +299,7 @@ mod tests {
         let nonce = format!("{CLIENT_NONCE}{SERVER_NONCE}");
         assert_eq!(challenge, format!("r={nonce},s={SALT},i=4096"));
         assert_eq!(exchange.user(), "user");
+
         let last = format!("c=biws,r={nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
         let response = exchange.finish(last.as_bytes()).unwrap();
         assert_eq!(response, b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
@@ -270,6 +317,7 @@ mod tests {
         ] {
             assert_eq!(read(message).as_deref(), Ok(user), "{message}");
         }
+
         assert_eq!(read("n,a=root,n=alice,r=x"), Err(Failure::AuthorizationId));
         for message in [
             "",
@@ -295,6 +343,7 @@ mod tests {
         ] {
             assert_eq!(read(message), Err(Failure::Scram), "{message}");
         }
+
         let token = ClientFirst::read(b"n,,n=alice,r=x,tokenauth=true");
         assert!(token.is_ok_and(|first| first.is_token()));
         let other_key = ClientFirst::read(b"n,,n=alice,r=x,TOKENAUTH=true");
@@ -311,8 +360,10 @@ mod tests {
             let last = prove(&bare, &challenge, unproved, Mechanism::Sha256, password);
             exchange.finish(last.as_bytes())
         };
+
         assert!(finish(&format!("c=biws,r={nonce}"), "pencil").is_ok());
         assert!(finish(&format!("c=biws,r={nonce},ext=1"), "pencil").is_err());
+
         for (unproved, password) in [
             (format!("c=biws,r={nonce}"), "Pencil"),
             // Invalid last messages: wrong channel binding, a modified nonce, only the client's
@@ -328,6 +379,7 @@ mod tests {
                 "{unproved}"
             );
         }
+
         for last in ["", ",p=", "p=", "c=biws,r=x,p=***"] {
             assert!(begin(&first).0.finish(last.as_bytes()).is_err(), "{last}");
         }
@@ -340,11 +392,14 @@ mod tests {
         let decoy = |user: &str, secret: &[u8]| {
             Credential::unknown_user_credential(user, Mechanism::Sha512, secret)
         };
-        let (one, again) = (decoy("mallory", b"secret"), decoy("mallory", b"secret"));
+
+        let one = decoy("mallory", b"secret");
+        let again = decoy("mallory", b"secret");
         assert!(one == again && one.salt != decoy("eve", b"secret").salt);
         assert!(one.salt != decoy("mallory", b"other").salt);
         assert!(matches!(one.salt.len(), 25 | 26) && one.salt.is_ascii());
         assert_eq!((one.stored_key.len(), one.iterations), (64, 4096));
+
         let first = ClientFirst::read(b"n,,n=mallory,r=x").unwrap();
         let (exchange, challenge) = first.challenge(one, "y");
         let challenge = String::from_utf8(challenge).unwrap();
@@ -371,7 +426,9 @@ mod tests {
             let bare = format!("n={},r=abc", user.replace('=', "=3D").replace(',', "=2C"));
             let first = ClientFirst::read(format!("n,,{bare}").as_bytes()).unwrap();
             prop_assert_eq!(first.user(), &user);
-            let (exchange, challenge) = first.challenge(credential(&user, mechanism, &password), "def");
+
+            let credential = credential(&user, mechanism, &password);
+            let (exchange, challenge) = first.challenge(credential, "def");
             let challenge = String::from_utf8(challenge).unwrap();
             let last = prove(&bare, &challenge, "c=biws,r=abcdef", mechanism, &password);
             prop_assert!(exchange.finish(last.as_bytes()).is_ok());
@@ -389,7 +446,8 @@ mod tests {
             let _ = ClientFirst::read(text.as_bytes());
             for last in [last, [b"c=biws,r=xy,p=", text.as_bytes()].concat()] {
                 let first = ClientFirst::read(b"n,,n=user,r=x").unwrap();
-                let (exchange, _) = first.challenge(Credential::unknown_user_credential("user", Mechanism::Sha256, b"s"), "y");
+                let decoy = Credential::unknown_user_credential("user", Mechanism::Sha256, b"s");
+                let (exchange, _) = first.challenge(decoy, "y");
                 prop_assert!(exchange.finish(&last).is_err());
             }
         }

@@ -5,15 +5,24 @@ use std::fmt::Write;
 
 use thiserror::Error;
 
+// Tags of universal types.
 pub const BOOLEAN: u8 = 0x01;
 pub const BIT_STRING: u8 = 0x03;
 pub const OCTET_STRING: u8 = 0x04;
 pub const SEQUENCE: u8 = 0x30;
 
+/// If these bits of a tag are all set, the tag continues in further bytes.
+const TAG_NUMBER_MASK: u8 = 0x1f;
+/// Set in the first byte of a length if its other bits count the bytes of the length.
+const LONG_LENGTH: u8 = 0x80;
+/// Set in each byte of an arc of an object identifier, except in the last one.
+const ARC_CONTINUES: u8 = 0x80;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("invalid DER")]
 pub struct InvalidDer;
 
+/// A value in DER: tag, length and content. The content of a sequence consists of further elements.
 #[derive(Clone, Copy, Debug)]
 pub struct Element<'a> {
     pub tag: u8,
@@ -24,11 +33,13 @@ pub struct Element<'a> {
 
 /// Reads the first `N` elements and ignores the rest.
 pub fn fields<const N: usize>(mut der: &[u8]) -> Result<[Element<'_>; N], InvalidDer> {
-    let mut fields = [Element {
+    let placeholder = Element {
         tag: 0,
         content: &[],
         encoded: &[],
-    }; N];
+    };
+    let mut fields = [placeholder; N];
+
     for field in &mut fields {
         (*field, der) = split_first(der).ok_or(InvalidDer)?;
     }
@@ -46,43 +57,58 @@ pub fn elements(mut der: &[u8]) -> Result<Vec<Element<'_>>, InvalidDer> {
     Ok(elements)
 }
 
+/// Returns the first element and the bytes after it. Tags of several bytes are not supported.
 fn split_first(der: &[u8]) -> Option<(Element<'_>, &[u8])> {
-    let (&[tag, len], rest) = der.split_first_chunk()?;
-    let (len, rest) = match len {
-        // Not supported: tags of several bytes, indefinite lengths, and lengths of 4 GiB or more.
-        _ if tag & 0x1f == 0x1f => return None,
-        0x80 | 0x85.. => return None,
-        ..0x80 => (usize::from(len), rest),
-        _ => {
-            let (bytes, rest) = rest.split_at_checked(usize::from(len & 0x7f))?;
-            let len = bytes
-                .iter()
-                .fold(0, |len, byte| len << 8 | usize::from(*byte));
-            (len, rest)
-        }
-    };
+    let (&tag, rest) = der.split_first()?;
+    if tag & TAG_NUMBER_MASK == TAG_NUMBER_MASK {
+        return None;
+    }
+
+    let (len, rest) = split_length(rest)?;
     let (content, rest) = rest.split_at_checked(len)?;
     let encoded = der.get(..der.len() - rest.len())?;
-    Some((
-        Element {
-            tag,
-            content,
-            encoded,
-        },
-        rest,
-    ))
+
+    let element = Element {
+        tag,
+        content,
+        encoded,
+    };
+    Some((element, rest))
+}
+
+/// Returns a length and the bytes after it. Indefinite lengths and lengths of 4 GiB or more are not
+/// supported.
+fn split_length(der: &[u8]) -> Option<(usize, &[u8])> {
+    let (&first, rest) = der.split_first()?;
+    if first & LONG_LENGTH == 0 {
+        return Some((usize::from(first), rest));
+    }
+
+    let len_bytes = usize::from(first & !LONG_LENGTH);
+    if !(1..=4).contains(&len_bytes) {
+        return None;
+    }
+
+    let (digits, rest) = rest.split_at_checked(len_bytes)?;
+    let len = digits
+        .iter()
+        .fold(0, |len, digit| len << 8 | usize::from(*digit));
+    Some((len, rest))
 }
 
 /// Encodes an element, or returns `None` if its content has 64 KiB or more.
 pub fn encode(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let content = parts.concat();
-    let mut out = match u16::try_from(content.len()).ok()?.to_be_bytes() {
-        [0, low @ ..0x80] => vec![tag, low],
-        [0, low] => vec![tag, 0x81, low],
-        [high, low] => vec![tag, 0x82, high, low],
+    let len = u16::try_from(content.len()).ok()?;
+
+    // DER requires the shortest form of the length.
+    let mut encoded = match len.to_be_bytes() {
+        [0, low @ ..LONG_LENGTH] => vec![tag, low],
+        [0, low] => vec![tag, LONG_LENGTH | 1, low],
+        [high, low] => vec![tag, LONG_LENGTH | 2, high, low],
     };
-    out.extend(content);
-    Some(out)
+    encoded.extend(content);
+    Some(encoded)
 }
 
 /// Returns the bytes of a bit string, without the number of unused bits.
@@ -95,25 +121,33 @@ pub fn bits(element: Element<'_>) -> Result<&[u8], InvalidDer> {
 
 /// Formats the content of an object identifier, for example as `2.5.4.3`.
 pub fn object_identifier(content: &[u8]) -> Result<String, InvalidDer> {
-    if content.last().is_none_or(|byte| byte & 0x80 != 0) {
+    let is_complete = content.last().is_some_and(|byte| byte & ARC_CONTINUES == 0);
+    if !is_complete {
         return Err(InvalidDer);
     }
-    let (mut text, mut arc) = (String::new(), 0_u128);
+
+    let mut text = String::new();
+    let mut arc = 0_u128;
     for byte in content {
         // Arcs have at most 128 bits, those of UUIDs. Longer ones must not wrap around to a known
         // identifier.
-        arc = arc.saturating_mul(0x80) | u128::from(byte & 0x7f);
-        if byte & 0x80 == 0 {
-            // The first two arcs are one number. Writing to a String cannot fail.
-            let _ = if text.is_empty() {
-                let first = (arc / 40).min(2);
-                write!(text, "{first}.{}", arc - first * 40)
-            } else {
-                write!(text, ".{arc}")
-            };
-            arc = 0;
+        arc = arc.saturating_mul(1 << 7) | u128::from(byte & !ARC_CONTINUES);
+        if byte & ARC_CONTINUES != 0 {
+            continue;
         }
+
+        // Writing to a String cannot fail.
+        let _ = if text.is_empty() {
+            // The first two arcs are one number: 40 times the first, which is at most 2, plus the
+            // second.
+            let first = (arc / 40).min(2);
+            write!(text, "{first}.{}", arc - first * 40)
+        } else {
+            write!(text, ".{arc}")
+        };
+        arc = 0;
     }
+
     Ok(text)
 }
 
@@ -147,6 +181,7 @@ mod tests {
             fields(&long).map(|[element]| element.content.len()),
             Ok(256)
         );
+
         for invalid in [
             &[4][..],
             &[4, 2, 0],

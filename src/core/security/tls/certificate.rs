@@ -1,4 +1,7 @@
 //! Certificate fields in Java's notation, which ACLs and mapping rules expect.
+//!
+//! [`EncodedCertificate`] splits a certificate into its fields without decoding them.
+//! [`Certificate`] has the decoded fields that the broker logs and compares on a reload.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -9,21 +12,28 @@ use rustls::pki_types::ServerName;
 
 use super::asn1::{BOOLEAN, Element, InvalidDer, elements, encode, fields, object_identifier};
 
+// Object identifiers.
 const COMMON_NAME: &str = "2.5.4.3";
 const EMAIL_ADDRESS: &str = "1.2.840.113549.1.9.1";
 pub(super) const ALTERNATIVE_NAMES: &str = "2.5.29.17";
 
+/// Tag of a time whose year has two digits.
 const UTC_TIME: u8 = 0x17;
-/// The encoded field with version 3. Certificates of version 1 omit the field.
-pub(super) const VERSION_3: &[u8] = &[VERSION, 3, 0x02, 1, 2];
+
+// Tags of the optional fields of a certificate.
 const VERSION: u8 = 0xa0;
 pub(super) const EXTENSIONS: u8 = 0xa3;
-/// Tags of alternative names.
+
+/// The encoded field with version 3. Certificates of version 1 omit the field.
+pub(super) const VERSION_3: &[u8] = &[VERSION, 3, 0x02, 1, 2];
+
+// Tags of alternative names.
 const EMAIL: u8 = 0x81;
 const DNS_NAME: u8 = 0x82;
 const URI: u8 = 0x86;
 const IP_ADDRESS: u8 = 0x87;
 
+/// The names and the expiry of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// Distinguished name of the subject.
@@ -40,6 +50,7 @@ impl Certificate {
         let encoded = EncodedCertificate::read(der).ok()?;
         let names = encoded.alternative_names().ok()?;
         let [_begins, ends] = fields(encoded.validity.content).ok()?;
+
         Some(Self {
             subject: distinguished_name(encoded.subject).ok()?,
             alternative_names: names.into_iter().map(alternative_name).collect(),
@@ -74,11 +85,29 @@ pub struct Extension<'a> {
     pub encoded: &'a [u8],
 }
 
+impl<'a> Extension<'a> {
+    fn read(extension: Element<'a>) -> Result<Self, InvalidDer> {
+        let (id, is_critical, value) = match elements(extension.content)?[..] {
+            [id, value] => (id, false, value),
+            [id, flag, value] if flag.tag == BOOLEAN => (id, flag.content != [0], value),
+            _ => return Err(InvalidDer),
+        };
+
+        Ok(Self {
+            id: object_identifier(id.content)?,
+            is_critical,
+            value: value.content,
+            encoded: extension.encoded,
+        })
+    }
+}
+
 impl<'a> EncodedCertificate<'a> {
     pub fn read(der: &'a [u8]) -> Result<Self, InvalidDer> {
         let [certificate] = fields(der)?;
         let [signed] = fields(certificate.content)?;
         let parts = elements(signed.content)?;
+
         let (version, parts) = match &parts[..] {
             [version, rest @ ..] if version.tag == VERSION => (Some(version.encoded), rest),
             all => (None, all),
@@ -95,6 +124,7 @@ impl<'a> EncodedCertificate<'a> {
         else {
             return Err(InvalidDer);
         };
+
         Ok(Self {
             der,
             is_version_3: version == Some(VERSION_3),
@@ -110,37 +140,40 @@ impl<'a> EncodedCertificate<'a> {
 
     /// Returns the extensions. Only version 3 may have any, and each at most once.
     pub fn extensions(&self) -> Result<Vec<Extension<'a>>, InvalidDer> {
-        let [list] = match self.extensions {
-            None => return Ok(Vec::new()),
-            Some(extensions) if self.is_version_3 => fields(extensions.content)?,
-            Some(_) => return Err(InvalidDer),
+        let Some(field) = self.extensions else {
+            return Ok(Vec::new());
         };
+        if !self.is_version_3 {
+            return Err(InvalidDer);
+        }
+
+        let [list] = fields(field.content)?;
         let mut ids = BTreeSet::new();
-        let extension = |extension: Element<'a>| {
-            let (id, is_critical, value) = match elements(extension.content)?[..] {
-                [id, value] => (id, false, value),
-                [id, flag, value] if flag.tag == BOOLEAN => (id, flag.content != [0], value),
-                _ => return Err(InvalidDer),
-            };
-            let extension = Extension {
-                id: object_identifier(id.content)?,
-                is_critical,
-                value: value.content,
-                encoded: extension.encoded,
-            };
-            ids.insert(extension.id.clone())
-                .then_some(extension)
-                .ok_or(InvalidDer)
-        };
-        elements(list.content)?.into_iter().map(extension).collect()
+        let mut extensions = Vec::new();
+        for element in elements(list.content)? {
+            let extension = Extension::read(element)?;
+            let is_new = ids.insert(extension.id.clone());
+            if !is_new {
+                return Err(InvalidDer);
+            }
+            extensions.push(extension);
+        }
+
+        Ok(extensions)
     }
 
+    /// Returns the subject alternative names. The tag of each one is its type.
     pub fn alternative_names(&self) -> Result<Vec<Element<'a>>, InvalidDer> {
-        let mut extensions = self.extensions()?.into_iter();
-        match extensions.find(|extension| extension.id == ALTERNATIVE_NAMES) {
-            Some(names) => fields(names.value).and_then(|[list]| elements(list.content)),
-            None => Ok(Vec::new()),
-        }
+        let extensions = self.extensions()?;
+        let Some(names) = extensions
+            .iter()
+            .find(|extension| extension.id == ALTERNATIVE_NAMES)
+        else {
+            return Ok(Vec::new());
+        };
+
+        let [list] = fields(names.value)?;
+        elements(list.content)
     }
 
     /// Returns the encoded names to which name constraints apply. As in Java, the common name and
@@ -148,43 +181,49 @@ impl<'a> EncodedCertificate<'a> {
     pub fn constrained_names(&self) -> Result<Vec<u8>, InvalidDer> {
         let names = self.alternative_names()?;
         let attributes = attributes(self.subject)?.concat();
-        let last = |id: &str| text(attributes.iter().rfind(|(kind, _)| kind == id)?.1);
-        let of_common_name = last(COMMON_NAME).and_then(|name| match name.parse() {
-            Ok(IpAddr::V4(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
-            Ok(IpAddr::V6(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
-            Err(_) => is_host_name(&name).then(|| (DNS_NAME, name.into_bytes())),
-        });
-        let of_common_name =
-            of_common_name.filter(|(tag, _)| names.iter().all(|name| name.tag != *tag));
-        let email = last(EMAIL_ADDRESS).filter(|_| names.is_empty());
         let mut encoded: Vec<u8> = names
             .iter()
             .flat_map(|name| name.encoded)
             .copied()
             .collect();
-        for (tag, name) in of_common_name
-            .into_iter()
-            .chain(email.map(|email| (EMAIL, email.into_bytes())))
+
+        if let Some(common_name) = last_text(&attributes, COMMON_NAME)
+            && let Some((tag, content)) = to_alternative_name(common_name)
+            && names.iter().all(|name| name.tag != tag)
         {
-            encoded.extend(encode(tag, &[&name]).ok_or(InvalidDer)?);
+            encoded.extend(encode(tag, &[&content]).ok_or(InvalidDer)?);
         }
+
+        if names.is_empty()
+            && let Some(email) = last_text(&attributes, EMAIL_ADDRESS)
+        {
+            encoded.extend(encode(EMAIL, &[email.as_bytes()]).ok_or(InvalidDer)?);
+        }
+
         Ok(encoded)
     }
 }
 
-fn is_host_name(name: &str) -> bool {
-    let is_label = |label: &str| {
-        !label.is_empty()
-            && label
-                .bytes()
-                .all(|c| c.is_ascii_alphanumeric() || c == b'-')
-    };
-    name.strip_prefix("*.")
-        .unwrap_or(name)
-        .split('.')
-        .all(is_label)
+/// Converts a common name to the tag and the content of an alternative name. Returns `None` if it
+/// is neither an IP address nor a host name.
+fn to_alternative_name(common_name: String) -> Option<(u8, Vec<u8>)> {
+    match common_name.parse() {
+        Ok(IpAddr::V4(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
+        Ok(IpAddr::V6(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
+        Err(_) if is_host_name(&common_name) => Some((DNS_NAME, common_name.into_bytes())),
+        Err(_) => None,
+    }
 }
 
+fn is_host_name(name: &str) -> bool {
+    let is_label_byte = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+    let is_label = |label: &str| !label.is_empty() && label.bytes().all(is_label_byte);
+
+    let without_wildcard = name.strip_prefix("*.").unwrap_or(name);
+    without_wildcard.split('.').all(is_label)
+}
+
+/// Formats an alternative name with its type, or in hexadecimal if the type is unknown.
 fn alternative_name(name: Element<'_>) -> String {
     match (name.tag, name.content) {
         (EMAIL, text) => format!("email:{}", latin1(text)),
@@ -202,32 +241,39 @@ fn alternative_name(name: Element<'_>) -> String {
 /// Converts a time like Java, which also accepts times without seconds and with an offset from UTC.
 pub(super) fn seconds_since_1970(time: Element<'_>) -> Option<i64> {
     let text = str::from_utf8(time.content).ok()?;
-    let (digits, zone) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
+    let digits_end = text.find(|c: char| !c.is_ascii_digit())?;
+    let (digits, zone) = text.split_at(digits_end);
+
+    // Two-digit years range from 1950 to 2049 (RFC 5280, section 4.1.2.5.1).
     let century = match time.tag {
         UTC_TIME if digits < "50" => "20",
         UTC_TIME => "19",
         _ => "",
     };
+
+    // The result is YYYYMMDDhhmmss. The appended zeros are read only if the seconds are missing.
     let digits = format!("{century}{digits}00");
-    let number = |at| digits.get(at..at + 2)?.parse::<u8>().ok();
+    let two_digits = |start| digits.get(start..start + 2)?.parse::<u8>().ok();
+    // `DateTime` cannot represent earlier years.
     let year = digits.get(..4)?.parse::<u16>().ok()?.max(1970);
-    let time = DateTime::new(
-        year,
-        number(4)?,
-        number(6)?,
-        number(8)?,
-        number(10)?,
-        number(12)?,
-    )
-    .ok()?;
-    // Hours and minutes, such as +0130.
-    let offset: i16 = if zone.ends_with('Z') {
-        0
-    } else {
-        zone.parse().ok()?
-    };
-    let offset_s = i64::from(offset / 100) * 3600 + i64::from(offset % 100) * 60;
-    Some(i64::try_from(time.unix_duration().as_secs()).ok()? - offset_s)
+    let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(two_digits);
+    let local_time = DateTime::new(year, month?, day?, hour?, minute?, second?).ok()?;
+
+    let local_s = i64::try_from(local_time.unix_duration().as_secs()).ok()?;
+    Some(local_s - utc_offset_s(zone)?)
+}
+
+/// Converts the end of a time: `Z`, which may follow a fraction of a second, or hours and minutes
+/// such as `+0130`.
+fn utc_offset_s(zone: &str) -> Option<i64> {
+    if zone.ends_with('Z') {
+        return Some(0);
+    }
+
+    let offset: i16 = zone.parse().ok()?;
+    let hours = i64::from(offset / 100);
+    let minutes = i64::from(offset % 100);
+    Some(hours * 3600 + minutes * 60)
 }
 
 /// Returns whether the common name matches the host, for certificates without alternative names.
@@ -236,7 +282,11 @@ pub fn common_name_matches(der: &[u8], host: &ServerName<'_>) -> bool {
     let ServerName::DnsName(host) = host else {
         return false;
     };
-    common_name(der).is_ok_and(|name| name.is_some_and(|name| is_name_of(&name, host.as_ref())))
+
+    match common_name(der) {
+        Ok(Some(name)) => is_name_of(&name, host.as_ref()),
+        Ok(None) | Err(_) => false,
+    }
 }
 
 /// Returns the last common name, or `None` if the certificate has host names as alternative names.
@@ -246,20 +296,26 @@ fn common_name(der: &[u8]) -> Result<Option<String>, InvalidDer> {
     if names.iter().any(|name| name.tag == DNS_NAME) {
         return Ok(None);
     }
-    let mut attributes = attributes(certificate.subject)?.into_iter().flatten();
-    let common_name = attributes.rfind(|(kind, _)| kind == COMMON_NAME);
-    Ok(common_name.and_then(|(_, value)| text(value)))
+
+    let attributes = attributes(certificate.subject)?.concat();
+    Ok(last_text(&attributes, COMMON_NAME))
 }
 
 /// Returns whether a certificate name matches `host`. "*.example.org" matches "a.example.org", but
 /// not "example.org" or "a.b.example.org".
 fn is_name_of(name: &str, host: &str) -> bool {
-    match name.strip_prefix("*.") {
-        Some(domain) if domain.contains('.') => host
-            .split_once('.')
-            .is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
-        Some(_) => false,
-        None => name.eq_ignore_ascii_case(host),
+    let Some(domain) = name.strip_prefix("*.") else {
+        return name.eq_ignore_ascii_case(host);
+    };
+
+    // A wildcard cannot cover a whole top-level domain.
+    if !domain.contains('.') {
+        return false;
+    }
+
+    match host.split_once('.') {
+        Some((_, host_domain)) => host_domain.eq_ignore_ascii_case(domain),
+        None => false,
     }
 }
 
@@ -284,39 +340,68 @@ pub fn subject(der: &[u8]) -> Result<String, InvalidDer> {
 
 /// Formats a name like `X500Principal.getName()`: RFC 2253, most specific part first.
 pub fn distinguished_name(name: Element<'_>) -> Result<String, InvalidDer> {
-    let parts = attributes(name)?.into_iter().rev().map(|part| {
-        let attributes: Vec<String> = part.into_iter().map(attribute).collect();
-        attributes.join("+")
-    });
-    Ok(parts.collect::<Vec<_>>().join(","))
+    let mut parts = Vec::new();
+    for part in attributes(name)?.iter().rev() {
+        let attributes: Vec<String> = part.iter().map(Attribute::format).collect();
+        parts.push(attributes.join("+"));
+    }
+
+    Ok(parts.join(","))
 }
 
-/// Returns the types and values of the attributes, grouped by the parts of the name.
-fn attributes<'a>(name: Element<'a>) -> Result<Vec<Vec<(String, Element<'a>)>>, InvalidDer> {
-    let attribute = |attribute: Element<'a>| {
-        let [kind, value] = fields(attribute.content)?;
-        Ok((object_identifier(kind.content)?, value))
-    };
-    let part = |part: Element<'a>| elements(part.content)?.into_iter().map(attribute).collect();
-    elements(name.content)?.into_iter().map(part).collect()
+/// An attribute of a distinguished name, such as `CN=broker`.
+#[derive(Clone)]
+struct Attribute<'a> {
+    /// Object identifier of the type.
+    id: String,
+    value: Element<'a>,
 }
 
-fn attribute((kind, value): (String, Element<'_>)) -> String {
-    let keyword = KEYWORDS.iter().find(|(oid, _)| *oid == kind);
-    let text = keyword.and_then(|_| text(value));
-    let text = text.map_or_else(|| hexadecimal(value.encoded), |text| escaped(&text));
-    format!(
-        "{}={text}",
-        keyword.map_or(kind.as_str(), |(_, keyword)| keyword)
-    )
+impl<'a> Attribute<'a> {
+    fn read(attribute: Element<'a>) -> Result<Self, InvalidDer> {
+        let [id, value] = fields(attribute.content)?;
+        let id = object_identifier(id.content)?;
+        Ok(Self { id, value })
+    }
+
+    /// Formats the attribute as `type=value` (RFC 2253).
+    fn format(&self) -> String {
+        let Some((_, keyword)) = KEYWORDS.iter().find(|(id, _)| *id == self.id) else {
+            return format!("{}={}", self.id, hexadecimal(self.value.encoded));
+        };
+
+        let value = match text(self.value) {
+            Some(text) => escaped(&text),
+            None => hexadecimal(self.value.encoded),
+        };
+        format!("{keyword}={value}")
+    }
 }
 
+/// Returns the attributes, grouped by the parts of the name. The most specific part is the last.
+fn attributes(name: Element<'_>) -> Result<Vec<Vec<Attribute<'_>>>, InvalidDer> {
+    let mut parts = Vec::new();
+    for part in elements(name.content)? {
+        let attributes = elements(part.content)?.into_iter().map(Attribute::read);
+        parts.push(attributes.collect::<Result<_, _>>()?);
+    }
+    Ok(parts)
+}
+
+/// Returns the value of the last attribute of this type, if it is a valid string.
+fn last_text(attributes: &[Attribute<'_>], id: &str) -> Option<String> {
+    let attribute = attributes.iter().rfind(|attribute| attribute.id == id)?;
+    text(attribute.value)
+}
+
+/// Formats bytes as RFC 2253 does, after a `#`.
 fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().fold("#".to_owned(), |mut out, byte| {
+    let mut text = "#".to_owned();
+    for byte in bytes {
         // Writing to a String cannot fail.
-        let _ = write!(out, "{byte:02x}");
-        out
-    })
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
 }
 
 /// Decodes a string by its type, like Java 25. Java 17 decodes all types as UTF-8.
@@ -330,6 +415,7 @@ pub fn text(value: Element<'_>) -> Option<String> {
     const IA5: u8 = 0x16;
     const GENERAL: u8 = 0x1b;
     const BMP: u8 = 0x1e;
+
     match value.tag {
         UTF8 => String::from_utf8(value.content.to_vec()).ok(),
         PRINTABLE | T61 | IA5 | GENERAL => Some(latin1(value.content)),
@@ -337,8 +423,8 @@ pub fn text(value: Element<'_>) -> Option<String> {
             let (units, []) = value.content.as_chunks::<2>() else {
                 return None;
             };
-            let units = units.iter().map(|unit| u16::from_be_bytes(*unit));
-            String::from_utf16(&units.collect::<Vec<_>>()).ok()
+            let units: Vec<u16> = units.iter().map(|unit| u16::from_be_bytes(*unit)).collect();
+            String::from_utf16(&units).ok()
         }
         _ => None,
     }
@@ -348,20 +434,25 @@ fn latin1(text: &[u8]) -> String {
     text.iter().copied().map(char::from).collect()
 }
 
+/// Escapes the special characters of RFC 2253, and white space at both ends of the value.
 fn escaped(text: &str) -> String {
+    const SPECIAL: &str = ",=+<>#;\"\\";
+
     let is_space = |c: char| matches!(c, ' ' | '\r');
-    let inner = text.trim_matches(is_space);
-    let before = text.len() - text.trim_start_matches(is_space).len();
-    let mut out = String::with_capacity(text.len());
-    for (at, c) in text.char_indices() {
-        let is_outside = at < before || at >= before + inner.len();
-        match c {
-            '\0' => out.push_str("\\00"),
-            c if is_outside || ",=+<>#;\"\\".contains(c) => out.extend(['\\', c]),
-            c => out.push(c),
+    let trimmed_start = text.len() - text.trim_start_matches(is_space).len();
+    let trimmed = trimmed_start..trimmed_start + text.trim_matches(is_space).len();
+
+    let mut escaped = String::with_capacity(text.len());
+    for (index, c) in text.char_indices() {
+        if c == '\0' {
+            escaped.push_str("\\00");
+        } else if SPECIAL.contains(c) || !trimmed.contains(&index) {
+            escaped.extend(['\\', c]);
+        } else {
+            escaped.push(c);
         }
     }
-    out
+    escaped
 }
 
 #[cfg(test)]
@@ -393,6 +484,7 @@ mod tests {
     fn times_are_read_like_java() {
         const GENERALIZED_TIME: u8 = 0x18;
         const END: i64 = 2_524_607_940;
+
         for (tag, text, expected) in [
             (UTC_TIME, "491231235900Z", Some(END)),
             (UTC_TIME, "4912312359Z", Some(END)),
@@ -407,16 +499,12 @@ mod tests {
             (UTC_TIME, "Z", None),
         ] {
             let content = text.as_bytes();
-            let encoded = content;
-            assert_eq!(
-                seconds_since_1970(Element {
-                    tag,
-                    content,
-                    encoded
-                }),
-                expected,
-                "{text}"
-            );
+            let time = Element {
+                tag,
+                content,
+                encoded: content,
+            };
+            assert_eq!(seconds_since_1970(time), expected, "{text}");
         }
     }
 }

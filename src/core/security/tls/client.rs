@@ -9,7 +9,10 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, SignatureScheme};
 
 use super::cryptography;
-use super::loaded_stores::{ReadFile, certified, keystore, provider, revocation, trust, versions};
+use super::loaded_stores::{
+    ReadFile, certified_keys, first_usable_key, incompatible_versions, load_key_store,
+    load_revocation_lists, load_trust, provider, versions,
+};
 use super::revocation::RevocationLists;
 use super::trust::{ServerTrust, Trust};
 
@@ -18,33 +21,34 @@ use super::trust::{ServerTrust, Trust};
 pub struct ClientIdentity {
     config: Arc<ClientConfig>,
     keys: Vec<Arc<CertifiedKey>>,
-    servers: Arc<ServerTrust>,
+    server_trust: Arc<ServerTrust>,
 }
 
 impl ClientIdentity {
     /// Reads the stores and the revocation lists. The error names the invalid setting.
     pub fn load(settings: &TlsClientSettings, read: ReadFile<'_>) -> Result<Self, SettingError> {
-        let lists = revocation(settings.revocation_lists.as_deref(), read)?;
+        let lists = load_revocation_lists(settings.revocation_lists.as_deref(), read)?;
         Self::load_stores(settings, lists, read)
     }
 
     /// For HTTPS servers without TLS settings: trusts the certificate authorities of the operating
     /// system.
     pub fn for_web() -> Result<Self, rustls::Error> {
-        let servers = Arc::new(ServerTrust {
+        let server_trust = Arc::new(ServerTrust {
             trust: Trust::of_system(false),
             checks_names: true,
         });
-        let builder = ClientConfig::builder_with_provider(Arc::new(cryptography()));
-        let builder = builder.with_safe_default_protocol_versions()?.dangerous();
-        let config = builder
-            .with_custom_certificate_verifier(servers.clone())
+
+        let config = ClientConfig::builder_with_provider(Arc::new(cryptography()))
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(server_trust.clone())
             .with_no_client_auth();
 
         Ok(Self {
             config: Arc::new(config),
             keys: Vec::new(),
-            servers,
+            server_trust,
         })
     }
 
@@ -54,7 +58,7 @@ impl ClientIdentity {
         settings: &TlsClientSettings,
         read: ReadFile<'_>,
     ) -> Result<Self, SettingError> {
-        Self::load_stores(settings, self.servers.trust.revocation(), read)
+        Self::load_stores(settings, self.server_trust.trust.revocation(), read)
     }
 
     /// Reads only the revocation lists again. `settings` are those of this identity.
@@ -63,8 +67,8 @@ impl ClientIdentity {
         settings: &TlsClientSettings,
         read: ReadFile<'_>,
     ) -> Result<Self, SettingError> {
-        let lists = revocation(settings.revocation_lists.as_deref(), read)?;
-        let trust = self.servers.trust.copy_with_revocation(lists);
+        let lists = load_revocation_lists(settings.revocation_lists.as_deref(), read)?;
+        let trust = self.server_trust.trust.copy_with_revocation(lists);
         Self::new(settings, self.keys.clone(), trust)
     }
 
@@ -80,10 +84,14 @@ impl ClientIdentity {
     ) -> Result<Self, SettingError> {
         let key_password = settings.key_password.as_deref();
         let keys = match &settings.keystore {
-            Some(location) => certified(&keystore(location, key_password, read)?)?,
+            Some(location) => {
+                let key_store = load_key_store(location, key_password, read)?;
+                certified_keys(&key_store)?
+            }
             None => Vec::new(),
         };
-        let trust = trust(settings.truststore.as_ref(), read, false)?;
+
+        let trust = load_trust(settings.truststore.as_ref(), read, false)?;
         Self::new(settings, keys, trust.with_revocation(lists))
     }
 
@@ -92,23 +100,18 @@ impl ClientIdentity {
         keys: Vec<Arc<CertifiedKey>>,
         trust: Trust,
     ) -> Result<Self, SettingError> {
-        let servers = Arc::new(ServerTrust {
+        let server_trust = Arc::new(ServerTrust {
             trust,
             checks_names: settings.checks_names,
         });
 
-        let builder =
-            ClientConfig::builder_with_provider(Arc::new(provider(&settings.cipher_suites)))
-                .with_protocol_versions(&versions(&settings.versions))
-                .map_err(|error| {
-                    SettingError::new(
-                        "ssl.cipher.suites",
-                        format!("incompatible with the enabled TLS versions: {error}"),
-                    )
-                })?;
-        let builder = builder
+        // rustls calls every custom verifier dangerous. This one applies Java's rules.
+        let provider = Arc::new(provider(&settings.cipher_suites));
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&versions(&settings.versions))
+            .map_err(incompatible_versions)?
             .dangerous()
-            .with_custom_certificate_verifier(servers.clone());
+            .with_custom_certificate_verifier(server_trust.clone());
         let config = if keys.is_empty() {
             builder.with_no_client_auth()
         } else {
@@ -118,7 +121,7 @@ impl ClientIdentity {
         Ok(Self {
             config: Arc::new(config),
             keys,
-            servers,
+            server_trust,
         })
     }
 }
@@ -133,11 +136,7 @@ impl ResolvesClientCert for Keys {
         _issuers: &[&[u8]],
         schemes: &[SignatureScheme],
     ) -> Option<Arc<CertifiedKey>> {
-        let mut fitting = self
-            .0
-            .iter()
-            .filter(|key| key.key.choose_scheme(schemes).is_some());
-        fitting.next().cloned()
+        first_usable_key(&self.0, schemes)
     }
 
     fn has_certs(&self) -> bool {

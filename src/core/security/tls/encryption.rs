@@ -23,10 +23,34 @@ const MAX_ITERATIONS: u32 = 5_000_000;
 /// scrypt uses 128 bytes of memory per block, so this is 1 GiB.
 const MAX_SCRYPT_BLOCKS: u32 = 1 << 23;
 
+// Encryption schemes.
 const PBES2: &str = "1.2.840.113549.1.5.13";
+const PBE_SHA1_TDES_3KEY: &str = "1.2.840.113549.1.12.1.3";
+const PBE_SHA1_TDES_2KEY: &str = "1.2.840.113549.1.12.1.4";
+const PBE_SHA1_RC2_128: &str = "1.2.840.113549.1.12.1.5";
+const PBE_SHA1_RC2_40: &str = "1.2.840.113549.1.12.1.6";
+
+// Ciphers of PBES2.
+const TDES_CBC: &str = "1.2.840.113549.3.7";
+const AES128_CBC: &str = "2.16.840.1.101.3.4.1.2";
+const AES192_CBC: &str = "2.16.840.1.101.3.4.1.22";
+const AES256_CBC: &str = "2.16.840.1.101.3.4.1.42";
+
+// Key derivation functions of PBES2.
 const PBKDF2: &str = "1.2.840.113549.1.5.12";
 const SCRYPT: &str = "1.3.6.1.4.1.11591.4.11";
+
+// Pseudorandom functions of PBKDF2.
 const HMAC_SHA1: &str = "1.2.840.113549.2.7";
+const HMAC_SHA224: &str = "1.2.840.113549.2.8";
+const HMAC_SHA256: &str = "1.2.840.113549.2.9";
+const HMAC_SHA384: &str = "1.2.840.113549.2.10";
+const HMAC_SHA512: &str = "1.2.840.113549.2.11";
+const HMAC_SHA512_224: &str = "1.2.840.113549.2.12";
+const HMAC_SHA512_256: &str = "1.2.840.113549.2.13";
+
+/// Block size of Triple DES and RC2.
+const LEGACY_BLOCK_BYTES: usize = 8;
 
 /// Purpose of a derived key (RFC 7292, appendix B.3).
 #[derive(Clone, Copy)]
@@ -49,6 +73,7 @@ impl<'a> Password<'a> {
         Self { text, utf16 }
     }
 
+    /// Returns OpenSSL's encoding of a missing password. Unlike an empty one, it has no final zero.
     pub fn missing() -> Self {
         let utf16 = Vec::new();
         Self { text: "", utf16 }
@@ -62,12 +87,13 @@ pub fn decrypt(
     password: &Password<'_>,
 ) -> Result<Vec<u8>, StoreError> {
     let [kind, parameters] = fields(algorithm.content)?;
+
     match object_identifier(kind.content)?.as_str() {
         PBES2 => decrypt_pbes2(parameters, data, password),
-        "1.2.840.113549.1.12.1.3" => decrypt_legacy::<TdesEde3>(24, parameters, data, password),
-        "1.2.840.113549.1.12.1.4" => decrypt_legacy::<TdesEde2>(16, parameters, data, password),
-        "1.2.840.113549.1.12.1.5" => decrypt_legacy::<Rc2>(16, parameters, data, password),
-        "1.2.840.113549.1.12.1.6" => decrypt_legacy::<Rc2>(5, parameters, data, password),
+        PBE_SHA1_TDES_3KEY => decrypt_legacy::<TdesEde3>(24, parameters, data, password),
+        PBE_SHA1_TDES_2KEY => decrypt_legacy::<TdesEde2>(16, parameters, data, password),
+        PBE_SHA1_RC2_128 => decrypt_legacy::<Rc2>(16, parameters, data, password),
+        PBE_SHA1_RC2_40 => decrypt_legacy::<Rc2>(5, parameters, data, password),
         other => Err(unsupported(other)),
     }
 }
@@ -85,6 +111,7 @@ fn unsupported(algorithm: &str) -> StoreError {
     StoreError::Unsupported(algorithm.to_owned())
 }
 
+/// Decrypts data with PBES2, whose parameters name a key derivation function and a cipher.
 fn decrypt_pbes2(
     parameters: Element<'_>,
     data: Element<'_>,
@@ -94,11 +121,12 @@ fn decrypt_pbes2(
     let [kind, iv] = fields(cipher.content)?;
     let iv = iv.content;
     let key = |len| derive_pbes2_key(derivation, password.text.as_bytes(), len);
+
     match object_identifier(kind.content)?.as_str() {
-        "1.2.840.113549.3.7" => decrypt_cbc::<TdesEde3>(&key(24)?, iv, data),
-        "2.16.840.1.101.3.4.1.2" => decrypt_cbc::<Aes128>(&key(16)?, iv, data),
-        "2.16.840.1.101.3.4.1.22" => decrypt_cbc::<Aes192>(&key(24)?, iv, data),
-        "2.16.840.1.101.3.4.1.42" => decrypt_cbc::<Aes256>(&key(32)?, iv, data),
+        TDES_CBC => decrypt_cbc::<TdesEde3>(&key(24)?, iv, data),
+        AES128_CBC => decrypt_cbc::<Aes128>(&key(16)?, iv, data),
+        AES192_CBC => decrypt_cbc::<Aes192>(&key(24)?, iv, data),
+        AES256_CBC => decrypt_cbc::<Aes256>(&key(32)?, iv, data),
         other => Err(unsupported(other)),
     }
 }
@@ -110,50 +138,65 @@ fn derive_pbes2_key(
 ) -> Result<Vec<u8>, StoreError> {
     let [kind, parameters] = fields(derivation.content)?;
     let mut key = vec![0; len];
+
     match object_identifier(kind.content)?.as_str() {
-        PBKDF2 => {
-            let [salt, count] = fields(parameters.content)?;
-            let function = match elements(parameters.content)?.last() {
-                Some(function) if function.tag == SEQUENCE => {
-                    let [kind] = fields(function.content)?;
-                    object_identifier(kind.content)?
-                }
-                _ => HMAC_SHA1.to_owned(),
-            };
-            let derive = match function.as_str() {
-                HMAC_SHA1 => pbkdf2_hmac::<Sha1>,
-                "1.2.840.113549.2.8" => pbkdf2_hmac::<Sha224>,
-                "1.2.840.113549.2.9" => pbkdf2_hmac::<Sha256>,
-                "1.2.840.113549.2.10" => pbkdf2_hmac::<Sha384>,
-                "1.2.840.113549.2.11" => pbkdf2_hmac::<Sha512>,
-                "1.2.840.113549.2.12" => pbkdf2_hmac::<Sha512_224>,
-                "1.2.840.113549.2.13" => pbkdf2_hmac::<Sha512_256>,
-                other => return Err(unsupported(other)),
-            };
-            derive(password, salt.content, iterations(count)?, &mut key);
-        }
-        SCRYPT => {
-            let [salt, cost, block_size, parallelism] = fields(parameters.content)?;
-            let parameters = [cost, block_size, parallelism].map(number);
-            scrypt_key(password, salt.content, parameters, &mut key).ok_or(StoreError::Damaged)?;
-        }
+        PBKDF2 => fill_with_pbkdf2(parameters, password, &mut key)?,
+        SCRYPT => fill_with_scrypt(parameters, password, &mut key).ok_or(StoreError::Damaged)?,
         other => return Err(unsupported(other)),
     }
     Ok(key)
 }
 
-fn scrypt_key(password: &[u8], salt: &[u8], parameters: [u32; 3], key: &mut [u8]) -> Option<()> {
-    let [cost, block_size, parallelism] = parameters;
+fn fill_with_pbkdf2(
+    parameters: Element<'_>,
+    password: &[u8],
+    key: &mut [u8],
+) -> Result<(), StoreError> {
+    let [salt, count] = fields(parameters.content)?;
+
+    // Two optional fields follow: the key length, which is an integer, and the function.
+    let function = match elements(parameters.content)?.last() {
+        Some(function) if function.tag == SEQUENCE => {
+            let [kind] = fields(function.content)?;
+            object_identifier(kind.content)?
+        }
+        _ => HMAC_SHA1.to_owned(),
+    };
+
+    let derive = match function.as_str() {
+        HMAC_SHA1 => pbkdf2_hmac::<Sha1>,
+        HMAC_SHA224 => pbkdf2_hmac::<Sha224>,
+        HMAC_SHA256 => pbkdf2_hmac::<Sha256>,
+        HMAC_SHA384 => pbkdf2_hmac::<Sha384>,
+        HMAC_SHA512 => pbkdf2_hmac::<Sha512>,
+        HMAC_SHA512_224 => pbkdf2_hmac::<Sha512_224>,
+        HMAC_SHA512_256 => pbkdf2_hmac::<Sha512_256>,
+        other => return Err(unsupported(other)),
+    };
+    derive(password, salt.content, iterations(count)?, key);
+    Ok(())
+}
+
+/// Returns `None` if the parameters are invalid or too expensive.
+fn fill_with_scrypt(parameters: Element<'_>, password: &[u8], key: &mut [u8]) -> Option<()> {
+    let [salt, cost, block_size, parallelism] = fields(parameters.content).ok()?;
+    let cost = number(cost);
+    let block_size = number(block_size);
+    let parallelism = number(parallelism);
+
     let blocks = cost.checked_mul(block_size)?.checked_mul(parallelism)?;
+    if blocks > MAX_SCRYPT_BLOCKS {
+        return None;
+    }
+
     let log_cost = u8::try_from(cost.checked_ilog2()?).ok()?;
     let parameters = scrypt::Params::new(log_cost, block_size, parallelism).ok()?;
-    (blocks <= MAX_SCRYPT_BLOCKS).then_some(())?;
-    scrypt::scrypt(password, salt, &parameters, key).ok()
+    scrypt::scrypt(password, salt.content, &parameters, key).ok()
 }
 
 /// Decrypts data of stores created by Java before version 17 and OpenSSL before version 3.
 fn decrypt_legacy<C: KeyInit + BlockCipherDecrypt>(
-    key_len: usize,
+    key_bytes: usize,
     parameters: Element<'_>,
     data: Element<'_>,
     password: &Password<'_>,
@@ -162,11 +205,14 @@ fn decrypt_legacy<C: KeyInit + BlockCipherDecrypt>(
     let count = iterations(count)?;
     let derive =
         |purpose, len| derive_key::<Sha1>(purpose, &password.utf16, salt.content, count, len);
-    let key = derive(Purpose::Encryption, key_len);
-    let iv = derive(Purpose::InitializationVector, 8);
+
+    let key = derive(Purpose::Encryption, key_bytes);
+    let iv = derive(Purpose::InitializationVector, LEGACY_BLOCK_BYTES);
     decrypt_cbc::<C>(&key, &iv, data)
 }
 
+/// Decrypts data. The ciphers have no authentication, so a result that is not DER indicates a wrong
+/// password.
 fn decrypt_cbc<C: KeyInit + BlockCipherDecrypt>(
     key: &[u8],
     iv: &[u8],
@@ -176,6 +222,7 @@ fn decrypt_cbc<C: KeyInit + BlockCipherDecrypt>(
     let decrypted = cipher
         .decrypt_padded_vec::<Pkcs7>(data.content)
         .map_err(|_| StoreError::Password)?;
+
     // One of 256 wrong passwords results in valid padding. Keys and safes are a single sequence.
     match elements(&decrypted).as_deref() {
         Ok([only]) if only.tag == SEQUENCE => Ok(decrypted),
@@ -193,11 +240,13 @@ pub fn iterations(count: Element<'_>) -> Result<u32, StoreError> {
     }
 }
 
+/// Decodes an unsigned integer. Values that are too large saturate.
 fn number(integer: Element<'_>) -> u32 {
-    let digits = integer.content.iter();
-    digits.fold(0, |number, digit| {
-        number.saturating_mul(256) | u32::from(*digit)
-    })
+    let mut number = 0_u32;
+    for digit in integer.content {
+        number = number.saturating_mul(256) | u32::from(*digit);
+    }
+    number
 }
 
 /// Derives a key from a password (RFC 7292, appendix B.2).
@@ -208,32 +257,46 @@ pub fn derive_key<D: Digest + BlockSizeUser>(
     iterations: u32,
     len: usize,
 ) -> Vec<u8> {
-    let block = D::block_size();
-    let repeated =
-        |text: &[u8], len: usize| -> Vec<u8> { text.iter().copied().cycle().take(len).collect() };
-    let padded = |text: &[u8]| repeated(text, text.len().next_multiple_of(block));
-    let mut input = [padded(salt), padded(password)].concat();
+    let block_bytes = D::block_size();
+    let diversifier = vec![purpose as u8; block_bytes];
+    let whole_blocks = |text: &[u8]| repeated(text, text.len().next_multiple_of(block_bytes));
+    let mut input = [whole_blocks(salt), whole_blocks(password)].concat();
+
     let mut key = Vec::new();
     while key.len() < len {
-        let first = D::new().chain_update(vec![purpose as u8; block]);
-        let mut hash = first.chain_update(&input).finalize();
+        let mut hash = D::new()
+            .chain_update(&diversifier)
+            .chain_update(&input)
+            .finalize();
         for _ in 1..iterations {
             hash = D::digest(&hash);
         }
         key.extend_from_slice(&hash);
-        // Each block of the input is a big-endian number, to which the repeated hash and 1 are
-        // added.
-        let addend = repeated(&hash, block);
-        for number in input.chunks_mut(block) {
-            let mut carry = 1;
-            for (digit, added) in number.iter_mut().zip(&addend).rev() {
-                [carry, *digit] =
-                    (u16::from(*digit) + u16::from(*added) + u16::from(carry)).to_be_bytes();
-            }
+
+        // The input of the next round depends on this hash.
+        let addend = repeated(&hash, block_bytes);
+        for block in input.chunks_mut(block_bytes) {
+            add_plus_one(block, &addend);
         }
     }
+
     key.truncate(len);
     key
+}
+
+/// Repeats the bytes up to a length of `len`.
+fn repeated(bytes: &[u8], len: usize) -> Vec<u8> {
+    bytes.iter().copied().cycle().take(len).collect()
+}
+
+/// Adds `addend + 1` to `number` and discards an overflow. Both are big-endian and have the same
+/// length.
+fn add_plus_one(number: &mut [u8], addend: &[u8]) {
+    let mut carry = 1;
+    for (digit, added) in number.iter_mut().zip(addend).rev() {
+        let sum = u16::from(*digit) + u16::from(*added) + u16::from(carry);
+        [carry, *digit] = sum.to_be_bytes();
+    }
 }
 
 #[cfg(test)]
@@ -252,6 +315,7 @@ mod tests {
             content,
             encoded: content,
         };
+
         assert_eq!(
             decrypt_cbc::<Aes128>(&[0; 16], &[0; 16], data),
             Err(StoreError::Password)

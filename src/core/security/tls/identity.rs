@@ -7,7 +7,6 @@ use std::sync::Arc;
 use ottla_config::SettingError;
 use ottla_config::tls::{ClientAuth, TlsSettings};
 use rustls::ServerConfig;
-use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -15,7 +14,10 @@ use rustls::sign::CertifiedKey;
 use thiserror::Error;
 
 use super::certificate::{Certificate, subject};
-use super::loaded_stores::{ReadFile, certified, keystore, provider, revocation, trust, versions};
+use super::loaded_stores::{
+    ReadFile, certified_keys, first_usable_key, incompatible_versions, load_key_store,
+    load_revocation_lists, load_trust, provider, versions,
+};
 use super::principals::Rules;
 use super::profile::Side;
 use super::revocation::RevocationLists;
@@ -71,14 +73,17 @@ pub enum TrustError {
 #[error("no rule of ssl.principal.mapping.rules matches the client certificate of {0}")]
 pub struct UnmappedName(pub String);
 
+/// The loaded stores of a listener, and the rustls configuration that is built from them.
 pub struct Identity {
     server: Arc<ServerConfig>,
     rules: Arc<Rules>,
+
     keys: Vec<Arc<CertifiedKey>>,
     /// Certificates in the key store with their aliases.
     certificates: Vec<(String, Certificate)>,
     /// Certificate chain of the first key.
     chain: Vec<CertificateDer<'static>>,
+
     /// `None` if the listener has no trust store and requests no client certificates.
     trust: Option<Arc<Trust>>,
     requests_certificates: bool,
@@ -87,7 +92,7 @@ pub struct Identity {
 impl Identity {
     /// Reads the stores. The error names the invalid setting.
     pub fn load(settings: &TlsSettings, read: ReadFile<'_>) -> Result<Self, SettingError> {
-        let lists = revocation(settings.revocation_lists.as_deref(), read)?;
+        let lists = load_revocation_lists(settings.revocation_lists.as_deref(), read)?;
         Self::load_stores(settings, lists, read)
     }
 
@@ -108,37 +113,47 @@ impl Identity {
     ) -> Result<Self, SettingError> {
         let rules = Rules::parse(&settings.principal_rules)
             .map_err(|error| SettingError::new("ssl.principal.mapping.rules", error))?;
-        let provider = Arc::new(provider(&settings.cipher_suites));
-        let keystore = keystore(&settings.keystore, settings.key_password.as_deref(), read)?;
-        let keys = certified(&keystore)?;
-        let Some(first) = keys.first() else {
+
+        let key_store = load_key_store(&settings.keystore, settings.key_password.as_deref(), read)?;
+        let keys = certified_keys(&key_store)?;
+        let Some(first_key) = keys.first() else {
             return Err(SettingError::new(
                 "ssl.keystore.location",
                 "the store holds no private key",
             ));
         };
-        let chain = first.cert.clone();
-        let needs_certificate = settings.client_auth == ClientAuth::Required;
-        let has_trust = settings.truststore.is_some() || settings.client_auth != ClientAuth::None;
-        let trust = has_trust.then(|| trust(settings.truststore.as_ref(), read, needs_certificate));
-        let trust = trust
-            .transpose()?
-            .map(|trust| Arc::new(trust.with_revocation(lists)));
-        let certificates = keystore
+        let chain = first_key.cert.clone();
+        let certificates = key_store
             .certificates()
             .filter_map(|(alias, der)| Some((alias.to_owned(), Certificate::read(der)?)))
             .collect();
-        let client_trust = trust
-            .clone()
-            .filter(|_| settings.client_auth != ClientAuth::None);
+
+        // A listener that requests no certificates still uses its trust store to check the
+        // certificates of other brokers.
+        let requests_certificates = settings.client_auth != ClientAuth::None;
+        let trust = if requests_certificates || settings.truststore.is_some() {
+            let needs_certificate = settings.client_auth == ClientAuth::Required;
+            let trust = load_trust(settings.truststore.as_ref(), read, needs_certificate)?;
+            Some(Arc::new(trust.with_revocation(lists)))
+        } else {
+            None
+        };
+
+        let client_trust = if requests_certificates {
+            trust.clone()
+        } else {
+            None
+        };
+        let server = server_config(settings, client_trust, keys.clone())?;
+
         Ok(Self {
-            server: Arc::new(server(settings, provider, client_trust, keys.clone())?),
+            server: Arc::new(server),
             rules: Arc::new(rules),
             keys,
             certificates,
             chain,
             trust,
-            requests_certificates: settings.client_auth != ClientAuth::None,
+            requests_certificates,
         })
     }
 
@@ -149,16 +164,21 @@ impl Identity {
         settings: &TlsSettings,
         read: ReadFile<'_>,
     ) -> Result<Self, SettingError> {
-        let lists = revocation(settings.revocation_lists.as_deref(), read)?;
+        let lists = load_revocation_lists(settings.revocation_lists.as_deref(), read)?;
         let trust = self
             .trust
             .as_ref()
             .map(|trust| Arc::new(trust.copy_with_revocation(lists)));
-        let client_trust = trust.clone().filter(|_| self.requests_certificates);
-        let provider = Arc::new(provider(&settings.cipher_suites));
+
+        let client_trust = if self.requests_certificates {
+            trust.clone()
+        } else {
+            None
+        };
+        let server = server_config(settings, client_trust, self.keys.clone())?;
 
         Ok(Self {
-            server: Arc::new(server(settings, provider, client_trust, self.keys.clone())?),
+            server: Arc::new(server),
             rules: self.rules.clone(),
             keys: self.keys.clone(),
             certificates: self.certificates.clone(),
@@ -182,8 +202,10 @@ impl Identity {
     pub fn user(&self, certificate: &CertificateDer<'_>) -> Result<String, UnmappedName> {
         let subject =
             subject(certificate).map_err(|_| UnmappedName("<invalid subject>".to_owned()))?;
+
         match self.rules.name(&subject) {
-            Ok(name) => name.ok_or(UnmappedName(subject)),
+            Ok(Some(name)) => Ok(name),
+            Ok(None) => Err(UnmappedName(subject)),
             Err(error) => Err(UnmappedName(format!("{subject}: {error}"))),
         }
     }
@@ -191,11 +213,16 @@ impl Identity {
     /// Returns the user name of a node that connects with the certificate of this listener; `None`
     /// if the listener requests no certificates.
     pub fn own_user(&self) -> Option<Result<String, UnmappedName>> {
-        let certificate = self.chain.first().filter(|_| self.requests_certificates)?;
+        if !self.requests_certificates {
+            return None;
+        }
+
+        let certificate = self.chain.first()?;
         Some(self.user(certificate))
     }
 
-    /// Checks that the certificate is valid for a host name or address.
+    /// Checks that the certificate is valid for a host name or address. A `host` that is neither is
+    /// not checked.
     pub fn check_host(&self, host: &str) -> Result<(), rustls::Error> {
         match (self.chain.first(), ServerName::try_from(host)) {
             (Some(certificate), Ok(host)) => check_name(certificate, &host),
@@ -206,8 +233,9 @@ impl Identity {
     /// Returns a warning for each certificate of the trust store whose key is too weak or not
     /// supported.
     pub fn warnings(&self) -> Vec<String> {
-        let unusable = self.trust.iter().flat_map(|trust| trust.unusable_keys());
-        unusable
+        self.trust
+            .iter()
+            .flat_map(|trust| trust.unusable_keys())
             .map(|refusal| format!("an entry of the trust store is ignored: {refusal}"))
             .collect()
     }
@@ -221,20 +249,25 @@ impl Identity {
     /// Checks whether a broker with this identity and one with `other` can connect to each other.
     /// The check is skipped for an identity without a trust store.
     pub fn check_mutual_trust(&self, other: &Self, now: UnixTime) -> Result<(), TrustError> {
-        for (client, server) in [(self, other), (other, self)] {
-            let Some(trust) = &client.trust else { continue };
-            trust
-                .check_chain(&server.chain, Side::Server, now)
-                .map_err(TrustError::Server)?;
-            if let Some(trust) = server
-                .trust
-                .as_ref()
-                .filter(|trust| trust.needs_certificate())
-            {
-                trust
-                    .check_chain(&client.chain, Side::Client, now)
-                    .map_err(TrustError::Client)?;
-            }
+        self.check_connects_to(other, now)?;
+        other.check_connects_to(self, now)
+    }
+
+    /// Checks the certificates of a handshake in which this identity is the client.
+    fn check_connects_to(&self, server: &Self, now: UnixTime) -> Result<(), TrustError> {
+        let Some(client_trust) = &self.trust else {
+            return Ok(());
+        };
+        client_trust
+            .check_chain(&server.chain, Side::Server, now)
+            .map_err(TrustError::Server)?;
+
+        if let Some(server_trust) = &server.trust
+            && server_trust.needs_certificate()
+        {
+            server_trust
+                .check_chain(&self.chain, Side::Client, now)
+                .map_err(TrustError::Client)?;
         }
         Ok(())
     }
@@ -242,10 +275,12 @@ impl Identity {
     /// Checks that the revocation lists accept the certificate of this listener, which
     /// [`Self::check_mutual_trust`] skips.
     pub fn check_revocation(&self, now: UnixTime) -> Result<(), TrustError> {
-        let check = |trust: &Arc<Trust>| trust.check_handshake(&self.chain, Side::Server, now);
-        self.trust
-            .as_ref()
-            .map_or(Ok(()), check)
+        let Some(trust) = &self.trust else {
+            return Ok(());
+        };
+
+        trust
+            .check_handshake(&self.chain, Side::Server, now)
             .map_err(TrustError::Server)
     }
 
@@ -268,29 +303,31 @@ impl Identity {
         if before.trust.is_none() && self.trust.is_some() {
             return Err(ReplacementError::NewTrustStore);
         }
-        let (new, old) = (&self.certificates, &before.certificates);
-        if (settings.allows_dn_changes && settings.allows_san_changes)
-            || (new.is_empty() && old.is_empty())
-        {
+        if settings.allows_dn_changes && settings.allows_san_changes {
             return Ok(());
         }
+
+        let new = &self.certificates;
+        let old = &before.certificates;
         if new.len() != old.len() {
             return Err(ReplacementError::Entries {
                 old: old.len(),
                 new: new.len(),
             });
         }
+
         for ((alias, new), (_, old)) in new.iter().zip(old) {
-            if !settings.allows_dn_changes && !new.subject.eq_ignore_ascii_case(&old.subject) {
+            let keeps_subject = new.subject.eq_ignore_ascii_case(&old.subject);
+            if !keeps_subject && !settings.allows_dn_changes {
                 return Err(ReplacementError::DistinguishedName {
                     alias: alias.clone(),
                     old: old.subject.clone(),
                     new: new.subject.clone(),
                 });
             }
-            if !settings.allows_san_changes
-                && !new.alternative_names.is_superset(&old.alternative_names)
-            {
+
+            let keeps_names = new.alternative_names.is_superset(&old.alternative_names);
+            if !keeps_names && !settings.allows_san_changes {
                 return Err(ReplacementError::AlternativeNames {
                     alias: alias.clone(),
                     old: old.alternative_names.clone(),
@@ -298,29 +335,28 @@ impl Identity {
                 });
             }
         }
+
         Ok(())
     }
 }
 
-fn server(
+/// Builds the configuration for rustls. With `client_trust`, the server requests client
+/// certificates.
+fn server_config(
     settings: &TlsSettings,
-    provider: Arc<CryptoProvider>,
     client_trust: Option<Arc<Trust>>,
     keys: Vec<Arc<CertifiedKey>>,
 ) -> Result<ServerConfig, SettingError> {
+    let provider = Arc::new(provider(&settings.cipher_suites));
     let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions(&settings.versions))
-        .map_err(|error| {
-            SettingError::new(
-                "ssl.cipher.suites",
-                format!("incompatible with the enabled TLS versions: {error}"),
-            )
-        })?;
+        .map_err(incompatible_versions)?;
     let builder = match client_trust {
         Some(trust) => builder.with_client_cert_verifier(trust),
         None => builder.with_no_client_auth(),
     };
     let mut config = builder.with_cert_resolver(Arc::new(Keys(keys)));
+
     // Clients resume sessions with tickets; the server stores no sessions.
     config.ticketer =
         Ticketer::new().map_err(|error| SettingError::new("ssl.keystore.location", error))?;
@@ -333,11 +369,6 @@ struct Keys(Vec<Arc<CertifiedKey>>);
 
 impl ResolvesServerCert for Keys {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let schemes = hello.signature_schemes();
-        let mut fitting = self
-            .0
-            .iter()
-            .filter(|key| key.key.choose_scheme(schemes).is_some());
-        fitting.next().cloned()
+        first_usable_key(&self.0, hello.signature_schemes())
     }
 }

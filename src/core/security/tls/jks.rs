@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! magic u32, version u32, count u32, then for each entry: tag u32, alias, time u64, and
-//!   a key (1):          length u32, encrypted key, count u32 of certificates: type, length u32, bytes
+//!   a key (1):          length u32, encrypted key, count u32, that many certificates
 //!   a certificate (2):  type, length u32, bytes
 //! SHA-1 of the password, "Mighty Aphrodite" and everything before
 //! ```
@@ -17,6 +17,10 @@ use super::store::{KeyAccess, KeyEntry, Store, StoreError};
 
 const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const DIGEST_BYTES: usize = 20;
+
+// Tags of entries.
+const KEY_ENTRY: u32 = 1;
+const CERTIFICATE_ENTRY: u32 = 2;
 
 pub fn is_jks(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
@@ -38,56 +42,68 @@ pub fn read(
     {
         return Err(StoreError::Password);
     }
+
     let mut reader = Reader(content);
     reader.take(MAGIC.len())?;
     let version = reader.number()?;
     if !matches!(version, 1 | 2) {
         return Err(StoreError::Damaged);
     }
+    let entry_count = reader.number()?;
+
+    let key_password = key_password.or(password);
     let mut store = Store::default();
-    for _ in 0..reader.number()? {
+    for _ in 0..entry_count {
         let tag = reader.number()?;
         let alias = reader.text()?;
-        reader.take(8)?;
+        let _time = reader.take(size_of::<u64>())?;
+
         match tag {
-            1 => {
-                let hidden = reader.bytes()?;
-                let chain = (0..reader.number()?).map(|_| reader.certificate(version));
-                let chain = chain.collect::<Result<Vec<_>, _>>()?;
-                let key = match (access, key_password.or(password)) {
+            KEY_ENTRY => {
+                let encrypted_key = reader.bytes()?;
+                let chain = reader.chain(version)?;
+
+                let key = match (access, key_password) {
                     (KeyAccess::CertificatesOnly, _) => Vec::new(),
-                    (KeyAccess::Decrypt, Some(password)) => reveal(hidden, password)?,
+                    (KeyAccess::Decrypt, Some(password)) => decrypt_key(encrypted_key, password)?,
                     (KeyAccess::Decrypt, None) => continue,
                 };
                 let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key));
                 store.keys.push(KeyEntry { alias, key, chain });
             }
-            2 => store.trusted.push((alias, reader.certificate(version)?)),
+            CERTIFICATE_ENTRY => {
+                let certificate = reader.certificate(version)?;
+                store.trusted.push((alias, certificate));
+            }
             _ => return Err(StoreError::Damaged),
         }
     }
+
     Ok(store)
 }
 
 /// Decrypts the key in an `EncryptedPrivateKeyInfo`: salt, encrypted key, digest of the key.
-fn reveal(hidden: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    let [info] = fields(hidden)?;
+fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
+    let [info] = fields(encrypted)?;
     let [_algorithm, data] = fields(info.content)?;
-    let (salt, data) = data
+    let (salt, rest) = data
         .content
         .split_first_chunk::<DIGEST_BYTES>()
         .ok_or(StoreError::Damaged)?;
-    let (covered, check) = data
+    let (ciphertext, digest) = rest
         .split_last_chunk::<DIGEST_BYTES>()
         .ok_or(StoreError::Damaged)?;
+
+    // Each block of the key stream is the digest of the password and the previous block.
     let password = utf16(password);
     let mut stream = *salt;
-    let mut key = Vec::with_capacity(covered.len());
-    for block in covered.chunks(DIGEST_BYTES) {
+    let mut key = Vec::with_capacity(ciphertext.len());
+    for block in ciphertext.chunks(DIGEST_BYTES) {
         stream = sha1(&[&password, &stream]);
         key.extend(block.iter().zip(stream).map(|(byte, mask)| byte ^ mask));
     }
-    if sha1(&[&password, &key]) == *check {
+
+    if sha1(&[&password, &key]) == *digest {
         Ok(key)
     } else {
         Err(StoreError::KeyPassword)
@@ -96,7 +112,9 @@ fn reveal(hidden: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
 
 fn sha1(parts: &[&[u8]]) -> [u8; DIGEST_BYTES] {
     let mut digest = Sha1::new();
-    parts.iter().for_each(|part| digest.update(part));
+    for part in parts {
+        digest.update(part);
+    }
     digest.finalize().into()
 }
 
@@ -105,6 +123,7 @@ pub fn utf16(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
+/// The bytes of a store that are not parsed yet. Numbers are big-endian.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -119,20 +138,27 @@ impl<'a> Reader<'a> {
         Ok(u32::from_be_bytes(*bytes))
     }
 
+    /// Reads a 32-bit length and that many bytes.
     fn bytes(&mut self) -> Result<&'a [u8], StoreError> {
         let len = self.number()?;
         self.take(usize::try_from(len).map_err(|_| StoreError::Damaged)?)
     }
 
+    /// Reads a string with a 16-bit length.
     fn text(&mut self) -> Result<String, StoreError> {
         let len = self.take(2)?.first_chunk().ok_or(StoreError::Damaged)?;
         let text = self.take(usize::from(u16::from_be_bytes(*len)))?;
         Ok(String::from_utf8_lossy(text).into_owned())
     }
 
+    fn chain(&mut self, version: u32) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+        let count = self.number()?;
+        (0..count).map(|_| self.certificate(version)).collect()
+    }
+
     fn certificate(&mut self, version: u32) -> Result<CertificateDer<'static>, StoreError> {
         if version == 2 {
-            self.text()?;
+            let _certificate_type = self.text()?;
         }
         Ok(CertificateDer::from(self.bytes()?.to_vec()))
     }

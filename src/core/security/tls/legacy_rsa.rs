@@ -20,15 +20,24 @@ use super::{cryptography, random};
 /// Smallest key that Java accepts.
 pub const BITS_MIN: usize = 1024;
 /// Smallest key that ring accepts.
-pub const RING_BITS_MIN: usize = 2048;
+const RING_BITS_MIN: usize = 2048;
 
 /// Returns the size of an encoded RSAPublicKey; `None` for other keys.
 pub fn key_bits(public_key: &[u8]) -> Option<usize> {
     let [key] = fields(public_key).ok()?;
-    let [modulus, _exponent] = fields(key.content).ok().filter(|_| key.tag == SEQUENCE)?;
-    let zeros = modulus.content.iter().position(|byte| *byte != 0)?;
-    let first = modulus.content.get(zeros)?;
-    Some((modulus.content.len() - zeros) * 8 - first.leading_zeros() as usize)
+    if key.tag != SEQUENCE {
+        return None;
+    }
+
+    let [modulus, _exponent] = fields(key.content).ok()?;
+    let digits = significant_digits(modulus);
+    let first = digits.first()?;
+    Some(digits.len() * 8 - first.leading_zeros() as usize)
+}
+
+/// Returns whether this is an encoded RSAPublicKey that is too short for ring.
+pub fn is_short(public_key: &[u8]) -> bool {
+    key_bits(public_key).is_some_and(|bits| bits < RING_BITS_MIN)
 }
 
 /// Returns whether `signature` is a valid signature of `message` by an encoded RSAPublicKey.
@@ -43,11 +52,10 @@ pub fn is_valid(
             .verify(message, signature)
             .is_ok();
     }
-    let parts = fields(public_key).and_then(|[key]| fields(key.content));
-    let key = parts
-        .ok()
-        .and_then(|[n, e]| PublicKey::new(number(n), number(e)).ok());
-    let Some(key) = key else { return false };
+
+    let Some(key) = read_public_key(public_key) else {
+        return false;
+    };
     let verified = match scheme {
         SignatureScheme::RSA_PKCS1_SHA256 => key.verify(
             Pkcs1v15Sign::new::<Sha256>(),
@@ -78,17 +86,28 @@ pub fn is_valid(
     verified.is_ok()
 }
 
+fn read_public_key(encoded: &[u8]) -> Option<PublicKey> {
+    let [key] = fields(encoded).ok()?;
+    let [modulus, exponent] = fields(key.content).ok()?;
+    PublicKey::new(number(modulus), number(exponent)).ok()
+}
+
+/// Converts an unsigned DER integer.
 fn number(integer: Element<'_>) -> BoxedUint {
+    match significant_digits(integer) {
+        [] => BoxedUint::from_be_slice_vartime(&[0]),
+        digits => BoxedUint::from_be_slice_vartime(digits),
+    }
+}
+
+/// Returns the big-endian bytes of an integer without leading zeros.
+fn significant_digits(integer: Element<'_>) -> &[u8] {
     let zeros = integer
         .content
         .iter()
         .take_while(|byte| **byte == 0)
         .count();
-    let digits = integer
-        .content
-        .get(zeros..)
-        .filter(|digits| !digits.is_empty());
-    BoxedUint::from_be_slice_vartime(digits.unwrap_or(&[0]))
+    integer.content.get(zeros..).unwrap_or_default()
 }
 
 /// A private key of less than 2,048 bits.
@@ -108,22 +127,24 @@ impl std::fmt::Debug for ShortKey {
 impl ShortKey {
     /// Returns `None` unless the key is an RSA key with 1,024 to 2,047 bits.
     pub fn read(key: &PrivateKeyDer<'_>) -> Option<Self> {
-        let [mut encoded] = fields(key.secret_der()).ok()?;
+        // PKCS #8 wraps the RSAPrivateKey of PKCS #1 in an octet string.
+        let [mut rsa_key] = fields(key.secret_der()).ok()?;
         if let PrivateKeyDer::Pkcs8(_) = key {
-            let [_version, _algorithm, octets] = fields(encoded.content).ok()?;
-            [encoded] = fields(octets.content).ok()?;
+            let [_version, _algorithm, octets] = fields(rsa_key.content).ok()?;
+            [rsa_key] = fields(octets.content).ok()?;
         }
-        let [_version, n, e, d, p, q] = fields(encoded.content).ok()?;
+
+        // The modulus, the public and the private exponent, and the two primes.
+        let [_version, n, e, d, p, q] = fields(rsa_key.content).ok()?;
         let public_key = encode(SEQUENCE, &[n.encoded, e.encoded])?;
-        key_bits(&public_key).filter(|bits| (BITS_MIN..RING_BITS_MIN).contains(bits))?;
-        let key = PrivateKey::from_components(
-            number(n),
-            number(e),
-            number(d),
-            vec![number(p), number(q)],
-        );
+        if !(BITS_MIN..RING_BITS_MIN).contains(&key_bits(&public_key)?) {
+            return None;
+        }
+
+        let primes = vec![number(p), number(q)];
+        let key = PrivateKey::from_components(number(n), number(e), number(d), primes).ok()?;
         Some(Self {
-            key: Arc::new(key.ok()?),
+            key: Arc::new(key),
             public_key: public_key_to_spki(&alg_id::RSA_ENCRYPTION, public_key),
         })
     }
@@ -138,7 +159,11 @@ impl SigningKey for ShortKey {
         let scheme = schemes
             .into_iter()
             .find(|scheme| offered.contains(scheme))?;
-        Some(Box::new(ShortKeySigner(self.clone(), scheme)))
+
+        Some(Box::new(ShortKeySigner {
+            short_key: self.clone(),
+            scheme,
+        }))
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
@@ -151,12 +176,18 @@ impl SigningKey for ShortKey {
 }
 
 #[derive(Debug)]
-struct ShortKeySigner(ShortKey, SignatureScheme);
+struct ShortKeySigner {
+    short_key: ShortKey,
+    /// PSS or PKCS #1, both with SHA-256.
+    scheme: SignatureScheme,
+}
 
 impl Signer for ShortKeySigner {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        let (key, hash) = (&self.0.key, Sha256::digest(message));
-        let signature = if self.1 == SignatureScheme::RSA_PSS_SHA256 {
+        let key = &self.short_key.key;
+        let hash = Sha256::digest(message);
+
+        let signature = if self.scheme == SignatureScheme::RSA_PSS_SHA256 {
             key.sign_with_rng(&mut SystemRandom, Pss::<Sha256>::new(), &hash)
         } else {
             key.sign_with_rng(&mut SystemRandom, Pkcs1v15Sign::new::<Sha256>(), &hash)
@@ -166,7 +197,7 @@ impl Signer for ShortKeySigner {
     }
 
     fn scheme(&self) -> SignatureScheme {
-        self.1
+        self.scheme
     }
 }
 
@@ -189,8 +220,10 @@ impl TryRng for SystemRandom {
     }
 
     fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> io::Result<()> {
-        let filled = cryptography().secure_random.fill(bytes);
-        filled.map_err(|_| no_random_numbers())
+        cryptography()
+            .secure_random
+            .fill(bytes)
+            .map_err(|_| no_random_numbers())
     }
 }
 

@@ -31,7 +31,7 @@ pub use trust::{Trust, check_name};
 /// The cryptography provider for all TLS connections.
 #[expect(
     deprecated,
-    reason = "it has no key exchange that outlives quantum computers; what has one needs CMake to \
+    reason = "ring has no post-quantum key exchange, but the provider that has one needs CMake to \
               build"
 )]
 pub fn cryptography() -> CryptoProvider {

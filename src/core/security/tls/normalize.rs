@@ -35,28 +35,33 @@ pub fn copy(
     extensions: &[u8],
 ) -> Result<CertificateDer<'static>, InvalidDer> {
     let element = |tag, parts: &[&[u8]]| encode(tag, parts).ok_or(InvalidDer);
+    let sequence = |parts: &[&[u8]]| element(SEQUENCE, parts);
+
     let mut extensions = extensions.to_vec();
     if !names.is_empty() {
-        let value = element(OCTET_STRING, &[&element(SEQUENCE, &[names])?])?;
-        extensions.extend(element(SEQUENCE, &[ALTERNATIVE_NAMES, &value])?);
+        let value = element(OCTET_STRING, &[&sequence(&[names])?])?;
+        extensions.extend(sequence(&[ALTERNATIVE_NAMES, &value])?);
     }
-    let signed = [
+    let extensions = element(EXTENSIONS, &[&sequence(&[&extensions])?])?;
+
+    // The names contain plain text instead of attributes. webpki only compares their bytes.
+    let issuer = sequence(&[&canonical_name(original.issuer)?])?;
+    let subject = sequence(&[&canonical_name(original.subject)?])?;
+    let signed = sequence(&[
         VERSION_3,
         original.serial.encoded,
         original.algorithm.encoded,
-        &element(SEQUENCE, &[&canonical_name(original.issuer)?])?,
+        &issuer,
         original.validity.encoded,
-        &element(SEQUENCE, &[&canonical_name(original.subject)?])?,
+        &subject,
         original.public_key.encoded,
-        &element(EXTENSIONS, &[&element(SEQUENCE, &[&extensions])?])?,
-    ];
+        &extensions,
+    ])?;
+
+    // A bit string starts with its number of unused bits.
     let signature = element(BIT_STRING, &[&[0], original.der])?;
-    let parts = [
-        &element(SEQUENCE, &signed)?,
-        original.algorithm.encoded,
-        &signature,
-    ];
-    Ok(element(SEQUENCE, &parts)?.into())
+    let certificate = sequence(&[&signed, original.algorithm.encoded, &signature])?;
+    Ok(certificate.into())
 }
 
 /// Returns the certificate from which [`copy`] has made this one.
@@ -84,20 +89,27 @@ pub struct Algorithm {
 impl Algorithm {
     /// Returns the supported algorithms.
     pub fn all(allows_sha1: bool) -> Vec<Self> {
-        let of_ring = cryptography().signature_verification_algorithms.all.iter();
-        let of_ring = of_ring.map(|algorithm| Self {
-            public_key: algorithm.public_key_alg_id(),
-            signature: algorithm.signature_alg_id(),
-            ring: Some(*algorithm),
-        });
-        let sha1 = RSA_SHA1.into_iter().filter(|_| allows_sha1).map(|id| Self {
-            public_key: alg_id::RSA_ENCRYPTION,
-            signature: AlgorithmIdentifier::from_slice(id),
-            ring: None,
-        });
-        of_ring.chain(sha1).collect()
+        let ring_algorithms = cryptography().signature_verification_algorithms.all;
+        let mut algorithms: Vec<Self> = ring_algorithms
+            .iter()
+            .map(|algorithm| Self {
+                public_key: algorithm.public_key_alg_id(),
+                signature: algorithm.signature_alg_id(),
+                ring: Some(*algorithm),
+            })
+            .collect();
+
+        if allows_sha1 {
+            algorithms.extend(RSA_SHA1.map(|id| Self {
+                public_key: alg_id::RSA_ENCRYPTION,
+                signature: AlgorithmIdentifier::from_slice(id),
+                ring: None,
+            }));
+        }
+        algorithms
     }
 
+    /// Returns the scheme for [`legacy_rsa`], or `None` if this is not an RSA algorithm.
     fn rsa_scheme(&self) -> Option<SignatureScheme> {
         let schemes: [(&[u8], _); 7] = [
             (RSA_SHA1[0], SignatureScheme::RSA_PKCS1_SHA1),
@@ -108,39 +120,63 @@ impl Algorithm {
             (&alg_id::RSA_PSS_SHA384, SignatureScheme::RSA_PSS_SHA384),
             (&alg_id::RSA_PSS_SHA512, SignatureScheme::RSA_PSS_SHA512),
         ];
+
         // The identifier of this algorithm may lack the empty parameters at the end.
-        let mut schemes = schemes.into_iter();
-        schemes.find_map(|(id, scheme)| id.starts_with(&self.signature).then_some(scheme))
+        schemes
+            .into_iter()
+            .find(|(id, _)| id.starts_with(&self.signature))
+            .map(|(_, scheme)| scheme)
+    }
+
+    /// Verifies a signature with ring if possible, and otherwise with [`legacy_rsa`].
+    fn is_valid(&self, public_key: &[u8], message: &[u8], signature: &[u8]) -> bool {
+        let needs_legacy_rsa = self.ring.is_none() || legacy_rsa::is_short(public_key);
+        if needs_legacy_rsa && let Some(scheme) = self.rsa_scheme() {
+            return legacy_rsa::is_valid(scheme, public_key, message, signature);
+        }
+
+        match self.ring {
+            Some(ring) => ring
+                .verify_signature(public_key, message, signature)
+                .is_ok(),
+            None => false,
+        }
     }
 }
 
 impl SignatureVerificationAlgorithm for Algorithm {
+    /// webpki passes the signed part and the signature field of a copy. The latter is the original
+    /// certificate, whose own signature is verified.
     fn verify_signature(
         &self,
         public_key: &[u8],
         _copy: &[u8],
         original: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let parts = fields(original).and_then(|[certificate]| fields(certificate.content));
-        let [signed, algorithm, signature] = parts.map_err(|_| InvalidSignature)?;
-        let (BIT_STRING, [0, signature @ ..]) = (signature.tag, signature.content) else {
+        let [certificate] = fields(original).map_err(|_| InvalidSignature)?;
+        let [signed, algorithm, signature] =
+            fields(certificate.content).map_err(|_| InvalidSignature)?;
+
+        // The signature is a bit string without unused bits.
+        let Element {
+            tag: BIT_STRING,
+            content: [0, signature @ ..],
+            ..
+        } = signature
+        else {
             return Err(InvalidSignature);
         };
-        if (algorithm.tag, algorithm.content) != (SEQUENCE, &*self.signature) {
+
+        // webpki has selected this algorithm by the identifier in the signed part. The one next to
+        // the signature must be the same.
+        if algorithm.tag != SEQUENCE || algorithm.content != &*self.signature {
             return Err(InvalidSignature);
         }
-        let is_short =
-            legacy_rsa::key_bits(public_key).is_some_and(|bits| bits < legacy_rsa::RING_BITS_MIN);
-        match (self.ring, self.rsa_scheme()) {
-            (Some(ring), scheme) if !is_short || scheme.is_none() => {
-                ring.verify_signature(public_key, signed.encoded, signature)
-            }
-            (_, Some(scheme))
-                if legacy_rsa::is_valid(scheme, public_key, signed.encoded, signature) =>
-            {
-                Ok(())
-            }
-            _ => Err(InvalidSignature),
+
+        if self.is_valid(public_key, signed.encoded, signature) {
+            Ok(())
+        } else {
+            Err(InvalidSignature)
         }
     }
 

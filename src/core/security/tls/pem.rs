@@ -10,22 +10,26 @@ pub struct Section {
     pub bytes: Vec<u8>,
 }
 
-/// Returns the sections whose label ends with `what`, such as `CERTIFICATE`, or `None` if one is
-/// invalid.
-pub fn sections(text: &str, what: &str) -> Option<Vec<Section>> {
+/// Returns the sections whose label ends with `label_suffix`, such as `CERTIFICATE`, or `None` if
+/// one is invalid.
+pub fn sections(text: &str, label_suffix: &str) -> Option<Vec<Section>> {
     let mut sections = Vec::new();
     let mut rest = text;
+
     while let Some((_, section)) = rest.split_once("-BEGIN ") {
         let (label, section) = section.split_once('-')?;
         let (body, after) = section.trim_start_matches('-').split_once("-END ")?;
-        if label.trim_end().ends_with(what) {
+
+        let label = label.trim_end();
+        if label.ends_with(label_suffix) {
             sections.push(Section {
-                label: label.trim_end().to_owned(),
+                label: label.to_owned(),
                 bytes: decode(body.trim_end_matches('-'))?,
             });
         }
         rest = after;
     }
+
     Some(sections)
 }
 
@@ -50,6 +54,7 @@ mod tests {
             let found = sections(text, what).expect("whole sections");
             found.into_iter().map(|section| section.bytes).collect()
         };
+
         assert_eq!(bytes("CERTIFICATE"), [[1, 2, 3], [7, 8, 9]]);
         assert_eq!(bytes("PRIVATE KEY"), [[4, 5, 6]]);
         assert!(bytes("X").is_empty() && sections("", "X").is_some());

@@ -20,14 +20,25 @@ use super::store::{KeyAccess, KeyEntry, Store, StoreError};
 // Types of safes.
 const DATA: &str = "1.2.840.113549.1.7.1";
 const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
+
 // Types of entries.
 const KEY: &str = "1.2.840.113549.1.12.10.1.1";
 const ENCRYPTED_KEY: &str = "1.2.840.113549.1.12.10.1.2";
 const CERTIFICATE: &str = "1.2.840.113549.1.12.10.1.3";
+
 // Attributes of entries.
 const FRIENDLY_NAME: &str = "1.2.840.113549.1.9.20";
 const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
 const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
+
+// Hash functions of the message authentication code.
+const SHA1: &str = "1.3.14.3.2.26";
+const SHA256: &str = "2.16.840.1.101.3.4.2.1";
+const SHA384: &str = "2.16.840.1.101.3.4.2.2";
+const SHA512: &str = "2.16.840.1.101.3.4.2.3";
+const SHA224: &str = "2.16.840.1.101.3.4.2.4";
+const SHA512_224: &str = "2.16.840.1.101.3.4.2.5";
+const SHA512_256: &str = "2.16.840.1.101.3.4.2.6";
 
 /// Reads a store. Without a password, encrypted entries are skipped, as in Java.
 pub fn read(
@@ -43,12 +54,18 @@ pub fn read(
         key_password.map(Password::new),
         access,
     );
+
+    // An empty password has two encodings: OpenSSL omits the final zeros. If both fail, the error
+    // is that of the first.
     if store.is_err() && password == Some("") {
-        // OpenSSL encodes a missing password without the final zeros.
-        let key_password = key_password.filter(|password| !password.is_empty());
-        let key_password = key_password.map_or_else(Password::missing, Password::new);
-        return read_safes(bytes, Some(Password::missing()), Some(key_password), access).or(store);
+        let key_password = match key_password {
+            None | Some("") => Password::missing(),
+            Some(text) => Password::new(text),
+        };
+        let retried = read_safes(bytes, Some(Password::missing()), Some(key_password), access);
+        return retried.or(store);
     }
+
     let store = store?;
     if password.is_none() && store.certificates().next().is_none() {
         return Err(StoreError::MissingPassword);
@@ -56,12 +73,15 @@ pub fn read(
     Ok(store)
 }
 
+/// The entries of all safes, before keys and certificates are matched.
 #[derive(Default)]
 struct Safes {
+    /// Private keys in PKCS #8.
     keys: Vec<(Attributes, Vec<u8>)>,
     certificates: Vec<Certificate>,
 }
 
+/// The attributes of a key or a certificate.
 #[derive(Default)]
 struct Attributes {
     alias: Option<String>,
@@ -76,6 +96,7 @@ struct Certificate {
     issuer: String,
 }
 
+/// Reads a store with one encoding of the passwords.
 fn read_safes(
     bytes: &[u8],
     password: Option<Password<'_>>,
@@ -84,49 +105,70 @@ fn read_safes(
 ) -> Result<Store, StoreError> {
     let [pfx] = fields(bytes)?;
     let [_version, info] = fields(pfx.content)?;
-    let [_type, content] = fields(info.content)?;
-    let [content] = fields(content.content)?;
+    let [_type, tagged] = fields(info.content)?;
+    let [authenticated] = fields(tagged.content)?;
+
+    // The message authentication code is an optional third field.
     if let Some(mac) = elements(pfx.content)?.get(2)
         && let Some(password) = &password
     {
-        authenticate(*mac, content.content, password)?;
+        authenticate(*mac, authenticated.content, password)?;
     }
-    let mut found = Safes::default();
-    let [safes] = fields(content.content)?;
-    for safe in elements(safes.content)? {
-        let [kind, content] = fields(safe.content)?;
-        let [content] = fields(content.content)?;
-        let entries = match object_identifier(kind.content)?.as_str() {
-            DATA => content.content.to_vec(),
-            ENCRYPTED_DATA => {
-                let Some(password) = &password else { continue };
-                let [_version, encrypted] = fields(content.content)?;
-                let [_type, algorithm, data] = fields(encrypted.content)?;
-                decrypt(algorithm, data, password)?
-            }
-            other => return Err(StoreError::Unsupported(other.to_owned())),
+
+    let mut safes = Safes::default();
+    let [safe_list] = fields(authenticated.content)?;
+    for safe in elements(safe_list.content)? {
+        let Some(plaintext) = open_safe(safe, password.as_ref())? else {
+            continue;
         };
-        let [entries] = fields(&entries)?;
+
+        let [entries] = fields(&plaintext)?;
         for entry in elements(entries.content)? {
-            found.add(entry, key_password.as_ref(), access)?;
+            safes.add(entry, key_password.as_ref(), access)?;
         }
     }
-    Ok(found.into_store())
+
+    Ok(safes.into_store())
+}
+
+/// Returns the encoded entries of a safe, or `None` if they are encrypted and there is no password.
+fn open_safe(
+    safe: Element<'_>,
+    password: Option<&Password<'_>>,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let [kind, tagged] = fields(safe.content)?;
+    let [body] = fields(tagged.content)?;
+
+    match object_identifier(kind.content)?.as_str() {
+        DATA => Ok(Some(body.content.to_vec())),
+        ENCRYPTED_DATA => {
+            let Some(password) = password else {
+                return Ok(None);
+            };
+
+            let [_version, encrypted] = fields(body.content)?;
+            let [_type, algorithm, data] = fields(encrypted.content)?;
+            Ok(Some(decrypt(algorithm, data, password)?))
+        }
+        other => Err(StoreError::Unsupported(other.to_owned())),
+    }
 }
 
 impl Safes {
+    /// Adds an entry of a safe, which RFC 7292 calls a bag.
     fn add(
         &mut self,
         entry: Element<'_>,
         key_password: Option<&Password<'_>>,
         access: KeyAccess,
     ) -> Result<(), StoreError> {
-        let [kind, value] = fields(entry.content)?;
-        let [value] = fields(value.content)?;
+        let [kind, tagged] = fields(entry.content)?;
+        let [value] = fields(tagged.content)?;
         let attributes = match elements(entry.content)?.get(2) {
             Some(attributes) => Attributes::read(*attributes)?,
             None => Attributes::default(),
         };
+
         match object_identifier(kind.content)?.as_str() {
             KEY => self.keys.push((attributes, value.encoded.to_vec())),
             ENCRYPTED_KEY if access == KeyAccess::CertificatesOnly => {
@@ -134,19 +176,13 @@ impl Safes {
             }
             ENCRYPTED_KEY => {
                 if let Some(password) = key_password {
-                    self.keys.push((attributes, decrypt_key(value, password)?));
+                    let key = decrypt_key(value, password)?;
+                    self.keys.push((attributes, key));
                 }
             }
             CERTIFICATE => {
-                let [_type, certificate] = fields(value.content)?;
-                let [certificate] = fields(certificate.content)?;
-                let encoded = EncodedCertificate::read(certificate.content)?;
-                self.certificates.push(Certificate {
-                    attributes,
-                    der: CertificateDer::from(certificate.content.to_vec()),
-                    subject: distinguished_name(encoded.subject)?,
-                    issuer: distinguished_name(encoded.issuer)?,
-                });
+                let certificate = Certificate::read(value, attributes)?;
+                self.certificates.push(certificate);
             }
             // Secret keys and revocation lists.
             _ => {}
@@ -158,74 +194,110 @@ impl Safes {
     /// key are ignored.
     fn into_store(self) -> Store {
         let mut store = Store::default();
+
         let is_only_key = self.keys.len() == 1;
         for (attributes, key) in self.keys {
-            let Some(own) = own_certificate(&attributes, is_only_key, &self.certificates) else {
+            let Some(certificate) =
+                certificate_of_key(&attributes, is_only_key, &self.certificates)
+            else {
                 continue;
             };
             store.keys.push(KeyEntry {
-                alias: attributes.alias.unwrap_or_else(|| own.subject.clone()),
+                alias: attributes
+                    .alias
+                    .unwrap_or_else(|| certificate.subject.clone()),
                 key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key)),
-                chain: chain(own, &self.certificates),
+                chain: chain(certificate, &self.certificates),
             });
         }
-        for found in self.certificates {
-            if found.attributes.is_trusted {
-                let alias = found.attributes.alias.unwrap_or(found.subject);
-                store.trusted.push((alias, found.der));
+
+        for certificate in self.certificates {
+            if certificate.attributes.is_trusted {
+                let alias = certificate.attributes.alias.unwrap_or(certificate.subject);
+                store.trusted.push((alias, certificate.der));
             }
         }
+
         store.keys.sort_by(|a, b| a.alias.cmp(&b.alias));
-        store.trusted.sort_by(|a, b| a.0.cmp(&b.0));
+        store.trusted.sort_by(|(a, _), (b, _)| a.cmp(b));
         store
+    }
+}
+
+impl Certificate {
+    /// Reads the value of a certificate entry.
+    fn read(value: Element<'_>, attributes: Attributes) -> Result<Self, StoreError> {
+        let [_type, tagged] = fields(value.content)?;
+        let [octets] = fields(tagged.content)?;
+        let encoded = EncodedCertificate::read(octets.content)?;
+
+        Ok(Self {
+            attributes,
+            der: CertificateDer::from(octets.content.to_vec()),
+            subject: distinguished_name(encoded.subject)?,
+            issuer: distinguished_name(encoded.issuer)?,
+        })
     }
 }
 
 /// Finds the certificate of a key like Java: by key ID and alias, otherwise by key ID, otherwise by
 /// alias. Keys that were created in the same millisecond have the same ID. In a store with one key,
 /// the ID may be missing.
-fn own_certificate<'a>(
+fn certificate_of_key<'a>(
     key: &Attributes,
     is_only_key: bool,
-    all: &'a [Certificate],
+    certificates: &'a [Certificate],
 ) -> Option<&'a Certificate> {
-    let rank = |found: &&Certificate| {
-        let found = &found.attributes;
-        let same_id = found.key_id == key.key_id && (is_only_key || key.key_id.is_some());
-        let aliases = found.alias.as_ref().zip(key.alias.as_ref());
-        let same_alias = aliases.is_some_and(|(found, key)| found.eq_ignore_ascii_case(key));
-        (same_id, same_alias)
+    let has_id = |certificate: &&Certificate| {
+        certificate.attributes.key_id == key.key_id && (is_only_key || key.key_id.is_some())
     };
-    let candidates = all
-        .iter()
-        .filter(|found| !found.attributes.is_trusted && rank(found) != (false, false));
-    // Certificates precede their issuers, so the first of several is chosen. `max_by_key` returns
-    // the last.
-    candidates.rev().max_by_key(rank)
+    let has_alias = |certificate: &&Certificate| match (&certificate.attributes.alias, &key.alias) {
+        (Some(alias), Some(key_alias)) => alias.eq_ignore_ascii_case(key_alias),
+        _ => false,
+    };
+
+    // Certificates precede their issuers, so the first of several is chosen.
+    let candidates = || {
+        certificates
+            .iter()
+            .filter(|certificate| !certificate.attributes.is_trusted)
+    };
+    candidates()
+        .filter(has_id)
+        .find(has_alias)
+        .or_else(|| candidates().find(has_id))
+        .or_else(|| candidates().find(has_alias))
 }
 
 /// Returns a certificate and those of its issuers.
-fn chain<'a>(mut last: &'a Certificate, all: &'a [Certificate]) -> Vec<CertificateDer<'static>> {
-    let mut chain = vec![last.der.clone()];
+fn chain(first: &Certificate, certificates: &[Certificate]) -> Vec<CertificateDer<'static>> {
+    let mut chain = vec![first.der.clone()];
+    let mut last = first;
+
     // A self-signed certificate ends the chain, even if another certificate has the same name.
     while last.issuer != last.subject
-        && let Some(issuer) = all.iter().find(|other| other.subject == last.issuer)
+        && let Some(issuer) = certificates
+            .iter()
+            .find(|other| other.subject == last.issuer)
         && !chain.contains(&issuer.der)
     {
         chain.push(issuer.der.clone());
         last = issuer;
     }
+
     chain
 }
 
 impl Attributes {
     fn read(list: Element<'_>) -> Result<Self, StoreError> {
         let mut attributes = Self::default();
+
         for attribute in elements(list.content)? {
             let [kind, values] = fields(attribute.content)?;
             let Ok([value]) = fields(values.content) else {
                 continue;
             };
+
             match object_identifier(kind.content)?.as_str() {
                 FRIENDLY_NAME => attributes.alias = text(value),
                 LOCAL_KEY_ID => attributes.key_id = Some(value.content.to_vec()),
@@ -233,6 +305,7 @@ impl Attributes {
                 _ => {}
             }
         }
+
         Ok(attributes)
     }
 }
@@ -250,29 +323,33 @@ fn authenticate(
         Some(count) => iterations(*count)?,
         None => 1,
     };
+
     let verify = match object_identifier(algorithm.content)?.as_str() {
-        "1.3.14.3.2.26" => is_authentic::<Sha1>,
-        "2.16.840.1.101.3.4.2.1" => is_authentic::<Sha256>,
-        "2.16.840.1.101.3.4.2.2" => is_authentic::<Sha384>,
-        "2.16.840.1.101.3.4.2.3" => is_authentic::<Sha512>,
-        "2.16.840.1.101.3.4.2.4" => is_authentic::<Sha224>,
-        "2.16.840.1.101.3.4.2.5" => is_authentic::<Sha512_224>,
-        "2.16.840.1.101.3.4.2.6" => is_authentic::<Sha512_256>,
+        SHA1 => is_authentic::<Sha1>,
+        SHA256 => is_authentic::<Sha256>,
+        SHA384 => is_authentic::<Sha384>,
+        SHA512 => is_authentic::<Sha512>,
+        SHA224 => is_authentic::<Sha224>,
+        SHA512_224 => is_authentic::<Sha512_224>,
+        SHA512_256 => is_authentic::<Sha512_256>,
         other => return Err(StoreError::Unsupported(other.to_owned())),
     };
-    if verify(
+
+    let is_valid = verify(
         &password.utf16,
         salt.content,
         iterations,
         content,
         expected.content,
-    ) {
+    );
+    if is_valid {
         Ok(())
     } else {
         Err(StoreError::Password)
     }
 }
 
+/// Returns whether `expected` is the HMAC of the content, with a key derived from the password.
 fn is_authentic<D: Digest + BlockSizeUser>(
     password: &[u8],
     salt: &[u8],
@@ -282,6 +359,9 @@ fn is_authentic<D: Digest + BlockSizeUser>(
 ) -> bool {
     let len = <D as Digest>::output_size();
     let key = derive_key::<D>(Purpose::Authentication, password, salt, iterations, len);
-    SimpleHmac::<D>::new_from_slice(&key)
-        .is_ok_and(|mac| mac.chain_update(content).verify_slice(expected).is_ok())
+
+    match SimpleHmac::<D>::new_from_slice(&key) {
+        Ok(mac) => mac.chain_update(content).verify_slice(expected).is_ok(),
+        Err(_) => false,
+    }
 }

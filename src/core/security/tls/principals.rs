@@ -24,6 +24,7 @@ enum Rule {
     Replace(Box<Mapping>),
 }
 
+/// A rule of the form `RULE:pattern/replacement/`, optionally followed by `L` or `U`.
 #[derive(Clone, Debug)]
 struct Mapping {
     /// Pattern that the complete name must match for the rule to apply.
@@ -35,38 +36,17 @@ struct Mapping {
 }
 
 impl Rules {
+    /// Parses a list of rules. Commas separate the rules, but may also occur inside of them.
     pub fn parse(text: &str) -> Result<Self, RuleError> {
         let mut rules = Vec::new();
         let mut rest = java_trim(text);
+
         while !rest.is_empty() {
-            let end = match rest.strip_prefix("RULE:") {
-                Some(body) => {
-                    let (rule, behind) =
-                        Mapping::parse(body).map_err(|problem| problem.in_rule(rest))?;
-                    rules.push(Rule::Replace(Box::new(rule)));
-                    behind
-                }
-                None => {
-                    let (word, _) = rest.split_once(',').unwrap_or((rest, ""));
-                    match java_trim(word) {
-                        "DEFAULT" => rules.push(Rule::Default),
-                        "" => {}
-                        other => {
-                            let forms = "DEFAULT or RULE:pattern/replacement/";
-                            return Err(RuleProblem::Syntax(forms).in_rule(other));
-                        }
-                    }
-                    rest.get(word.len()..).unwrap_or_default()
-                }
-            };
-            rest = match java_trim(end) {
-                "" => "",
-                more => more
-                    .strip_prefix(',')
-                    .ok_or_else(|| RuleProblem::Syntax("a comma before this rule").in_rule(more))?
-                    .trim_ascii_start(),
-            };
+            let (rule, after_rule) = Rule::parse(rest)?;
+            rules.extend(rule);
+            rest = skip_separator(after_rule)?;
         }
+
         Ok(Self(rules))
     }
 
@@ -78,23 +58,46 @@ impl Rules {
                 Rule::Default => return Ok(Some(distinguished_name.to_owned())),
                 Rule::Replace(rule) if rule.full_match.is_match(distinguished_name)? => {
                     let name = rule.replacement.replace(distinguished_name, usize::MAX)?;
-                    return Ok(Some(Case::of(rule.case, name)));
+                    return Ok(Some(Case::convert(rule.case, name)));
                 }
                 Rule::Replace(_) => {}
             }
         }
+
         Ok(None)
+    }
+}
+
+impl Rule {
+    /// Parses the first item of a list and returns the remaining text. An empty item is `None`.
+    fn parse(text: &str) -> Result<(Option<Self>, &str), RuleError> {
+        if let Some(body) = text.strip_prefix("RULE:") {
+            let (mapping, rest) = Mapping::parse(body).map_err(|problem| problem.in_rule(text))?;
+            return Ok((Some(Self::Replace(Box::new(mapping))), rest));
+        }
+
+        let item_end = text.find(',').unwrap_or(text.len());
+        let (item, rest) = text.split_at(item_end);
+        match java_trim(item) {
+            "DEFAULT" => Ok((Some(Self::Default), rest)),
+            "" => Ok((None, rest)),
+            other => {
+                let problem = RuleProblem::Syntax("DEFAULT or RULE:pattern/replacement/");
+                Err(problem.in_rule(other))
+            }
+        }
     }
 }
 
 impl Mapping {
     /// Parses a rule after `RULE:` and returns the remaining text.
     fn parse(text: &str) -> Result<(Self, &str), RuleProblem> {
-        let halves =
-            until_slash(text).and_then(|(pattern, rest)| Some((pattern, until_slash(rest)?)));
-        let (pattern, (replacement, rest)) =
-            halves.ok_or(RuleProblem::Syntax("RULE:pattern/replacement/"))?;
+        const MISSING_SLASH: RuleProblem = RuleProblem::Syntax("RULE:pattern/replacement/");
+
+        let (pattern, rest) = until_slash(text).ok_or(MISSING_SLASH)?;
+        let (replacement, rest) = until_slash(rest).ok_or(MISSING_SLASH)?;
         let (case, rest) = Case::strip(rest);
+
         let rule = Self {
             replacement: Replacement::new(pattern, replacement, MissingGroup::Literal)?,
             full_match: compile_full_match(pattern)?,
@@ -104,22 +107,36 @@ impl Mapping {
     }
 }
 
+/// Skips the comma after a rule, which only the last rule may lack.
+fn skip_separator(text: &str) -> Result<&str, RuleError> {
+    let text = java_trim(text);
+    if text.is_empty() {
+        return Ok(text);
+    }
+
+    match text.strip_prefix(',') {
+        Some(rest) => Ok(rest.trim_ascii_start()),
+        None => Err(RuleProblem::Syntax("a comma before this rule").in_rule(text)),
+    }
+}
+
 /// Splits the text at the next unescaped slash.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
-    let slash = text.char_indices().find(|(_, c)| {
-        let ends = *c == '/' && !is_escaped;
-        is_escaped = *c == '\\' && !is_escaped;
-        ends
-    });
-    let (before, rest) = text.split_at(slash?.0);
-    Some((before, rest.get(1..)?))
+    for (index, c) in text.char_indices() {
+        if c == '/' && !is_escaped {
+            return Some((text.get(..index)?, text.get(index + 1..)?));
+        }
+        is_escaped = c == '\\' && !is_escaped;
+    }
+    None
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const NAME: &str = "CN=Kafka-User,OU=ServiceUsers,O=Acme,C=FR";
 
@@ -165,6 +182,7 @@ mod tests {
         ] {
             assert_eq!(name(rules).as_deref(), Some(expected), "{rules}");
         }
+
         assert_eq!(
             name("RULE:^CN=(.*?)/$1/"),
             Some("Kafka-User,OU=ServiceUsers,O=Acme,C=FR".to_owned())

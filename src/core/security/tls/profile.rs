@@ -1,5 +1,8 @@
 //! Java's rules for a single certificate, by its role in a chain: key, signature algorithm and
 //! extensions.
+//!
+//! [`end_entity`], [`intermediate`] and [`anchor`] each check one role, and return the certificate
+//! in the form that webpki needs to build the path.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,6 +15,7 @@ use super::certificate::{ALTERNATIVE_NAMES, EncodedCertificate, Extension, disti
 use super::legacy_rsa;
 use super::normalize::{self, Algorithm, canonical_name};
 
+// Object identifiers of extensions.
 const KEY_USAGE: &str = "2.5.29.15";
 const BASIC_CONSTRAINTS: &str = "2.5.29.19";
 const NAME_CONSTRAINTS: &str = "2.5.29.30";
@@ -21,6 +25,7 @@ const POLICY_CONSTRAINTS: &str = "2.5.29.36";
 const EXTENDED_KEY_USAGE: &str = "2.5.29.37";
 const INHIBIT_ANY_POLICY: &str = "2.5.29.54";
 const NETSCAPE_TYPE: &str = "2.16.840.1.113730.1.1";
+
 /// Extensions that may be critical. Policies have no effect unless a certificate requires an
 /// explicit one.
 const KNOWN_EXTENSIONS: [&str; 9] = [
@@ -35,11 +40,20 @@ const KNOWN_EXTENSIONS: [&str; 9] = [
     INHIBIT_ANY_POLICY,
 ];
 
+// Purposes in the extended key usage.
 const ANY_EXTENDED_KEY_USAGE: &str = "2.5.29.37.0";
-/// Bits of the key usage.
+const SERVER_AUTH: &str = "1.3.6.1.5.5.7.3.1";
+const CLIENT_AUTH: &str = "1.3.6.1.5.5.7.3.2";
+
+// Bits of the key usage.
 const DIGITAL_SIGNATURE: u8 = 0x80;
 const SIGNS_CERTIFICATES: u8 = 0x04;
 const SIGNS_LISTS: u8 = 0x02;
+
+// Bits of the Netscape certificate type.
+const NETSCAPE_CLIENT: u8 = 0x80;
+const NETSCAPE_SERVER: u8 = 0x40;
+
 /// Tag in the policy constraints.
 const REQUIRE_EXPLICIT_POLICY: u8 = 0x80;
 
@@ -78,6 +92,7 @@ impl From<UnusableCertificate> for rustls::Error {
     }
 }
 
+/// The reason why a certificate cannot be used. Its text completes that of [`UnusableCertificate`].
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Reason {
     #[error("is not valid DER")]
@@ -113,23 +128,10 @@ pub fn end_entity(
     if !allows(&extensions, KEY_USAGE, DIGITAL_SIGNATURE)? {
         return Err(Reason::KeyUsage);
     }
-    let (name, purpose, netscape_type) = match side {
-        Side::Client => ("client", "1.3.6.1.5.5.7.3.2", 0x80),
-        Side::Server => ("server", "1.3.6.1.5.5.7.3.1", 0x40),
-    };
-    let is_purpose = |id: &Element<'_>| {
-        object_identifier(id.content).is_ok_and(|id| id == purpose || id == ANY_EXTENDED_KEY_USAGE)
-    };
-    let has_purpose =
-        list(&extensions, EXTENDED_KEY_USAGE)?.is_none_or(|ids| ids.iter().any(is_purpose));
-    if !has_purpose || !allows(&extensions, NETSCAPE_TYPE, netscape_type)? {
-        return Err(Reason::Purpose(name));
-    }
-    Ok(normalize::copy(
-        certificate,
-        &certificate.constrained_names()?,
-        &[],
-    )?)
+    check_purpose(&extensions, side)?;
+
+    let names = certificate.constrained_names()?;
+    Ok(normalize::copy(certificate, &names, &[])?)
 }
 
 /// Checks the certificate of an intermediate authority, and returns its copy for webpki. As in
@@ -140,17 +142,17 @@ pub fn intermediate(
 ) -> Result<CertificateDer<'static>, Reason> {
     let extensions = checked_extensions(certificate, algorithms)?;
     check_authority(&extensions)?;
-    let constraints = [BASIC_CONSTRAINTS, NAME_CONSTRAINTS].map(|id| find(&extensions, id));
-    let constraints: Vec<&[u8]> = constraints
-        .iter()
-        .flatten()
-        .map(|extension| extension.encoded)
-        .collect();
-    Ok(normalize::copy(
-        certificate,
-        &certificate.constrained_names()?,
-        &constraints.concat(),
-    )?)
+
+    // webpki evaluates the path length and the name constraints, so the copy keeps these two.
+    let mut constraints = Vec::new();
+    for id in [BASIC_CONSTRAINTS, NAME_CONSTRAINTS] {
+        if let Some(extension) = find(&extensions, id) {
+            constraints.extend_from_slice(extension.encoded);
+        }
+    }
+
+    let names = certificate.constrained_names()?;
+    Ok(normalize::copy(certificate, &names, &constraints)?)
 }
 
 /// Checks whether a trusted certificate may act as a certificate authority. As in Java, version 1
@@ -160,6 +162,7 @@ pub fn anchor(certificate: &EncodedCertificate<'_>) -> Result<TrustAnchor<'stati
     if certificate.is_version_3 {
         check_authority(&certificate.extensions()?)?;
     }
+
     Ok(TrustAnchor {
         subject: canonical_name(certificate.subject)?.into(),
         subject_public_key_info: certificate.public_key.content.to_vec().into(),
@@ -170,18 +173,22 @@ pub fn anchor(certificate: &EncodedCertificate<'_>) -> Result<TrustAnchor<'stati
 /// Returns the encoded RSAPublicKey of a certificate; `None` if it has another type of key.
 pub fn rsa_key<'a>(certificate: &EncodedCertificate<'a>) -> Option<&'a [u8]> {
     let [algorithm, key] = fields(certificate.public_key.content).ok()?;
-    bits(key)
-        .ok()
-        .filter(|_| algorithm.content == &*alg_id::RSA_ENCRYPTION)
+    if algorithm.content != &*alg_id::RSA_ENCRYPTION {
+        return None;
+    }
+    bits(key).ok()
 }
 
+/// Checks that the public key has a supported type and is long enough.
 pub fn check_key(certificate: &EncodedCertificate<'_>) -> Result<(), Reason> {
     let [algorithm, _key] = fields(certificate.public_key.content)?;
-    let others = [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ED25519];
+    let curves = [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ED25519];
+    let is_supported_curve = curves.iter().any(|id| **id == *algorithm.content);
+
     match rsa_key(certificate).and_then(legacy_rsa::key_bits) {
-        Some(bits @ ..legacy_rsa::BITS_MIN) => Err(Reason::ShortKey(bits)),
+        Some(bits) if bits < legacy_rsa::BITS_MIN => Err(Reason::ShortKey(bits)),
         Some(_) => Ok(()),
-        None if others.iter().any(|id| **id == *algorithm.content) => Ok(()),
+        None if is_supported_curve => Ok(()),
         None => Err(Reason::UnsupportedKey),
     }
 }
@@ -192,11 +199,13 @@ fn checked_extensions<'a>(
     algorithms: &[Algorithm],
 ) -> Result<Vec<Extension<'a>>, Reason> {
     check_key(certificate)?;
+
     let is_used =
         |algorithm: &Algorithm| *algorithm.signature_alg_id() == *certificate.algorithm.content;
     if !algorithms.iter().any(is_used) {
         return Err(Reason::Signature(algorithm_name(certificate.algorithm)?));
     }
+
     let extensions = certificate.extensions()?;
     let is_unknown = |extension: &&Extension<'_>| {
         extension.is_critical && !KNOWN_EXTENSIONS.contains(&extension.id.as_str())
@@ -204,30 +213,61 @@ fn checked_extensions<'a>(
     if let Some(unknown) = extensions.iter().find(is_unknown) {
         return Err(Reason::CriticalExtension(unknown.id.clone()));
     }
-    let constraints = list(&extensions, POLICY_CONSTRAINTS)?.unwrap_or_default();
-    let is_critical = find(&extensions, POLICIES).is_some_and(|policies| policies.is_critical);
-    let policies = if is_critical {
-        list(&extensions, POLICIES)?
-    } else {
-        None
-    };
-    let has_qualifiers = |policy: &Element<'_>| fields::<2>(policy.content).is_ok();
-    if constraints
+    check_policies(&extensions)?;
+
+    Ok(extensions)
+}
+
+/// Refuses the certificates whose policies would have to be evaluated.
+fn check_policies(extensions: &[Extension<'_>]) -> Result<(), Reason> {
+    let constraints = list(extensions, POLICY_CONSTRAINTS)?.unwrap_or_default();
+    let requires_explicit_policy = constraints
         .iter()
-        .any(|constraint| constraint.tag == REQUIRE_EXPLICIT_POLICY)
-        || policies.iter().flatten().any(has_qualifiers)
-    {
+        .any(|constraint| constraint.tag == REQUIRE_EXPLICIT_POLICY);
+
+    let critical_policies = match find(extensions, POLICIES) {
+        Some(policies) if policies.is_critical => list(extensions, POLICIES)?.unwrap_or_default(),
+        _ => Vec::new(),
+    };
+    // The qualifiers of a policy are an optional second field after its identifier.
+    let has_qualifiers = |policy: &Element<'_>| fields::<2>(policy.content).is_ok();
+
+    if requires_explicit_policy || critical_policies.iter().any(has_qualifiers) {
         return Err(Reason::Policy);
     }
-    Ok(extensions)
+    Ok(())
+}
+
+/// Checks that the extended key usage and the Netscape type allow authentication on this side. A
+/// missing extension allows both sides.
+fn check_purpose(extensions: &[Extension<'_>], side: Side) -> Result<(), Reason> {
+    let (side_name, purpose, netscape_type) = match side {
+        Side::Client => ("client", CLIENT_AUTH, NETSCAPE_CLIENT),
+        Side::Server => ("server", SERVER_AUTH, NETSCAPE_SERVER),
+    };
+
+    let is_purpose = |id: &Element<'_>| {
+        object_identifier(id.content).is_ok_and(|id| id == purpose || id == ANY_EXTENDED_KEY_USAGE)
+    };
+    let has_purpose = match list(extensions, EXTENDED_KEY_USAGE)? {
+        Some(ids) => ids.iter().any(is_purpose),
+        None => true,
+    };
+
+    if !has_purpose || !allows(extensions, NETSCAPE_TYPE, netscape_type)? {
+        return Err(Reason::Purpose(side_name));
+    }
+    Ok(())
 }
 
 /// Returns whether the basic constraints are those of a certificate authority.
 pub fn is_authority(extensions: &[Extension<'_>]) -> Result<bool, InvalidDer> {
     let constraints = list(extensions, BASIC_CONSTRAINTS)?.unwrap_or_default();
-    Ok(constraints
-        .first()
-        .is_some_and(|flag| flag.tag == BOOLEAN && flag.content != [0]))
+    match constraints.first() {
+        Some(flag) if flag.tag == BOOLEAN => Ok(flag.content != [0]),
+        // DER omits the flag if it has its default value, false.
+        _ => Ok(false),
+    }
 }
 
 /// Returns whether an intermediate authority may sign revocation lists. Java requires a key usage
@@ -244,9 +284,11 @@ fn check_authority(extensions: &[Extension<'_>]) -> Result<(), Reason> {
     }
 }
 
+/// Describes a signature algorithm that is not accepted, for [`Reason::Signature`].
 fn algorithm_name(algorithm: Element<'_>) -> Result<String, InvalidDer> {
     let [id] = fields(algorithm.content)?;
     let id = object_identifier(id.content)?;
+
     let name = match id.as_str() {
         "1.2.840.113549.1.1.4" => "MD5",
         "1.2.840.113549.1.1.5" => "SHA-1 for a certificate authority of the operating system",
@@ -266,10 +308,12 @@ pub fn list<'a>(
     extensions: &[Extension<'a>],
     id: &str,
 ) -> Result<Option<Vec<Element<'a>>>, InvalidDer> {
-    let list = |extension: &Extension<'a>| {
-        fields(extension.value).and_then(|[list]| elements(list.content))
+    let Some(extension) = find(extensions, id) else {
+        return Ok(None);
     };
-    find(extensions, id).map(list).transpose()
+
+    let [list] = fields(extension.value)?;
+    Ok(Some(elements(list.content)?))
 }
 
 /// Returns whether an extension whose value is a bit string is missing, or has this bit in its
@@ -278,6 +322,7 @@ fn allows(extensions: &[Extension<'_>], id: &str, bit: u8) -> Result<bool, Inval
     let Some(extension) = find(extensions, id) else {
         return Ok(true);
     };
+
     let [value] = fields(extension.value)?;
     Ok(bits(value)?.first().is_some_and(|byte| byte & bit != 0))
 }

@@ -12,7 +12,7 @@ use thiserror::Error;
 use webpki::{Cert, CertRevocationList, OwnedCertRevocationList, VerifiedPath};
 
 use super::asn1::{Element, InvalidDer, bits, elements, fields};
-use super::certificate::{EncodedCertificate, distinguished_name, seconds_since_1970};
+use super::certificate::{EncodedCertificate, Extension, distinguished_name, seconds_since_1970};
 use super::normalize::{self, Algorithm, canonical_name};
 use super::{pem, profile};
 
@@ -21,8 +21,10 @@ const CLOCK_SKEW_S: u64 = 15 * 60;
 /// Longest time between the warning about a list and its expiry.
 const NOTICE_MAX_S: u64 = 30 * 24 * 3600;
 
+/// Object identifier of the certificate extension that names the lists that cover it.
 const DISTRIBUTION_POINTS: &str = "2.5.29.31";
-/// Tags in a distribution point.
+
+// Tags in a distribution point.
 const POINT_NAME: u8 = 0xa0;
 const FULL_NAME: u8 = 0xa0;
 const DIRECTORY_NAME: u8 = 0xa4;
@@ -43,21 +45,26 @@ pub enum ListError {
     Invalid(webpki::Error),
 }
 
+/// The lists in the file of `ottla.ssl.crl.location`.
 #[derive(Debug)]
 pub struct RevocationLists(Vec<List>);
 
+/// One revocation list.
 #[derive(Debug)]
 struct List {
     der: Vec<u8>,
     entries: CertRevocationList<'static>,
+
     /// Canonical name of the issuer.
     issuer: Vec<u8>,
     /// Name of the issuer for messages.
     shown_issuer: String,
+
     /// `None` if the list covers all certificates of its issuer.
     scope: Option<Scope>,
     this_update: UnixTime,
     next_update: UnixTime,
+
     /// The key that has verified the signature. Without it, each handshake would hash the whole
     /// list.
     signer: OnceLock<Vec<u8>>,
@@ -89,11 +96,12 @@ impl RevocationLists {
         if lists.iter().all(Vec::is_empty) {
             return Err(ListError::Missing);
         }
-        lists
+
+        let lists = lists
             .into_iter()
             .map(List::parse)
-            .collect::<Result<_, _>>()
-            .map(Self)
+            .collect::<Result<_, _>>()?;
+        Ok(Self(lists))
     }
 
     /// Returns a warning for each list that has expired or expires soon.
@@ -122,14 +130,13 @@ impl RevocationLists {
             self.check_one(certificate, key.content, algorithms, now)?;
             certificate = issuer;
         }
-        self.check_one(
-            certificate,
-            &path.anchor().subject_public_key_info,
-            algorithms,
-            now,
-        )
+
+        let anchor_key = &path.anchor().subject_public_key_info;
+        self.check_one(certificate, anchor_key, algorithms, now)
     }
 
+    /// Checks that no list of the issuer contains the certificate, and that a current one covers
+    /// it.
     fn check_one(
         &self,
         certificate: &Cert<'_>,
@@ -146,20 +153,19 @@ impl RevocationLists {
 
         // An issuer can divide its certificates among several lists. Its serial numbers are unique
         // across all of them.
-        let mut latest = None;
+        let mut latest_next_update = None;
         for list in self.0.iter().filter(is_of_issuer) {
             if list.entries.find_serial(certificate.serial())?.is_some() {
                 return Err(webpki::Error::CertRevoked);
             }
 
             let has_begun = list.this_update.as_secs() <= now.as_secs() + CLOCK_SKEW_S;
-            let covers = |scope: &Scope| scope.covers(&original) == Ok(true);
-            if has_begun && list.scope.as_ref().is_none_or(covers) {
-                latest = latest.max(Some(list.next_update));
+            if has_begun && list.covers(&original) {
+                latest_next_update = latest_next_update.max(Some(list.next_update));
             }
         }
 
-        match latest {
+        match latest_next_update {
             Some(next_update) if now.as_secs() <= next_update.as_secs() + CLOCK_SKEW_S => Ok(()),
             Some(next_update) => Err(webpki::Error::CrlExpired {
                 time: now,
@@ -195,6 +201,15 @@ impl List {
         })
     }
 
+    /// Returns whether the certificate is in the scope of this list.
+    fn covers(&self, certificate: &EncodedCertificate<'_>) -> bool {
+        match &self.scope {
+            Some(scope) => scope.covers(certificate).unwrap_or(false),
+            None => true,
+        }
+    }
+
+    /// Returns a warning if the list has expired or expires soon.
     fn warning(&self, now_s: u64) -> Option<String> {
         // Many lists are valid for only a few days, so a fixed notice period would warn about new
         // ones.
@@ -216,19 +231,26 @@ impl List {
         ))
     }
 
-    /// `key` consists of an algorithm and a bit string.
+    /// Returns whether this key has signed the list. `key` consists of an algorithm and a bit
+    /// string.
     fn is_signed_by(&self, key: &[u8], algorithms: &[Algorithm]) -> bool {
         if let Some(signer) = self.signer.get() {
             return signer == key;
         }
-        let Ok((kind, Ok(bytes))) = fields(key).map(|[kind, value]| (kind, bits(value))) else {
+
+        let Ok([key_algorithm, key_bits]) = fields(key) else {
+            return false;
+        };
+        let Ok(public_key) = bits(key_bits) else {
             return false;
         };
 
         // A list has the same outer structure as a certificate.
         let is_signed = algorithms.iter().any(|algorithm| {
-            *algorithm.public_key_alg_id() == *kind.content
-                && algorithm.verify_signature(bytes, &[], &self.der).is_ok()
+            *algorithm.public_key_alg_id() == *key_algorithm.content
+                && algorithm
+                    .verify_signature(public_key, &[], &self.der)
+                    .is_ok()
         });
         if is_signed {
             self.signer.get_or_init(|| key.to_vec());
@@ -241,6 +263,11 @@ impl Scope {
     fn parse(der: &[u8]) -> Result<Self, InvalidDer> {
         let [point] = fields(der)?;
         let parts = elements(point.content)?;
+
+        let point_name = parts
+            .iter()
+            .find(|part| part.tag == POINT_NAME)
+            .ok_or(InvalidDer)?;
         let is_set = |tag: u8| {
             parts
                 .iter()
@@ -248,12 +275,7 @@ impl Scope {
         };
 
         Ok(Self {
-            names: full_names(
-                parts
-                    .iter()
-                    .find(|part| part.tag == POINT_NAME)
-                    .ok_or(InvalidDer)?,
-            )?,
+            names: full_names(point_name)?,
             only_users: is_set(ONLY_USERS),
             only_authorities: is_set(ONLY_AUTHORITIES),
         })
@@ -267,26 +289,35 @@ impl Scope {
             self.only_authorities
         };
 
-        let mut names = Vec::new();
-        if let Some(points) = profile::list(&extensions, DISTRIBUTION_POINTS)? {
-            for point in points {
-                // A point with further fields has another issuer, or only some reasons for a
-                // revocation.
-                if let [name] = elements(point.content)?.as_slice()
-                    && name.tag == POINT_NAME
-                {
-                    names.extend(full_names(name)?);
-                }
-            }
-        } else {
-            // The default distribution point has the name of the issuer (RFC 5280, section 6.3.3).
-            names.push((DIRECTORY_NAME, canonical_name(certificate.issuer)?));
-        }
-
+        let names = distribution_points(certificate, &extensions)?;
         Ok(!is_excluded && names.iter().any(|name| self.names.contains(name)))
     }
 }
 
+/// Returns the names of the distribution points at which the issuer publishes complete lists for a
+/// certificate.
+fn distribution_points(
+    certificate: &EncodedCertificate<'_>,
+    extensions: &[Extension<'_>],
+) -> Result<Vec<PointName>, InvalidDer> {
+    let Some(points) = profile::list(extensions, DISTRIBUTION_POINTS)? else {
+        // The default distribution point has the name of the issuer (RFC 5280, section 6.3.3).
+        return Ok(vec![(DIRECTORY_NAME, canonical_name(certificate.issuer)?)]);
+    };
+
+    let mut names = Vec::new();
+    for point in points {
+        // A point with further fields has another issuer, or only some reasons for a revocation.
+        if let [name] = elements(point.content)?.as_slice()
+            && name.tag == POINT_NAME
+        {
+            names.extend(full_names(name)?);
+        }
+    }
+    Ok(names)
+}
+
+/// Reads the key usage from the original of the certificate, because the copy lacks it.
 fn may_sign_lists(issuer: &Cert<'_>) -> Result<bool, InvalidDer> {
     let copy = issuer.der();
     let original = normalize::original(&copy)?;
@@ -314,10 +345,9 @@ fn full_names(point_name: &Element<'_>) -> Result<Vec<PointName>, InvalidDer> {
 }
 
 fn unix_time(time: Element<'_>) -> Result<UnixTime, InvalidDer> {
-    let seconds = seconds_since_1970(time).and_then(|seconds| u64::try_from(seconds).ok());
-    Ok(UnixTime::since_unix_epoch(Duration::from_secs(
-        seconds.ok_or(InvalidDer)?,
-    )))
+    let seconds = seconds_since_1970(time).ok_or(InvalidDer)?;
+    let seconds = u64::try_from(seconds).map_err(|_| InvalidDer)?;
+    Ok(UnixTime::since_unix_epoch(Duration::from_secs(seconds)))
 }
 
 #[cfg(test)]
@@ -399,11 +429,9 @@ mod tests {
             let lists = RevocationLists::parse(String::from_iter(file).as_bytes()).unwrap();
             let trust = Trust::new(&Store::trusted_from_pem(&root.pem()).unwrap(), true).unwrap();
             let chain = [&client, &lower, &upper].map(|holder| holder.der().clone());
-            match trust.with_revocation(Some(lists.into())).check_handshake(
-                &chain,
-                Side::Client,
-                NOW,
-            ) {
+
+            let trust = trust.with_revocation(Some(lists.into()));
+            match trust.check_handshake(&chain, Side::Client, NOW) {
                 Ok(()) => "accepted",
                 Err(rustls::Error::InvalidCertificate(CertificateError::Revoked)) => "revoked",
                 Err(rustls::Error::InvalidCertificate(
@@ -418,8 +446,10 @@ mod tests {
 
         // Each list has a serial number that another issuer has given to a certificate of the
         // chain.
-        let [of_root, of_upper, of_lower] =
-            [(&root, 200, 2040), (&upper, 2, 2040), (&lower, 3, 2040)];
+        let of_root = (&root, 200, 2040);
+        let of_upper = (&upper, 2, 2040);
+        let of_lower = (&lower, 3, 2040);
+
         assert_eq!(check(&[of_root, of_upper, of_lower]), "accepted");
         assert_eq!(
             check(&[of_root, of_upper, of_lower, (&lower, 200, 2040)]),
@@ -442,10 +472,8 @@ mod tests {
         let trust = Trust::new(&Store::trusted_from_pem(&root.pem()).unwrap(), true).unwrap();
 
         let chain = [&client, &intermediate].map(|holder| holder.der().clone());
-        let checked =
-            trust
-                .with_revocation(Some(lists.into()))
-                .check_handshake(&chain, Side::Client, NOW);
+        let trust = trust.with_revocation(Some(lists.into()));
+        let checked = trust.check_handshake(&chain, Side::Client, NOW);
 
         assert_eq!(
             checked,
@@ -485,6 +513,7 @@ mod tests {
             };
             parameters.signed_by(&root).unwrap().pem().unwrap()
         };
+
         let accepts = |points: &[&str], file: &str| {
             let lists = RevocationLists::parse(file.as_bytes()).unwrap();
             let trust = Trust::new(&Store::trusted_from_pem(&root.pem()).unwrap(), true).unwrap();
@@ -520,6 +549,7 @@ mod tests {
         ] {
             assert_eq!(accepts(&["own"], &file), expected, "{case}");
         }
+
         assert!(accepts(&["own", "other"], &other));
         assert!(!accepts(&[], &other));
     }

@@ -1,4 +1,5 @@
-//! Content of key stores and trust stores, independent of the format.
+//! Content of key stores and trust stores, independent of the format. The modules `jks`, `pkcs12`
+//! and `pem` parse the formats.
 
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
@@ -79,6 +80,7 @@ impl Store {
         let trusted = store
             .certificates()
             .map(|(alias, certificate)| (alias.to_owned(), certificate.clone()));
+
         Ok(Self {
             keys: Vec::new(),
             trusted: trusted.collect(),
@@ -108,6 +110,7 @@ impl Store {
             .ok_or(StoreError::Pem("a section of the PEM is damaged"))?;
         let [key] = <[_; 1]>::try_from(keys)
             .map_err(|_| StoreError::Pem("the PEM has to hold one private key"))?;
+
         let entry = KeyEntry {
             alias: "kafka".to_owned(),
             key: pem_key(key, key_password)?,
@@ -121,12 +124,15 @@ impl Store {
 
     /// Reads trusted certificates.
     pub fn trusted_from_pem(certificates: &str) -> Result<Self, StoreError> {
-        let certificates = pem_certificates(certificates)?.into_iter().enumerate();
+        let trusted = pem_certificates(certificates)?
+            .into_iter()
+            .enumerate()
+            .map(|(index, certificate)| (format!("kafka{index}"), certificate))
+            .collect();
+
         Ok(Self {
             keys: Vec::new(),
-            trusted: certificates
-                .map(|(index, certificate)| (format!("kafka{index}"), certificate))
-                .collect(),
+            trusted,
         })
     }
 
@@ -144,47 +150,58 @@ impl Store {
     }
 }
 
+/// Reads all certificates of a text, which must have at least one.
 fn pem_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, StoreError> {
-    match pem::sections(text, "CERTIFICATE") {
-        Some(found) if !found.is_empty() => Ok(found
-            .into_iter()
-            .map(|section| CertificateDer::from(section.bytes))
-            .collect()),
-        Some(_) => Err(StoreError::Pem("the PEM holds no certificate")),
-        None => Err(StoreError::Pem("a section of the PEM is damaged")),
+    let sections = pem::sections(text, "CERTIFICATE")
+        .ok_or(StoreError::Pem("a section of the PEM is damaged"))?;
+    if sections.is_empty() {
+        return Err(StoreError::Pem("the PEM holds no certificate"));
     }
+
+    let certificates = sections
+        .into_iter()
+        .map(|section| CertificateDer::from(section.bytes));
+    Ok(certificates.collect())
 }
 
+/// Reads a private key. There must be a password exactly if the key is encrypted.
 fn pem_key(
     key: pem::Section,
     password: Option<&str>,
 ) -> Result<PrivateKeyDer<'static>, StoreError> {
     let is_encrypted = key.label.starts_with("ENCRYPTED");
-    Ok(match (is_encrypted, password) {
-        (true, Some(password)) => {
-            let info = fields(&key.bytes).map_err(StoreError::from);
-            let key = match info.and_then(|[info]| decrypt_key(info, &Password::new(password))) {
-                Err(StoreError::Damaged) => {
-                    return Err(StoreError::Pem("the encrypted key is damaged"));
-                }
-                key => key?,
-            };
-            PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key))
-        }
-        (true, None) => {
-            return Err(StoreError::Pem(
-                "the key is encrypted, and ssl.key.password is not given",
-            ));
-        }
-        (false, Some(_)) => {
-            return Err(StoreError::Pem(
-                "ssl.key.password is given, and the key is not encrypted PKCS8",
-            ));
-        }
-        (false, None) => match key.label.as_str() {
-            "RSA PRIVATE KEY" => PrivateKeyDer::Pkcs1(PrivatePkcs1KeyDer::from(key.bytes)),
-            "EC PRIVATE KEY" => PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(key.bytes)),
-            _ => PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.bytes)),
-        },
-    })
+
+    match (is_encrypted, password) {
+        (false, None) => Ok(unencrypted_pem_key(key)),
+        (true, Some(password)) => decrypt_pem_key(&key, password),
+        (true, None) => Err(StoreError::Pem(
+            "the key is encrypted, and ssl.key.password is not given",
+        )),
+        (false, Some(_)) => Err(StoreError::Pem(
+            "ssl.key.password is given, and the key is not encrypted PKCS8",
+        )),
+    }
+}
+
+fn unencrypted_pem_key(key: pem::Section) -> PrivateKeyDer<'static> {
+    match key.label.as_str() {
+        "RSA PRIVATE KEY" => PrivateKeyDer::Pkcs1(PrivatePkcs1KeyDer::from(key.bytes)),
+        "EC PRIVATE KEY" => PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(key.bytes)),
+        _ => PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.bytes)),
+    }
+}
+
+fn decrypt_pem_key(
+    key: &pem::Section,
+    password: &str,
+) -> Result<PrivateKeyDer<'static>, StoreError> {
+    // The text of `StoreError::Damaged` refers to JKS and PKCS12, which would mislead here.
+    const DAMAGED: StoreError = StoreError::Pem("the encrypted key is damaged");
+
+    let [info] = fields(&key.bytes).map_err(|_| DAMAGED)?;
+    match decrypt_key(info, &Password::new(password)) {
+        Ok(key) => Ok(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key))),
+        Err(StoreError::Damaged) => Err(DAMAGED),
+        Err(other) => Err(other),
+    }
 }

@@ -1,5 +1,8 @@
 //! Trusted certificates: those signed by a certificate in the trust store and, as in Java, the
 //! certificates in the trust store themselves.
+//!
+//! [`Trust`] verifies certificate chains, and is the verifier of rustls for client certificates.
+//! [`ServerTrust`] is the one for server certificates, and also checks the host name.
 
 use std::sync::Arc;
 
@@ -25,11 +28,14 @@ use super::revocation::RevocationLists;
 use super::store::Store;
 use super::{cryptography, legacy_rsa};
 
-/// Schemes for the signature of a handshake with an RSA key. TLS 1.3 allows only the first three.
-const RSA_SCHEMES: [SignatureScheme; 6] = [
+/// Schemes for the signature of a handshake with an RSA key.
+const RSA_PSS_SCHEMES: [SignatureScheme; 3] = [
     SignatureScheme::RSA_PSS_SHA256,
     SignatureScheme::RSA_PSS_SHA384,
     SignatureScheme::RSA_PSS_SHA512,
+];
+/// Further schemes that only TLS 1.2 allows.
+const RSA_PKCS1_SCHEMES: [SignatureScheme; 3] = [
     SignatureScheme::RSA_PKCS1_SHA256,
     SignatureScheme::RSA_PKCS1_SHA384,
     SignatureScheme::RSA_PKCS1_SHA512,
@@ -41,35 +47,49 @@ const CHAIN_LENGTH_MAX: usize = 10;
 /// The default of Java's `jdk.tls.maxHandshakeMessageSize`.
 const MESSAGE_BYTES_MAX: usize = 32_768;
 
+/// The certificates of a trust store or of the operating system, with the revocation lists.
 #[derive(Debug)]
 pub struct Trust {
     /// Trusted certificates that may sign others, with canonical names.
     roots: RootCertStore,
-    /// Trusted certificates that may not sign others, with their canonical names and the reasons.
-    unusable_roots: Vec<(Vec<u8>, UnusableCertificate)>,
+    /// Trusted certificates that may not sign others.
+    unusable_roots: Vec<UnusableIssuer>,
     /// Certificates in the trust store. They are accepted without further checks, even if expired.
-    own: Vec<CertificateDer<'static>>,
-    /// The subjects of `own`, from which clients select their certificate.
+    store_certificates: Vec<CertificateDer<'static>>,
+    /// The subjects of `store_certificates`, from which clients select their certificate.
     subjects: Vec<DistinguishedName>,
+
+    /// Algorithms for the signatures of certificates and revocation lists.
     path_algorithms: Vec<Algorithm>,
     handshake_algorithms: WebPkiSupportedAlgorithms,
+
     needs_certificate: bool,
     revocation: Option<Arc<RevocationLists>>,
+}
+
+/// A certificate that may not sign others. It is kept to explain why a chain is refused.
+#[derive(Clone, Debug)]
+struct UnusableIssuer {
+    canonical_name: Vec<u8>,
+    refusal: UnusableCertificate,
 }
 
 impl Trust {
     /// Trusts the certificates of a store. Returns `None` if it has none.
     pub fn new(store: &Store, needs_certificate: bool) -> Option<Self> {
-        let own: Vec<_> = store.certificates().map(|(_, der)| der.clone()).collect();
-        let subjects = own
+        let store_certificates: Vec<_> = store.certificates().map(|(_, der)| der.clone()).collect();
+        let subjects: Vec<_> = store_certificates
             .iter()
-            .filter_map(|der| EncodedCertificate::read(der).ok());
-        let subjects: Vec<_> = subjects
+            .filter_map(|der| EncodedCertificate::read(der).ok())
             .map(|certificate| certificate.subject.encoded.to_vec().into())
             .collect();
-        let trust = Self::with_roots(&own, Algorithm::all(true), needs_certificate);
-        (!subjects.is_empty()).then_some(Self {
-            own,
+        if subjects.is_empty() {
+            return None;
+        }
+
+        let trust = Self::with_roots(&store_certificates, Algorithm::all(true), needs_certificate);
+        Some(Self {
+            store_certificates,
             subjects,
             ..trust
         })
@@ -81,6 +101,7 @@ impl Trust {
     pub fn of_system(needs_certificate: bool) -> Self {
         let installed = rustls_native_certs::load_native_certs().certs;
         let mut trust = Self::with_roots(&installed, Algorithm::all(false), needs_certificate);
+
         if installed.is_empty() {
             let roots = webpki_roots::TLS_SERVER_ROOTS.iter();
             trust.roots.extend(roots.filter_map(with_canonical_name));
@@ -93,11 +114,12 @@ impl Trust {
         path_algorithms: Vec<Algorithm>,
         needs_certificate: bool,
     ) -> Self {
-        let (roots, unusable_roots) = usable(trusted, profile::anchor);
+        let (roots, unusable_roots) = partition_issuers(trusted, profile::anchor);
+
         Self {
             roots: RootCertStore { roots },
             unusable_roots,
-            own: Vec::new(),
+            store_certificates: Vec::new(),
             subjects: Vec::new(),
             path_algorithms,
             handshake_algorithms: cryptography().signature_verification_algorithms,
@@ -116,7 +138,7 @@ impl Trust {
         Self {
             roots: self.roots.clone(),
             unusable_roots: self.unusable_roots.clone(),
-            own: self.own.clone(),
+            store_certificates: self.store_certificates.clone(),
             subjects: self.subjects.clone(),
             path_algorithms: self.path_algorithms.clone(),
             handshake_algorithms: self.handshake_algorithms,
@@ -136,11 +158,21 @@ impl Trust {
 
     /// Returns the certificates of the trust store whose keys are too weak or not supported.
     pub fn unusable_keys(&self) -> impl Iterator<Item = &UnusableCertificate> {
-        let refusals = self.unusable_roots.iter().map(|(_, refusal)| refusal);
-        let is_key = |refusal: &&UnusableCertificate| {
-            matches!(refusal.reason, Reason::ShortKey(_) | Reason::UnsupportedKey)
+        // Without a trust store, the roots are those of the operating system, which are not
+        // reported.
+        let has_trust_store = !self.store_certificates.is_empty();
+        let unusable_roots = if has_trust_store {
+            self.unusable_roots.as_slice()
+        } else {
+            &[]
         };
-        refusals.filter(is_key).filter(|_| !self.own.is_empty())
+
+        unusable_roots
+            .iter()
+            .map(|root| &root.refusal)
+            .filter(|refusal| {
+                matches!(refusal.reason, Reason::ShortKey(_) | Reason::UnsupportedKey)
+            })
     }
 
     /// Checks a certificate chain that starts with the certificate of a client or server.
@@ -166,6 +198,8 @@ impl Trust {
         self.verify(end_entity, others, side, self.revocation.as_deref(), now)
     }
 
+    /// Verifies the certificate of a peer. `others` are the further certificates that the peer has
+    /// sent.
     fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -178,18 +212,21 @@ impl Trust {
 
         let certificate = EncodedCertificate::read(end_entity).map_err(bad_encoding)?;
         let refuse = |reason| Error::from(UnusableCertificate::of(&certificate, reason));
-        if self.own.contains(end_entity) {
+        if self.store_certificates.contains(end_entity) {
             return profile::check_key(&certificate).map_err(refuse);
         }
+
         let copy =
             profile::end_entity(&certificate, side, &self.path_algorithms).map_err(refuse)?;
-        let (intermediates, unusable) = usable(others, |other| {
+        let (intermediates, unusable_intermediates) = partition_issuers(others, |other| {
             profile::intermediate(other, &self.path_algorithms)
         });
-        let algorithms = self.path_algorithms.iter();
-        let algorithms: Vec<_> = algorithms
+        let algorithms: Vec<_> = self
+            .path_algorithms
+            .iter()
             .map(|algorithm| algorithm as &dyn SignatureVerificationAlgorithm)
             .collect();
+
         // The copies have no extended key usage, so the function for servers applies to clients as
         // well.
         let parsed = ParsedCertificate::try_from(&copy)?;
@@ -200,41 +237,69 @@ impl Trust {
             now,
             &algorithms,
         );
-        if let (Ok(()), Some(lists)) = (&verified, revocation) {
-            // rustls does not return the path, so webpki builds it again. It tries other paths if
-            // the lists refuse one.
-            let check = |path: &VerifiedPath<'_>| lists.check(path, &self.path_algorithms, now);
-            let roots = &self.roots.roots;
-            let usage = KeyUsage::client_auth();
-            let checked = EndEntityCert::try_from(&copy).and_then(|copy| {
-                let path = copy.verify_for_usage(
-                    &algorithms,
-                    roots,
-                    &intermediates,
-                    now,
-                    usage,
-                    None,
-                    Some(&check),
-                );
-                path.map(drop)
-            });
-            return checked.map_err(revocation_error);
+        if verified == Err(CertificateError::UnknownIssuer.into()) {
+            return Err(self.explain_unknown_issuer(end_entity, others, &unusable_intermediates));
         }
-        if verified != Err(CertificateError::UnknownIssuer.into()) {
-            return verified;
-        }
-        // If an issuer is known but unusable, the error names the reason.
-        let chain = [end_entity].into_iter().chain(others);
-        let issuers =
-            chain.filter_map(|der| canonical_name(EncodedCertificate::read(der).ok()?.issuer).ok());
-        let issuers: Vec<_> = issuers.collect();
-        let mut unusable = self.unusable_roots.iter().chain(&unusable);
-        match unusable.find(|(subject, _)| issuers.contains(subject)) {
-            Some((_, refusal)) => Err(refusal.clone().into()),
-            None => verified,
+        verified?;
+
+        match revocation {
+            Some(lists) => self
+                .check_revocation(lists, &copy, &intermediates, &algorithms, now)
+                .map_err(revocation_error),
+            None => Ok(()),
         }
     }
 
+    /// Checks that the lists accept a path from the copy of a certificate to a trusted one.
+    ///
+    /// rustls does not return the path that it has found, so webpki builds it again. It tries other
+    /// paths if the lists refuse one.
+    fn check_revocation(
+        &self,
+        lists: &RevocationLists,
+        copy: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        algorithms: &[&dyn SignatureVerificationAlgorithm],
+        now: UnixTime,
+    ) -> Result<(), webpki::Error> {
+        let check_path = |path: &VerifiedPath<'_>| lists.check(path, &self.path_algorithms, now);
+
+        let end_entity = EndEntityCert::try_from(copy)?;
+        end_entity.verify_for_usage(
+            algorithms,
+            &self.roots.roots,
+            intermediates,
+            now,
+            KeyUsage::client_auth(),
+            None,
+            Some(&check_path),
+        )?;
+        Ok(())
+    }
+
+    /// Returns the error for a chain without a path to a trusted certificate. If one of its issuers
+    /// is known but unusable, the error names the reason.
+    fn explain_unknown_issuer(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        unusable_intermediates: &[UnusableIssuer],
+    ) -> Error {
+        let issuer_names: Vec<_> = [end_entity]
+            .into_iter()
+            .chain(others)
+            .filter_map(|der| EncodedCertificate::read(der).ok())
+            .filter_map(|certificate| canonical_name(certificate.issuer).ok())
+            .collect();
+
+        let mut unusable = self.unusable_roots.iter().chain(unusable_intermediates);
+        match unusable.find(|issuer| issuer_names.contains(&issuer.canonical_name)) {
+            Some(issuer) => issuer.refusal.clone().into(),
+            None => CertificateError::UnknownIssuer.into(),
+        }
+    }
+
+    /// Verifies the signature with which a peer proves that it has the key of its certificate.
     fn verify_handshake(
         &self,
         is_tls13: bool,
@@ -243,17 +308,13 @@ impl Trust {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let certificate = EncodedCertificate::read(certificate).map_err(bad_encoding)?;
-        let is_short = |key: &&[u8]| {
-            legacy_rsa::key_bits(key).is_some_and(|bits| bits < legacy_rsa::RING_BITS_MIN)
-        };
-        if let Some(key) = profile::rsa_key(&certificate).filter(is_short) {
-            let mut schemes = RSA_SCHEMES.iter().take(if is_tls13 { 3 } else { 6 });
-            let is_valid = schemes.any(|scheme| *scheme == signed.scheme)
-                && legacy_rsa::is_valid(signed.scheme, key, message, signed.signature());
-            return is_valid
-                .then(HandshakeSignatureValid::assertion)
-                .ok_or(CertificateError::BadSignature.into());
+        if let Some(key) = profile::rsa_key(&certificate)
+            && legacy_rsa::is_short(key)
+        {
+            return verify_handshake_with_short_key(is_tls13, message, key, signed);
         }
+
+        // rustls reads only the public key, but parses the whole certificate with webpki.
         let copy = normalize::copy(&certificate, &[], &[]).map_err(bad_encoding)?;
         if is_tls13 {
             verify_tls13_signature(message, &copy, signed, &self.handshake_algorithms)
@@ -263,6 +324,25 @@ impl Trust {
     }
 }
 
+/// Verifies the signature of a handshake with an RSA key that is too short for ring.
+fn verify_handshake_with_short_key(
+    is_tls13: bool,
+    message: &[u8],
+    key: &[u8],
+    signed: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    let scheme = signed.scheme;
+    let is_allowed =
+        RSA_PSS_SCHEMES.contains(&scheme) || (!is_tls13 && RSA_PKCS1_SCHEMES.contains(&scheme));
+
+    if is_allowed && legacy_rsa::is_valid(scheme, key, message, signed.signature()) {
+        Ok(HandshakeSignatureValid::assertion())
+    } else {
+        Err(CertificateError::BadSignature.into())
+    }
+}
+
+/// Applies Java's limits for the number of certificates and, for clients, their total size.
 fn check_size(
     end_entity: &CertificateDer<'_>,
     others: &[CertificateDer<'_>],
@@ -282,30 +362,37 @@ fn check_size(
             "the chain has more than {MESSAGE_BYTES_MAX} bytes"
         )));
     }
+
     Ok(())
 }
 
-/// Converts the certificates that pass `check`. Returns the others with their canonical names.
-fn usable<T>(
+/// Separates the certificates that pass `check`, as it converts them, from those that fail it.
+/// Certificates that cannot be parsed are dropped.
+fn partition_issuers<T>(
     certificates: &[CertificateDer<'_>],
     check: impl Fn(&EncodedCertificate<'_>) -> Result<T, Reason>,
-) -> (Vec<T>, Vec<(Vec<u8>, UnusableCertificate)>) {
-    let (mut usable, mut unusable) = (Vec::new(), Vec::new());
-    for certificate in certificates
-        .iter()
-        .filter_map(|der| EncodedCertificate::read(der).ok())
-    {
+) -> (Vec<T>, Vec<UnusableIssuer>) {
+    let mut usable = Vec::new();
+    let mut unusable = Vec::new();
+
+    for der in certificates {
+        let Ok(certificate) = EncodedCertificate::read(der) else {
+            continue;
+        };
+
         match check(&certificate) {
             Ok(converted) => usable.push(converted),
-            Err(reason) => {
-                let name = canonical_name(certificate.subject).unwrap_or_default();
-                unusable.push((name, UnusableCertificate::of(&certificate, reason)));
-            }
+            Err(reason) => unusable.push(UnusableIssuer {
+                canonical_name: canonical_name(certificate.subject).unwrap_or_default(),
+                refusal: UnusableCertificate::of(&certificate, reason),
+            }),
         }
     }
+
     (usable, unusable)
 }
 
+/// Converts the subject of a built-in root, so that it equals the issuer in copies of certificates.
 fn with_canonical_name(root: &TrustAnchor<'static>) -> Option<TrustAnchor<'static>> {
     let name = Element {
         tag: SEQUENCE,
@@ -338,7 +425,9 @@ pub fn check_name(der: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(),
     let names = certificate.alternative_names().map_err(bad_encoding)?;
     let names: Vec<&[u8]> = names.iter().map(|name| name.encoded).collect();
     let copy = normalize::copy(&certificate, &names.concat(), &[]).map_err(bad_encoding)?;
-    match verify_server_name(&ParsedCertificate::try_from(&copy)?, host) {
+    let parsed = ParsedCertificate::try_from(&copy)?;
+
+    match verify_server_name(&parsed, host) {
         Err(_) if common_name_matches(der, host) => Ok(()),
         checked => checked,
     }
@@ -359,13 +448,8 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify(
-            end_entity,
-            intermediates,
-            Side::Client,
-            self.revocation.as_deref(),
-            now,
-        )?;
+        let revocation = self.revocation.as_deref();
+        self.verify(end_entity, intermediates, Side::Client, revocation, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -412,6 +496,7 @@ impl ServerCertVerifier for ServerTrust {
         let revocation = self.trust.revocation.as_deref();
         self.trust
             .verify(end_entity, intermediates, Side::Server, revocation, now)?;
+
         if self.checks_names {
             check_name(end_entity, server_name)?;
         }
