@@ -27,22 +27,34 @@ const FIRST_WAIT: Duration = Duration::from_secs(10);
 /// Minimum time between refreshes, however many tokens name unknown keys: any client can send such
 /// tokens.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(5);
+/// Lower bound for the configured backoff after a failed request.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 
+/// The current keys of one token provider.
 pub enum OauthKeys {
     File(Arc<WatchedFile<KeySet>>),
     Web(WebKeys),
 }
 
+/// Keys that a background task fetches from a URL. Dropping the value stops the task.
 pub struct WebKeys {
+    /// `None` until the first request succeeds.
     keys: watch::Receiver<Option<Loaded>>,
-    is_key_missing: Arc<Notify>,
+    /// Wakes the task before its refresh interval ends.
+    refresh_requested: Arc<Notify>,
     task: AbortHandle,
 }
 
+/// The result of the last successful request.
 struct Loaded {
     keys: Arc<KeySet>,
     expires: Option<Instant>,
+}
+
+impl Loaded {
+    fn is_valid(&self) -> bool {
+        self.expires.is_none_or(|expires| Instant::now() < expires)
+    }
 }
 
 impl OauthKeys {
@@ -51,13 +63,13 @@ impl OauthKeys {
         match &source.location {
             KeyLocation::File(path) => {
                 let file =
-                    WatchedFile::open(path.clone(), "OAUTHBEARER signature keys", KeySet::parse);
-                let file = file.map_err(|error| SettingError::new(&source.key, error))?;
+                    WatchedFile::open(path.clone(), "OAUTHBEARER signature keys", KeySet::parse)
+                        .map_err(|error| SettingError::new(&source.key, error))?;
                 Ok(Self::File(Arc::new(file)))
             }
             KeyLocation::Web(location) => {
                 let provider = HttpClient::open(&source.key, location.clone())?;
-                Ok(Self::Web(WebKeys::follow(provider, source)))
+                Ok(Self::Web(WebKeys::spawn(provider, source)))
             }
         }
     }
@@ -69,38 +81,43 @@ impl OauthKeys {
                 let file = file.clone();
                 spawn_blocking(move || file.current()).await.ok()
             }
-            Self::Web(web) => {
-                let mut keys = web.keys.clone();
-                let is_valid =
-                    |loaded: &Loaded| loaded.expires.is_none_or(|at| Instant::now() < at);
-                let valid = keys.wait_for(|loaded| loaded.as_ref().is_some_and(is_valid));
-                let loaded = timeout(FIRST_WAIT, valid).await.ok()?.ok()?;
-                loaded.as_ref().map(|loaded| loaded.keys.clone())
-            }
+            Self::Web(web) => web.wait_for_valid_keys().await,
         }
     }
 
     /// Requests a refresh, because a token was signed with an unknown key.
     pub fn refresh(&self) {
         if let Self::Web(web) = self {
-            web.is_key_missing.notify_one();
+            web.refresh_requested.notify_one();
         }
     }
 }
 
 impl WebKeys {
-    fn follow(provider: HttpClient, source: KeySource) -> Self {
+    fn spawn(provider: HttpClient, source: KeySource) -> Self {
         let (sender, keys) = watch::channel(None);
-        let is_key_missing = Arc::new(Notify::new());
-        let task = tokio::spawn(critical(
-            "JWKS refresh",
-            refresh(provider, source, sender, is_key_missing.clone()),
-        ));
+        let refresh_requested = Arc::new(Notify::new());
+
+        let refresh = refresh_forever(provider, source, sender, refresh_requested.clone());
+        let task = tokio::spawn(critical("JWKS refresh", refresh));
+
         Self {
             keys,
-            is_key_missing,
+            refresh_requested,
             task: task.abort_handle(),
         }
+    }
+
+    /// Returns the keys at once if they are valid. Otherwise waits up to [`FIRST_WAIT`] for new
+    /// ones.
+    async fn wait_for_valid_keys(&self) -> Option<Arc<KeySet>> {
+        let mut keys = self.keys.clone();
+        let valid_keys = keys.wait_for(|loaded| loaded.as_ref().is_some_and(Loaded::is_valid));
+
+        let Ok(Ok(loaded)) = timeout(FIRST_WAIT, valid_keys).await else {
+            return None;
+        };
+        loaded.as_ref().map(|loaded| loaded.keys.clone())
     }
 }
 
@@ -110,43 +127,57 @@ impl Drop for WebKeys {
     }
 }
 
-async fn refresh(
+/// Fetches the keys periodically and on request. Failed requests are retried with exponential
+/// backoff.
+async fn refresh_forever(
     provider: HttpClient,
     source: KeySource,
     sender: watch::Sender<Option<Loaded>>,
-    is_key_missing: Arc<Notify>,
+    refresh_requested: Arc<Notify>,
 ) {
     let refresh_interval = Duration::from_millis(source.refresh_ms);
-    let retry_max = Duration::from_millis(source.retry_ms_max).max(RETRY_MIN);
-    let retry_first = Duration::from_millis(source.retry_ms).clamp(RETRY_MIN, retry_max);
-    let mut retry = retry_first;
+    let backoff_max = Duration::from_millis(source.retry_ms_max).max(RETRY_MIN);
+    let first_backoff = Duration::from_millis(source.retry_ms).clamp(RETRY_MIN, backoff_max);
+    let mut backoff = first_backoff;
+
     loop {
-        let response = match &source.credentials {
-            Some(credentials) => provider.get_as(credentials).await,
-            None => provider.get().await,
-        };
-        match response.and_then(|keys| KeySet::parse(&keys).map_err(HttpError::invalid)) {
-            Ok(keys) => {
-                let count = keys.len();
-                let loaded = Loaded {
-                    keys: Arc::new(keys),
-                    expires: source
-                        .expiry_ms
-                        .map(|ms| Instant::now() + Duration::from_millis(ms)),
-                };
-                if sender.send_replace(Some(loaded)).is_none() {
-                    info!(url = %provider.shown_url(), count, "loaded OAUTHBEARER signature keys");
-                }
-                retry = retry_first;
-                let pause = REFRESH_INTERVAL_MIN.min(refresh_interval);
-                sleep(pause).await;
-                let _ = timeout(refresh_interval - pause, is_key_missing.notified()).await;
-            }
+        let keys = match fetch(&provider, &source).await {
+            Ok(keys) => keys,
             Err(why) => {
-                warn!(url = %provider.shown_url(), "failed to load OAUTHBEARER signature keys: {why}");
-                sleep(retry).await;
-                retry = retry.saturating_mul(2).min(retry_max);
+                warn!(
+                    url = %provider.shown_url(),
+                    "failed to load OAUTHBEARER signature keys: {why}"
+                );
+                sleep(backoff).await;
+                backoff = backoff.saturating_mul(2).min(backoff_max);
+                continue;
             }
+        };
+        backoff = first_backoff;
+
+        let count = keys.len();
+        let loaded = Loaded {
+            keys: Arc::new(keys),
+            expires: source
+                .expiry_ms
+                .map(|ms| Instant::now() + Duration::from_millis(ms)),
+        };
+        let is_first = sender.send_replace(Some(loaded)).is_none();
+        if is_first {
+            info!(url = %provider.shown_url(), count, "loaded OAUTHBEARER signature keys");
         }
+
+        // A request for a refresh ends the wait only after the minimum interval.
+        let pause = REFRESH_INTERVAL_MIN.min(refresh_interval);
+        sleep(pause).await;
+        let _ = timeout(refresh_interval - pause, refresh_requested.notified()).await;
     }
+}
+
+async fn fetch(provider: &HttpClient, source: &KeySource) -> Result<KeySet, HttpError> {
+    let body = match &source.credentials {
+        Some(credentials) => provider.get_as(credentials).await?,
+        None => provider.get().await?,
+    };
+    KeySet::parse(&body).map_err(HttpError::invalid)
 }

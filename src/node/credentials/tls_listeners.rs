@@ -39,6 +39,7 @@ pub enum ReloadError {
     Trust(#[from] TrustError),
 }
 
+/// The listeners of a node that use TLS.
 pub struct TlsListeners {
     listeners: Vec<TlsListener>,
     /// Held during a reload. Of two concurrent ones, the slower could restore the previous
@@ -47,6 +48,7 @@ pub struct TlsListeners {
     clock: Arc<dyn Clock>,
 }
 
+/// One listener with its current identity.
 struct TlsListener {
     listener: Listener,
     /// Whether this is the inter-broker listener, whose certificates the other brokers must trust.
@@ -55,14 +57,16 @@ struct TlsListener {
     loaded: Mutex<Loaded>,
 }
 
+/// Modification time and size of a file; `None` if there is no file.
+type Stamp = Option<(SystemTime, u64)>;
+
 /// Source of the current identity: settings and files.
 #[derive(Clone, PartialEq)]
 struct Loaded {
     settings: TlsSettings,
-    /// Modification time and size of the key store and the trust store.
-    stores: [Option<(SystemTime, u64)>; 2],
-    /// The same for the revocation lists.
-    lists: Option<(SystemTime, u64)>,
+    key_store: Stamp,
+    trust_store: Stamp,
+    revocation_lists: Stamp,
 }
 
 impl TlsListeners {
@@ -77,24 +81,26 @@ impl TlsListeners {
         load: impl Fn(&Listener) -> Result<(Loaded, Identity), SettingError>,
     ) -> Result<Self, SettingError> {
         let node = config.node();
-        let with_tls = node
-            .listeners
-            .all
-            .iter()
-            .filter(|listener| listener.protocol.has_tls());
-        let listeners = with_tls.map(|listener| {
+
+        let mut listeners = Vec::new();
+        for listener in &node.listeners.all {
+            if !listener.protocol.has_tls() {
+                continue;
+            }
+
             let (loaded, identity) = load(listener)?;
-            let opened = TlsListener {
+            let tls = TlsListener {
                 listener: listener.clone(),
                 is_inter_broker: listener.name == node.listeners.inter_broker,
                 identity: Arc::new(ArcSwap::from_pointee(identity)),
                 loaded: Mutex::new(loaded),
             };
-            opened.log_certificates(now(&*clock));
-            Ok(opened)
-        });
+            tls.log_certificates(now(&*clock));
+            listeners.push(tls);
+        }
+
         Ok(Self {
-            listeners: listeners.collect::<Result<_, SettingError>>()?,
+            listeners,
             reloading: Mutex::default(),
             clock,
         })
@@ -106,27 +112,9 @@ impl TlsListeners {
         config: &EffectiveConfig,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, SettingError> {
-        let of_file = EffectiveConfig::of_file(config.of_logins()?);
+        let file_config = EffectiveConfig::of_file(config.of_logins()?);
         Self::open_with(config, clock, |listener| {
-            load(listener, config).or_else(|why| {
-                let Ok((loaded, identity)) = load(listener, &of_file) else {
-                    return Err(why);
-                };
-                if !may_fall_back(config.tls(listener).ok(), &loaded.settings) {
-                    let problem = format!(
-                        "{}. The trust store of the configuration file may accept other clients \
-                         than the dynamic one. To start with it anyway, remove the file of the \
-                         dynamic one, or set ssl.client.auth=none for listener {}",
-                        why.problem, listener.name
-                    );
-                    return Err(SettingError::new(why.key, problem));
-                }
-
-                error!(
-                    "ignored dynamic TLS settings, using those of the configuration file: {why}"
-                );
-                Ok((loaded, identity))
-            })
+            load_or_fall_back(listener, config, &file_config)
         })
     }
 
@@ -137,62 +125,51 @@ impl TlsListeners {
     /// Returns the current TLS identity of this listener, which is updated on a reload; `None` if
     /// the listener does not use TLS.
     pub fn identity(&self, listener: &str) -> Option<Arc<ArcSwap<Identity>>> {
-        let mut found = self
+        let tls = self
             .listeners
             .iter()
-            .filter(|tls| tls.listener.name == listener);
-        found.next().map(|tls| tls.identity.clone())
+            .find(|tls| tls.listener.name == listener)?;
+        Some(tls.identity.clone())
     }
 
     /// Returns why another node with the same stores could not connect to this listener. Its
     /// certificate must be valid for `host`, if one is given.
     pub fn check_connection(&self, listener: &str, host: Option<&str>) -> Result<(), TrustError> {
-        let Some(identity) = self.identity(listener).map(|identity| identity.load_full()) else {
+        let Some(identity) = self.identity(listener) else {
             return Ok(());
         };
+        let identity = identity.load_full();
         let now = now(&*self.clock);
+
         identity.check_mutual_trust(&identity, now)?;
         identity.check_revocation(now)?;
         identity
             .check_default_trust(now)
             .map_err(TrustError::NoTrustStore)?;
-        host.map_or(Ok(()), |host| {
-            identity.check_host(host).map_err(TrustError::Server)
-        })
+
+        if let Some(host) = host {
+            identity.check_host(host).map_err(TrustError::Server)?;
+        }
+        Ok(())
     }
 
     /// Checks whether these settings could be applied, without applying them.
     pub fn check(&self, config: &EffectiveConfig) -> Result<(), ReloadError> {
         let now = now(&*self.clock);
-        self.listeners
-            .iter()
-            .try_for_each(|tls| tls.next(config, now).map(|_| ()))
+        for tls in &self.listeners {
+            tls.next(config, now)?;
+        }
+        Ok(())
     }
 
     /// Applies changed settings and files.
     pub fn apply(&self, config: &EffectiveConfig) {
         let _reloading = self.reloading.lock();
         let now = now(&*self.clock);
+
         for tls in &self.listeners {
             tls.reload_lists(now);
-            match tls.next_to_apply(config, now) {
-                Ok(None) => {}
-                Ok(Some((loaded, identity))) => {
-                    let mut current = tls.loaded.lock();
-                    let changed = loaded.changed_stores(&current);
-                    *current = loaded;
-                    tls.identity.store(Arc::new(identity));
-                    drop(current);
-
-                    for store in changed {
-                        info!(listener = %tls.listener.name, "{store} reloaded");
-                    }
-                    tls.log_certificates(now);
-                }
-                Err(why) => {
-                    error!(listener = %tls.listener.name, "keeping the previous key store: {why}")
-                }
-            }
+            tls.reload_stores(config, now);
         }
     }
 
@@ -200,9 +177,12 @@ impl TlsListeners {
     pub async fn watch(self: Arc<Self>, config: impl Fn() -> Arc<EffectiveConfig>) {
         let mut ticks = interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         while !self.is_empty() {
             ticks.tick().await;
-            let (listeners, config) = (self.clone(), config());
+
+            let listeners = self.clone();
+            let config = config();
             // If a check fails, the changes are applied by the next one.
             let _ = spawn_blocking(move || listeners.apply(&config)).await;
         }
@@ -210,6 +190,31 @@ impl TlsListeners {
 }
 
 impl TlsListener {
+    /// Applies changed key stores and trust stores. If they are rejected, the previous ones stay in
+    /// use.
+    fn reload_stores(&self, config: &EffectiveConfig, now: UnixTime) {
+        let listener = &self.listener.name;
+        let (loaded, identity) = match self.next_to_apply(config, now) {
+            Ok(Some(next)) => next,
+            Ok(None) => return,
+            Err(why) => {
+                error!(%listener, "keeping the previous key store: {why}");
+                return;
+            }
+        };
+
+        let mut current = self.loaded.lock();
+        let changed = loaded.changed_stores(&current);
+        *current = loaded;
+        self.identity.store(Arc::new(identity));
+        drop(current);
+
+        for store in changed {
+            info!(%listener, "{store} reloaded");
+        }
+        self.log_certificates(now);
+    }
+
     /// Returns the identity of the listener with these settings, if its stores have changed. It has
     /// the current revocation lists.
     fn next(
@@ -219,27 +224,32 @@ impl TlsListener {
     ) -> Result<Option<(Loaded, Identity)>, ReloadError> {
         let running = self.loaded.lock().clone();
         let locate = |error| config.locate_tls(&self.listener, error);
-        let settings = config.reloaded_tls(&self.listener, &running.settings);
-        let mut loaded = Loaded::of(settings.map_err(locate)?);
-        loaded.lists = running.lists;
+        let settings = config
+            .reloaded_tls(&self.listener, &running.settings)
+            .map_err(locate)?;
+
+        // A change of the revocation lists does not count here, because `reload_lists` applies it.
+        let mut loaded = Loaded::of(settings);
+        loaded.revocation_lists = running.revocation_lists;
         if loaded == running {
             return Ok(None);
         }
 
         let before = self.identity.load_full();
-        let next = before.with_reloaded_stores(&loaded.settings, &read_bounded);
-        let next = next.map_err(locate)?;
-        let had_trust_store = running.settings.truststore.is_some();
-        if had_trust_store
-            && loaded.settings.truststore.is_none()
-            && loaded.settings.client_auth != ClientAuth::None
-        {
+        let next = before
+            .with_reloaded_stores(&loaded.settings, &read_bounded)
+            .map_err(locate)?;
+
+        let removes_trust_store =
+            running.settings.truststore.is_some() && loaded.settings.truststore.is_none();
+        if removes_trust_store && loaded.settings.client_auth != ClientAuth::None {
             return Err(ReplacementError::RemovedTrustStore.into());
         }
         next.check_replaces(&before, &loaded.settings)?;
         if self.is_inter_broker {
             next.check_mutual_trust(&before, now)?;
         }
+
         Ok(Some((loaded, next)))
     }
 
@@ -252,15 +262,24 @@ impl TlsListener {
         config: &EffectiveConfig,
         now: UnixTime,
     ) -> Result<Option<(Loaded, Identity)>, ReloadError> {
-        let (next, before) = (self.next(config, now)?, self.identity.load());
-        if let Some((loaded, identity)) = &next
-            && self.listener.is_controller
-            && loaded.settings == self.loaded.lock().settings
+        let Some((loaded, identity)) = self.next(config, now)? else {
+            return Ok(None);
+        };
+
+        let before = self.identity.load();
+        if self.listener.is_controller
+            && self.has_settings(&loaded.settings)
             && before.check_mutual_trust(&before, now).is_ok()
         {
             identity.check_mutual_trust(&before, now)?;
         }
-        Ok(next)
+
+        Ok(Some((loaded, identity)))
+    }
+
+    /// Returns whether the current identity was loaded with these settings.
+    fn has_settings(&self, settings: &TlsSettings) -> bool {
+        self.loaded.lock().settings == *settings
     }
 
     /// Applies changed revocation lists to the current stores. A separate step, so that a damaged
@@ -268,19 +287,17 @@ impl TlsListener {
     fn reload_lists(&self, now: UnixTime) {
         let listener = &self.listener.name;
         let mut loaded = self.loaded.lock();
-        let lists = loaded
-            .settings
-            .revocation_lists
-            .as_deref()
-            .and_then(file_stamp);
-        if lists == loaded.lists {
+
+        let path = loaded.settings.revocation_lists.as_deref();
+        let stamp = path.and_then(file_stamp);
+        if stamp == loaded.revocation_lists {
             return;
         }
 
         let before = self.identity.load_full();
         match before.with_reloaded_lists(&loaded.settings, &read_bounded) {
             Ok(identity) => {
-                loaded.lists = lists;
+                loaded.revocation_lists = stamp;
                 self.identity.store(Arc::new(identity));
                 info!(%listener, "revocation lists reloaded");
                 self.log_expiring_lists(now);
@@ -298,24 +315,25 @@ impl TlsListener {
     /// Logs the expiry of each certificate, and a warning if the brokers would not trust each
     /// other's certificates. Apache Kafka does not start in that case.
     fn log_certificates(&self, now: UnixTime) {
-        let (identity, listener) = (self.identity.load(), &self.listener.name);
+        let identity = self.identity.load();
+        let listener = &self.listener.name;
         let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+
         for (alias, certificate) in identity.certificates() {
-            let (subject, days) = (
-                &certificate.subject,
-                certificate.ends_s.saturating_sub(now_s) / DAY_S,
-            );
-            match days {
-                ..NOTICE_DAYS => {
-                    warn!(%listener, %alias, %subject, days, "certificate expired or expires soon")
-                }
-                _ => info!(%listener, %alias, %subject, days, "certificate loaded"),
+            let subject = &certificate.subject;
+            let days = certificate.ends_s.saturating_sub(now_s) / DAY_S;
+            if days < NOTICE_DAYS {
+                warn!(%listener, %alias, %subject, days, "certificate expired or expires soon");
+            } else {
+                info!(%listener, %alias, %subject, days, "certificate loaded");
             }
         }
+
         for warning in identity.warnings() {
             warn!(%listener, "{warning}");
         }
         self.log_expiring_lists(now);
+
         if let Err(why) = identity.check_mutual_trust(&identity, now)
             && self.is_inter_broker
         {
@@ -327,28 +345,32 @@ impl TlsListener {
 impl Loaded {
     /// Returns the names of the stores whose file or location has changed.
     fn changed_stores(&self, before: &Self) -> Vec<&'static str> {
-        let [keys, trust] = self.stores;
-        let [old_keys, old_trust] = before.stores;
-        let (new, old) = (&self.settings, &before.settings);
-        let keys = (keys != old_keys || new.keystore != old.keystore).then_some("key store");
-        let trust =
-            (trust != old_trust || new.truststore != old.truststore).then_some("trust store");
-        [keys, trust].into_iter().flatten().collect()
+        let mut changed = Vec::new();
+        if self.key_store != before.key_store || self.settings.keystore != before.settings.keystore
+        {
+            changed.push("key store");
+        }
+        if self.trust_store != before.trust_store
+            || self.settings.truststore != before.settings.truststore
+        {
+            changed.push("trust store");
+        }
+        changed
     }
 
-    /// Call this before reading the files, so that the next check detects a change in between.
+    /// Records the current stamps of the files. Call this before reading them, so that the next
+    /// check detects a change in between.
     fn of(settings: TlsSettings) -> Self {
         Self {
-            stores: [
-                settings.keystore.stamp(),
-                settings.truststore.as_ref().and_then(StoreLocation::stamp),
-            ],
-            lists: settings.revocation_lists.as_deref().and_then(file_stamp),
+            key_store: settings.keystore.stamp(),
+            trust_store: settings.truststore.as_ref().and_then(StoreLocation::stamp),
+            revocation_lists: settings.revocation_lists.as_deref().and_then(file_stamp),
             settings,
         }
     }
 }
 
+/// Reads the stores of a listener. An error names the source of the invalid setting.
 fn load(listener: &Listener, config: &EffectiveConfig) -> Result<(Loaded, Identity), SettingError> {
     let locate = |error| config.locate_tls(listener, error);
     let loaded = Loaded::of(config.tls(listener).map_err(locate)?);
@@ -356,9 +378,39 @@ fn load(listener: &Listener, config: &EffectiveConfig) -> Result<(Loaded, Identi
     Ok((loaded, identity))
 }
 
-/// Returns whether the stores of the file admit no client that Apache Kafka refuses. It can read
-/// stores that Ottla cannot, but also uses those of the file if a dynamic one is missing. `dynamic`
-/// is `None` if the settings are invalid.
+/// Like [`load`], but uses the stores of `file_config` if those of `config` are unusable.
+fn load_or_fall_back(
+    listener: &Listener,
+    config: &EffectiveConfig,
+    file_config: &EffectiveConfig,
+) -> Result<(Loaded, Identity), SettingError> {
+    let why = match load(listener, config) {
+        Ok(dynamic) => return Ok(dynamic),
+        Err(why) => why,
+    };
+    let Ok((loaded, identity)) = load(listener, file_config) else {
+        return Err(why);
+    };
+
+    if !may_fall_back(config.tls(listener).ok(), &loaded.settings) {
+        let problem = format!(
+            "{}. The trust store of the configuration file may accept other clients than the \
+             dynamic one. To start with it anyway, remove the file of the dynamic one, or set \
+             ssl.client.auth=none for listener {}",
+            why.problem, listener.name
+        );
+        return Err(SettingError::new(why.key, problem));
+    }
+
+    error!("ignored dynamic TLS settings, using those of the configuration file: {why}");
+    Ok((loaded, identity))
+}
+
+/// Returns whether the stores of the configuration file admit no client that Apache Kafka refuses.
+///
+/// Apache Kafka can read stores that Ottla cannot, so an unreadable dynamic trust store may be in
+/// effect there. But if a dynamic store is missing, Apache Kafka also uses those of the file.
+/// `dynamic` is `None` if the settings are invalid.
 fn may_fall_back(dynamic: Option<TlsSettings>, of_file: &TlsSettings) -> bool {
     if of_file.client_auth == ClientAuth::None {
         return true;
@@ -367,16 +419,21 @@ fn may_fall_back(dynamic: Option<TlsSettings>, of_file: &TlsSettings) -> bool {
         return false;
     };
 
-    // Apache Kafka resolves a reference to a config provider in a path.
-    let is_missing = |store: &StoreLocation| {
-        let path = store
-            .path()
-            .filter(|path| !path.to_string_lossy().contains("${"));
-        path.is_some_and(|path| !path.exists())
-    };
+    let has_same_trust_store = dynamic.truststore == of_file.truststore;
     let has_missing_store =
         is_missing(&dynamic.keystore) || dynamic.truststore.as_ref().is_some_and(is_missing);
-    dynamic.truststore == of_file.truststore || has_missing_store && of_file.truststore.is_some()
+    has_same_trust_store || (has_missing_store && of_file.truststore.is_some())
+}
+
+/// Returns whether a store is a file that Apache Kafka would not find either.
+fn is_missing(store: &StoreLocation) -> bool {
+    let Some(path) = store.path() else {
+        return false;
+    };
+
+    // Apache Kafka resolves a reference to a config provider in a path.
+    let has_reference = path.to_string_lossy().contains("${");
+    !has_reference && !path.exists()
 }
 
 fn now(clock: &dyn Clock) -> UnixTime {
@@ -401,6 +458,7 @@ mod tests {
             .push(rcgen::DnType::CommonName, owner);
         let key = rcgen::KeyPair::generate().unwrap();
         let certificate = parameters.self_signed(&key).unwrap();
+
         fs::write(
             path,
             format!("{}{}", key.serialize_pem(), certificate.pem()),
@@ -424,6 +482,7 @@ mod tests {
         ];
         let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let overrides = Vec::from_iter(overrides.iter().chain(more).map(owned));
+
         let loaded = BrokerConfig::load(&Source {
             file: None,
             overrides: &overrides,
@@ -437,6 +496,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key.pem");
         let config = config(&path, &[]);
+
         let refusal = TlsListeners::open(&config, Arc::new(SystemClock))
             .err()
             .unwrap()
@@ -451,6 +511,7 @@ mod tests {
         let listeners = TlsListeners::open(&config, Arc::new(SystemClock)).unwrap();
         assert!(listeners.identity("PLAINTEXT").is_none() && !listeners.is_empty());
         let identity = listeners.identity("SAFE").unwrap();
+
         let first = identity.load_full();
         listeners.apply(&config);
         assert!(Arc::ptr_eq(&first, &identity.load()), "nothing has changed");
@@ -460,6 +521,7 @@ mod tests {
             listeners.apply(&config);
             assert!(Arc::ptr_eq(&first, &identity.load()));
         }
+
         write_store(&path, "somebody else");
         assert!(matches!(
             listeners.check(&config),
@@ -467,6 +529,7 @@ mod tests {
                 ReplacementError::DistinguishedName { .. }
             ))
         ));
+
         write_store(&path, "broker");
         listeners.check(&config).unwrap();
         listeners.apply(&config);
@@ -496,12 +559,14 @@ mod tests {
         let keys = folder.path().join("key.pem");
         let trusted = folder.path().join("trusted.pem");
         write_store(&keys, "broker");
+
         let file = config(&keys, &MUTUAL);
         let dynamic = EffectiveConfig::new(
             file.node().clone(),
             [],
             [(TRUST_STORE, trusted.to_str().unwrap())],
         );
+
         let open = || TlsListeners::open_or_from_file(&dynamic, Arc::new(SystemClock));
         assert!(open().is_err(), "the trust store is missing");
 

@@ -12,51 +12,65 @@ use ottla_security::FileError;
 use parking_lot::Mutex;
 use tracing::warn;
 
+/// The parsed contents of a file. There is no background task: each access checks for a change.
 pub struct WatchedFile<T> {
     path: PathBuf,
     /// Description of the file in log messages.
-    what: &'static str,
+    description: &'static str,
     parse: Parse<T>,
-    read: Mutex<(Stamp, Arc<T>)>,
+    cached: Mutex<Cached<T>>,
+}
+
+struct Cached<T> {
+    /// Stamp of the file at the last attempt to read it.
+    stamp: Stamp,
+    /// The last valid contents.
+    contents: Arc<T>,
 }
 
 type Parse<T> = Box<dyn Fn(&[u8]) -> io::Result<T> + Send + Sync>;
 
-/// Modification time and size.
+/// Modification time and size; `None` if they cannot be read.
 type Stamp = Option<(SystemTime, u64)>;
 
 impl<T> WatchedFile<T> {
-    /// Blocks.
+    /// Reads and parses the file, which must be valid. Blocks on file I/O.
     pub fn open<E: Error + Send + Sync + 'static>(
         path: PathBuf,
-        what: &'static str,
+        description: &'static str,
         parse: impl Fn(&[u8]) -> Result<T, E> + Send + Sync + 'static,
     ) -> Result<Self, FileError> {
         let parse = move |contents: &[u8]| parse(contents).map_err(io::Error::other);
+
         // The file metadata is read before the contents, so a change in between is detected by the
         // next check.
         let stamp = stamp(&path);
-        let first = read(&path, &parse)?;
+        let contents = Arc::new(read(&path, &parse)?);
+
         Ok(Self {
             path,
-            what,
+            description,
             parse: Box::new(parse),
-            read: Mutex::new((stamp, Arc::new(first))),
+            cached: Mutex::new(Cached { stamp, contents }),
         })
     }
 
-    /// Blocks.
+    /// Returns the last valid contents, after reading the file again if it has changed. Blocks on
+    /// file I/O.
     pub fn current(&self) -> Arc<T> {
         let stamp = stamp(&self.path);
-        let mut last = self.read.lock();
-        if last.0 != stamp {
-            last.0 = stamp;
+        let mut cached = self.cached.lock();
+
+        if cached.stamp != stamp {
+            // The stamp also advances if the file is invalid, so that each change is logged once.
+            cached.stamp = stamp;
             match read(&self.path, &self.parse) {
-                Ok(new) => last.1 = Arc::new(new),
-                Err(why) => warn!("keeping the previous {}: {why}", self.what),
+                Ok(contents) => cached.contents = Arc::new(contents),
+                Err(why) => warn!("keeping the previous {}: {why}", self.description),
             }
         }
-        last.1.clone()
+
+        cached.contents.clone()
     }
 }
 
