@@ -2,7 +2,7 @@
 //! variables of the cloud's tools.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,9 @@ use crate::signing::YieldingSha256;
 const CREDENTIALS_TTL: Duration = Duration::from_secs(10);
 
 /// Creates a client without sending a request. Blocks.
+///
+/// The outer error names an invalid setting. The inner one is the reason why the client cannot be
+/// built, which the caller attributes to a setting.
 pub fn open(
     backend: &Backend,
     settings: &PluginSettings<'_>,
@@ -30,6 +33,7 @@ pub fn open(
     // The HTTP client uses the default provider of the process. The call fails if one is installed
     // already.
     let _ = ottla_security::tls::cryptography().install_default();
+
     // The tasks and the readers repeat failed operations themselves, and report them. A transfer on
     // a slow link can fail late, so its duration must not prevent the next attempt.
     let retry = RetryConfig {
@@ -37,42 +41,48 @@ pub fn open(
         retry_timeout: Duration::from_secs(3600),
         ..RetryConfig::default()
     };
-    fn shared(
-        store: object_store::Result<impl ObjectStore>,
-    ) -> Result<Arc<dyn ObjectStore>, String> {
-        Ok(Arc::new(store.map_err(|error| error.to_string())?))
-    }
-    Ok(match backend {
-        Backend::S3 { bucket } => shared(
-            s3(bucket, settings)?
+
+    let store = match backend {
+        Backend::S3 { bucket } => {
+            let builder = s3(bucket, settings)?
                 .with_http_connector(Connector)
-                .with_retry(retry)
-                .build(),
-        ),
-        Backend::Gcs { bucket } => shared(
-            gcs(settings)
+                .with_retry(retry);
+            into_shared(builder.build())
+        }
+        Backend::Gcs { bucket } => {
+            let builder = gcs(settings)
                 .with_http_connector(Connector)
                 .with_bucket_name(bucket)
-                .with_retry(retry)
-                .build(),
-        ),
-        Backend::Azure { container } => shared(
-            azure(settings)
+                .with_retry(retry);
+            into_shared(builder.build())
+        }
+        Backend::Azure { container } => {
+            let builder = azure(settings)
                 .with_http_connector(Connector)
                 .with_container_name(container)
-                .with_retry(retry)
-                .build(),
-        ),
-        Backend::FileSystem { root, creates_root } => {
-            match creates_root.then(|| std::fs::create_dir_all(root)) {
-                Some(Err(error)) => Err(format!("cannot create {}: {error}", root.display())),
-                _ => shared(
-                    LocalFileSystem::new_with_prefix(root)
-                        .map(|store| store.with_fsync(true).with_automatic_cleanup(true)),
-                ),
-            }
+                .with_retry(retry);
+            into_shared(builder.build())
         }
-    })
+        Backend::FileSystem { root, creates_root } => file_system(root, *creates_root),
+    };
+    Ok(store)
+}
+
+fn into_shared(
+    store: object_store::Result<impl ObjectStore>,
+) -> Result<Arc<dyn ObjectStore>, String> {
+    let store = store.map_err(|error| error.to_string())?;
+    Ok(Arc::new(store))
+}
+
+fn file_system(root: &Path, creates_root: bool) -> Result<Arc<dyn ObjectStore>, String> {
+    if creates_root && let Err(error) = std::fs::create_dir_all(root) {
+        return Err(format!("cannot create {}: {error}", root.display()));
+    }
+
+    let store = LocalFileSystem::new_with_prefix(root)
+        .map(|store| store.with_fsync(true).with_automatic_cleanup(true));
+    into_shared(store)
 }
 
 fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, SettingError> {
@@ -82,6 +92,7 @@ fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, Se
         .with_bucket_name(bucket)
         .with_disable_bulk_delete(true)
         .with_allow_http(true);
+
     for (name, key) in [
         ("storage.s3.region", S3Key::Region),
         ("storage.s3.endpoint.url", S3Key::S3Endpoint),
@@ -93,17 +104,20 @@ fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, Se
             builder = builder.with_config(key, value);
         }
     }
+
     builder = with_profile(builder).with_crypto_provider(Arc::new(YieldingSha256));
     if let Some(path) = settings.get("storage.aws.credentials.file") {
         builder = builder.with_credentials(CredentialsFile::new(path.into(), None));
     }
+
     // With another endpoint, the bucket is always a part of the path.
-    if !is_set(&builder, [S3Key::Endpoint, S3Key::S3Endpoint]) {
+    if !is_any_set(&builder, [S3Key::Endpoint, S3Key::S3Endpoint]) {
         let uses_path = settings
             .flag("storage.s3.path.style.access.enabled")?
             .unwrap_or(bucket.contains('.'));
         builder = builder.with_virtual_hosted_style_request(!uses_path);
     }
+
     if settings.flag("storage.aws.certificate.check.enabled")? == Some(false) {
         builder = builder.with_config(
             S3Key::Client(ClientConfigKey::AllowInvalidCertificates),
@@ -113,6 +127,7 @@ fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, Se
     if settings.flag("storage.aws.checksum.check.enabled")? == Some(true) {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
+
     Ok(builder)
 }
 
@@ -125,25 +140,30 @@ fn with_profile(mut builder: AmazonS3Builder) -> AmazonS3Builder {
     } else {
         format!("profile {profile}")
     };
-    let config =
-        aws_file("AWS_CONFIG_FILE", "config").map(|path| read_section(&path, Some(&section)));
-    for (name, key) in [("region", S3Key::Region), ("endpoint_url", S3Key::Endpoint)] {
-        if let Some(value) = config.as_ref().and_then(|config| config.get(name))
-            && builder.get_config_value(&key).is_none()
-        {
-            builder = builder.with_config(key, value);
+
+    if let Some(path) = aws_file("AWS_CONFIG_FILE", "config") {
+        let config = read_section(&path, Some(&section));
+        for (name, key) in [("region", S3Key::Region), ("endpoint_url", S3Key::Endpoint)] {
+            if let Some(value) = config.get(name)
+                && builder.get_config_value(&key).is_none()
+            {
+                builder = builder.with_config(key, value);
+            }
         }
     }
-    if !is_set(&builder, [S3Key::AccessKeyId, S3Key::WebIdentityTokenFile])
+
+    let has_credentials = is_any_set(&builder, [S3Key::AccessKeyId, S3Key::WebIdentityTokenFile]);
+    if !has_credentials
         && let Some(path) = aws_file("AWS_SHARED_CREDENTIALS_FILE", "credentials")
         && read_section(&path, Some(&profile)).contains_key("aws_access_key_id")
     {
         builder = builder.with_credentials(CredentialsFile::new(path, Some(profile)));
     }
+
     builder
 }
 
-fn is_set(builder: &AmazonS3Builder, keys: [S3Key; 2]) -> bool {
+fn is_any_set(builder: &AmazonS3Builder, keys: [S3Key; 2]) -> bool {
     keys.iter()
         .any(|key| builder.get_config_value(key).is_some())
 }
@@ -160,25 +180,30 @@ fn gcs(settings: &PluginSettings<'_>) -> GoogleCloudStorageBuilder {
             GoogleConfigKey::ApplicationCredentials,
         ),
     ];
-    let values = keys
-        .into_iter()
-        .filter_map(|(name, key)| Some((key, settings.get(name)?)));
-    let builder = GoogleCloudStorageBuilder::from_env()
+
+    let mut builder = GoogleCloudStorageBuilder::from_env()
         .with_config(GoogleConfigKey::Client(ClientConfigKey::AllowHttp), "true");
-    values.fold(builder, |builder, (key, value)| {
-        builder.with_config(key, value)
-    })
+    for (name, key) in keys {
+        if let Some(value) = settings.get(name) {
+            builder = builder.with_config(key, value);
+        }
+    }
+
+    builder
 }
 
 fn azure(settings: &PluginSettings<'_>) -> MicrosoftAzureBuilder {
-    let of_environment = std::env::var("AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
-    let connection = settings
+    let environment_value = std::env::var("AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
+    let connection_string = settings
         .get("storage.azure.connection.string")
-        .unwrap_or(&of_environment);
-    let connection: HashMap<_, _> = connection
+        .unwrap_or(&environment_value);
+    let connection_fields: HashMap<_, _> = connection_string
         .split(';')
         .filter_map(|part| part.split_once('='))
         .collect();
+
+    // Each row has a setting of the plugin, the field of the connection string that it overrides,
+    // and the key of the client.
     let keys = [
         (
             "storage.azure.account.name",
@@ -201,35 +226,43 @@ fn azure(settings: &PluginSettings<'_>) -> MicrosoftAzureBuilder {
             AzureConfigKey::Endpoint,
         ),
     ];
-    let values = keys.into_iter().filter_map(|(name, field, key)| {
-        Some((key, settings.get(name).or(connection.get(field).copied())?))
-    });
-    let builder = MicrosoftAzureBuilder::from_env().with_allow_http(true);
-    values.fold(builder, |builder, (key, value)| {
-        builder.with_config(key, value)
-    })
+
+    let mut builder = MicrosoftAzureBuilder::from_env().with_allow_http(true);
+    for (name, field, key) in keys {
+        if let Some(value) = settings.get(name).or(connection_fields.get(field).copied()) {
+            builder = builder.with_config(key, value);
+        }
+    }
+
+    builder
 }
 
 /// Returns the path of a file of the AWS command line.
 fn aws_file(variable: &str, name: &str) -> Option<PathBuf> {
-    let in_home = || Some(std::env::home_dir()?.join(".aws").join(name));
-    std::env::var_os(variable)
-        .map(PathBuf::from)
-        .or_else(in_home)
+    match std::env::var_os(variable) {
+        Some(path) => Some(path.into()),
+        None => Some(std::env::home_dir()?.join(".aws").join(name)),
+    }
 }
 
 /// Returns the entries of a section of an INI file, or those of a properties file. An unreadable
 /// file has none. Blocks.
-fn read_section(path: &std::path::Path, section: Option<&str>) -> HashMap<String, String> {
+fn read_section(path: &Path, section: Option<&str>) -> HashMap<String, String> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
-    let (mut current, mut entries) = (None, HashMap::new());
+
+    let mut current_section = None;
+    let mut entries = HashMap::new();
     for line in text.lines().map(str::trim) {
-        if let Some(name) = line
+        let header = line
             .strip_prefix('[')
-            .and_then(|rest| rest.strip_suffix(']'))
+            .and_then(|rest| rest.strip_suffix(']'));
+        if let Some(name) = header {
+            current_section = Some(name.trim());
+        } else if current_section == section
+            && let Some((key, value)) = line.split_once('=')
         {
-            current = Some(name.trim());
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| current == section) {
+            // A property such as `rsm.config.storage.aws.access.key.id` gets the name that it has
+            // in an INI file.
             let key = key
                 .trim()
                 .trim_start_matches("rsm.config.storage.")
@@ -237,7 +270,18 @@ fn read_section(path: &std::path::Path, section: Option<&str>) -> HashMap<String
             entries.insert(key, value.trim().replace("\\=", "="));
         }
     }
+
     entries
+}
+
+/// Returns `None` if the file has no access key, or cannot be read. Blocks.
+fn read_credential(path: &Path, profile: Option<&str>) -> Option<AwsCredential> {
+    let mut entries = read_section(path, profile);
+    Some(AwsCredential {
+        key_id: entries.remove("aws_access_key_id")?,
+        secret_key: entries.remove("aws_secret_access_key")?,
+        token: entries.remove("aws_session_token"),
+    })
 }
 
 /// AWS credentials that another program renews in a file.
@@ -245,6 +289,7 @@ fn read_section(path: &std::path::Path, section: Option<&str>) -> HashMap<String
 struct CredentialsFile {
     path: PathBuf,
     profile: Option<String>,
+    /// The time at which the file was last read, and its credentials.
     cached: Mutex<Option<(Instant, Arc<AwsCredential>)>>,
 }
 
@@ -264,35 +309,29 @@ impl CredentialProvider for CredentialsFile {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let cached = self.cached.lock().clone();
-        if let Some((_, credential)) =
-            cached.filter(|(read_at, _)| read_at.elapsed() < CREDENTIALS_TTL)
+        if let Some((read_at, credential)) = cached
+            && read_at.elapsed() < CREDENTIALS_TTL
         {
             return Ok(credential);
         }
-        let (path, profile) = (self.path.clone(), self.profile.clone());
-        let mut entries = spawn_blocking(move || read_section(&path, profile.as_deref())).await?;
-        let [Some(key_id), Some(secret_key), token] = [
-            "aws_access_key_id",
-            "aws_secret_access_key",
-            "aws_session_token",
-        ]
-        .map(|key| entries.remove(key)) else {
-            let source = format!(
+
+        let path = self.path.clone();
+        let profile = self.profile.clone();
+        let read = spawn_blocking(move || read_credential(&path, profile.as_deref())).await?;
+        let Some(credential) = read else {
+            let why = format!(
                 "{} has no access key, or cannot be read",
                 self.path.display()
-            )
-            .into();
+            );
             return Err(object_store::Error::Generic {
                 store: "S3",
-                source,
+                source: why.into(),
             });
         };
-        let credential = Arc::new(AwsCredential {
-            key_id,
-            secret_key,
-            token,
-        });
+
+        let credential = Arc::new(credential);
         *self.cached.lock() = Some((Instant::now(), credential.clone()));
+
         Ok(credential)
     }
 }

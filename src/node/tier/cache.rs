@@ -28,13 +28,16 @@ use crate::waits::Waits;
 const LOADS_MAX: usize = 1024;
 /// Number of values that stay even if they exceed the capacity.
 const VALUES_MIN: usize = 3;
+/// Number of failed downloads whose errors are remembered.
 const FAILURES_MAX: NonZero<usize> = NonZero::new(1024).unwrap();
 
+/// A value that a [`Cache`] can hold.
 pub trait Weighted: Send + Sync + 'static {
     /// Returns the size for the limit of the cache, or `None` if the value is not kept.
     fn weight_bytes(&self) -> Option<u64>;
 }
 
+/// A download in progress, which any number of readers can await.
 type Load<V> = Shared<BoxFuture<'static, Result<Arc<V>>>>;
 
 pub struct Cache<K, V> {
@@ -56,17 +59,25 @@ impl Reporter {
         Self { waits, log_limit }
     }
 
+    /// Reports the end of a download. Only a retry sets or clears the read error of the partition,
+    /// so a single failure is only logged.
     pub fn report(&self, partition: &Partition, error: Option<&TierError>, is_retry: bool) {
         let now = std::time::Instant::now();
+
         if let Some(error) = error
             && let Some(suppressed) = self.log_limit.admit(now)
         {
-            tracing::error!(partition = %partition.name(), %error, suppressed, "failed to read from remote storage");
+            tracing::error!(
+                partition = %partition.name(),
+                %error,
+                suppressed,
+                "failed to read from remote storage"
+            );
         }
+
         if is_retry {
-            partition.update_remote_stats(|stats| {
-                stats.read_error = error.map(|error| (error.to_string(), now))
-            });
+            let read_error = error.map(|error| (error.to_string(), now));
+            partition.update_remote_stats(|stats| stats.read_error = read_error);
         }
     }
 }
@@ -79,8 +90,10 @@ pub async fn without_panic<T>(load: impl Future<Output = Result<T>>) -> Result<T
 
 struct State<K, V> {
     values: LruCache<K, Arc<V>>,
-    bytes: u64,
+    /// Total weight of `values`.
+    used_bytes: u64,
     loads: HashMap<K, Load<V>>,
+    /// The error of each key whose last download has failed, and the time of the failure.
     failures: LruCache<K, (TierError, Instant)>,
 }
 
@@ -102,6 +115,7 @@ impl<V: Weighted> Entry<V> {
         }
     }
 
+    /// Returns the value, and waits for its download if necessary.
     pub async fn wait(self) -> Result<Arc<V>> {
         match self {
             Self::Ready(value) => Ok(value),
@@ -116,10 +130,11 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
     pub fn new(capacity_bytes: u64, reporter: &Arc<Reporter>) -> Self {
         let state = State {
             values: LruCache::unbounded(),
-            bytes: 0,
+            used_bytes: 0,
             loads: HashMap::new(),
             failures: LruCache::new(FAILURES_MAX),
         };
+
         Self {
             capacity_bytes,
             state: Arc::new(Mutex::new(state)),
@@ -138,21 +153,25 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         if let Some(value) = state.values.get(&key) {
             return Entry::Ready(value.clone());
         }
-        let failure = state.failures.get(&key).cloned();
-        let (error, failed_at) = failure.unzip();
+
+        let (error, failed_at) = state.failures.get(&key).cloned().unzip();
         if let Some(load) = state.loads.get(&key) {
             return Entry::Loading(load.clone(), error);
         }
-        if state.loads.len() >= LOADS_MAX
-            || failed_at.is_some_and(|at| at.elapsed() < RETRY_BACKOFF)
-        {
+
+        let is_backing_off = failed_at.is_some_and(|at| at.elapsed() < RETRY_BACKOFF);
+        if is_backing_off || state.loads.len() >= LOADS_MAX {
             return Entry::Failed(error.unwrap_or(TierError::Busy));
         }
-        let load = self.spawn(key, partition.clone(), error.is_some(), load().boxed());
+
+        let is_retry = error.is_some();
+        let load = self.spawn(key, partition.clone(), is_retry, load().boxed());
         state.loads.insert(key, load.clone());
+
         Entry::Loading(load, error)
     }
 
+    /// Runs a download in its own task, which stores the result.
     fn spawn(
         &self,
         key: K,
@@ -160,19 +179,22 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         is_retry: bool,
         load: BoxFuture<'static, Result<V>>,
     ) -> Load<V> {
-        let (state, reporter, capacity_bytes) = (
-            self.state.clone(),
-            self.reporter.clone(),
-            self.capacity_bytes,
-        );
+        let state = self.state.clone();
+        let reporter = self.reporter.clone();
+        let capacity_bytes = self.capacity_bytes;
+
         let task = self.runtime.spawn(async move {
             let wait = reporter.waits.begin(&partition, WaitKind::Read);
             let result = wait.during(without_panic(load)).await.map(Arc::new);
             reporter.report(&partition, result.as_ref().err(), is_retry);
+
+            // The result is stored first, so that the woken requests find it.
             state.lock().finish(key, &result, capacity_bytes);
             partition.wake_waiters();
+
             result
         });
+
         task.map(|joined| joined.map_err(TierError::local)?)
             .boxed()
             .shared()
@@ -180,24 +202,28 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
 }
 
 impl<K: Eq + Hash, V: Weighted> State<K, V> {
-    /// Stores the result of a download.
+    /// Stores the result of a download, and evicts values that exceed the capacity.
     fn finish(&mut self, key: K, result: &Result<Arc<V>>, capacity_bytes: u64) {
         self.loads.remove(&key);
         self.failures.pop(&key);
+
         match result {
             Ok(value) => {
                 if let Some(weight_bytes) = value.weight_bytes() {
-                    self.bytes += weight_bytes;
+                    self.used_bytes += weight_bytes;
                     self.values.put(key, value.clone());
                 }
             }
-            Err(error) => drop(self.failures.put(key, (error.clone(), Instant::now()))),
+            Err(error) => {
+                self.failures.put(key, (error.clone(), Instant::now()));
+            }
         }
-        while self.bytes > capacity_bytes
+
+        while self.used_bytes > capacity_bytes
             && self.values.len() > VALUES_MIN
             && let Some((_, value)) = self.values.pop_lru()
         {
-            self.bytes -= value.weight_bytes().unwrap_or(0);
+            self.used_bytes -= value.weight_bytes().unwrap_or(0);
         }
     }
 }

@@ -1,5 +1,8 @@
 //! Copies the sealed segments of a leader to remote storage, one at a time and in order.
 //!
+//! A copy has three steps: a CopyStarted record in the metadata topic, the upload of the three
+//! objects, and a CopyFinished record, which makes the segment readable.
+//!
 //! A copy may become the only one, so its batches are verified first. The offset and time indexes
 //! are built from them, because the local ones have no checksum.
 
@@ -8,6 +11,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
@@ -32,6 +36,7 @@ use crate::format::manifest::{Description, Manifest, Version, WrappedKey};
 use crate::format::records::{
     MetadataRecord, ObjectName, SegmentEpoch, SegmentId, SegmentPartition, SegmentRecord, State,
 };
+use crate::segments::RemoteSegment;
 use crate::store::{INDEXES, LOG, MANIFEST};
 use crate::upload::{PART_BYTES, PARTS_IN_FLIGHT};
 
@@ -44,11 +49,13 @@ const READ_BYTES: usize = 128 << 10;
 /// Returns the memory that an upload needs.
 pub fn memory_bytes(settings: &TieredSettings) -> u64 {
     let is_transformed = settings.compresses || settings.encryption_key_id.is_some();
-    let piece_bytes = PART_BYTES.max(if is_transformed {
-        settings.chunk_bytes as usize
+    // A piece consists of whole chunks, unless the file is stored unchanged.
+    let piece_bytes = if is_transformed {
+        PART_BYTES.max(settings.chunk_bytes as usize)
     } else {
-        0
-    });
+        PART_BYTES
+    };
+
     ((PARTS_IN_FLIGHT + 2) * piece_bytes) as u64
 }
 
@@ -60,6 +67,7 @@ struct Source {
     offset_index: Vec<u8>,
     time_index: Vec<u8>,
     max_timestamp_ms: i64,
+    /// Whether the first batch is compressed.
     starts_compressed: bool,
     has_offset_gaps: bool,
 }
@@ -75,17 +83,19 @@ pub struct Attempt {
 }
 
 impl Attempt {
+    /// Returns whether both attempts copy the same data. Their ids and start times may differ.
     fn has_contents_of(&self, new: &Self) -> bool {
-        let (id, event_timestamp_ms) = (self.record.id.clone(), self.record.event_timestamp_ms);
-        let record = SegmentRecord {
-            id,
-            event_timestamp_ms,
+        let comparable = SegmentRecord {
+            id: self.record.id.clone(),
+            event_timestamp_ms: self.record.event_timestamp_ms,
             ..new.record.clone()
         };
-        (&self.record, &self.end, &self.aborted) == (&record, &new.end, &new.aborted)
+
+        self.record == comparable && self.end == new.end && self.aborted == new.aborted
     }
 }
 
+/// A sealed segment that has no remote copy yet, and whose copy lag has passed.
 pub struct DueSegment {
     pub offsets: Range<i64>,
     pub size_bytes: u64,
@@ -95,31 +105,45 @@ pub struct DueSegment {
 
 /// Returns the segments that should be copied now. Blocks.
 pub fn due_segments(log: &Log, config: &RemoteConfig, now_ms: i64) -> Result<Vec<DueSegment>> {
-    let (segments, from) = (
-        log.segments(),
-        log.tiered_end().max(log.local_start_offset()),
-    );
-    let (mut due, mut later_bytes) = (Vec::new(), log.size_bytes());
+    let segments = log.segments();
+    let first_uncopied = log.tiered_end().max(log.local_start_offset());
+
+    let mut due = Vec::new();
+    let mut later_bytes = log.size_bytes();
+    // The active segment has no successor, so it is never visited.
     for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
         later_bytes = later_bytes.saturating_sub(segment.size_bytes());
-        if next.base_offset() <= from {
+        if next.base_offset() <= first_uncopied {
             continue;
         }
+
         let age_ms = now_ms.saturating_sub(segment.newest_past_ms(now_ms)?);
-        let has_lag = config.copy_lag_ms == 0
-            || config.copy_lag_ms.max(config.copy_lag_bytes) < 0
-            || (0..=age_ms).contains(&config.copy_lag_ms)
-            || u64::try_from(config.copy_lag_bytes).is_ok_and(|lag_bytes| lag_bytes <= later_bytes);
-        if config.is_copy_disabled || !has_lag {
+        if config.is_copy_disabled || !has_copy_lag_passed(config, age_ms, later_bytes) {
             break;
         }
+
         due.push(DueSegment {
             offsets: segment.base_offset()..next.base_offset(),
             size_bytes: segment.size_bytes(),
             is_stable: next.base_offset() <= log.last_stable_offset(),
         });
     }
+
     Ok(due)
+}
+
+/// Returns whether a segment has reached `remote.copy.lag.ms` or `remote.copy.lag.bytes`.
+/// `later_bytes` is the size of the log after it. A negative limit does not apply.
+fn has_copy_lag_passed(config: &RemoteConfig, age_ms: i64, later_bytes: u64) -> bool {
+    let has_no_limit = config.copy_lag_ms < 0 && config.copy_lag_bytes < 0;
+    if config.copy_lag_ms == 0 || has_no_limit {
+        return true;
+    }
+
+    let is_old_enough = (0..=age_ms).contains(&config.copy_lag_ms);
+    let is_far_enough =
+        u64::try_from(config.copy_lag_bytes).is_ok_and(|lag_bytes| lag_bytes <= later_bytes);
+    is_old_enough || is_far_enough
 }
 
 impl Tier {
@@ -132,44 +156,27 @@ impl Tier {
         attempt: &mut Option<Attempt>,
     ) -> Result<u64> {
         let _permit = self.uploads.acquire().await;
-        let (id, tier, replica) = (partition.id(), self.clone(), partition.clone());
-        let (source, new) = spawn_blocking(move || -> Result<_> {
-            let source = background::run(|| Source::verified(&replica, base_offset))?;
-            let key_id = tier.store.settings.encryption_key_id.as_ref();
-            let new = Attempt {
-                record: tier.segment_record(&replica, &source),
-                key: key_id
-                    .map(|id| tier.store.keys.generate(id))
-                    .transpose()
-                    .map_err(TierError::Local)?,
-                end: source.segment.end.clone(),
-                aborted: source.segment.aborted.clone(),
-            };
-            Ok((Arc::new(source), new))
-        })
-        .await??;
-        let state = |previous: &Attempt| {
-            self.metadata
-                .with(id, |segments| segments.state(previous.record.id.id))
-        };
+        let id = partition.id();
+
+        let tier = self.clone();
+        let replica = partition.clone();
+        let (source, new) =
+            spawn_blocking(move || tier.prepare_copy(&replica, base_offset)).await??;
+
         let current = match attempt.take() {
-            Some(previous)
-                if previous.has_contents_of(&new)
-                    && state(&previous) == Some(State::CopyStarted) =>
-            {
-                previous
-            }
+            Some(previous) if self.can_repeat(id, &previous, &new) => previous,
             _ => {
-                self.metadata
-                    .write(id, &[MetadataRecord::Segment(new.record.clone())])
-                    .await?;
+                let started = MetadataRecord::Segment(new.record.clone());
+                self.metadata.write(id, &[started]).await?;
                 new
             }
         };
         let current = attempt.insert(current);
-        let segment = current.record.clone().into();
-        let name = self.store.name(id, partition.name(), &segment);
+
+        let segment = RemoteSegment::from(current.record.clone());
+        let name = self.store.object_name(id, partition.name(), &segment);
         let stored_bytes = self.upload(partition, &name, source, current).await?;
+
         // From here on, the segment may be readable, so its objects must not change.
         *attempt = None;
         let mut finished = self.update_record(id, partition.name(), &segment, State::CopyFinished);
@@ -177,10 +184,8 @@ impl Tier {
         self.metadata
             .write(id, &[MetadataRecord::Update(finished)])
             .await?;
-        match self
-            .metadata
-            .with(id, |segments| segments.state(segment.id))
-        {
+
+        match self.metadata.segment_state(id, segment.id) {
             Some(State::CopyFinished) => Ok(stored_bytes),
             _ => Err(TierError::metadata(
                 "the copy was written, but is not committed",
@@ -188,26 +193,40 @@ impl Tier {
         }
     }
 
+    /// Verifies the segment at `base_offset`, and creates an attempt with a new id and a new data
+    /// key. Blocks.
+    fn prepare_copy(
+        &self,
+        partition: &Partition,
+        base_offset: i64,
+    ) -> Result<(Arc<Source>, Attempt)> {
+        let source = background::run(|| Source::verified(partition, base_offset))?;
+
+        let record = self.segment_record(partition, &source);
+        let key = match &self.store.settings.encryption_key_id {
+            Some(key_id) => Some(self.store.keys.generate(key_id).map_err(TierError::Local)?),
+            None => None,
+        };
+        let attempt = Attempt {
+            record,
+            key,
+            end: source.segment.end.clone(),
+            aborted: source.segment.aborted.clone(),
+        };
+
+        Ok((Arc::new(source), attempt))
+    }
+
+    /// Returns whether the failed upload `previous` can be repeated instead of starting `new`.
+    fn can_repeat(&self, id: TopicIdPartition, previous: &Attempt, new: &Attempt) -> bool {
+        previous.has_contents_of(new)
+            && self.metadata.segment_state(id, previous.record.id.id) == Some(State::CopyStarted)
+    }
+
+    /// Returns the record that starts the copy of a segment.
     fn segment_record(&self, partition: &Partition, source: &Source) -> SegmentRecord {
-        let (offsets, epochs) = (&source.segment.offsets, &source.segment.end.epochs);
-        // The first epoch starts with the segment, even if the log starts later.
-        let first = epochs
-            .partition_point(|entry| entry.start_offset <= offsets.start)
-            .saturating_sub(1);
-        let mut epochs: Vec<_> = (epochs.iter().skip(first))
-            .map(|entry| SegmentEpoch {
-                epoch: entry.epoch,
-                start_offset: entry.start_offset,
-            })
-            .collect();
-        match epochs.first_mut() {
-            Some(first) => first.start_offset = offsets.start,
-            // Messages of magic 0 and 1 have no epoch.
-            None => epochs.push(SegmentEpoch {
-                epoch: 0,
-                start_offset: offsets.start,
-            }),
-        }
+        let offsets = &source.segment.offsets;
+
         SegmentRecord {
             id: segment_id(partition.id(), partition.name(), random_id()),
             start_offset: offsets.start,
@@ -215,7 +234,7 @@ impl Tier {
             broker_id: self.replicas.node_id(),
             max_timestamp_ms: source.max_timestamp_ms,
             event_timestamp_ms: self.clock.now_ms(),
-            epochs,
+            epochs: segment_epochs(&source.segment),
             size_bytes: source.segment.size_bytes as i32,
             custom_metadata: None,
             state: State::CopyStarted as i8,
@@ -232,7 +251,9 @@ impl Tier {
             .get(keys::REMOTE_LOG_METADATA_CUSTOM_METADATA_MAX_BYTES);
         let fields = &self.store.settings.custom_fields;
         let custom = name.custom_metadata(fields, stored_bytes);
-        (!fields.is_empty() && custom.len() <= bytes_max as usize).then_some(custom)
+
+        let is_written = !fields.is_empty() && custom.len() <= bytes_max as usize;
+        is_written.then_some(custom)
     }
 
     /// Writes the three objects, and returns their size.
@@ -244,27 +265,26 @@ impl Tier {
         attempt: &Attempt,
     ) -> Result<u64> {
         let settings = &self.store.settings;
-        let (tier, segment) = (self.clone(), &source.segment);
+        let segment = &source.segment;
+
+        let tier = self.clone();
         let key = attempt.key.clone();
-        let cipher = spawn_blocking(move || {
-            key.map(|key| tier.store.keys.open(&key))
-                .transpose()
-                .map_err(TierError::Local)
-        })
-        .await??;
-        let is_useless = segment.size_bytes == 0
+        let cipher = spawn_blocking(move || tier.store.keys.open_if_encrypted(key.as_ref()))
+            .await?
+            .map_err(TierError::Local)?;
+
+        let is_incompressible = segment.size_bytes == 0
             || (settings.uses_compression_heuristic && source.starts_compressed);
-        let is_compressed = settings.compresses && !is_useless;
-        let encoder = ChunkEncoder::new(
-            Transform {
-                is_compressed,
-                cipher,
-            },
-            settings.chunk_bytes,
-        );
+        let is_compressed = settings.compresses && !is_incompressible;
+        let transform = Transform {
+            is_compressed,
+            cipher,
+        };
+        let encoder = ChunkEncoder::new(transform, settings.chunk_bytes);
         let (encoder, log_bytes) = self
             .upload_log(partition, &name.key(LOG), &source, encoder)
             .await?;
+
         let indexes = Indexes {
             offset: source.offset_index.clone(),
             timestamp: source.time_index.clone(),
@@ -275,11 +295,13 @@ impl Tier {
         let (indexes, segment_indexes) = indexes
             .encode(encoder.transform.cipher.as_ref())
             .map_err(TierError::Local)?;
+
+        let chunk_index = encoder
+            .index(segment.size_bytes as u32)
+            .map_err(TierError::Local)?;
         let manifest = Manifest {
             version: Version::One,
-            chunk_index: encoder
-                .index(segment.size_bytes as u32)
-                .map_err(TierError::Local)?,
+            chunk_index,
             segment_indexes,
             compression: is_compressed,
             encryption: attempt.key.clone(),
@@ -287,12 +309,17 @@ impl Tier {
         };
         let manifest = serde_json::to_vec(&manifest).map_err(TierError::local)?;
         let stored_bytes = log_bytes + (indexes.len() + manifest.len()) as u64;
+
+        // The manifest is written last, because a restore takes it as the proof of a complete
+        // upload.
         self.store.put(&name.key(INDEXES), indexes.into()).await?;
         self.store.put(&name.key(MANIFEST), manifest.into()).await?;
+
         Ok(stored_bytes)
     }
 
-    /// Returns the encoder with the sizes of the chunks, and the size of the object.
+    /// Reads, encodes and uploads the segment file piece by piece. Returns the encoder with the
+    /// sizes of the chunks, and the size of the object.
     async fn upload_log(
         &self,
         partition: &Partition,
@@ -300,72 +327,119 @@ impl Tier {
         source: &Arc<Source>,
         mut encoder: ChunkEncoder,
     ) -> Result<(ChunkEncoder, u64)> {
-        let (file_bytes, chunk_bytes) = (
-            source.segment.size_bytes,
-            u64::from(self.store.settings.chunk_bytes),
-        );
+        let file_bytes = source.segment.size_bytes;
+        let chunk_bytes = u64::from(self.store.settings.chunk_bytes);
         let mut piece_bytes = PART_BYTES as u64;
         if !encoder.transform.is_identity() {
+            // The encoder takes only whole chunks.
             piece_bytes = (piece_bytes / chunk_bytes).max(1) * chunk_bytes;
         }
-        let mut upload = None;
+
+        // A file of one piece takes a single request.
+        let mut multipart = None;
         if file_bytes > piece_bytes {
-            upload = Some(self.store.start_upload(key).await?);
+            multipart = Some(self.store.start_upload(key).await?);
         }
-        let (mut stored_bytes, mut digest) = (0, Digest::new(CrcAlgorithm::Crc32Iscsi));
+
+        let mut stored_bytes = 0;
+        let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+        // An empty file has one empty piece, so that its object exists.
         for position in (0..file_bytes.max(1)).step_by(piece_bytes as usize) {
-            let (file, len) = (
-                source.segment.file.clone(),
-                piece_bytes.min(file_bytes - position),
-            );
-            let rate = self
-                .replicas
-                .config()
-                .get(keys::REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND);
+            let len = piece_bytes.min(file_bytes - position);
             self.upload_pacer
-                .wait(len, rate.min(self.store.settings.upload_bytes_per_second))
+                .wait(len, self.upload_bytes_per_second())
                 .await;
+
+            // The encoder and the digest move to the thread and back.
+            let file = source.segment.file.clone();
             let piece;
             (piece, encoder, digest) = spawn_blocking(move || -> Result<_> {
                 let plain = background::run(|| read_piece(&file, position, len, &mut digest))
                     .map_err(TierError::local)?;
-                Ok((
-                    encoder.encode(plain).map_err(TierError::Local)?,
-                    encoder,
-                    digest,
-                ))
+                let piece = encoder.encode(plain).map_err(TierError::Local)?;
+                Ok((piece, encoder, digest))
             })
             .await??;
+
             // The object does not exist before its last piece is written. The next attempt reports
             // the damage to the repair.
-            if position + len == file_bytes && digest.finalize() != source.checksum {
+            let is_last = position + len == file_bytes;
+            if is_last && digest.finalize() != source.checksum {
                 return Err(TierError::local(
                     "the segment has changed since it was verified",
                 ));
             }
+
             stored_bytes += piece.len() as u64;
-            match &mut upload {
+            match &mut multipart {
                 Some(upload) => upload.write(piece.into()).await?,
                 None => self.store.put(key, piece.into()).await?,
             }
-            // The first pieces only start requests. If other segments are due, these wait even
-            // while this one makes progress.
-            let has_progress = position >= PARTS_IN_FLIGHT as u64 * piece_bytes;
-            if has_progress
-                && partition
-                    .remote_stats()
-                    .is_some_and(|stats| stats.copy_lag_segments <= 1)
-            {
-                self.waits.record_progress(partition.id(), WaitKind::Copy);
+
+            // The first pieces only start requests, so they are no sign of progress.
+            if position >= PARTS_IN_FLIGHT as u64 * piece_bytes {
+                self.record_copy_progress(partition);
             }
         }
-        if let Some(upload) = upload {
+
+        if let Some(upload) = multipart {
             upload.finish().await?;
         }
         Ok((encoder, stored_bytes))
     }
+
+    /// Returns the lower of the broker's quota and the plugin's rate limit.
+    fn upload_bytes_per_second(&self) -> i64 {
+        let quota = self
+            .replicas
+            .config()
+            .get(keys::REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND);
+        quota.min(self.store.settings.upload_bytes_per_second)
+    }
+
+    /// Restarts the reported wait of the copy, unless other segments are due. Those wait even while
+    /// this one makes progress.
+    fn record_copy_progress(&self, partition: &Partition) {
+        let is_only_due_segment = partition
+            .remote_stats()
+            .is_some_and(|stats| stats.copy_lag_segments <= 1);
+        if is_only_due_segment {
+            self.waits.record_progress(partition.id(), WaitKind::Copy);
+        }
+    }
 }
 
+/// Returns the leader epochs of the records of a segment.
+fn segment_epochs(segment: &SealedSegment) -> Vec<SegmentEpoch> {
+    let start_offset = segment.offsets.start;
+    let log_epochs = &segment.end.epochs;
+
+    let first = log_epochs
+        .partition_point(|entry| entry.start_offset <= start_offset)
+        .saturating_sub(1);
+    let mut epochs: Vec<_> = log_epochs
+        .iter()
+        .skip(first)
+        .map(|entry| SegmentEpoch {
+            epoch: entry.epoch,
+            start_offset: entry.start_offset,
+        })
+        .collect();
+
+    match epochs.first_mut() {
+        // The first epoch starts with the segment, even if the log starts later.
+        Some(first) => first.start_offset = start_offset,
+        // Messages of magic 0 and 1 have no epoch.
+        None => epochs.push(SegmentEpoch {
+            epoch: 0,
+            start_offset,
+        }),
+    }
+
+    epochs
+}
+
+/// Returns the id of a segment in the form that the metadata records use.
 pub fn segment_id(id: TopicIdPartition, name: &TopicPartition, segment: Uuid) -> SegmentId {
     let partition = SegmentPartition {
         topic: name.topic.to_string(),
@@ -388,19 +462,23 @@ impl Source {
             .find(|segment| segment.base_offset() > base_offset);
         let offsets = base_offset..next.map_or(base_offset, |next| next.base_offset());
         partition.verify_for_copy(offsets.clone())?;
-        let segment = log
-            .sealed_segment(base_offset)?
-            .filter(|segment| segment.offsets == offsets);
-        let scanned =
-            Self::scan(segment.ok_or_else(|| TierError::local("the segment was removed"))?);
-        if scanned
-            .as_ref()
-            .ok()
-            .is_none_or(|source| source.has_offset_gaps && log.is_uncompacted())
-        {
+
+        let segment = match log.sealed_segment(base_offset)? {
+            Some(segment) if segment.offsets == offsets => segment,
+            _ => return Err(TierError::local("the segment was removed")),
+        };
+        let scanned = Self::scan(segment);
+
+        // Only compaction leaves gaps in the offsets of an intact segment.
+        let may_be_damaged = match &scanned {
+            Ok(source) => source.has_offset_gaps && log.is_uncompacted(),
+            Err(_) => true,
+        };
+        if may_be_damaged {
             log.rescan(base_offset)?;
             partition.verify_for_copy(offsets)?;
         }
+
         scanned.map_err(|why| {
             TierError::Local(format!(
                 "the segment at offset {base_offset} cannot be read: {why}"
@@ -408,8 +486,10 @@ impl Source {
         })
     }
 
+    /// Verifies the batches of a segment, and builds its indexes. Blocks.
     fn scan(segment: SealedSegment) -> Result<Self, String> {
-        let (file, offsets) = (segment.file.clone(), segment.offsets.clone());
+        let file = segment.file.clone();
+        let offsets = segment.offsets.clone();
         let mut batches = BatchIter::batches(&file, 0, segment.size_bytes);
         let mut source = Self {
             segment,
@@ -420,65 +500,78 @@ impl Source {
             starts_compressed: false,
             has_offset_gaps: false,
         };
-        let (mut next_offset, mut indexed_position, mut newest) = (offsets.start, 0, None);
+
         let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
-        while let Some(found) = batches.next_complete() {
-            let (found, bytes) = found.map_err(|error| error.to_string())?;
-            let (batch, first_offset) = (found.batch, found.batch.first_offset(bytes));
+        let mut next_offset = offsets.start;
+        let mut indexed_position = 0;
+        // The entry for the largest timestamp so far, until it is added to the time index.
+        let mut time_entry = None;
+
+        while let Some(next) = batches.next_complete() {
+            let (positioned, bytes) = next.map_err(|error| error.to_string())?;
+            let batch = positioned.batch;
+            let position = positioned.position;
+
+            let first_offset = batch.first_offset(bytes);
             if first_offset < next_offset || batch.next_offset() > offsets.end {
-                return Err(format!(
-                    "the batch at byte {} is out of order",
-                    found.position
-                ));
+                return Err(format!("the batch at byte {position} is out of order"));
             }
+
             digest.update(bytes);
             source.has_offset_gaps |= first_offset > next_offset;
-            source.starts_compressed |= found.position == 0
-                && matches!(batch, AnyBatch::Current(header) if header.codec() != Ok(Codec::None));
             next_offset = batch.next_offset();
+            if position == 0
+                && let AnyBatch::Current(header) = batch
+            {
+                source.starts_compressed = header.codec() != Ok(Codec::None);
+            }
+
             let relative_offset = ((batch.last_offset() - offsets.start) as i32).to_be_bytes();
             if batch.max_timestamp() > source.max_timestamp_ms {
                 source.max_timestamp_ms = batch.max_timestamp();
-                newest =
-                    Some([&source.max_timestamp_ms.to_be_bytes()[..], &relative_offset].concat());
+                let timestamp = source.max_timestamp_ms.to_be_bytes();
+                time_entry = Some([timestamp.as_slice(), &relative_offset].concat());
             }
-            if found.position - indexed_position > INDEX_INTERVAL_BYTES {
-                source.offset_index.extend(
-                    [relative_offset, (found.position as u32).to_be_bytes()].as_flattened(),
-                );
-                source.time_index.extend(newest.take().unwrap_or_default());
-                indexed_position = found.position;
+
+            if position - indexed_position > INDEX_INTERVAL_BYTES {
+                source.offset_index.extend(relative_offset);
+                source.offset_index.extend((position as u32).to_be_bytes());
+                source
+                    .time_index
+                    .extend(time_entry.take().unwrap_or_default());
+                indexed_position = position;
                 background::yield_if_due();
             }
         }
+
         source.checksum = digest.finalize();
-        source.time_index.extend(newest.unwrap_or_default());
+        source.time_index.extend(time_entry.unwrap_or_default());
         source.has_offset_gaps |= next_offset < offsets.end;
         if source.max_timestamp_ms < 0 {
             // Retention uses the modification time for records without a timestamp.
-            let modified = file
-                .metadata()
-                .and_then(|metadata| metadata.modified())
-                .map_err(|error| error.to_string())?;
-            source.max_timestamp_ms = modified
-                .duration_since(std::time::UNIX_EPOCH)
-                .unwrap_or_default()
-                .as_millis() as i64;
+            source.max_timestamp_ms = modified_ms(&file).map_err(|error| error.to_string())?;
         }
+
         Ok(source)
     }
+}
+
+fn modified_ms(file: &File) -> io::Result<i64> {
+    let modified = file.metadata()?.modified()?;
+    let since_epoch = modified.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Ok(since_epoch.as_millis() as i64)
 }
 
 /// Reads a range of a segment file, and adds it to `digest`.
 fn read_piece(file: &File, position: u64, len: u64, digest: &mut Digest) -> io::Result<Vec<u8>> {
     let mut piece = vec![0; len as usize];
-    for (part, position) in piece
-        .chunks_mut(READ_BYTES)
-        .zip((position..).step_by(READ_BYTES))
-    {
+    let positions = (position..).step_by(READ_BYTES);
+
+    for (part, position) in piece.chunks_mut(READ_BYTES).zip(positions) {
         file.read_exact_at(part, position)?;
         digest.update(part);
         background::yield_if_due();
     }
+
     Ok(piece)
 }

@@ -1,4 +1,8 @@
 //! Downloads the extents and the indexes of remote segments into memory (decision 43).
+//!
+//! Extents go through the [`Schedule`]: a reader queues a download, and [`Tier::run_downloads`]
+//! starts it when the link and the memory have room. Layouts and transaction indexes have a
+//! [`Cache`] each, which starts their downloads at once.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -38,10 +42,13 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// An extent is this large only because of a damaged batch length. The default of
 /// `socket.request.max.bytes` is 100 MiB.
 const EXTENT_BYTES_MAX: u64 = 256 << 20;
+/// Weight of a cached list in addition to its elements, so that empty lists also count.
+const LIST_OVERHEAD_BYTES: usize = 256;
 
 /// A segment and the number of one of its extents.
 pub type ExtentKey = (Uuid, usize);
 
+/// The state of the read path: the downloaded data, and the limits for further downloads.
 pub struct Downloads {
     layouts: Cache<Uuid, Layout>,
     pub schedule: Mutex<Schedule<ExtentKey, Download, Arc<Extent>>>,
@@ -49,6 +56,7 @@ pub struct Downloads {
     /// Notified when a queued download may be able to start.
     schedule_changed: Notify,
     download_ended: Notify,
+
     transaction_indexes: Cache<Uuid, Vec<AbortedTxn>>,
     /// The aborted transactions that overlap an extent, with the offsets of their markers. A
     /// truncation can change them, so the key has the number of truncations.
@@ -58,15 +66,20 @@ pub struct Downloads {
     pub without_aborts: Cache<(TopicIdPartition, i64, u64), Vec<Range<i64>>>,
     /// Has no values. It shares the catch-ups of the readers that find no segment for an offset.
     pub lookups: Cache<(TopicIdPartition, i64), ()>,
+
+    /// The indexes that are being downloaded, and the pieces that are scanned for batch boundaries.
     pub index_memory: Budget,
     /// The records in responses that are not sent yet.
     pub response_memory: Budget,
     /// The part of that memory for one response, so that a client that does not read it leaves the
     /// rest to others.
     pub response_bytes_max: usize,
+
     reporter: Arc<Reporter>,
-    /// Leaves half of the cores to the local traffic.
+    /// Limits the threads that decode downloads, which leaves half of the cores to the local
+    /// traffic.
     threads: Semaphore,
+    /// Enforces `remote.log.manager.fetch.max.bytes.per.second`.
     pacer: Pacer,
 }
 
@@ -82,6 +95,8 @@ impl Downloads {
     /// Must be called on the runtime.
     pub fn new(memory_bytes: u64, waits: &Waits) -> Self {
         let reporter = Arc::new(Reporter::new(waits.clone()));
+
+        // The extents get 37/64 of the memory, which is the rest after the budgets and the caches.
         Self {
             schedule: Mutex::new(Schedule::new(memory_bytes / 64 * 37)),
             sequences: Mutex::default(),
@@ -112,7 +127,7 @@ impl Downloads {
 
 impl<T: Send + Sync + 'static> Weighted for Vec<T> {
     fn weight_bytes(&self) -> Option<u64> {
-        Some((256 + size_of_val(self.as_slice())) as u64)
+        Some((LIST_OVERHEAD_BYTES + size_of_val(self.as_slice())) as u64)
     }
 }
 
@@ -126,28 +141,33 @@ impl Tier {
     /// Starts the queued downloads. Never returns.
     pub(crate) async fn run_downloads(self: Arc<Self>) {
         let mut checked_at = Instant::now();
+
         loop {
-            let (now, mut expiring) = (Instant::now(), Vec::new());
+            let now = Instant::now();
+            let mut expiring = Vec::new();
+
             let (admitted, has_queue) = {
                 let mut schedule = self.downloads.schedule.lock();
                 if now >= checked_at + BUSY_INTERVAL {
-                    expiring.extend(
-                        schedule
-                            .expiring(now)
-                            .map(|download| download.partition.clone()),
-                    );
+                    let downloads = schedule.expiring(now);
+                    expiring.extend(downloads.map(|download| download.partition.clone()));
                     self.waits.expire();
                     checked_at = now;
                 }
-                (schedule.admit(now), schedule.has_queue())
+
+                let admitted = schedule.admit(now);
+                (admitted, schedule.has_queue())
             };
-            admitted
-                .into_iter()
-                .for_each(|download| self.start(download));
+
+            for download in admitted {
+                self.start_download(download);
+            }
+
             // The requests that still wait read again, which keeps their downloads in the queue.
-            expiring
-                .iter()
-                .for_each(|partition| partition.wake_waiters());
+            for partition in &expiring {
+                partition.wake_waiters();
+            }
+
             let interval = if has_queue {
                 BUSY_INTERVAL
             } else {
@@ -157,13 +177,17 @@ impl Tier {
         }
     }
 
+    /// Returns the layout of a segment from the cache, or starts its download.
     pub(crate) fn layout(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         segment: &Arc<RemoteSegment>,
     ) -> Entry<Layout> {
         self.downloads.layouts.get(segment.id, partition, || {
-            let (tier, partition, segment) = (self.clone(), partition.clone(), segment.clone());
+            let tier = self.clone();
+            let partition = partition.clone();
+            let segment = segment.clone();
+
             async move {
                 let layout = tier.load_layout(&partition, segment).await;
                 partition.update_remote_stats(|stats| stats.fetches.record(layout.is_ok(), 0));
@@ -180,31 +204,34 @@ impl Tier {
         layout: &Arc<Layout>,
         number: usize,
     ) -> Lookup<Arc<Extent>> {
-        let (key, cost) = (
-            (layout.segment.id, number),
-            layout.cost(&layout.positions(number)),
-        );
+        let key = layout.extent_key(number);
+        let positions = layout.positions(number);
+        let cost = layout.cost(&positions);
         if cost.kept_bytes > EXTENT_BYTES_MAX.max(2 * layout.extent_bytes()) {
             let why = format!(
                 "the batch at byte {} of the segment is invalid or too large",
-                layout.positions(number).start
+                positions.start
             );
             return Lookup::Failed(TierError::damaged(&layout.name.key(LOG))(why));
         }
-        let found = self
-            .downloads
-            .schedule
-            .lock()
-            .request(key, cost, Instant::now(), || {
-                self.downloads.schedule_changed.notify_one();
-                self.new_download(partition, layout, number)
-            });
-        if let Lookup::Ready(extent) = &found {
+
+        let new_download = || {
+            self.downloads.schedule_changed.notify_one();
+            self.new_download(partition, layout, number)
+        };
+        let lookup =
+            self.downloads
+                .schedule
+                .lock()
+                .request(key, cost, Instant::now(), new_download);
+
+        if let Lookup::Ready(extent) = &lookup {
             layout.set_end(number, extent.offsets.end);
         }
-        found
+        lookup
     }
 
+    /// Like [`Self::extent`], but waits for the download.
     pub(crate) async fn wait_for_extent(
         &self,
         partition: &Arc<Partition>,
@@ -212,17 +239,22 @@ impl Tier {
         number: usize,
     ) -> Result<Arc<Extent>> {
         loop {
+            // Created before the lookup, so that a download that ends in between is not missed.
             let ended = self.downloads.download_ended.notified();
+
             match self.extent(partition, layout, number) {
                 Lookup::Ready(extent) => return Ok(extent),
                 Lookup::Failed(error) => return Err(error),
-                Lookup::Pending(_) => drop(timeout(LEASE / 4, ended).await),
+                Lookup::Pending(_) => {
+                    // A queued download is dropped unless it is requested again within its lease.
+                    let _ = timeout(LEASE / 4, ended).await;
+                }
             }
         }
     }
 
-    /// Starts the downloads of these extents, as far as the link and the memory have room. Returns
-    /// whether they have.
+    /// Starts the downloads of these extents. Stops and returns false at the first one that cannot
+    /// start, as when the link or the memory has no room.
     pub(crate) fn read_extents_ahead(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -231,19 +263,21 @@ impl Tier {
         window: usize,
     ) -> bool {
         let now = Instant::now();
+
         for number in numbers.start..numbers.end.min(layout.extent_count()) {
-            let (key, cost) = (
-                (layout.segment.id, number),
-                layout.cost(&layout.positions(number)),
-            );
+            let key = layout.extent_key(number);
+            let cost = layout.cost(&layout.positions(number));
+
             let mut schedule = self.downloads.schedule.lock();
             if schedule.read_ahead(key, cost, window, now) {
                 drop(schedule);
-                self.start(self.new_download(partition, layout, number));
+                let download = self.new_download(partition, layout, number);
+                self.start_download(download);
             } else if !schedule.contains(key) {
                 return false;
             }
         }
+
         true
     }
 
@@ -263,94 +297,105 @@ impl Tier {
 
     /// The download runs to its end even if its requests have ended, so a reader makes progress
     /// however slow the store is.
-    fn start(self: &Arc<Self>, download: Download) {
-        let tier = self.clone();
-        self.runtime.spawn(async move {
-            let Download {
-                partition,
-                layout,
-                number,
-                wait,
-            } = download;
-            let result = wait
-                .during(without_panic(tier.load_extent(&layout, number)))
-                .await;
-            let bytes = result
-                .as_ref()
-                .map_or(0, |(extent, _)| extent.batches.len() as u64);
-            partition.update_remote_stats(|stats| stats.fetches.record(result.is_ok(), bytes));
-            let (downloads, error) = (&tier.downloads, result.as_ref().err().cloned());
-            let is_retry = downloads.schedule.lock().finish(
-                (layout.segment.id, number),
-                result,
-                Instant::now(),
-            );
-            downloads
-                .reporter
-                .report(&partition, error.as_ref(), is_retry);
-            partition.wake_waiters();
-            downloads.download_ended.notify_waiters();
-            downloads.schedule_changed.notify_one();
-        });
+    fn start_download(self: &Arc<Self>, download: Download) {
+        self.runtime.spawn(self.clone().run_download(download));
     }
 
+    /// Downloads an extent, stores the result in the schedule, and wakes its readers.
+    async fn run_download(self: Arc<Self>, download: Download) {
+        let Download {
+            partition,
+            layout,
+            number,
+            wait,
+        } = download;
+        let downloads = &self.downloads;
+
+        let load = without_panic(self.load_extent(&layout, number));
+        let result = wait.during(load).await;
+
+        let bytes = match &result {
+            Ok((extent, _)) => extent.batches.len() as u64,
+            Err(_) => 0,
+        };
+        partition.update_remote_stats(|stats| stats.fetches.record(result.is_ok(), bytes));
+
+        let key = layout.extent_key(number);
+        let error = result.as_ref().err().cloned();
+        let is_retry = downloads
+            .schedule
+            .lock()
+            .finish(key, result, Instant::now());
+        downloads
+            .reporter
+            .report(&partition, error.as_ref(), is_retry);
+
+        partition.wake_waiters();
+        downloads.download_ended.notify_waiters();
+        downloads.schedule_changed.notify_one();
+    }
+
+    /// Returns the aborted transactions whose markers are in a segment from the cache, or starts
+    /// their download.
     pub(crate) fn transaction_index(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         segment: &Arc<RemoteSegment>,
     ) -> Entry<Vec<AbortedTxn>> {
-        self.downloads
-            .transaction_indexes
-            .get(segment.id, partition, || {
-                let (tier, partition, segment) = (self.clone(), partition.clone(), segment.clone());
-                async move {
-                    let layout = tier.layout(&partition, &segment).wait().await?;
-                    let index = tier.index(&layout, IndexKind::Transaction).await?;
-                    decode_aborted(&index, segment.offsets.clone())
-                        .map_err(TierError::damaged(&layout.name.key(INDEXES)))
-                }
-            })
+        let cache = &self.downloads.transaction_indexes;
+        cache.get(segment.id, partition, || {
+            let tier = self.clone();
+            let partition = partition.clone();
+            let segment = segment.clone();
+
+            async move {
+                let layout = tier.layout(&partition, &segment).wait().await?;
+                let index = tier.index(&layout, IndexKind::Transaction).await?;
+                decode_aborted(&index, segment.offsets.clone())
+                    .map_err(TierError::damaged(&layout.name.key(INDEXES)))
+            }
+        })
     }
 
     /// Downloads an index. It is not cached.
     pub(crate) async fn index(&self, layout: &Layout, kind: IndexKind) -> Result<Vec<u8>> {
         let cipher = layout.decoder.transform.cipher.as_ref();
-        let copies = 1 + u64::from(cipher.is_some());
-        let _memory = self
-            .downloads
-            .index_memory
-            .acquire(copies * u64::from(layout.indexes.of(kind).size))
-            .await;
-        self.store
-            .index(&layout.name.key(INDEXES), &layout.indexes, cipher, kind)
-            .await
+
+        // An encrypted index is in memory twice while it is decrypted.
+        let copies = if cipher.is_some() { 2 } else { 1 };
+        let peak_bytes = copies * u64::from(layout.indexes.of(kind).size);
+        let _memory = self.downloads.index_memory.acquire(peak_bytes).await;
+
+        let key = layout.name.key(INDEXES);
+        self.store.index(&key, &layout.indexes, cipher, kind).await
     }
 
-    /// Also returns the duration of the transfer.
+    /// Downloads and verifies an extent. Also returns the duration of the transfer.
     async fn load_extent(
         &self,
         layout: &Arc<Layout>,
         number: usize,
     ) -> Result<(Arc<Extent>, Duration)> {
-        let (positions, offsets) = (layout.positions(number), layout.segment.offsets.clone());
+        let positions = layout.positions(number);
         let on_silence = || {
-            self.downloads
-                .schedule
-                .lock()
-                .record_silence((layout.segment.id, number));
+            let key = layout.extent_key(number);
+            self.downloads.schedule.lock().record_silence(key);
             self.downloads.schedule_changed.notify_one();
         };
         let (batches, duration) = self.download(layout, positions.clone(), on_silence).await?;
-        let extent = self
+
+        let offsets = layout.segment.offsets.clone();
+        let verified = self
             .decode(move || Ok(Extent::verified(batches, offsets)))
             .await?;
-        let extent = extent.map_err(|why| {
+        let extent = verified.map_err(|why| {
             let why = format!(
                 "in the range from byte {} of the segment: {why}",
                 positions.start
             );
             TierError::damaged(&layout.name.key(LOG))(why)
         })?;
+
         layout.set_end(number, extent.offsets.end);
         Ok((Arc::new(extent), duration))
     }
@@ -363,25 +408,36 @@ impl Tier {
         plain: Range<u64>,
         on_silence: impl FnOnce(),
     ) -> Result<(Bytes, Duration)> {
-        let (key, stored) = (layout.name.key(LOG), layout.decoder.stored_range(&plain));
-        let rate =
-            (self.replicas.config()).get(keys::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND);
+        let key = layout.name.key(LOG);
+        let stored_range = layout.decoder.stored_range(&plain);
+
+        let bytes_per_second = self
+            .replicas
+            .config()
+            .get(keys::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND);
+        let stored_bytes = stored_range.end - stored_range.start;
         self.downloads
             .pacer
-            .wait(stored.end - stored.start, rate)
+            .wait(stored_bytes, bytes_per_second)
             .await;
+
         let start = Instant::now();
-        let stored = self.store.get_watched(&key, stored, on_silence).await?;
-        let (duration, layout) = (start.elapsed(), layout.clone());
+        let stored = self
+            .store
+            .get_watched(&key, stored_range, on_silence)
+            .await?;
+        let duration = start.elapsed();
         if layout.decoder.transform.is_identity() {
             return Ok((stored, duration));
         }
+
+        let layout = layout.clone();
         self.decode(move || {
             let mut bytes = Vec::with_capacity((plain.end - plain.start) as usize);
-            let decoded = layout
+            layout
                 .decoder
-                .decode(&plain, &stored, |part| bytes.extend_from_slice(part));
-            decoded.map_err(TierError::damaged(&key))?;
+                .decode(&plain, &stored, |part| bytes.extend_from_slice(part))
+                .map_err(TierError::damaged(&key))?;
             Ok((bytes.into(), duration))
         })
         .await

@@ -9,6 +9,7 @@ use ottla_replica::ReplicaError;
 use ottla_storage::StorageError;
 use tokio::task::JoinError;
 
+/// Length at which the error message of a store is cut off.
 const MESSAGE_CHARS_MAX: usize = 600;
 
 pub(crate) type Result<T, E = TierError> = std::result::Result<T, E>;
@@ -17,14 +18,19 @@ pub(crate) type Result<T, E = TierError> = std::result::Result<T, E>;
 pub enum TierError {
     #[error("object {key} does not exist")]
     NotFound { key: String },
+
     #[error("request for object {key} failed: {why}")]
     Store { key: String, why: String },
+
     #[error("object {key} cannot be decoded: {why}")]
     Damaged { key: String, why: String },
+
     #[error("__remote_log_metadata is not available: {0}")]
     Metadata(String),
+
     #[error("__remote_log_metadata has no segment with offset {0}")]
     NoSegment(i64),
+
     #[error(
         "remote storage has offsets {} to {} of an earlier log of this partition, which was lost \
          with a log directory or in an unclean election. 'ottla tier restore --as' recovers them \
@@ -33,8 +39,10 @@ pub enum TierError {
         .0.end - 1
     )]
     Detached(Range<i64>),
+
     #[error("too many downloads are in progress")]
     Busy,
+
     #[error("{0}")]
     Local(String),
 }
@@ -78,12 +86,14 @@ impl From<ReplicaError> for TierError {
 impl From<TierError> for ReplicaError {
     fn from(error: TierError) -> Self {
         match error {
+            // These are temporary, so the request waits and reads again.
             TierError::Busy | TierError::Metadata(_) => Self::RemotePending,
             error => Self::Remote(error.to_string()),
         }
     }
 }
 
+/// Returns a function that attributes the error of a request to an object.
 pub(crate) fn failed(key: &str) -> impl Fn(object_store::Error) -> TierError {
     move |error| match error {
         object_store::Error::NotFound { .. } => TierError::NotFound {
@@ -93,14 +103,20 @@ pub(crate) fn failed(key: &str) -> impl Fn(object_store::Error) -> TierError {
     }
 }
 
-/// The message of the HTTP client lacks the cause, such as a refused connection or an unknown
-/// certificate.
+/// Describes a failed request together with its root cause. The message of the HTTP client lacks
+/// the cause, such as a refused connection or an unknown certificate.
 pub(crate) fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError {
-    let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
-    let (mut why, cause) = (error.to_string(), cause.map(ToString::to_string));
-    if let Some(cause) = cause.filter(|cause| !why.contains(cause)) {
+    let mut root_cause = error;
+    while let Some(source) = root_cause.source() {
+        root_cause = source;
+    }
+
+    let mut why = error.to_string();
+    let cause = root_cause.to_string();
+    if !why.contains(&cause) {
         why = format!("{why}: {cause}");
     }
+
     TierError::Store {
         key: key.to_owned(),
         why: summary(&why),
@@ -110,17 +126,15 @@ pub(crate) fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError
 /// Returns one line without the credentials of URLs, and without their queries, which can contain a
 /// signature.
 pub(crate) fn summary(message: &str) -> String {
-    let words = message
-        .split_whitespace()
-        .map(|word| match word.split_once('?') {
-            Some((url, _)) if url.contains("://") => without_secrets(url),
-            None if word.contains("://") => without_secrets(word),
-            _ => word.to_owned(),
-        });
-    words
-        .collect::<Vec<_>>()
-        .join(" ")
-        .chars()
-        .take(MESSAGE_CHARS_MAX)
-        .collect()
+    let words: Vec<_> = message.split_whitespace().map(redact_url).collect();
+    words.join(" ").chars().take(MESSAGE_CHARS_MAX).collect()
+}
+
+/// Removes the credentials and the query if `word` is a URL.
+fn redact_url(word: &str) -> String {
+    match word.split_once('?') {
+        Some((url, _query)) if url.contains("://") => without_secrets(url),
+        None if word.contains("://") => without_secrets(word),
+        _ => word.to_owned(),
+    }
 }

@@ -13,47 +13,64 @@ use ottla_storage::batch_iter::{PositionedBatch, headers_in};
 /// Distance between the batches whose positions an extent keeps.
 const MARK_INTERVAL_BYTES: u64 = 4 << 10;
 
+/// The unit in which remote segments are downloaded and kept in memory.
 pub struct Extent {
     pub batches: Bytes,
     pub offsets: Range<i64>,
     pub has_transactions: bool,
-    /// Positions of some batches, each with the end offset of the batch before it.
-    marks: Vec<(i64, u64)>,
+    /// A sparse index, so that a read does not parse all batches before its offset.
+    marks: Vec<Mark>,
+}
+
+/// The boundary between two batches of an extent.
+struct Mark {
+    /// The end offset of the batch before the boundary.
+    offset: i64,
+    position: u64,
 }
 
 impl Extent {
     /// Verifies the batches, which must be within `limits`. The checksum does not cover their
     /// offsets. Blocks.
     pub fn verified(batches: Bytes, limits: Range<i64>) -> Result<Self, String> {
-        let (mut offsets, mut marks, mut has_transactions) =
-            (limits.start..limits.start, Vec::new(), false);
+        let mut offsets = limits.start..limits.start;
+        let mut has_transactions = false;
+        let mut marks = Vec::new();
         let mut marked_position = 0;
-        for found in headers_in(&batches) {
-            let found = found.map_err(|error| error.to_string())?;
-            let bytes = bytes_of(&batches, &found);
-            if !found.batch.crc_is_valid(bytes) {
-                return Err(format!(
-                    "the batch at byte {} has a wrong checksum",
-                    found.position
-                ));
+
+        for positioned in headers_in(&batches) {
+            let positioned = positioned.map_err(|error| error.to_string())?;
+            let bytes = bytes_of(&batches, &positioned);
+            let PositionedBatch {
+                batch, position, ..
+            } = positioned;
+
+            if !batch.crc_is_valid(bytes) {
+                return Err(format!("the batch at byte {position} has a wrong checksum"));
             }
-            let first_offset = found.batch.first_offset(bytes);
-            if first_offset < offsets.end || found.batch.next_offset() > limits.end {
+            let first_offset = batch.first_offset(bytes);
+            if first_offset < offsets.end || batch.next_offset() > limits.end {
                 return Err(format!(
                     "the batch with offset {first_offset} is out of order"
                 ));
             }
-            if found.position == 0 {
+
+            if position == 0 {
                 offsets.start = first_offset;
-            } else if found.position - marked_position >= MARK_INTERVAL_BYTES {
-                marks.push((offsets.end, found.position));
-                marked_position = found.position;
+            } else if position - marked_position >= MARK_INTERVAL_BYTES {
+                marks.push(Mark {
+                    offset: offsets.end,
+                    position,
+                });
+                marked_position = position;
                 background::yield_if_due();
             }
-            offsets.end = found.batch.next_offset();
+
+            offsets.end = batch.next_offset();
             has_transactions |=
-                matches!(found.batch, AnyBatch::Current(header) if header.is_transactional());
+                matches!(batch, AnyBatch::Current(header) if header.is_transactional());
         }
+
         Ok(Self {
             batches,
             offsets,
@@ -64,21 +81,23 @@ impl Extent {
 
     /// Returns the batches that end at or after `offset`.
     pub fn batches_from(&self, offset: i64) -> impl Iterator<Item = PositionedBatch> {
-        let before = self
-            .marks
-            .partition_point(|(end, _)| *end <= offset)
-            .checked_sub(1);
-        let start = before
-            .and_then(|mark| self.marks.get(mark))
-            .map_or(0, |(_, position)| *position);
-        let batches = headers_in(self.batches.get(start as usize..).unwrap_or_default())
-            .map_while(Result::ok);
-        batches
-            .skip_while(move |found| found.batch.last_offset() < offset)
-            .map(move |found| PositionedBatch {
-                position: start + found.position,
-                ..found
+        let start = self.position_before(offset);
+        let rest = self.batches.get(start as usize..).unwrap_or_default();
+
+        headers_in(rest)
+            .map_while(Result::ok)
+            .skip_while(move |positioned| positioned.batch.last_offset() < offset)
+            .map(move |positioned| PositionedBatch {
+                position: start + positioned.position,
+                ..positioned
             })
+    }
+
+    /// Returns the position of the last mark at or before `offset`, or 0 if there is none.
+    fn position_before(&self, offset: i64) -> u64 {
+        let after = self.marks.partition_point(|mark| mark.offset <= offset);
+        let mark = after.checked_sub(1).and_then(|index| self.marks.get(index));
+        mark.map_or(0, |mark| mark.position)
     }
 
     /// Returns `len` bytes from `position` on. A small part is copied, so that a response holds at
@@ -98,30 +117,30 @@ impl Extent {
         timestamp: i64,
     ) -> Result<Option<FoundTimestamp>, String> {
         let is_wanted = |offset, time| time >= timestamp && offsets.contains(&offset);
-        for found in self
+        let candidates = self
             .batches_from(offsets.start)
-            .filter(|found| found.batch.max_timestamp() >= timestamp)
-        {
-            let record = find_record(
-                bytes_of(&self.batches, &found),
-                DECOMPRESSED_BATCH_BYTES_MAX,
-                is_wanted,
-            );
-            if let Some((offset, timestamp)) = record.map_err(|error| error.to_string())? {
+            .filter(|positioned| positioned.batch.max_timestamp() >= timestamp);
+
+        for positioned in candidates {
+            let bytes = bytes_of(&self.batches, &positioned);
+            let record = find_record(bytes, DECOMPRESSED_BATCH_BYTES_MAX, is_wanted)
+                .map_err(|error| error.to_string())?;
+            if let Some((offset, timestamp)) = record {
                 return Ok(Some(FoundTimestamp {
                     offset,
                     timestamp,
-                    leader_epoch: found.batch.leader_epoch(),
+                    leader_epoch: positioned.batch.leader_epoch(),
                 }));
             }
         }
+
         Ok(None)
     }
 }
 
-fn bytes_of<'a>(batches: &'a [u8], found: &PositionedBatch) -> &'a [u8] {
+fn bytes_of<'a>(batches: &'a [u8], batch: &PositionedBatch) -> &'a [u8] {
     batches
-        .get(found.position as usize..found.end() as usize)
+        .get(batch.position as usize..batch.end() as usize)
         .unwrap_or_default()
 }
 
@@ -145,6 +164,7 @@ mod tests {
     fn batches_are_found_by_offset_and_by_time() {
         let extent = Extent::verified(batches().into(), 0..20).unwrap();
         assert_eq!(extent.offsets, 5..15);
+
         let batch_bytes = extent.batches.len() as u64 / 10;
         for offset in 5..15 {
             let found = extent.batches_from(offset).next().unwrap();
@@ -157,14 +177,17 @@ mod tests {
                 offset
             );
         }
+
         assert!(extent.batches_from(15).next().is_none());
     }
 
     #[test]
     fn damaged_batches_are_refused() {
-        let (mut flipped, mut truncated) = (batches(), batches());
+        let mut flipped = batches();
         *flipped.last_mut().unwrap() ^= 1;
+        let mut truncated = batches();
         truncated.pop();
+
         for (batches, limits) in [
             (flipped, 0..20),
             (truncated, 0..20),

@@ -21,46 +21,67 @@ use crate::segments::RemoteSegment;
 use crate::store::INDEXES;
 
 impl Tier {
+    /// Returns the state with which a follower at `position` starts a new log.
     pub(crate) async fn prefix_for_follower(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         leader: i32,
         position: FetchPosition,
     ) -> Result<LogPrefix> {
-        let (id, peer) = (partition.id(), self.metadata.peer(leader)?);
+        let id = partition.id();
+        let peer = self.metadata.peer(leader)?;
         let first_fetched = self
             .first_fetched_offset(&peer, partition, position)
             .await?;
-        self.metadata.catch_up(self.metadata.index_of(id)).await?;
+        self.metadata.catch_up_for(id).await?;
+
         // The follower is about to discard its log. The tiered end determines which of its records
         // go to the quarantine.
-        let (tier, replica) = (self.clone(), partition.clone());
+        let tier = self.clone();
+        let replica = partition.clone();
         spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
-        let candidates: Vec<_> = self.metadata.with(id, |segments| {
-            segments.containing(first_fetched - 1).cloned().collect()
+
+        let last_skipped = first_fetched - 1;
+        let candidates: Vec<_> = self.metadata.with_segments(id, |segments| {
+            segments.containing(last_skipped).cloned().collect()
         });
-        for segment in candidates
-            .iter()
-            .filter(|segment| segment.offsets.end > position.offset)
-        {
-            let Some(last) = segment.epochs.last() else {
-                continue;
-            };
-            let (node_id, name) = (self.replicas.node_id(), partition.name());
-            let end = peer.end_offset_for_epoch(
-                node_id,
-                name,
-                position.leader_epoch,
-                last.epoch,
-                REQUEST_TIMEOUT,
-            );
-            // After an unclean election, a segment may have records that the leader does not have.
-            let (epoch, end_offset) = of_leader(end.await)?;
-            if epoch == last.epoch && end_offset >= segment.offsets.end {
+        for segment in &candidates {
+            let advances_log = segment.offsets.end > position.offset;
+            if advances_log
+                && self
+                    .is_in_log_of(&peer, partition, position, segment)
+                    .await?
+            {
                 return self.prefix_after(partition, segment).await;
             }
         }
-        Err(TierError::NoSegment(first_fetched - 1))
+
+        Err(TierError::NoSegment(last_skipped))
+    }
+
+    /// Returns whether all records of a segment belong to the log of the leader. After an unclean
+    /// election, a segment may have records that the leader does not have.
+    async fn is_in_log_of(
+        &self,
+        leader: &Peer,
+        partition: &Partition,
+        position: FetchPosition,
+        segment: &RemoteSegment,
+    ) -> Result<bool> {
+        let Some(last) = segment.epochs.last() else {
+            return Ok(false);
+        };
+
+        let request = leader.end_offset_for_epoch(
+            self.replicas.node_id(),
+            partition.name(),
+            position.leader_epoch,
+            last.epoch,
+            REQUEST_TIMEOUT,
+        );
+        let (epoch, end_offset) = leader_result(request.await)?;
+
+        Ok(epoch == last.epoch && end_offset >= segment.offsets.end)
     }
 
     /// Returns the offset from which the follower must fetch. With
@@ -81,16 +102,21 @@ impl Tier {
                 REQUEST_TIMEOUT,
             )
         };
-        let (local_start, _) = of_leader(request(OffsetSpec::EarliestLocal).await)?;
-        if self
+
+        let (local_start, _) = leader_result(request(OffsetSpec::EarliestLocal).await)?;
+
+        let skips_copied = self
             .replicas
             .config()
-            .get(keys::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE)
-            && position.offset == position.log_start_offset
-            && let Ok((pending, _)) = of_leader(request(OffsetSpec::EarliestPendingUpload).await)
-        {
-            return Ok(pending.max(local_start));
+            .get(keys::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE);
+        let is_empty = position.offset == position.log_start_offset;
+        if skips_copied && is_empty {
+            let response = request(OffsetSpec::EarliestPendingUpload).await;
+            if let Ok((first_uncopied, _)) = leader_result(response) {
+                return Ok(first_uncopied.max(local_start));
+            }
         }
+
         Ok(local_start)
     }
 
@@ -106,14 +132,17 @@ impl Tier {
             self.index(&layout, IndexKind::ProducerSnapshot)
         )?;
         let key = layout.name.key(INDEXES);
+
         if segment.is_restored {
             // This cluster assigns the same producer ids again. Their first batches could be
             // dropped as duplicates.
             producer_snapshot =
                 only_open_transactions(&producer_snapshot).map_err(TierError::damaged(&key))?;
         }
+
         let mut epochs = decode_epochs(&epochs).map_err(TierError::damaged(&key))?;
         epochs.retain(|entry| entry.start_offset < segment.offsets.end);
+
         Ok(LogPrefix {
             end_offset: segment.offsets.end,
             epochs,
@@ -122,10 +151,12 @@ impl Tier {
     }
 }
 
-fn of_leader<T>(response: Result<Result<T, ErrorCode>, PeerError>) -> Result<T> {
+/// Converts both a failed request and an error code in its response.
+fn leader_result<T>(response: Result<Result<T, ErrorCode>, PeerError>) -> Result<T> {
     let failed = |why: &dyn std::fmt::Display| {
         TierError::Local(format!("request to the leader failed: {why}"))
     };
+
     response
         .map_err(|error| failed(&error))?
         .map_err(|code| failed(&code))

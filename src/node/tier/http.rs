@@ -37,6 +37,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A store may be silent while it copies an object.
 const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// Makes `object_store` use this client.
 #[derive(Debug)]
 pub struct Connector;
 
@@ -46,6 +47,7 @@ impl HttpConnector for Connector {
             store: "HTTP client",
             source: error.into(),
         })?;
+
         Ok(HttpClient::new(Service {
             client,
             slowness: Slowness::default(),
@@ -53,23 +55,27 @@ impl HttpConnector for Connector {
     }
 }
 
-/// Blocks.
+/// Builds a client from the options of the library. Blocks.
 fn client(options: &ClientOptions) -> reqwest::Result<reqwest::Client> {
     let option = |key| options.get_config_value(&key);
     let is_set = |key| option(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    let connect_s =
-        option(Key::ConnectTimeout).and_then(|value| value.strip_suffix('s')?.parse().ok());
+    let connect_timeout = option(Key::ConnectTimeout)
+        .and_then(|value| value.strip_suffix('s')?.parse().ok())
+        .map_or(CONNECT_TIMEOUT, Duration::from_secs);
+
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("ottla/", env!("CARGO_PKG_VERSION")))
         .http1_only()
-        .connect_timeout(connect_s.map_or(CONNECT_TIMEOUT, Duration::from_secs))
+        .connect_timeout(connect_timeout)
         .https_only(!is_set(Key::AllowHttp))
         .tls_danger_accept_invalid_certs(is_set(Key::AllowInvalidCertificates));
+
     // An empty container has no certificate authorities, so those of Mozilla are trusted.
     if rustls_native_certs::load_native_certs().certs.is_empty() {
         let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
         builder = builder.tls_certs_only(roots.flat_map(|root| Certificate::from_der(root)));
     }
+
     if let Some(url) = option(Key::ProxyUrl) {
         let excluded = option(Key::ProxyExcludes).and_then(|hosts| NoProxy::from_string(&hosts));
         builder = builder.proxy(Proxy::all(url)?.no_proxy(excluded));
@@ -77,6 +83,7 @@ fn client(options: &ClientOptions) -> reqwest::Result<reqwest::Client> {
     if let Some(pem) = option(Key::ProxyCaCertificate) {
         builder = builder.tls_certs_merge([Certificate::from_pem(pem.as_bytes())?]);
     }
+
     builder.build()
 }
 
@@ -90,24 +97,33 @@ struct Service {
 /// cannot be told from one on a very slow link, so it doubles the factor for the next attempts. A
 /// fast upload resets it.
 #[derive(Debug, Default)]
-struct Slowness(AtomicU64);
+struct Slowness {
+    /// 0 counts as 1.
+    factor: AtomicU64,
+}
 
 impl Slowness {
     fn factor(&self) -> u64 {
-        self.0.load(Ordering::Relaxed).max(1)
+        self.factor.load(Ordering::Relaxed).max(1)
     }
 
-    /// `factor` is the one that the upload has used. `duration` is `None` if it has timed out.
+    /// Records the end of an upload. `factor` is the one that it has used. `duration` is `None` if
+    /// it has timed out.
     fn record(&self, factor: u64, size_bytes: u64, duration: Option<Duration>) {
-        match duration {
-            _ if size_bytes <= PIECE_BYTES as u64 => {}
-            None => self
-                .0
-                .store((2 * factor).min(SLOWNESS_MAX), Ordering::Relaxed),
-            Some(duration) if STALL_TIMEOUT + duration < stall_timeout(size_bytes) => {
-                self.0.store(1, Ordering::Relaxed)
-            }
-            Some(_) => {}
+        // A request of one piece says nothing about the speed of the link.
+        if size_bytes <= PIECE_BYTES as u64 {
+            return;
+        }
+
+        let Some(duration) = duration else {
+            let doubled = (2 * factor).min(SLOWNESS_MAX);
+            self.factor.store(doubled, Ordering::Relaxed);
+            return;
+        };
+
+        let was_fast = STALL_TIMEOUT + duration < stall_timeout(size_bytes);
+        if was_fast {
+            self.factor.store(1, Ordering::Relaxed);
         }
     }
 }
@@ -116,95 +132,108 @@ impl Slowness {
 impl HttpService for Service {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
-        let url = head.uri.to_string().parse::<reqwest::Url>();
-        let url = url.map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
+        let url: reqwest::Url = head
+            .uri
+            .to_string()
+            .parse()
+            .map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
+        let size_bytes = body.content_length() as u64;
+        let factor = self.slowness.factor();
+
         let is_copy = head
             .headers
             .keys()
             .any(|name| name.as_str().ends_with("-copy-source"));
-        let due = Arc::new(Mutex::new(
-            Instant::now() + if is_copy { COPY_TIMEOUT } else { STALL_TIMEOUT },
-        ));
-        let (size_bytes, factor, start) = (
-            body.content_length(),
-            self.slowness.factor(),
-            Instant::now(),
-        );
+        let first_timeout = if is_copy { COPY_TIMEOUT } else { STALL_TIMEOUT };
+        let start = Instant::now();
+        let deadline = Arc::new(Mutex::new(start + first_timeout));
+
+        let body = match body.as_bytes().cloned() {
+            Some(bytes) if bytes.len() <= PIECE_BYTES => bytes.into(),
+            _ => reqwest::Body::wrap(ObservedBody::new(body, factor, deadline.clone())),
+        };
         let mut request = reqwest::Request::new(head.method, url);
         *request.headers_mut() = head.headers;
-        *request.body_mut() = Some(match body.as_bytes().cloned() {
-            Some(bytes) if bytes.len() <= PIECE_BYTES => bytes.into(),
-            _ => reqwest::Body::wrap(ObservedBody::new(body, factor, due.clone())),
-        });
-        let response = until_due(&due, self.client.execute(request)).await;
-        if response.as_ref().is_none_or(|response| {
-            response
-                .as_ref()
-                .is_ok_and(|response| response.status().is_success())
-        }) {
-            self.slowness.record(
-                factor,
-                size_bytes as u64,
-                response.as_ref().map(|_| start.elapsed()),
-            );
+        *request.body_mut() = Some(body);
+
+        let Some(response) = until_deadline(&deadline, self.client.execute(request)).await else {
+            self.slowness.record(factor, size_bytes, None);
+            // The library does not repeat a request after this kind of error, so the caller reports
+            // the first timeout.
+            return Err(stalled(HttpErrorKind::Unknown));
+        };
+
+        let response = response.map_err(failed)?;
+        if response.status().is_success() {
+            self.slowness
+                .record(factor, size_bytes, Some(start.elapsed()));
         }
-        // The library does not repeat a request after this kind of error, so the caller reports the
-        // first timeout.
-        let response = response
-            .ok_or_else(|| stalled(HttpErrorKind::Unknown))?
-            .map_err(failed)?;
+
         let response = hyper::Response::<reqwest::Body>::from(response);
         Ok(response.map(|body| with_stall_timeout(body.map_err(failed))))
     }
 }
 
-/// Returns `None` if `due` passes first. It may move meanwhile.
-async fn until_due<T>(due: &Mutex<Instant>, response: impl Future<Output = T>) -> Option<T> {
+/// Waits for `response`, or returns `None` if `deadline` passes first. An [`ObservedBody`] may move
+/// the deadline meanwhile.
+async fn until_deadline<T>(
+    deadline: &Mutex<Instant>,
+    response: impl Future<Output = T>,
+) -> Option<T> {
     let mut response = pin!(response);
+
     loop {
-        let deadline = *due.lock();
-        match timeout_at(deadline, &mut response).await {
-            Err(_) if *due.lock() > deadline => {}
-            response => return response.ok(),
+        let awaited_deadline = *deadline.lock();
+        if let Ok(response) = timeout_at(awaited_deadline, &mut response).await {
+            return Some(response);
+        }
+
+        let has_moved = *deadline.lock() > awaited_deadline;
+        if !has_moved {
+            return None;
         }
     }
 }
 
+/// Makes the body of a response fail if no bytes arrive for [`STALL_TIMEOUT`].
 fn with_stall_timeout<B>(body: B) -> HttpResponseBody
 where
     B: Body<Data = Bytes, Error = HttpError> + Send + Sync + Unpin + 'static,
 {
     let frames = stream::try_unfold(body, |mut body| async move {
         background::yield_if_due();
-        let frame = timeout(STALL_TIMEOUT, body.frame()).await;
-        let frame = frame
-            .map_err(|_| stalled(HttpErrorKind::Timeout))?
-            .transpose()?;
-        Ok::<_, HttpError>(frame.map(|frame| (frame, body)))
+
+        match timeout(STALL_TIMEOUT, body.frame()).await {
+            Ok(Some(frame)) => Ok(Some((frame?, body))),
+            Ok(None) => Ok(None),
+            Err(_) => Err(stalled(HttpErrorKind::Timeout)),
+        }
     });
+
     HttpResponseBody::new(StreamBody::new(frames))
 }
 
 /// The body of a request, which moves the deadline whenever the connection takes a piece.
 struct ObservedBody {
     rest: HttpRequestBody,
+    /// The part of the last frame of `rest` that the connection has not taken yet.
     current: Bytes,
     size_bytes: u64,
     taken_bytes: u64,
     /// See [`Slowness`].
     factor: u64,
-    due: Arc<Mutex<Instant>>,
+    deadline: Arc<Mutex<Instant>>,
 }
 
 impl ObservedBody {
-    fn new(body: HttpRequestBody, factor: u64, due: Arc<Mutex<Instant>>) -> Self {
+    fn new(body: HttpRequestBody, factor: u64, deadline: Arc<Mutex<Instant>>) -> Self {
         Self {
             size_bytes: body.content_length() as u64,
             rest: body,
             current: Bytes::new(),
             taken_bytes: 0,
             factor,
-            due,
+            deadline,
         }
     }
 }
@@ -225,13 +254,17 @@ impl Body for ObservedBody {
             }
         }
         background::yield_if_due();
+
         let len = self.current.len().min(PIECE_BYTES);
-        self.taken_bytes += len as u64;
-        let extended =
-            Instant::now() + stall_timeout(self.factor * self.taken_bytes.min(SEND_BUFFER_BYTES));
         let piece = self.current.split_to(len);
-        let mut due = self.due.lock();
-        *due = extended.max(*due);
+        self.taken_bytes += len as u64;
+
+        // The bytes that the connection has taken may still be in the socket buffer.
+        let buffered_bytes = self.taken_bytes.min(SEND_BUFFER_BYTES);
+        let extended = Instant::now() + stall_timeout(self.factor * buffered_bytes);
+        let mut deadline = self.deadline.lock();
+        *deadline = extended.max(*deadline);
+
         Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 
@@ -246,12 +279,16 @@ fn stalled(kind: HttpErrorKind) -> HttpError {
 
 /// The kind of the error determines whether the library repeats the request.
 fn failed(error: reqwest::Error) -> HttpError {
-    let kind = match &error {
-        error if error.is_builder() => HttpErrorKind::InvalidRequest,
-        error if error.is_connect() => HttpErrorKind::Connect,
-        error if error.is_request() => HttpErrorKind::Request,
-        _ => HttpErrorKind::Interrupted,
+    let kind = if error.is_builder() {
+        HttpErrorKind::InvalidRequest
+    } else if error.is_connect() {
+        HttpErrorKind::Connect
+    } else if error.is_request() {
+        HttpErrorKind::Request
+    } else {
+        HttpErrorKind::Interrupted
     };
+
     HttpError::new(kind, error.without_url())
 }
 
@@ -267,28 +304,26 @@ mod tests {
     /// Simulates a store that takes this number of pieces of a request of ten, with a pause after
     /// each. It responds only to all ten.
     async fn upload(pieces: usize) -> (Option<usize>, Duration) {
-        let (start, body) = (Instant::now(), vec![0; 10 * PIECE_BYTES]);
-        let due = Arc::new(Mutex::new(start + STALL_TIMEOUT));
-        let mut body = ObservedBody::new(body.into(), 1, due.clone());
+        let start = Instant::now();
+        let deadline = Arc::new(Mutex::new(start + STALL_TIMEOUT));
+        let mut body = ObservedBody::new(vec![0; 10 * PIECE_BYTES].into(), 1, deadline.clone());
+
         let store = async {
             let mut received_bytes = 0;
             for _ in 0..pieces {
-                received_bytes += body
-                    .frame()
-                    .await
-                    .unwrap()
-                    .unwrap()
-                    .into_data()
-                    .unwrap()
-                    .len();
+                let frame = body.frame().await.unwrap().unwrap();
+                received_bytes += frame.into_data().unwrap().len();
                 sleep(PAUSE).await;
             }
+
             if body.size_hint().exact() != Some(0) {
                 std::future::pending::<()>().await;
             }
             received_bytes
         };
-        (until_due(&due, store).await, start.elapsed())
+
+        let received_bytes = until_deadline(&deadline, store).await;
+        (received_bytes, start.elapsed())
     }
 
     #[tokio::test(start_paused = true)]
@@ -305,19 +340,25 @@ mod tests {
     async fn an_upload_that_the_socket_buffer_hides_succeeds_after_a_few_attempts() {
         const BYTES: u64 = 2 << 20;
         let slowness = Slowness::default();
+
         // The socket takes the whole body at once, and the link needs 200 s for it.
         for is_successful in [false, false, false, false, true, true] {
-            let (start, factor) = (Instant::now(), slowness.factor());
-            let due = Arc::new(Mutex::new(start + STALL_TIMEOUT));
-            let body = ObservedBody::new(vec![0; BYTES as usize].into(), factor, due.clone());
+            let start = Instant::now();
+            let factor = slowness.factor();
+            let deadline = Arc::new(Mutex::new(start + STALL_TIMEOUT));
+            let body = ObservedBody::new(vec![0; BYTES as usize].into(), factor, deadline.clone());
             let store = async {
                 body.collect().await.unwrap();
                 sleep(10 * PAUSE).await;
             };
-            let duration = until_due(&due, store).await.map(|()| start.elapsed());
+
+            let duration = until_deadline(&deadline, store)
+                .await
+                .map(|()| start.elapsed());
             assert_eq!(duration.is_some(), is_successful);
             slowness.record(factor, BYTES, duration);
         }
+
         slowness.record(slowness.factor(), BYTES, Some(Duration::from_secs(1)));
         assert_eq!(slowness.factor(), 1);
     }
@@ -334,10 +375,12 @@ mod tests {
                 .unwrap(),
             slowness: Slowness::default(),
         };
+
         let request = hyper::Request::put(format!("http://{}/key", store.local_addr().unwrap()));
         let response = service
             .call(request.body(vec![0; 2 << 20].into()).unwrap())
             .await;
+
         assert_eq!(
             response.err().map(|error| error.kind()),
             Some(HttpErrorKind::Unknown)
@@ -355,6 +398,7 @@ mod tests {
             let body = with_stall_timeout(StreamBody::new(Box::pin(frames)))
                 .bytes()
                 .await;
+
             assert_eq!(
                 body.map(|bytes| bytes.len()).map_err(|error| error.kind()),
                 expected

@@ -17,6 +17,7 @@ use crate::store::{RemoteStore, SUFFIXES};
 
 /// Length of an id in base64.
 const ID_CHARS: usize = 22;
+/// Number of concurrent requests of a check or a restore.
 pub(crate) const REQUESTS_IN_FLIGHT: usize = 16;
 /// An object in the directory of a topic, while a restore copies its segments.
 pub(crate) const INCOMPLETE: &str = "/ottla-restore-incomplete";
@@ -35,7 +36,7 @@ impl StoredTopic {
         format!("{}-{}", self.name, uuid_to_string(self.id))
     }
 
-    fn of_directory(directory: &str) -> Option<Self> {
+    fn parse_directory(directory: &str) -> Option<Self> {
         let (name, id) = split_id(directory)?;
         let name = name.to_owned();
         Some(Self { name, id })
@@ -92,19 +93,24 @@ impl Catalog {
     /// record that cannot be decoded.
     pub fn apply(&mut self, value: &[u8]) -> Option<Uuid> {
         let record = MetadataRecord::decode(value).ok()??;
-        let (partition, id) = (record.partition(), record.segment_id());
+        let partition = record.partition();
+        let segment_id = record.segment_id();
+
         let name = TopicPartition::new(&*partition.topic, partition.partition);
-        let segments = self.partitions.entry(partition.id());
-        segments
-            .or_insert_with(|| PartitionSegments::new(name))
-            .apply(record);
-        Some(id)
+        let segments = self
+            .partitions
+            .entry(partition.id())
+            .or_insert_with(|| PartitionSegments::new(name));
+        segments.apply(record);
+
+        Some(segment_id)
     }
 
     /// Returns the topics that have readable segments.
     pub fn topics(&self) -> BTreeSet<StoredTopic> {
-        let all = self.partitions.iter();
-        all.filter(|(_, segments)| segments.finished().next().is_some())
+        self.partitions
+            .iter()
+            .filter(|(_, segments)| segments.finished().next().is_some())
             .map(|(id, segments)| StoredTopic {
                 name: segments.name.topic.to_string(),
                 id: id.topic_id,
@@ -114,24 +120,21 @@ impl Catalog {
 
     /// Returns the ranges of offsets that the readable segments of a partition cover.
     pub fn offsets(&self, topic_id: Uuid, partition: i32) -> Vec<Range<i64>> {
-        let segments = self.partitions.get(&TopicIdPartition {
-            topic_id,
-            partition,
-        });
-        merged(
-            segments
-                .into_iter()
-                .flat_map(PartitionSegments::finished)
-                .map(|segment| segment.offsets.clone()),
-        )
+        match self.partition(topic_id, partition) {
+            Some(segments) => merged(segments.finished().map(|segment| segment.offsets.clone())),
+            None => Vec::new(),
+        }
     }
 
     pub(crate) fn state(&self, topic_id: Uuid, partition: i32, segment: Uuid) -> Option<State> {
-        let id = TopicIdPartition {
+        self.partition(topic_id, partition)?.state(segment)
+    }
+
+    pub(crate) fn partition(&self, topic_id: Uuid, partition: i32) -> Option<&PartitionSegments> {
+        self.partitions.get(&TopicIdPartition {
             topic_id,
             partition,
-        };
-        self.partitions.get(&id)?.state(segment)
+        })
     }
 }
 
@@ -149,6 +152,7 @@ pub struct Comparison {
     pub undeleted: Vec<Finding>,
 }
 
+/// An object on which the store and the metadata disagree.
 #[derive(Debug, Serialize)]
 pub struct Finding {
     pub key: String,
@@ -158,6 +162,18 @@ pub struct Finding {
     pub end_offset: Option<i64>,
     #[serde(skip)]
     segment: Uuid,
+}
+
+impl Finding {
+    fn new(key: String, segment: SegmentKey, end_offset: Option<i64>) -> Self {
+        Self {
+            key,
+            partition: segment.partition,
+            start_offset: segment.start_offset,
+            end_offset,
+            segment: segment.id,
+        }
+    }
 }
 
 impl Comparison {
@@ -173,12 +189,17 @@ impl RemoteStore {
     /// Returns the topics that have objects below the key prefix.
     pub async fn topics(&self) -> Result<BTreeSet<StoredTopic>> {
         let prefix = &self.settings.key_prefix;
+        // The prefix need not end with a slash. Its last part then starts the name of each
+        // directory.
         let parent = prefix.rsplit_once('/').map_or("", |(parent, _)| parent);
         let directories = self.directories(parent).await?;
-        let names = directories
+
+        let topics = directories
             .iter()
-            .filter_map(|key| key.strip_prefix(prefix));
-        Ok(names.filter_map(StoredTopic::of_directory).collect())
+            .filter_map(|key| key.strip_prefix(prefix))
+            .filter_map(StoredTopic::parse_directory)
+            .collect();
+        Ok(topics)
     }
 
     /// Returns the key of the directory of a topic.
@@ -188,25 +209,33 @@ impl RemoteStore {
 
     /// Lists the segments of a topic. Ignores other objects.
     pub async fn listing(&self, topic: &StoredTopic) -> Result<Listing> {
-        let (directory, mut listing) = (self.directory_of(topic), Listing::default());
+        let directory = self.directory_of(topic);
         let mut objects = self.list(&directory)?;
+
+        let mut listing = Listing::default();
         while let Some(object) = objects.try_next().await? {
             let key = object.location.as_ref().strip_prefix(&directory);
             listing.is_incomplete |= key == Some(INCOMPLETE);
-            if let Some((segment, suffix)) = key.and_then(parse_key)
-                && let Some(size) = listing.segments.entry(segment).or_default().get_mut(suffix)
-            {
+            let Some((segment, suffix_index)) = key.and_then(parse_key) else {
+                continue;
+            };
+
+            let sizes = listing.segments.entry(segment).or_default();
+            if let Some(size) = sizes.get_mut(suffix_index) {
                 *size = Some(object.size);
-                listing.modified_ms = listing
-                    .modified_ms
-                    .max(object.last_modified.timestamp_millis());
             }
+
+            let modified_ms = object.last_modified.timestamp_millis();
+            listing.modified_ms = listing.modified_ms.max(modified_ms);
         }
+
         Ok(listing)
     }
 
+    /// Returns the key of an object of a segment below the configured prefix.
     pub(crate) fn key_of(&self, topic: &StoredTopic, segment: SegmentKey, suffix: &str) -> String {
-        let (directory, id) = (self.directory_of(topic), uuid_to_string(segment.id));
+        let directory = self.directory_of(topic);
+        let id = uuid_to_string(segment.id);
         format!(
             "{directory}/{}/{:020}-{id}.{suffix}",
             segment.partition, segment.start_offset
@@ -224,91 +253,99 @@ impl RemoteStore {
         is_disabled: bool,
     ) -> Result<Comparison> {
         let listing = self.listing(topic).await?;
-        let stored = &listing.segments;
-        let finding = |key, segment: SegmentKey, end_offset| Finding {
-            key,
-            partition: segment.partition,
-            start_offset: segment.start_offset,
-            end_offset,
-            segment: segment.id,
-        };
-        let (mut orphaned, mut undeleted) = (Vec::new(), Vec::new());
-        for (segment, sizes) in stored {
+
+        let mut orphaned = Vec::new();
+        let mut undeleted = Vec::new();
+        for (&segment, sizes) in &listing.segments {
             let findings = match catalog.state(topic.id, segment.partition, segment.id) {
                 None => &mut orphaned,
                 Some(state) if is_disabled || state == State::DeleteStarted => &mut undeleted,
                 Some(_) => continue,
             };
-            let found = SUFFIXES
-                .iter()
-                .zip(sizes)
-                .filter(|(_, size)| size.is_some());
-            findings.extend(
-                found.map(|(suffix, _)| {
-                    finding(self.key_of(topic, *segment, suffix), *segment, None)
-                }),
-            );
+
+            for (suffix, size) in SUFFIXES.iter().zip(sizes) {
+                if size.is_some() {
+                    let key = self.key_of(topic, segment, suffix);
+                    findings.push(Finding::new(key, segment, None));
+                }
+            }
         }
-        let mut unlisted = Vec::new();
-        for (id, segments) in catalog
+
+        let unlisted = self.unlisted_objects(topic, catalog, &listing);
+        let missing = self.confirm_missing(unlisted).await?;
+
+        Ok(Comparison {
+            segments: listing.segments(),
+            size_bytes: listing.size_bytes(),
+            missing,
+            orphaned,
+            undeleted,
+        })
+    }
+
+    /// Returns the objects of the readable segments of a topic that are not in `listing`, by
+    /// partition and offset.
+    fn unlisted_objects(
+        &self,
+        topic: &StoredTopic,
+        catalog: &Catalog,
+        listing: &Listing,
+    ) -> Vec<Finding> {
+        let partitions = catalog
             .partitions
             .iter()
-            .filter(|(id, _)| id.topic_id == topic.id)
-        {
+            .filter(|(id, _)| id.topic_id == topic.id);
+
+        let mut unlisted = Vec::new();
+        for (id, segments) in partitions {
             for segment in segments.finished() {
                 let key = SegmentKey {
                     partition: id.partition,
                     start_offset: segment.offsets.start,
                     id: segment.id,
                 };
-                let (sizes, name) = (
-                    stored.get(&key).copied(),
-                    self.name(*id, &segments.name, segment),
-                );
+                let sizes = listing.segments.get(&key).copied().unwrap_or_default();
+                let name = self.object_name(*id, &segments.name, segment);
+
                 let absent = SUFFIXES
                     .iter()
-                    .zip(sizes.unwrap_or_default())
+                    .zip(sizes)
                     .filter(|(_, size)| size.is_none());
-                unlisted.extend(
-                    absent.map(|(suffix, _)| {
-                        finding(name.key(suffix), key, Some(segment.offsets.end))
-                    }),
-                );
+                for (suffix, _) in absent {
+                    let end_offset = Some(segment.offsets.end);
+                    unlisted.push(Finding::new(name.key(suffix), key, end_offset));
+                }
             }
         }
+
         unlisted.sort_by_key(|finding| (finding.partition, finding.start_offset));
-        Ok(Comparison {
-            segments: stored.len(),
-            size_bytes: listing.size_bytes(),
-            missing: self.confirm_missing(unlisted).await?,
-            orphaned,
-            undeleted,
-        })
+        unlisted
     }
 
-    /// A segment may have been written with another key prefix, which its custom metadata names.
+    /// Returns the `unlisted` objects that do not exist. The others were written with another key
+    /// prefix, which the custom metadata of their segment names.
     async fn confirm_missing(&self, unlisted: Vec<Finding>) -> Result<Vec<Finding>> {
         let confirm = |finding: Finding| async move {
             match self.size_bytes(&finding.key).await {
+                Ok(_) => Ok(None),
                 Err(TierError::NotFound { .. }) => Ok(Some(finding)),
-                found => found.map(|_| None),
+                Err(error) => Err(error),
             }
         };
-        let confirmed = stream::iter(unlisted)
+
+        let results: Vec<_> = stream::iter(unlisted)
             .map(confirm)
-            .buffered(REQUESTS_IN_FLIGHT);
-        Ok(confirmed
-            .try_collect::<Vec<_>>()
-            .await?
-            .into_iter()
-            .flatten()
-            .collect())
+            .buffered(REQUESTS_IN_FLIGHT)
+            .try_collect()
+            .await?;
+        Ok(results.into_iter().flatten().collect())
     }
 }
 
 /// Splits `<text>-<id>`. Both parts can contain dashes.
 fn split_id(name: &str) -> Option<(&str, Uuid)> {
-    let (text, id) = name.split_at_checked(name.len().checked_sub(ID_CHARS)?)?;
+    let id_start = name.len().checked_sub(ID_CHARS)?;
+    let (text, id) = name.split_at_checked(id_start)?;
     Some((text.strip_suffix('-')?, uuid_from_string(id)?))
 }
 
@@ -318,12 +355,15 @@ fn parse_key(key: &str) -> Option<(SegmentKey, usize)> {
     let (partition, file) = key.strip_prefix('/')?.split_once('/')?;
     let (stem, suffix) = file.split_once('.')?;
     let (start_offset, id) = split_id(stem)?;
+
     let segment = SegmentKey {
         partition: partition.parse().ok().filter(|partition| *partition >= 0)?,
         start_offset: start_offset.parse().ok().filter(|offset| *offset >= 0)?,
         id,
     };
-    Some((segment, SUFFIXES.iter().position(|known| *known == suffix)?))
+    let suffix_index = SUFFIXES.iter().position(|candidate| *candidate == suffix)?;
+
+    Some((segment, suffix_index))
 }
 
 #[cfg(test)]
@@ -332,11 +372,12 @@ mod tests {
 
     #[test]
     fn names_and_ids_can_contain_dashes() {
-        let topic = StoredTopic::of_directory("a-b--Gs4gNwrQNCQxbCw9sKi-w").unwrap();
+        let topic = StoredTopic::parse_directory("a-b--Gs4gNwrQNCQxbCw9sKi-w").unwrap();
         assert_eq!(
             (&*topic.name, &*topic.directory()),
             ("a-b", "a-b--Gs4gNwrQNCQxbCw9sKi-w")
         );
+
         let (segment, suffix) =
             parse_key("/3/00000000000000000060--Gs4gNwrQNCQxbCw9sKi-w.log").unwrap();
         assert_eq!(
@@ -344,6 +385,7 @@ mod tests {
             (3, 60, topic.id)
         );
         assert_eq!(SUFFIXES.get(suffix), Some(&"log"));
+
         for other in [
             "/3/x.log",
             "/-1/0--Gs4gNwrQNCQxbCw9sKi-w.log",

@@ -1,4 +1,7 @@
 //! The layout of a remote segment: its manifest, and its division into extents.
+//!
+//! An extent must consist of whole batches, so its bounds come from the offset index. Where the
+//! index has too few entries, the batch headers are scanned instead.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,6 +12,7 @@ use ottla_storage::batch::{AnyBatch, HEADER_BYTES};
 
 use crate::Tier;
 use crate::cache::Weighted;
+use crate::download::ExtentKey;
 use crate::error::{Result, TierError};
 use crate::format::chunks::{ChunkDecoder, Transform};
 use crate::format::indexes::offset_entries;
@@ -23,10 +27,16 @@ use crate::store::MANIFEST;
 pub const EXTENT_BYTES: u64 = 1 << 20;
 /// Size of an extent with large chunks, unless one chunk is larger.
 const CHUNKED_EXTENT_BYTES_MAX: u64 = 16 << 20;
+/// Number of chunks in an extent, within these limits for its size.
+const CHUNKS_PER_EXTENT: u64 = 4;
 /// Where the entries of the offset index are farther apart, the batches are downloaded once to find
 /// their boundaries.
 const INDEX_DISTANCE_BYTES_MAX: u64 = 16 << 20;
 
+/// Weight of a cached layout in addition to its lists.
+const LAYOUT_OVERHEAD_BYTES: usize = 2048;
+
+/// Everything that a reader needs to download and decode any part of a segment.
 pub struct Layout {
     pub segment: Arc<RemoteSegment>,
     pub name: ObjectName,
@@ -36,8 +46,8 @@ pub struct Layout {
     extents: Box<[ExtentBounds]>,
 }
 
-/// The offsets are relative to the start of the segment. A segment of 1 GiB has a thousand extents,
-/// so the fields are small.
+/// The place of an extent in its segment. The offsets are relative to the start of the segment. A
+/// segment of 1 GiB has a thousand extents, so the fields are small.
 #[derive(Default)]
 struct ExtentBounds {
     position: u32,
@@ -48,9 +58,37 @@ struct ExtentBounds {
     end_offset: AtomicU32,
 }
 
+/// An entry of the offset index: the last offset of a batch, and its position in the segment file.
+#[derive(Clone, Copy, PartialEq)]
+struct IndexEntry {
+    offset: i64,
+    position: u64,
+}
+
+impl IndexEntry {
+    fn new(offset: i64, position: u64) -> Self {
+        Self { offset, position }
+    }
+}
+
+impl ExtentBounds {
+    /// Returns `None` if `start` does not fit into the fields.
+    fn new(start: IndexEntry, base_offset: i64) -> Option<Self> {
+        Some(Self {
+            position: start.position.try_into().ok()?,
+            indexed_offset: (start.offset - base_offset).try_into().ok()?,
+            end_offset: AtomicU32::new(0),
+        })
+    }
+}
+
 impl Layout {
     pub fn extent_count(&self) -> usize {
         self.extents.len()
+    }
+
+    pub fn extent_key(&self, number: usize) -> ExtentKey {
+        (self.segment.id, number)
     }
 
     /// Returns the extent at which the search for an offset starts.
@@ -61,133 +99,156 @@ impl Layout {
             .saturating_sub(1)
     }
 
-    pub fn positions(&self, extent: usize) -> Range<u64> {
-        let start = |extent: usize| {
-            self.extents
-                .get(extent)
-                .map_or(self.decoder.file_bytes, |found| found.position.into())
+    /// Returns the range of the segment file that an extent covers.
+    pub fn positions(&self, number: usize) -> Range<u64> {
+        let start = |number: usize| match self.extents.get(number) {
+            Some(bounds) => u64::from(bounds.position),
+            None => self.decoder.file_bytes,
         };
-        start(extent)..start(extent + 1)
+        start(number)..start(number + 1)
     }
 
     /// Returns whether an extent is known to have only records before `offset`.
-    pub fn ends_before(&self, extent: usize, offset: i64) -> bool {
-        let end = self
-            .extents
-            .get(extent)
-            .map_or(0, |found| found.end_offset.load(Ordering::Relaxed));
-        (1..=offset.saturating_sub(self.segment.offsets.start)).contains(&end.into())
+    pub fn ends_before(&self, number: usize, offset: i64) -> bool {
+        let Some(bounds) = self.extents.get(number) else {
+            return false;
+        };
+
+        let relative_end = i64::from(bounds.end_offset.load(Ordering::Relaxed));
+        let is_known = relative_end > 0;
+        is_known && relative_end <= offset.saturating_sub(self.segment.offsets.start)
     }
 
-    pub fn set_end(&self, extent: usize, end_offset: i64) {
-        if let (Some(found), Ok(end)) = (
-            self.extents.get(extent),
-            u32::try_from(end_offset - self.segment.offsets.start),
-        ) {
-            found.end_offset.store(end, Ordering::Relaxed);
+    /// Records the end offset of a downloaded extent, for [`Self::ends_before`].
+    pub fn set_end(&self, number: usize, end_offset: i64) {
+        if let Some(bounds) = self.extents.get(number)
+            && let Ok(relative_end) = u32::try_from(end_offset - self.segment.offsets.start)
+        {
+            bounds.end_offset.store(relative_end, Ordering::Relaxed);
         }
     }
 
+    /// Returns the traffic and the memory for the download of a range of the segment file.
     pub fn cost(&self, positions: &Range<u64>) -> Cost {
         let stored = self.decoder.stored_range(positions);
-        let (stored_bytes, kept_bytes) =
-            (stored.end - stored.start, positions.end - positions.start);
-        let is_decoded = !self.decoder.transform.is_identity();
+        let stored_bytes = stored.end - stored.start;
+        let kept_bytes = positions.end - positions.start;
+
+        // While the chunks are decoded, both forms are in memory.
+        let peak_bytes = if self.decoder.transform.is_identity() {
+            kept_bytes
+        } else {
+            kept_bytes + stored_bytes
+        };
+
         Cost {
             stored_bytes,
-            peak_bytes: kept_bytes + if is_decoded { stored_bytes } else { 0 },
+            peak_bytes,
             kept_bytes,
         }
     }
 
-    /// Two neighbouring extents both download the chunk at their boundary, so an extent has several
-    /// chunks.
+    /// Returns the target size of an extent. Two neighbouring extents both download the chunk at
+    /// their boundary, so an extent has several chunks.
     pub fn extent_bytes(&self) -> u64 {
-        let chunk_bytes = if self.decoder.transform.is_identity() {
-            0
-        } else {
-            self.decoder.chunk_bytes
-        };
-        (4 * chunk_bytes).clamp(EXTENT_BYTES, chunk_bytes.max(CHUNKED_EXTENT_BYTES_MAX))
+        if self.decoder.transform.is_identity() {
+            return EXTENT_BYTES;
+        }
+
+        let chunk_bytes = self.decoder.chunk_bytes;
+        let bytes_max = chunk_bytes.max(CHUNKED_EXTENT_BYTES_MAX);
+        (CHUNKS_PER_EXTENT * chunk_bytes).clamp(EXTENT_BYTES, bytes_max)
     }
 }
 
 impl Weighted for Layout {
     fn weight_bytes(&self) -> Option<u64> {
-        Some((2048 + size_of_val(&*self.extents) + self.decoder.memory_bytes()) as u64)
+        let lists_bytes = size_of_val(&*self.extents) + self.decoder.memory_bytes();
+        Some((LAYOUT_OVERHEAD_BYTES + lists_bytes) as u64)
     }
 }
 
 /// Selects the `entries` at which extents start, so that these have at most `extent_bytes` where
-/// the entries permit it. Ignores entries that are out of order, because the offset index has no
-/// checksum.
+/// the entries permit it. `first` and `end` are the bounds of the segment.
 fn select_starts(
-    entries: impl Iterator<Item = (i64, u64)>,
-    first: (i64, u64),
-    end: (i64, u64),
+    entries: impl Iterator<Item = IndexEntry>,
+    first: IndexEntry,
+    end: IndexEntry,
     extent_bytes: u64,
-) -> Vec<(i64, u64)> {
-    let (mut starts, mut start, mut previous) = (vec![first], first, first);
-    let inside = entries.filter(|(offset, position)| *offset < end.0 && *position < end.1);
+) -> Vec<IndexEntry> {
+    let inside = entries.filter(|entry| entry.offset < end.offset && entry.position < end.position);
+
+    let mut starts = vec![first];
+    let mut start = first;
+    let mut previous = first;
     for entry in inside.chain([end]) {
-        if entry.0 <= previous.0 || entry.1 <= previous.1 {
+        // The offset index has no checksum, so its entries may be out of order.
+        if entry.offset <= previous.offset || entry.position <= previous.position {
             continue;
         }
-        if entry.1 - start.1 > extent_bytes && previous != start {
+
+        // If the extent cannot reach this entry, the next one starts at the previous entry.
+        if entry.position - start.position > extent_bytes && previous != start {
             starts.push(previous);
             start = previous;
         }
         previous = entry;
     }
+
     starts
 }
 
 impl Tier {
+    /// Downloads the manifest and the offset index of a segment, and divides it into extents.
     pub(crate) async fn load_layout(
         self: &Arc<Self>,
         partition: &Partition,
         segment: Arc<RemoteSegment>,
     ) -> Result<Layout> {
-        let (tier, name) = (
-            self.clone(),
-            self.store.name(partition.id(), partition.name(), &segment),
-        );
+        let name = self
+            .store
+            .object_name(partition.id(), partition.name(), &segment);
         let manifest = self.store.manifest(&name.key(MANIFEST)).await?;
+        let tier = self.clone();
         let layout = self
             .decode(move || tier.undivided_layout(segment, name, &manifest))
             .await?;
-        let (extent_bytes, offsets) = (layout.extent_bytes(), layout.segment.offsets.clone());
-        let (first, end) = ((offsets.start, 0), (offsets.end, layout.decoder.file_bytes));
-        if end.1 <= extent_bytes {
+
+        let extent_bytes = layout.extent_bytes();
+        let first = IndexEntry::new(layout.segment.offsets.start, 0);
+        let end = IndexEntry::new(layout.segment.offsets.end, layout.decoder.file_bytes);
+        if end.position <= extent_bytes {
             return Ok(layout);
         }
+
         let index = self.index(&layout, IndexKind::Offset).await?;
-        let indexed = self.decode(move || {
-            Ok(select_starts(
-                offset_entries(&index, first.0),
-                first,
-                end,
-                extent_bytes,
-            ))
-        });
-        let (indexed, layout, mut entries) = (indexed.await?, Arc::new(layout), Vec::new());
+        let select = move || {
+            let entries = offset_entries(&index, first.offset)
+                .map(|(offset, position)| IndexEntry::new(offset, position));
+            Ok(select_starts(entries, first, end, extent_bytes))
+        };
+        let indexed = self.decode(select).await?;
+
+        // Large gaps in the index are filled from the batches themselves.
+        let layout = Arc::new(layout);
+        let distance_bytes_max = INDEX_DISTANCE_BYTES_MAX.max(2 * extent_bytes);
+        let mut entries = Vec::new();
         for (start, next) in indexed.iter().zip(indexed.iter().skip(1).chain([&end])) {
             entries.push(*start);
-            if next.1 - start.1 > INDEX_DISTANCE_BYTES_MAX.max(2 * extent_bytes) {
-                entries.extend(self.scan_starts(&layout, start.1..next.1).await?);
+            if next.position - start.position > distance_bytes_max {
+                let scanned = self
+                    .scan_starts(&layout, start.position..next.position)
+                    .await?;
+                entries.extend(scanned);
             }
         }
-        let starts = select_starts(entries.into_iter(), first, end, extent_bytes);
         let layout = Arc::into_inner(layout)
             .ok_or_else(|| TierError::local("the layout is still in use"))?;
-        let bounds = |(offset, position): (i64, u64)| {
-            Some(ExtentBounds {
-                position: position.try_into().ok()?,
-                indexed_offset: (offset - first.0).try_into().ok()?,
-                end_offset: AtomicU32::new(0),
-            })
-        };
-        let extents = starts.into_iter().map_while(bounds).collect();
+
+        let extents = select_starts(entries.into_iter(), first, end, extent_bytes)
+            .into_iter()
+            .map_while(|start| ExtentBounds::new(start, first.offset))
+            .collect();
         Ok(Layout { extents, ..layout })
     }
 
@@ -201,13 +262,15 @@ impl Tier {
         let key = name.key(MANIFEST);
         let manifest: Manifest =
             serde_json::from_slice(manifest).map_err(TierError::damaged(&key))?;
-        let cipher = manifest
-            .encryption
-            .map(|wrapped| self.store.keys.open(&wrapped))
-            .transpose();
+
+        let cipher = self
+            .store
+            .keys
+            .open_if_encrypted(manifest.encryption.as_ref())
+            .map_err(TierError::damaged(&key))?;
         let transform = Transform {
             is_compressed: manifest.compression,
-            cipher: cipher.map_err(TierError::damaged(&key))?,
+            cipher,
         };
         let decoder = ChunkDecoder::new(&manifest.chunk_index, transform)
             .map_err(TierError::damaged(&key))?;
@@ -216,6 +279,7 @@ impl Tier {
                 "the size of the segment differs from its metadata",
             ));
         }
+
         Ok(Layout {
             extents: Box::new([ExtentBounds::default()]),
             segment,
@@ -231,32 +295,36 @@ impl Tier {
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         range: Range<u64>,
-    ) -> Result<Vec<(i64, u64)>> {
-        let (mut starts, mut position) = (Vec::new(), range.start);
+    ) -> Result<Vec<IndexEntry>> {
+        let mut starts = Vec::new();
+        let mut position = range.start;
+
         while position < range.end {
             let piece = position..range.end.min(position + layout.extent_bytes());
-            let _memory = self
-                .downloads
-                .index_memory
-                .acquire(layout.cost(&piece).peak_bytes)
-                .await;
+            let peak_bytes = layout.cost(&piece).peak_bytes;
+            let _memory = self.downloads.index_memory.acquire(peak_bytes).await;
             let (bytes, _) = self.download(layout, piece.clone(), || ()).await?;
+
             // A header at the end of the piece is incomplete, and becomes the first one of the next
             // piece.
-            while let Some(rest) = bytes
-                .get((position - piece.start) as usize..)
-                .filter(|rest| rest.len() >= HEADER_BYTES)
+            while let Some(rest) = bytes.get((position - piece.start) as usize..)
+                && rest.len() >= HEADER_BYTES
             {
                 let Ok(batch) = AnyBatch::parse(rest) else {
                     return Ok(starts);
                 };
-                starts.extend((position == piece.start).then_some((batch.last_offset(), position)));
+                if position == piece.start {
+                    starts.push(IndexEntry::new(batch.last_offset(), position));
+                }
                 position += batch.size_bytes() as u64;
             }
+
+            // The rest of the range is too short for a header.
             if position == piece.start {
                 break;
             }
         }
+
         Ok(starts)
     }
 }
@@ -268,8 +336,21 @@ mod tests {
     #[test]
     fn extents_do_not_exceed_their_size_where_the_index_permits() {
         let select = |entries: &[(i64, u64)]| {
-            select_starts(entries.iter().copied(), (0, 0), (100, 1000), 300)
+            let entries = entries
+                .iter()
+                .map(|&(offset, position)| IndexEntry::new(offset, position));
+            let starts = select_starts(
+                entries,
+                IndexEntry::new(0, 0),
+                IndexEntry::new(100, 1000),
+                300,
+            );
+            starts
+                .iter()
+                .map(|start| (start.offset, start.position))
+                .collect::<Vec<_>>()
         };
+
         let dense = (1..10)
             .map(|step| (10 * step, 100 * step as u64))
             .collect::<Vec<_>>();

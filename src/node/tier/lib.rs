@@ -5,12 +5,15 @@
 //! Kafka's topic `__remote_log_metadata`. The partitions use this crate only through
 //! [`RemoteTier`](ottla_replica::remote::RemoteTier).
 //!
-//! Reading order: `format` (objects and records), `segments` (the remote segments of a partition,
-//! and which of them belong to a log), `metadata` (the topic), `store`, `backend`, `http`,
-//! `signing` and `transfers` (the object store), `tasks` (which partitions need work),
-//! `maintenance` (retention and deletion), `completeness`, `copy` and `upload`, `read`, `layout`
-//! and `extent`, `download`, `schedule` and `cache`, `follower`, `waits`, `inventory` and
-//! `restore`.
+//! Reading order:
+//!
+//! 1. The data: `format` (objects and records), `segments` (the remote segments of a partition, and
+//!    which of them belong to a log) and `metadata` (the topic).
+//! 2. The object store: `store`, `backend`, `http`, `signing` and `transfers`.
+//! 3. The write path: `tasks` (which partitions need work), `maintenance` (retention and deletion),
+//!    `completeness`, `copy` and `upload`.
+//! 4. The read path: `read`, `layout`, `extent`, `download`, `schedule`, `cache` and `follower`.
+//! 5. Status and tools: `waits`, `inventory` and `restore`.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -65,16 +68,21 @@ use metadata::RemoteMetadata;
 use waits::Waits;
 
 /// Tiered storage of a broker.
+///
+/// This is the shared state of the write path and the read path. Each of their modules adds the
+/// methods for its own step.
 pub struct Tier {
     replicas: Arc<ReplicaManager>,
     clock: Arc<dyn Clock>,
     store: RemoteStore,
     metadata: RemoteMetadata,
+
     downloads: Downloads,
     /// One permit for each upload in progress.
     uploads: Semaphore,
     upload_pacer: Pacer,
     waits: Waits,
+
     /// `remote.log.manager.task.interval.ms`
     interval: Duration,
     /// Reads also run on threads that are not part of the runtime.
@@ -92,33 +100,38 @@ impl Tier {
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let config = replicas.config();
+        let interval_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
+        let interval = Duration::from_millis(interval_ms.min(i32::MAX.into()).unsigned_abs());
+
         // Uploads and reads each get half of the memory.
         let memory_bytes = config.get(keys::OTTLA_TIERED_MEMORY_BYTES).unsigned_abs() / 2;
+        let uploads_max = (memory_bytes / copy::memory_bytes(&store.settings)).max(1);
+
         let waits = Waits::default();
-        let interval_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
-        let topic = store.settings.metadata_topic;
+        let metadata = RemoteMetadata::new(
+            store.settings.metadata_topic,
+            replicas.clone(),
+            controller,
+            peers,
+            clock.clone(),
+        );
         let tier = Arc::new(Self {
-            metadata: RemoteMetadata::new(
-                topic,
-                replicas.clone(),
-                controller,
-                peers,
-                clock.clone(),
-            ),
-            downloads: Downloads::new(memory_bytes, &waits),
-            waits,
-            uploads: Semaphore::new(
-                (memory_bytes / copy::memory_bytes(&store.settings)).max(1) as usize
-            ),
-            upload_pacer: Pacer::default(),
-            runtime: Handle::current(),
-            interval: Duration::from_millis(interval_ms.min(i32::MAX.into()).unsigned_abs()),
             replicas,
             clock,
             store,
+            metadata,
+            downloads: Downloads::new(memory_bytes, &waits),
+            uploads: Semaphore::new(uploads_max as usize),
+            upload_pacer: Pacer::default(),
+            waits,
+            interval,
+            runtime: Handle::current(),
         });
+
+        // The tier owns the replica manager, so a strong reference would form a cycle.
         let weak: Weak<Self> = Arc::downgrade(&tier);
         tier.replicas.set_remote_tier(weak);
+
         tier
     }
 }

@@ -1,4 +1,7 @@
 //! Limits for the memory, the rate and the concurrency of transfers.
+//!
+//! [`Budget`] limits memory, [`Pacer`] limits the rate, and [`InFlight`] adapts the concurrency to
+//! the speed of the link. [`Link`] makes uploads wait for an [`InFlight`] limit.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -20,7 +23,11 @@ const SLOW_TRANSFER: Duration = Duration::from_secs(10);
 /// Returns the time after which a request fails if it shows no progress while it transfers these
 /// bytes.
 pub fn stall_timeout(unobserved_bytes: u64) -> Duration {
-    STALL_TIMEOUT + Duration::from_secs(unobserved_bytes / UNOBSERVED_BYTES_PER_SECOND)
+    STALL_TIMEOUT + transfer_time(unobserved_bytes)
+}
+
+fn transfer_time(unobserved_bytes: u64) -> Duration {
+    Duration::from_secs(unobserved_bytes / UNOBSERVED_BYTES_PER_SECOND)
 }
 
 /// Calls `on_silence` once if `progress` is not notified for a few seconds, plus the time for the
@@ -31,12 +38,15 @@ pub async fn watch<T>(
     unobserved_bytes: u64,
     on_silence: impl FnOnce(),
 ) -> T {
-    let silence = SILENCE + Duration::from_secs(unobserved_bytes / UNOBSERVED_BYTES_PER_SECOND);
+    let silence = SILENCE + transfer_time(unobserved_bytes);
+    let until_silent = async { while timeout(silence, progress.notified()).await.is_ok() {} };
+
     let mut request = pin!(request);
     tokio::select! {
         response = &mut request => return response,
-        () = async { while timeout(silence, progress.notified()).await.is_ok() {} } => on_silence(),
+        () = until_silent => on_silence(),
     }
+
     request.await
 }
 
@@ -71,19 +81,18 @@ impl InFlight {
         self.bytes += bytes;
     }
 
-    /// `duration` is `None` if it says nothing about the link.
+    /// Ends a transfer, and adapts the limit to its `duration`. That is `None` if it says nothing
+    /// about the link.
     pub fn finish(&mut self, bytes: u64, duration: Option<Duration>) {
-        match duration {
-            Some(duration) if duration > SLOW_TRANSFER => {
-                self.limit_bytes = (self.limit_bytes / 2).max(self.limit_bytes_min)
+        if let Some(duration) = duration {
+            if duration > SLOW_TRANSFER {
+                self.limit_bytes = (self.limit_bytes / 2).max(self.limit_bytes_min);
+            } else if duration < SLOW_TRANSFER / 2 && !self.has_spare_room() {
+                // A fast transfer justifies a higher limit only if the current one is in use.
+                self.limit_bytes += bytes;
             }
-            Some(duration)
-                if duration < SLOW_TRANSFER / 2 && 2 * self.bytes >= self.limit_bytes =>
-            {
-                self.limit_bytes += bytes
-            }
-            _ => {}
         }
+
         self.bytes -= bytes;
     }
 }
@@ -112,6 +121,7 @@ impl Link {
         }
     }
 
+    /// Runs `request`, which transfers `bytes`, once the link has room.
     pub async fn transfer<T, E>(
         &self,
         bytes: u64,
@@ -123,6 +133,7 @@ impl Link {
         }
         self.in_flight.lock().start(bytes);
         drop(turn);
+
         let mut transfer = Transfer {
             link: self,
             bytes,
@@ -130,9 +141,14 @@ impl Link {
         };
         let start = Instant::now();
         let result = request.await;
-        transfer.duration =
-            Some(start.elapsed()).filter(|duration| result.is_ok() || *duration > SLOW_TRANSFER);
+
+        // A quick failure says nothing about the speed of the link.
+        let duration = start.elapsed();
+        if result.is_ok() || duration > SLOW_TRANSFER {
+            transfer.duration = Some(duration);
+        }
         drop(transfer);
+
         result
     }
 }
@@ -147,25 +163,36 @@ impl Drop for Transfer<'_> {
 /// Spreads transfers over time, so that they keep a rate.
 #[derive(Default)]
 pub struct Pacer {
-    /// The time at which the previous transfers are paid for, and the rate for which that was
-    /// calculated.
-    next: Mutex<Option<(Instant, i64)>>,
+    next: Mutex<Option<NextStart>>,
+}
+
+/// The time at which the previous transfers have used up their share of a rate.
+#[derive(Clone, Copy)]
+struct NextStart {
+    at: Instant,
+    bytes_per_second: i64,
 }
 
 impl Pacer {
     /// Waits until `bytes` may be transferred.
     pub async fn wait(&self, bytes: u64, bytes_per_second: i64) {
-        let (now, cost) = (
-            Instant::now(),
-            Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64),
-        );
+        let now = Instant::now();
+        let duration = Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
+
         let start = {
             let mut next = self.next.lock();
-            let previous = next.filter(|(_, rate)| *rate == bytes_per_second);
-            let start = previous.map_or(now, |(next, _)| next.max(now));
-            *next = Some((start + cost, bytes_per_second));
+            // A new rate applies at once, without the delay that the previous one has built up.
+            let start = match *next {
+                Some(next) if next.bytes_per_second == bytes_per_second => next.at.max(now),
+                _ => now,
+            };
+            *next = Some(NextStart {
+                at: start + duration,
+                bytes_per_second,
+            });
             start
         };
+
         if start > now {
             sleep_until(start).await;
         }
@@ -174,6 +201,7 @@ impl Pacer {
 
 /// A number of bytes that users share. A request for more than all of them gets all of them.
 pub struct Budget {
+    /// One permit for each KiB, because a request can acquire at most `u32::MAX` permits.
     kib: Arc<Semaphore>,
     total_kib: u32,
 }
@@ -187,6 +215,7 @@ impl Budget {
         }
     }
 
+    /// Waits until `bytes` are free. They are reserved until the result is dropped.
     pub async fn acquire(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
         self.kib
             .clone()
@@ -219,7 +248,8 @@ mod tests {
     /// Runs 40 transfers of one byte that each take `duration`. Returns the number in flight when
     /// the last one starts.
     async fn concurrency(link: &Link, duration: Duration) -> u32 {
-        let (running, last) = (Cell::new(0), Cell::new(0));
+        let running = Cell::new(0);
+        let last = Cell::new(0);
         let request = async || {
             running.set(running.get() + 1);
             last.set(running.get());
@@ -227,6 +257,7 @@ mod tests {
             running.set(running.get() - 1);
             Ok::<_, ()>(())
         };
+
         join_all((0..40).map(|_| link.transfer(1, request()))).await;
         last.get()
     }
@@ -234,13 +265,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_transfer_without_progress_is_silent() {
         for (pause, expected) in [(SILENCE / 2, false), (2 * SILENCE, true)] {
-            let (progress, mut is_silent) = (Notify::new(), false);
+            let progress = Notify::new();
+            let mut is_silent = false;
             let request = async {
                 for _ in 0..10 {
                     sleep(pause).await;
                     progress.notify_one();
                 }
             };
+
             watch(request, &progress, 0, || is_silent = true).await;
             assert_eq!(is_silent, expected);
         }

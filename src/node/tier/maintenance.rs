@@ -17,7 +17,7 @@ use crate::Tier;
 use crate::copy::{Attempt, DueSegment, due_segments, segment_id};
 use crate::error::{Result, TierError};
 use crate::format::records::{MetadataRecord, ObjectName, State, UpdateRecord};
-use crate::segments::{Lineage, PartitionSegments, RemoteSegment, Retention};
+use crate::segments::{Lineage, RemoteSegment, Retention};
 use crate::store::{DELETES_IN_FLIGHT, MANIFEST, SUFFIXES};
 use crate::waits::Wait;
 
@@ -29,7 +29,9 @@ const PROBED_SEGMENTS: usize = 3;
 /// State of a partition for one leader epoch and one configuration.
 #[derive(Default)]
 pub struct Progress {
+    /// Whether [`Tier::verify_store`] has succeeded.
     is_store_verified: bool,
+    /// The failed upload that the next copy repeats.
     attempt: Option<Attempt>,
     /// The first offset of the open transaction for which the next copy waits.
     transaction: Option<(i64, Wait)>,
@@ -43,6 +45,24 @@ impl Progress {
     }
 }
 
+/// The number and the size of some remote segments, for the metrics.
+#[derive(Default)]
+struct Totals {
+    segments: u64,
+    size_bytes: u64,
+}
+
+impl Totals {
+    fn of<'a>(segments: impl Iterator<Item = &'a Arc<RemoteSegment>>) -> Self {
+        let mut totals = Self::default();
+        for segment in segments {
+            totals.segments += 1;
+            totals.size_bytes += u64::from(segment.size_bytes);
+        }
+        totals
+    }
+}
+
 impl Tier {
     /// Does all work that is due for a tiered partition.
     pub(crate) async fn maintain(
@@ -51,50 +71,63 @@ impl Tier {
         progress: &mut Progress,
     ) -> Result<()> {
         let id = partition.id();
-        let is_current = self.metadata.catch_up(self.metadata.index_of(id)).await;
-        if is_current.is_ok() && partition.is_leader() {
-            self.continue_after_restore(partition).await?;
-        }
-        // An incomplete leader copies nothing. A replica of Apache Kafka would take later copies as
-        // a proof of the earlier ones.
-        if is_current.is_ok() {
+        let caught_up = self.metadata.catch_up_for(id).await;
+
+        if caught_up.is_ok() {
+            if partition.is_leader() {
+                self.continue_after_restore(partition).await?;
+            }
+
+            // An incomplete leader copies nothing. A replica of Apache Kafka would take later
+            // copies as a proof of the earlier ones.
             let missing = self.compare_with_remote(partition).await?;
             self.compare_with_replicas(partition, missing).await?;
         }
+
         let mut deletion = Ok(true);
         loop {
             // The lag is also reported while the metadata is not available.
-            let (tier, replica) = (self.clone(), partition.clone());
+            let tier = self.clone();
+            let replica = partition.clone();
             let next = spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
             self.track_transaction(partition, next.as_ref(), progress);
+
             let next = next.filter(|next| next.is_stable);
             let wait = next
-                .is_some()
-                .then(|| self.waits.begin(partition, WaitKind::Copy));
-            let step = async {
-                is_current.clone()?;
-                self.step(partition, next, progress, &mut deletion).await
+                .as_ref()
+                .map(|_| self.waits.begin(partition, WaitKind::Copy));
+            let has_more = match &caught_up {
+                Ok(()) => {
+                    self.delete_and_copy(partition, next, progress, &mut deletion)
+                        .await
+                }
+                Err(error) => Err(error.clone()),
             };
-            let has_more = step.await;
             match wait {
                 Some(wait) => wait.end(&has_more),
                 None => self.waits.record_progress(id, WaitKind::Copy),
             }
+
             if !has_more? {
                 break;
             }
         }
+
         if !partition.is_leader() {
             return Ok(());
         }
+
+        // A failed deletion is reported only now, after the copies.
         deletion?;
-        let (tier, partition) = (self.clone(), partition.clone());
+
+        let tier = self.clone();
+        let partition = partition.clone();
         spawn_blocking(move || tier.check_complete(&partition)).await?
     }
 
     /// Deletes some segments, and copies `next`. Returns whether there may be more work. `deletion`
     /// is the result of the last deletion.
-    async fn step(
+    async fn delete_and_copy(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         next: Option<DueSegment>,
@@ -104,29 +137,37 @@ impl Tier {
         if !partition.is_leader() {
             return Ok(false);
         }
+
         // A file system can be unmounted at any time, so each copy is preceded by a check.
         if !progress.is_store_verified || next.is_some() {
             self.verify_store(partition, next.is_some()).await?;
             progress.is_store_verified = true;
         }
+
         // A store that denies deletions must not stop the copies.
         if deletion.is_ok() {
             *deletion = self.expire(partition).await;
         }
-        let Some(next) = next.filter(|next| next.offsets.end > partition.log().log_start_offset())
-        else {
+
+        // Retention may just have deleted the records of the next segment.
+        let next = next.filter(|next| next.offsets.end > partition.log().log_start_offset());
+        let Some(next) = next else {
             return Ok(*deletion == Ok(true));
         };
+
+        let base_offset = next.offsets.start;
         let copied = self
-            .copy(partition, next.offsets.start, &mut progress.attempt)
+            .copy(partition, base_offset, &mut progress.attempt)
             .await;
         let bytes = *copied.as_ref().unwrap_or(&0);
         partition.update_remote_stats(|stats| stats.copies.record(copied.is_ok(), bytes));
         copied?;
-        self.check_progress(partition, next.offsets.start)
-            .map(|()| true)
+
+        self.check_progress(partition, base_offset)?;
+        Ok(true)
     }
 
+    /// Starts or ends the reported wait for an open transaction that delays the copy of `next`.
     fn track_transaction(
         &self,
         partition: &Partition,
@@ -135,14 +176,17 @@ impl Tier {
     ) {
         let log = partition.log();
         // Without an open transaction, the last stable offset is at least this high watermark.
-        let (high_watermark, first_offset) = (log.high_watermark(), log.last_stable_offset());
+        let high_watermark = log.high_watermark();
+        let first_offset = log.last_stable_offset();
+
         let is_waiting = next.is_some_and(|next| !next.is_stable) && first_offset < high_watermark;
-        if progress.awaited_transaction() != is_waiting.then_some(first_offset) {
-            let wait = || {
-                self.waits
-                    .begin(partition, WaitKind::Transaction { first_offset })
-            };
-            progress.transaction = is_waiting.then(|| (first_offset, wait()));
+        if !is_waiting {
+            progress.transaction = None;
+        } else if progress.awaited_transaction() != Some(first_offset) {
+            let wait = self
+                .waits
+                .begin(partition, WaitKind::Transaction { first_offset });
+            progress.transaction = Some((first_offset, wait));
         }
     }
 
@@ -150,48 +194,60 @@ impl Tier {
     /// again and again.
     fn check_progress(&self, partition: &Partition, base_offset: i64) -> Result<()> {
         let log = partition.log();
-        let (from, lineage) = (log.tiered_end().max(base_offset), Lineage::of(&log));
-        let end = self.metadata.with(partition.id(), |segments| {
-            segments.tiered_end(from, &lineage)
+        let previous_end = log.tiered_end().max(base_offset);
+        let lineage = Lineage::of(&log);
+
+        let end = self.metadata.with_segments(partition.id(), |segments| {
+            segments.tiered_end(previous_end, &lineage)
         });
-        (end > from).then_some(()).ok_or_else(|| {
-            TierError::local("the copied segment does not match the leader epochs of the log")
-        })
+        if end <= previous_end {
+            return Err(TierError::local(
+                "the copied segment does not match the leader epochs of the log",
+            ));
+        }
+
+        Ok(())
     }
 
     /// Updates the log and the metrics from the metadata. Returns the next segment to copy. Blocks.
     pub(crate) fn update_tiered_end(&self, partition: &Partition) -> Result<Option<DueSegment>> {
-        let (log, is_leader) = (partition.log(), partition.is_leader());
-        let (truncations, lineage) = (log.truncations(), Lineage::of(&log));
-        let end = self.metadata.with(partition.id(), |segments| {
+        let log = partition.log();
+        let is_leader = partition.is_leader();
+        // Read before the lineage, so that the log ignores the result if it is truncated meanwhile.
+        let truncations = log.truncations();
+        let lineage = Lineage::of(&log);
+
+        let end = self.metadata.with_segments(partition.id(), |segments| {
             segments.tiered_end(log.local_start_offset(), &lineage)
         });
         if end > log.log_start_offset() {
             partition.update_remote_stats(|stats| stats.copied_end = end);
         }
         log.set_tiered_end(end, truncations);
-        let config = log.config().remote.filter(|_| is_leader);
-        let due = config.map_or(Ok(Vec::new()), |config| {
-            due_segments(&log, &config, self.clock.now_ms())
-        })?;
-        let totals = |segments: &mut dyn Iterator<Item = &Arc<RemoteSegment>>| {
-            let counted = segments.filter(|_| is_leader);
-            counted.fold((0, 0), |(count, bytes), segment| {
-                (count + 1, bytes + u64::from(segment.size_bytes))
-            })
+
+        // Only the leader copies segments, and reports their totals.
+        let due = match log.config().remote {
+            Some(config) if is_leader => due_segments(&log, &config, self.clock.now_ms())?,
+            _ => Vec::new(),
         };
-        let (stored, deleting) = self.metadata.with(partition.id(), |segments| {
-            (
-                totals(&mut segments.finished()),
-                totals(&mut segments.unfinished(State::DeleteStarted)),
-            )
-        });
+        let mut stored = Totals::default();
+        let mut deleting = Totals::default();
+        if is_leader {
+            self.metadata.with_segments(partition.id(), |segments| {
+                stored = Totals::of(segments.finished());
+                deleting = Totals::of(segments.unfinished(State::DeleteStarted));
+            });
+        }
+
         partition.update_remote_stats(|stats| {
-            (stats.segments, stats.size_bytes) = stored;
-            (stats.delete_lag_segments, stats.delete_lag_bytes) = deleting;
+            stats.segments = stored.segments;
+            stats.size_bytes = stored.size_bytes;
+            stats.delete_lag_segments = deleting.segments;
+            stats.delete_lag_bytes = deleting.size_bytes;
             stats.copy_lag_segments = due.len() as u64;
             stats.copy_lag_bytes = due.iter().map(|segment| segment.size_bytes).sum();
         });
+
         Ok(due.into_iter().next())
     }
 
@@ -200,13 +256,19 @@ impl Tier {
     /// behind.
     async fn verify_store(&self, partition: &Partition, will_copy: bool) -> Result<()> {
         self.store.check_root().await?;
-        let (id, log_start) = (partition.id(), partition.log().log_start_offset());
-        let newest: Vec<_> = self.metadata.with(id, |segments| {
-            let live = segments.finished().rev().take(PROBED_SEGMENTS);
-            live.filter(|segment| segment.offsets.end > log_start)
+
+        let id = partition.id();
+        let log_start = partition.log().log_start_offset();
+        let newest: Vec<_> = self.metadata.with_segments(id, |segments| {
+            segments
+                .finished()
+                .rev()
+                .take(PROBED_SEGMENTS)
+                .filter(|segment| segment.offsets.end > log_start)
                 .cloned()
                 .collect()
         });
+
         if newest.is_empty() && self.store.is_empty_directory().await? {
             self.verify_empty_directory().await?;
             if will_copy {
@@ -215,30 +277,26 @@ impl Tier {
             }
             return Ok(());
         }
-        let mut missing = None;
+
+        let mut newest_missing = None;
         for segment in newest {
-            match self
-                .store
-                .size_bytes(
-                    &self
-                        .store
-                        .name(id, partition.name(), &segment)
-                        .key(MANIFEST),
-                )
-                .await
-            {
+            let name = self.store.object_name(id, partition.name(), &segment);
+            match self.store.size_bytes(&name.key(MANIFEST)).await {
+                Ok(_) => return Ok(()),
                 Err(error @ TierError::NotFound { .. }) => {
-                    missing = missing.or(Some((error, segment.offsets.end)))
+                    newest_missing.get_or_insert((error, segment.offsets.end));
                 }
-                found => return found.map(drop),
+                Err(error) => return Err(error),
             }
         }
-        missing.map_or(Ok(()), |(error, end)| {
-            Err(TierError::Local(format!(
+
+        match newest_missing {
+            Some((error, end)) => Err(TierError::Local(format!(
                 "{error}. Check the bucket and the key prefix, or the mount of the file system. \
                  If the objects are lost, delete the records before offset {end}"
-            )))
-        })
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Fails if the directory of a file system is empty although other partitions have segments. It
@@ -246,13 +304,19 @@ impl Tier {
     async fn verify_empty_directory(&self) -> Result<()> {
         for index in self.metadata.indexes() {
             self.metadata.catch_up(index).await?;
-            let (image, ids) = (self.replicas.image(), self.metadata.partitions_in(index));
+
+            let image = self.replicas.image();
+            let ids = self.metadata.partitions_in(index);
             let has_segments = |id: &TopicIdPartition| {
-                image.topics.by_id(id.topic_id).is_some()
+                let topic_exists = image.topics.by_id(id.topic_id).is_some();
+                topic_exists
                     && self
                         .metadata
-                        .with(*id, |segments| segments.finished().next().is_some())
+                        .with_segments(*id, |segments| segments.finished().next().is_some())
             };
+
+            // The directory is read again, because another partition may have made its first copy
+            // meanwhile.
             if ids.iter().any(has_segments) && self.store.is_empty_directory().await? {
                 return Err(TierError::Local(format!(
                     "{} is empty, but the cluster has remote segments. Mount the file system that \
@@ -261,85 +325,113 @@ impl Tier {
                 )));
             }
         }
+
         Ok(())
     }
 
     /// Applies total retention, and deletes some of the obsolete segments. Returns whether it has
     /// deleted any.
     async fn expire(self: &Arc<Self>, partition: &Arc<Partition>) -> Result<bool> {
-        let (id, tier, replica) = (partition.id(), self.clone(), partition.clone());
+        let id = partition.id();
+
+        let tier = self.clone();
+        let replica = partition.clone();
         let obsolete = spawn_blocking(move || -> Result<_> {
             tier.advance_log_start(&replica)?;
-            let (log, leader_epoch) = (replica.log(), replica.leader_epoch());
-            let log_start = log.log_start_offset();
-            let (lineage, oldest_timestamp_ms) =
-                (Lineage::of(&log), tier.oldest_timestamp_ms(&log.config()));
-            // The log start offset may never pass the records that an unclean election has
-            // discarded.
-            let is_discarded_and_old = |segment: &RemoteSegment| {
-                segment.max_timestamp_ms < oldest_timestamp_ms
-                    && lineage.common_end(segment) <= log_start.max(segment.offsets.start)
-            };
-            Ok(tier.metadata.with(id, |segments| {
-                let expired = segments.finished();
-                let expired = expired.filter(|segment| {
-                    segment.offsets.end <= log_start || is_discarded_and_old(segment)
-                });
-                // This broker may not know that it has lost the leadership to a replica with a
-                // shorter log.
-                expired
-                    .chain(segments.redundant_copies(log_start, &lineage))
-                    .filter(|segment| !segment.is_after_epoch(leader_epoch))
-                    .take(DELETE_BATCH)
-                    .cloned()
-                    .collect::<Vec<_>>()
-            }))
-        });
-        self.set_state(id, &obsolete.await??, State::DeleteStarted)
-            .await?;
+            Ok(tier.obsolete_segments(&replica))
+        })
+        .await??;
+        self.set_state(id, &obsolete, State::DeleteStarted).await?;
+
         let deleted = self.finish_deletions(id).await;
-        if deleted != Ok(false) {
+        let was_attempted = deleted != Ok(false);
+        if was_attempted {
             partition.update_remote_stats(|stats| stats.deletes.record(deleted.is_ok(), 0));
         }
+
         deleted
+    }
+
+    /// Returns the next batch of segments that the log no longer needs.
+    fn obsolete_segments(&self, partition: &Partition) -> Vec<Arc<RemoteSegment>> {
+        let log = partition.log();
+        let leader_epoch = partition.leader_epoch();
+        let log_start = log.log_start_offset();
+        let lineage = Lineage::of(&log);
+        let oldest_timestamp_ms = self.oldest_timestamp_ms(&log.config());
+
+        // The log start offset may never pass the records that an unclean election has discarded.
+        let is_discarded_and_old = |segment: &RemoteSegment| {
+            segment.max_timestamp_ms < oldest_timestamp_ms
+                && lineage.common_end(segment) <= log_start.max(segment.offsets.start)
+        };
+
+        self.metadata.with_segments(partition.id(), |segments| {
+            let expired = segments.finished().filter(|segment| {
+                segment.offsets.end <= log_start || is_discarded_and_old(segment)
+            });
+
+            // The segments of later epochs are kept. This broker may not know that it has lost the
+            // leadership to a replica with a shorter log.
+            expired
+                .chain(segments.redundant_copies(log_start, &lineage))
+                .filter(|segment| !segment.is_after_epoch(leader_epoch))
+                .take(DELETE_BATCH)
+                .cloned()
+                .collect()
+        })
     }
 
     /// Returns the time before which records have expired, or −1.
     fn oldest_timestamp_ms(&self, config: &LogConfig) -> i64 {
-        match config.retention_ms {
-            retention_ms @ 0.. if config.cleanup_delete => {
-                self.clock.now_ms().saturating_sub(retention_ms)
-            }
-            _ => -1,
+        if config.cleanup_delete && config.retention_ms >= 0 {
+            self.clock.now_ms().saturating_sub(config.retention_ms)
+        } else {
+            -1
         }
     }
 
-    /// Blocks.
+    /// Raises the log start offset past the remote segments that exceed total retention or are
+    /// deleted already. Blocks.
     fn advance_log_start(&self, partition: &Partition) -> Result<()> {
         let log = partition.log();
-        let (config, lineage, tiered_end) = (log.config(), Lineage::of(&log), log.tiered_end());
-        let only_local = log.segments();
-        let only_local = only_local
+        let config = log.config();
+        let lineage = Lineage::of(&log);
+        let tiered_end = log.tiered_end();
+
+        let uncopied_bytes = log
+            .segments()
             .iter()
-            .filter(|segment| segment.base_offset() >= tiered_end);
+            .filter(|segment| segment.base_offset() >= tiered_end)
+            .map(|segment| segment.size_bytes())
+            .sum();
         let retention = Retention {
             oldest_timestamp_ms: self.oldest_timestamp_ms(&config),
             bytes: config.retention_bytes,
-            local_bytes: only_local.map(|segment| segment.size_bytes()).sum(),
+            local_bytes: uncopied_bytes,
         };
-        let start = self.metadata.with(partition.id(), |segments| {
-            let start =
-                segments.deleted_before(log.log_start_offset()..log.local_start_offset(), &lineage);
-            let expired_end = retention.expired_end(&segments.of_log(start..tiered_end, &lineage));
-            expired_end
-                .filter(|_| config.cleanup_delete)
-                .unwrap_or(start)
+
+        let start = self.metadata.with_segments(partition.id(), |segments| {
+            let remote = log.log_start_offset()..log.local_start_offset();
+            let deleted_end = segments.deleted_before(remote, &lineage);
+            if !config.cleanup_delete {
+                return deleted_end;
+            }
+
+            let retained = segments.of_log(deleted_end..tiered_end, &lineage);
+            retention.expired_end(&retained).unwrap_or(deleted_end)
         });
+
         let start = start.min(log.high_watermark());
         if start > log.log_start_offset() {
             partition.delete_records_before(start)?;
-            tracing::info!(partition = %partition.name(), log_start_offset = start, "retention advanced the log start offset");
+            tracing::info!(
+                partition = %partition.name(),
+                log_start_offset = start,
+                "retention advanced the log start offset"
+            );
         }
+
         Ok(())
     }
 
@@ -349,25 +441,27 @@ impl Tier {
         id: TopicIdPartition,
         is_selected: impl Fn(&RemoteSegment) -> bool,
     ) -> Result<()> {
-        self.metadata.catch_up(self.metadata.index_of(id)).await?;
-        let all = |segments: &PartitionSegments| {
+        self.metadata.catch_up_for(id).await?;
+
+        let selected: Vec<_> = self.metadata.with_segments(id, |segments| {
             segments
                 .finished()
                 .chain(segments.unfinished(State::CopyStarted))
                 .filter(|segment| is_selected(segment))
                 .cloned()
-                .collect::<Vec<_>>()
-        };
-        for batch in self.metadata.with(id, all).chunks(DELETE_BATCH) {
+                .collect()
+        });
+        for batch in selected.chunks(DELETE_BATCH) {
             self.set_state(id, batch, State::DeleteStarted).await?;
         }
+
         Ok(())
     }
 
     /// Removes the objects of some of the segments whose deletion has started. Returns whether
     /// there were any.
     pub(crate) async fn finish_deletions(&self, id: TopicIdPartition) -> Result<bool> {
-        let (name, started) = self.metadata.with(id, |segments| {
+        let (name, started) = self.metadata.with_segments(id, |segments| {
             let started = segments.unfinished(State::DeleteStarted).take(DELETE_BATCH);
             (segments.name.clone(), started.cloned().collect::<Vec<_>>())
         });
@@ -375,12 +469,14 @@ impl Tier {
             self.waits.record_progress(id, WaitKind::Deletion);
             return Ok(false);
         }
+
         let wait = self.waits.begin_by_id(id, &name, WaitKind::Deletion);
         wait.during(self.delete_objects(id, &name, &started))
-            .await
-            .map(|()| true)
+            .await?;
+        Ok(true)
     }
 
+    /// Removes the objects of the segments, and then records that their deletion is finished.
     async fn delete_objects(
         &self,
         id: TopicIdPartition,
@@ -388,30 +484,39 @@ impl Tier {
         started: &[Arc<RemoteSegment>],
     ) -> Result<()> {
         self.store.prepare_deletions().await?;
-        let names = started
+
+        let names: Vec<_> = started
             .iter()
-            .map(|segment| self.store.name(id, name, segment));
-        let delete = |name: ObjectName| async move {
-            let mut missing = Vec::new();
-            for key in SUFFIXES.map(|suffix| name.key(suffix)) {
-                if !self.store.remove(&key).await? {
-                    missing.push(key);
-                }
-            }
-            if missing.is_empty() {
-                self.waits.record_progress(id, WaitKind::Deletion);
-            }
-            Ok::<_, TierError>(missing)
-        };
-        let missing = stream::iter(names.collect::<Vec<_>>())
-            .map(delete)
+            .map(|segment| self.store.object_name(id, name, segment))
+            .collect();
+        let missing = stream::iter(names)
+            .map(|name| self.remove_segment(id, name))
             .buffer_unordered(DELETES_IN_FLIGHT)
             .try_concat()
             .await?;
         self.store.confirm_deletions(missing).await?;
+
         self.set_state(id, started, State::DeleteFinished).await
     }
 
+    /// Removes the objects of a segment. Returns the keys of those that the store reports as
+    /// missing.
+    async fn remove_segment(&self, id: TopicIdPartition, name: ObjectName) -> Result<Vec<String>> {
+        let mut missing = Vec::new();
+        for key in SUFFIXES.map(|suffix| name.key(suffix)) {
+            let existed = self.store.remove(&key).await?;
+            if !existed {
+                missing.push(key);
+            }
+        }
+
+        if missing.is_empty() {
+            self.waits.record_progress(id, WaitKind::Deletion);
+        }
+        Ok(missing)
+    }
+
+    /// Commits a new state of the segments to the metadata topic.
     async fn set_state(
         &self,
         id: TopicIdPartition,
@@ -421,14 +526,20 @@ impl Tier {
         if segments.is_empty() {
             return Ok(());
         }
-        let name = self.metadata.with(id, |segments| segments.name.clone());
-        let records = segments
+
+        let name = self
+            .metadata
+            .with_segments(id, |segments| segments.name.clone());
+        let records: Vec<_> = segments
             .iter()
-            .map(|segment| self.update_record(id, &name, segment, state));
-        let records: Vec<_> = records.map(MetadataRecord::Update).collect();
+            .map(|segment| self.update_record(id, &name, segment, state))
+            .map(MetadataRecord::Update)
+            .collect();
+
         self.metadata.write(id, &records).await
     }
 
+    /// Returns the record that changes the state of a segment.
     pub(crate) fn update_record(
         &self,
         id: TopicIdPartition,

@@ -29,18 +29,24 @@ use ottla_storage::batch::{self, AnyBatch, BatchBuilder, BatchOptions, ValidBatc
 use ottla_storage::{AppendOrigin, ReadBound, ReadOptions};
 use ottla_tasks::spawn_blocking;
 use parking_lot::RwLock;
-use tokio::time::Instant;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, timeout};
 
 use crate::error::{Result, TierError};
-use crate::format::records::{MetadataRecord, metadata_partition};
+use crate::format::records::{MetadataRecord, State, metadata_partition};
 use crate::segments::PartitionSegments;
 
+/// Timeout for the requests of tiered storage to other brokers.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const FETCH_BYTES: i32 = 1 << 20;
+/// The replica id in the requests of a consumer.
 const CONSUMER: i32 = -1;
 
+/// The remote segments of all partitions whose records are in one metadata partition.
 type Segments = RwLock<HashMap<TopicIdPartition, PartitionSegments>>;
 
+/// This broker's view of `__remote_log_metadata`. An `index` is the number of one of its
+/// partitions.
 pub struct RemoteMetadata {
     settings: MetadataTopicSettings,
     replicas: Arc<ReplicaManager>,
@@ -61,19 +67,23 @@ struct MetadataPartition {
     position: Arc<tokio::sync::Mutex<Position>>,
 }
 
+/// How far a metadata partition has been replayed.
 #[derive(Default)]
 struct Position {
     topic_id: Uuid,
+    /// The offset of the next record to apply.
     offset: i64,
     /// Start time of the last catch-up, and its result.
-    last: Option<(Instant, Result<()>)>,
+    last_catch_up: Option<(Instant, Result<()>)>,
 }
 
+/// The leader of a metadata partition.
 enum Leader {
     Local(Arc<Partition>),
     Remote(Arc<Peer>),
 }
 
+/// The result of a read from a metadata partition.
 enum Fetched {
     Records { batches: Bytes, high_watermark: i64 },
     OutOfRange { log_start_offset: i64 },
@@ -87,6 +97,7 @@ pub fn check_metadata_topic(config: &BrokerConfig, image: &Image) -> Result<(), 
         return Ok(());
     };
     let plugin = PluginSettings::of_metadata(config);
+
     let keys = ["common.client", "producer", "consumer"]
         .map(|client| format!("{client}.bootstrap.servers"));
     if let Some(key) = keys.iter().find(|key| plugin.get(key).is_some())
@@ -98,21 +109,27 @@ pub fn check_metadata_topic(config: &BrokerConfig, image: &Image) -> Result<(), 
         );
         return Err(plugin.error(key, why));
     }
-    conflict(settings.metadata_topic, image)
-        .map_or(Ok(()), |why| Err(plugin.error("topic.num.partitions", why)))
+
+    check_partition_count(settings.metadata_topic, image)
+        .map_err(|why| plugin.error("topic.num.partitions", why))
 }
 
-fn conflict(settings: MetadataTopicSettings, image: &Image) -> Option<String> {
-    let (found, expected) = (
-        image.topics.by_name(TOPIC)?.partitions.len(),
-        settings.partitions,
-    );
-    (found != expected as usize).then(|| {
-        format!(
+/// Fails if the topic exists with another number of partitions than the configured one.
+fn check_partition_count(settings: MetadataTopicSettings, image: &Image) -> Result<(), String> {
+    let Some(topic) = image.topics.by_name(TOPIC) else {
+        return Ok(());
+    };
+
+    let found = topic.partitions.len();
+    let expected = settings.partitions;
+    if found != expected as usize {
+        return Err(format!(
             "{TOPIC} has {found} partitions, but the configured number is {expected}. Set \
              rlmm.config.remote.log.metadata.topic.num.partitions={found} on all brokers"
-        )
-    })
+        ));
+    }
+
+    Ok(())
 }
 
 impl RemoteMetadata {
@@ -146,32 +163,50 @@ impl RemoteMetadata {
     }
 
     /// Returns the metadata partitions that this broker leads.
-    pub fn led(&self) -> impl Iterator<Item = i32> {
+    pub fn led_indexes(&self) -> impl Iterator<Item = i32> {
         self.indexes()
             .filter(|index| self.local_leader(*index).is_some())
     }
 
-    /// Calls `read` with the known segments of a partition. It must not take long.
-    pub fn with<T>(&self, id: TopicIdPartition, read: impl FnOnce(&PartitionSegments) -> T) -> T {
-        let all = self
-            .partitions
-            .get(self.index_of(id) as usize)
-            .map(|found| found.segments.read());
-        match all.as_ref().and_then(|all| all.get(&id)) {
+    /// Calls `read` with the known segments of a partition. It must not take long, because it
+    /// blocks the replay.
+    pub fn with_segments<T>(
+        &self,
+        id: TopicIdPartition,
+        read: impl FnOnce(&PartitionSegments) -> T,
+    ) -> T {
+        let partition = self.partition(self.index_of(id));
+        let guard = partition.map(|partition| partition.segments.read());
+
+        match guard.as_ref().and_then(|by_id| by_id.get(&id)) {
             Some(segments) => read(segments),
-            None => read(&PartitionSegments::new(TopicPartition::new(
-                "",
-                id.partition,
-            ))),
+            None => {
+                let empty = PartitionSegments::new(TopicPartition::new("", id.partition));
+                read(&empty)
+            }
         }
+    }
+
+    /// Returns `None` for a segment that is unknown or deleted.
+    pub fn segment_state(&self, id: TopicIdPartition, segment: Uuid) -> Option<State> {
+        self.with_segments(id, |segments| segments.state(segment))
     }
 
     /// Returns the partitions that have records in a metadata partition.
     pub fn partitions_in(&self, index: i32) -> Vec<TopicIdPartition> {
-        let found = self.partitions.get(index as usize);
-        found.map_or(Vec::new(), |found| {
-            found.segments.read().keys().copied().collect()
-        })
+        match self.partition(index) {
+            Some(partition) => partition.segments.read().keys().copied().collect(),
+            None => Vec::new(),
+        }
+    }
+
+    fn partition(&self, index: i32) -> Option<&MetadataPartition> {
+        self.partitions.get(index as usize)
+    }
+
+    /// Calls [`Self::catch_up`] for the metadata partition that has the records of a partition.
+    pub async fn catch_up_for(&self, id: TopicIdPartition) -> Result<()> {
+        self.catch_up(self.index_of(id)).await
     }
 
     /// Applies the records of a metadata partition that were committed before the call. Concurrent
@@ -179,64 +214,65 @@ impl RemoteMetadata {
     pub async fn catch_up(&self, index: i32) -> Result<()> {
         let called_at = Instant::now();
         let partition = self
-            .partitions
-            .get(index as usize)
+            .partition(index)
             .ok_or(TierError::metadata("unknown partition"))?;
         let mut position = partition.position.clone().lock_owned().await;
-        if let Some((_, result)) = position
-            .last
-            .as_ref()
-            .filter(|(started_at, _)| *started_at > called_at)
+
+        // A catch-up that started while this call waited for the lock has done its work.
+        if let Some((started_at, result)) = &position.last_catch_up
+            && *started_at > called_at
         {
             return result.clone();
         }
+
+        // The available records are applied even if the committed end is unknown.
         let started_at = Instant::now();
         let committed_end = self.committed_end(index).await;
-        let result = loop {
+        let replayed = loop {
             let (batches, high_watermark) =
                 match self.next_batches(index, partition, &mut position).await {
-                    Ok(Some(found)) => found,
-                    done => break done.map(drop),
+                    Ok(Some(fetched)) => fetched,
+                    Ok(None) => break Ok(()),
+                    Err(error) => break Err(error),
                 };
-            // The lock moves to the thread, so that a cancelled call cannot leave records applied
-            // without their offset.
-            let (segments, before) = (partition.segments.clone(), position.offset);
-            position = spawn_blocking(move || {
-                replay(&segments, &batches, &mut position.offset);
-                position
-            })
-            .await?;
+
+            let before = position.offset;
+            position = partition.apply(batches, position).await?;
+
             if position.offset >= high_watermark {
                 break Ok(());
-            } else if position.offset == before {
-                break Err(TierError::Metadata(format!(
-                    "partition {index} is damaged at offset {before}"
-                )));
+            }
+            if position.offset == before {
+                let why = format!("partition {index} is damaged at offset {before}");
+                break Err(TierError::Metadata(why));
             }
         };
-        let result = result.and(committed_end).and_then(|end| {
-            (position.offset >= end)
-                .then_some(())
-                .ok_or_else(|| TierError::metadata(ErrorCode::OffsetNotAvailable))
-        });
-        position.last = Some((started_at, result.clone()));
+
+        let result = match replayed.and(committed_end) {
+            Ok(end) if position.offset >= end => Ok(()),
+            Ok(_) => Err(TierError::metadata(ErrorCode::OffsetNotAvailable)),
+            Err(error) => Err(error),
+        };
+        position.last_catch_up = Some((started_at, result.clone()));
         partition
             .is_loaded
             .fetch_or(result.is_ok(), Ordering::AcqRel);
+
         result
     }
 
     /// Returns whether this broker knows all remote segments for which it has deleted local ones of
     /// the partition.
     pub fn is_loaded(&self, id: TopicIdPartition) -> bool {
-        let partition = self.partitions.get(self.index_of(id) as usize);
+        let partition = self.partition(self.index_of(id));
         partition.is_some_and(|partition| partition.is_loaded.load(Ordering::Acquire))
     }
 
     /// Returns the high watermark. Unlike a fetch, fails while that of a new leader may be below
     /// that of the previous one.
     async fn committed_end(&self, index: i32) -> Result<i64> {
-        self.topic_id().await?;
+        self.find_or_create_topic().await?;
+
         match self.leader(index, &self.readers)? {
             Leader::Local(partition) => {
                 partition
@@ -244,22 +280,7 @@ impl RemoteMetadata {
                     .map_err(TierError::metadata)?;
                 Ok(partition.log().high_watermark())
             }
-            Leader::Remote(peer) => {
-                let name = TopicPartition::new(TOPIC, index);
-                let latest = peer
-                    .list_offset(
-                        CONSUMER,
-                        &name,
-                        NO_EPOCH,
-                        OffsetSpec::Latest,
-                        REQUEST_TIMEOUT,
-                    )
-                    .await;
-                Ok(latest
-                    .map_err(TierError::metadata)?
-                    .map_err(TierError::metadata)?
-                    .0)
-            }
+            Leader::Remote(peer) => list_offset(&peer, index, OffsetSpec::Latest).await,
         }
     }
 
@@ -270,7 +291,8 @@ impl RemoteMetadata {
         partition: &MetadataPartition,
         position: &mut Position,
     ) -> Result<Option<(Bytes, i64)>> {
-        let topic_id = self.topic_id().await?;
+        // The state belongs to one topic id. It is discarded if the topic was created again.
+        let topic_id = self.find_or_create_topic().await?;
         if position.topic_id != topic_id {
             *position = Position {
                 topic_id,
@@ -278,6 +300,7 @@ impl RemoteMetadata {
             };
             partition.segments.write().clear();
         }
+
         let id = TopicIdPartition {
             topic_id,
             partition: index,
@@ -294,6 +317,7 @@ impl RemoteMetadata {
             partition.segments.write().clear();
             fetched = self.fetch(id, position.offset).await?;
         }
+
         match fetched {
             Fetched::Records {
                 batches,
@@ -304,12 +328,22 @@ impl RemoteMetadata {
     }
 
     async fn fetch(&self, id: TopicIdPartition, offset: i64) -> Result<Fetched> {
-        let peer = match self.leader(id.partition, &self.readers)? {
+        match self.leader(id.partition, &self.readers)? {
             Leader::Local(partition) => {
-                return spawn_blocking(move || read_local(&partition, offset)).await?;
+                spawn_blocking(move || read_local(&partition, offset)).await?
             }
-            Leader::Remote(peer) => peer,
-        };
+            Leader::Remote(peer) => self.fetch_from_peer(&peer, id, offset).await,
+        }
+    }
+
+    async fn fetch_from_peer(
+        &self,
+        peer: &Peer,
+        id: TopicIdPartition,
+        offset: i64,
+    ) -> Result<Fetched> {
+        let metadata_version = self.replicas.image().features.metadata_version();
+
         let from = From {
             partition: id,
             current_leader_epoch: NO_EPOCH,
@@ -321,12 +355,7 @@ impl RemoteMetadata {
             high_watermark: None,
         };
         let fetch = Fetch {
-            version_max: self
-                .replicas
-                .image()
-                .features
-                .metadata_version()
-                .fetch_version(),
+            version_max: metadata_version.fetch_version(),
             cluster_id: None,
             replica_id: CONSUMER,
             replica_epoch: -1,
@@ -335,74 +364,57 @@ impl RemoteMetadata {
             max_bytes: FETCH_BYTES,
             partitions: vec![from],
         };
+
         let response = peer
             .fetch_without_session(&fetch, REQUEST_TIMEOUT)
             .await
             .map_err(TierError::metadata)?;
+
         // A response without the partition is throttled or has an error.
-        let found = response.partitions.into_iter().next();
-        let found = found.ok_or_else(|| {
-            TierError::Metadata(format!("empty response with error code {}", response.error))
-        })?;
-        if found.error != ErrorCode::OffsetOutOfRange {
-            found.error.into_result().map_err(TierError::metadata)?;
-            return Ok(Fetched::Records {
-                batches: found.records,
-                high_watermark: found.high_watermark,
-            });
+        let Some(partition) = response.partitions.into_iter().next() else {
+            let why = format!("empty response with error code {}", response.error);
+            return Err(TierError::Metadata(why));
+        };
+
+        if partition.error == ErrorCode::OffsetOutOfRange {
+            let log_start_offset = list_offset(peer, id.partition, OffsetSpec::Earliest).await?;
+            return Ok(Fetched::OutOfRange { log_start_offset });
         }
-        let name = TopicPartition::new(TOPIC, id.partition);
-        let start = peer
-            .list_offset(
-                CONSUMER,
-                &name,
-                NO_EPOCH,
-                OffsetSpec::Earliest,
-                REQUEST_TIMEOUT,
-            )
-            .await;
-        let (log_start_offset, _) = start
-            .map_err(TierError::metadata)?
-            .map_err(TierError::metadata)?;
-        Ok(Fetched::OutOfRange { log_start_offset })
+        partition.error.into_result().map_err(TierError::metadata)?;
+
+        Ok(Fetched::Records {
+            batches: partition.records,
+            high_watermark: partition.high_watermark,
+        })
     }
 
     /// Commits records about a partition, and applies them. After a failure, they may still be
     /// committed.
     pub async fn write(&self, id: TopicIdPartition, records: &[MetadataRecord]) -> Result<()> {
-        let (index, now_ms) = (self.index_of(id), self.clock.now_ms());
+        let index = self.index_of(id);
+        let now_ms = self.clock.now_ms();
+
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for record in records {
-            builder.append(
-                now_ms,
-                None,
-                Some(&record.encode().map_err(TierError::local)?),
-                &[],
-            );
+            let value = record.encode().map_err(TierError::local)?;
+            builder.append(now_ms, None, Some(&value), &[]);
         }
-        let committed = match self.leader(index, &self.writers)? {
+
+        match self.leader(index, &self.writers)? {
             Leader::Local(partition) => {
                 let batch = ValidBatch::trusted(&builder.build()).map_err(TierError::local)?;
-                let info = partition
-                    .append_queued(batch, AppendOrigin::Client, Acks::All, now_ms)
-                    .await;
-                let info = info.map_err(TierError::metadata)?;
-                partition
-                    .sync_if_required(&info)
-                    .await
-                    .map_err(TierError::metadata)?;
-                partition
-                    .wait_committed(&info, Instant::now() + REQUEST_TIMEOUT)
-                    .await
+                write_local(&partition, batch, now_ms).await?;
             }
             Leader::Remote(peer) => {
                 let name = TopicPartition::new(TOPIC, index);
-                peer.produce(&name, builder.build(), REQUEST_TIMEOUT)
+                let response = peer
+                    .produce(&name, builder.build(), REQUEST_TIMEOUT)
                     .await
-                    .map_err(TierError::metadata)?
+                    .map_err(TierError::metadata)?;
+                response.map_err(TierError::metadata)?;
             }
-        };
-        committed.map_err(TierError::metadata)?;
+        }
+
         self.catch_up(index).await
     }
 
@@ -412,17 +424,21 @@ impl RemoteMetadata {
     }
 
     fn peer_of(&self, broker_id: i32, peers: &Option<BrokerPeers>) -> Result<Arc<Peer>> {
-        let (image, config) = (self.replicas.image(), self.replicas.config());
-        let find = || {
-            let broker = image.brokers.get(&broker_id)?;
-            let endpoint = broker.endpoint(&config.node().listeners.inter_broker)?;
+        let image = self.replicas.image();
+        let config = self.replicas.config();
+
+        if let Some(peers) = peers
+            && let Some(broker) = image.brokers.get(&broker_id)
+            && let Some(endpoint) = broker.endpoint(&config.node().listeners.inter_broker)
+        {
             let address = Address {
                 host: endpoint.host.clone(),
                 port: endpoint.port,
             };
-            Some(peers.as_ref()?.registered(broker_id, broker.epoch, address))
-        };
-        find().ok_or_else(|| TierError::metadata(ErrorCode::LeaderNotAvailable))
+            return Ok(peers.registered(broker_id, broker.epoch, address));
+        }
+
+        Err(TierError::metadata(ErrorCode::LeaderNotAvailable))
     }
 
     fn local_leader(&self, index: i32) -> Option<Arc<Partition>> {
@@ -435,23 +451,40 @@ impl RemoteMetadata {
         if let Some(partition) = self.local_leader(index) {
             return Ok(Leader::Local(partition));
         }
-        let leader = self
-            .replicas
-            .image()
-            .partition(TOPIC, index)
-            .map(|state| state.leader);
-        let leader = leader.filter(|leader| *leader != self.replicas.node_id());
-        self.peer_of(leader.unwrap_or(-1), peers)
-            .map(Leader::Remote)
+
+        // The image can name this broker while its replica is not the leader.
+        let leader_id = match self.replicas.image().partition(TOPIC, index) {
+            Some(state) if state.leader != self.replicas.node_id() => state.leader,
+            _ => -1,
+        };
+        self.peer_of(leader_id, peers).map(Leader::Remote)
     }
 
     /// Returns the id of the topic, which is created if it does not exist.
-    async fn topic_id(&self) -> Result<Uuid> {
+    async fn find_or_create_topic(&self) -> Result<Uuid> {
         let image = self.replicas.image();
         if let Some(topic) = image.topics.by_name(TOPIC) {
-            return conflict(self.settings, &image)
-                .map_or(Ok(topic.id), |why| Err(TierError::Metadata(why)));
+            check_partition_count(self.settings, &image).map_err(TierError::Metadata)?;
+            return Ok(topic.id);
         }
+
+        self.create_topic().await?;
+
+        let mut images = self.controller.published();
+        let published = images.wait_for(|image| image.topics.by_name(TOPIC).is_some());
+        if let Ok(Ok(image)) = timeout(REQUEST_TIMEOUT, published).await
+            && let Some(topic) = image.topics.by_name(TOPIC)
+        {
+            return Ok(topic.id);
+        }
+
+        Err(TierError::metadata(
+            "this broker has not received the new topic",
+        ))
+    }
+
+    /// Succeeds also if another caller has created the topic first.
+    async fn create_topic(&self) -> Result<()> {
         let configs = [
             ("cleanup.policy", "delete".to_owned()),
             ("retention.ms", self.settings.retention_ms.to_string()),
@@ -476,31 +509,73 @@ impl RemoteMetadata {
                 .into(),
             ..CreateTopic::default()
         };
-        let created = self
+
+        let results = self
             .controller
             .create_topics(vec![topic], None, unlimited)
-            .await;
-        for (_, result) in created.map_err(TierError::metadata)? {
-            if let Some(problem) = result
-                .err()
-                .filter(|problem| problem.code != ErrorCode::TopicAlreadyExists)
+            .await
+            .map_err(TierError::metadata)?;
+        for (_, result) in results {
+            if let Err(problem) = result
+                && problem.code != ErrorCode::TopicAlreadyExists
             {
-                return Err(TierError::Metadata(format!(
-                    "it cannot be created: {problem}"
-                )));
+                let why = format!("it cannot be created: {problem}");
+                return Err(TierError::Metadata(why));
             }
         }
-        let mut images = self.controller.published();
-        let published = images.wait_for(|image| image.topics.by_name(TOPIC).is_some());
-        let published = tokio::time::timeout(REQUEST_TIMEOUT, published)
-            .await
-            .ok()
-            .and_then(Result::ok);
-        let id = published.and_then(|image| Some(image.topics.by_name(TOPIC)?.id));
-        id.ok_or_else(|| TierError::metadata("this broker has not received the new topic"))
+
+        Ok(())
     }
 }
 
+impl MetadataPartition {
+    /// Replays `batches` on a blocking thread. The lock moves to that thread and back, so that a
+    /// cancelled call cannot leave records applied without their offset.
+    async fn apply(
+        &self,
+        batches: Bytes,
+        mut position: OwnedMutexGuard<Position>,
+    ) -> Result<OwnedMutexGuard<Position>> {
+        let segments = self.segments.clone();
+        let task = spawn_blocking(move || {
+            replay(&segments, &batches, &mut position.offset);
+            position
+        });
+        Ok(task.await?)
+    }
+}
+
+/// Requests an offset of a metadata partition from its leader.
+async fn list_offset(leader: &Peer, index: i32, spec: OffsetSpec) -> Result<i64> {
+    let name = TopicPartition::new(TOPIC, index);
+    let response = leader
+        .list_offset(CONSUMER, &name, NO_EPOCH, spec, REQUEST_TIMEOUT)
+        .await
+        .map_err(TierError::metadata)?;
+
+    let (offset, _) = response.map_err(TierError::metadata)?;
+    Ok(offset)
+}
+
+/// Appends a batch to a metadata partition that this broker leads, and waits until it is committed.
+async fn write_local(partition: &Arc<Partition>, batch: ValidBatch, now_ms: i64) -> Result<()> {
+    let info = partition
+        .append_queued(batch, AppendOrigin::Client, Acks::All, now_ms)
+        .await
+        .map_err(TierError::metadata)?;
+    partition
+        .sync_if_required(&info)
+        .await
+        .map_err(TierError::metadata)?;
+
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
+    partition
+        .wait_committed(&info, deadline)
+        .await
+        .map_err(TierError::metadata)
+}
+
+/// Reads committed batches from a metadata partition that this broker leads. Blocks.
 fn read_local(partition: &Partition, offset: i64) -> Result<Fetched> {
     let options = ReadOptions::new(offset, FETCH_BYTES as usize, ReadBound::HighWatermark);
     let read = match partition.read(&ReadRequest::new(options)) {
@@ -511,6 +586,7 @@ fn read_local(partition: &Partition, offset: i64) -> Result<Fetched> {
         }
         read => read.map_err(TierError::metadata)?,
     };
+
     let mut batches = vec![0; read.records_bytes()];
     if let Some(slice) = &read.slice {
         slice
@@ -518,6 +594,7 @@ fn read_local(partition: &Partition, offset: i64) -> Result<Fetched> {
             .read_exact_at(&mut batches, slice.position)
             .map_err(TierError::metadata)?;
     }
+
     Ok(Fetched::Records {
         batches: batches.into(),
         high_watermark: read.high_watermark,
@@ -532,31 +609,33 @@ fn replay(segments: &Segments, mut batches: &[u8], offset: &mut i64) {
         && header.crc_is_valid(bytes)
         && let Ok(records) = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)
     {
-        for record in records
-            .map_while(Result::ok)
-            .filter(|record| record.offset >= *offset)
-        {
+        for record in records.map_while(Result::ok) {
+            if record.offset < *offset {
+                continue;
+            }
+
             match MetadataRecord::decode(record.value.as_deref().unwrap_or_default()) {
-                Ok(Some(decoded)) => {
-                    let partition = decoded.partition();
-                    let new = || {
-                        PartitionSegments::new(TopicPartition::new(
-                            &*partition.topic,
-                            partition.partition,
-                        ))
-                    };
-                    segments
-                        .write()
-                        .entry(partition.id())
-                        .or_insert_with(new)
-                        .apply(decoded);
-                }
+                Ok(Some(decoded)) => apply_record(segments, decoded),
                 Ok(None) => {}
-                Err(error) => {
-                    tracing::warn!(offset = record.offset, %error, "ignored an invalid record of {TOPIC}")
-                }
+                Err(error) => tracing::warn!(
+                    offset = record.offset,
+                    %error,
+                    "ignored an invalid record of {TOPIC}"
+                ),
             }
         }
+
         *offset = header.next_offset().max(*offset);
     }
+}
+
+fn apply_record(segments: &Segments, record: MetadataRecord) {
+    let partition = record.partition();
+
+    let mut by_id = segments.write();
+    let segments = by_id.entry(partition.id()).or_insert_with(|| {
+        let name = TopicPartition::new(&*partition.topic, partition.partition);
+        PartitionSegments::new(name)
+    });
+    segments.apply(record);
 }

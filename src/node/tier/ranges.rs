@@ -11,5 +11,6 @@ pub(crate) fn merged(ranges: impl Iterator<Item = Range<i64>>) -> Vec<Range<i64>
             _ => merged.push(range),
         }
     }
+
     merged
 }

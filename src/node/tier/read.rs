@@ -3,18 +3,22 @@
 //! A read never waits for the store. It queues the downloads that it needs, and the request waits
 //! like one at the log end. A reader that continues through several extents starts the download of
 //! the following ones.
+//!
+//! A read takes three steps: it finds the segment in the metadata, the extent in the layout of the
+//! segment, and the first batch in the extent. Its result never spans more than one extent.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 use ottla_replica::remote::{RemoteReader, RemoteTier, RemoteWait, WaitKind};
 use ottla_replica::{FetchPosition, Partition, ReplicaError};
 use ottla_storage::batch_iter::PositionedBatch;
+use ottla_storage::txn_index::AbortedTxn;
 use ottla_storage::{
-    AbortedRange, FoundTimestamp, LogPrefix, ReadBound, ReadError, ReadOptions, ReadResult,
+    AbortedRange, FoundTimestamp, Log, LogPrefix, ReadBound, ReadError, ReadOptions, ReadResult,
 };
 use ottla_tasks::spawn_blocking;
 use tokio::sync::OwnedSemaphorePermit;
@@ -36,21 +40,30 @@ const WINDOW_MAX: usize = 64;
 /// Size of a response while the memory for responses is used up, unless its first batch is larger.
 const SMALL_RESPONSE_BYTES: usize = 256 << 10;
 
-/// The first batch of a read.
-struct Found {
+/// The batch at which a read starts, and the extent that contains it.
+struct ReadStart {
     layout: Arc<Layout>,
+    /// The number of `extent` in `layout`.
     number: usize,
     extent: Arc<Extent>,
     first: PositionedBatch,
 }
 
+/// The aborted transactions whose markers are in one part of the log.
+struct AbortIndex {
+    /// The offsets of that part. The local log is the last part, and ends at `i64::MAX`.
+    offsets: Range<i64>,
+    /// May also have entries whose markers are outside of `offsets`.
+    entries: Arc<Vec<AbortedTxn>>,
+}
+
 /// Records that count towards the memory for responses until they are sent.
-struct Counted {
+struct CountedRecords {
     records: Bytes,
     _memory: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for CountedRecords {
     fn as_ref(&self) -> &[u8] {
         &self.records
     }
@@ -64,36 +77,44 @@ impl RemoteTier for Tier {
         reader: RemoteReader,
     ) -> Result<ReadResult, ReplicaError> {
         let log = partition.log();
-        let (empty, lineage) = (log.empty_result(options), Lineage::of(&log));
+        let empty = log.empty_result(options);
+        let lineage = Lineage::of(&log);
         let bound = match options.bound {
             ReadBound::LastStable => empty.last_stable_offset,
             ReadBound::HighWatermark | ReadBound::LogEnd => empty.high_watermark,
         };
-        let (mut offset, is_loaded) = (options.offset, self.metadata.is_loaded(partition.id()));
+        let wants_no_records = options.max_bytes == 0 && !options.min_one_batch;
+        // Read before the segments, so that a catch-up in between cannot make one seem lost.
+        let is_loaded = self.metadata.is_loaded(partition.id());
+
+        let mut offset = options.offset;
         while offset < log.local_start_offset() {
-            if offset >= bound || (options.max_bytes == 0 && !options.min_one_batch) {
+            if offset >= bound || wants_no_records {
                 return Ok(empty);
             }
-            let Some((segment, end)) = self
-                .metadata
-                .with(partition.id(), |segments| segments.find(offset, &lineage))
-            else {
+
+            let Some((segment, end)) = self.find_segment(partition, offset, &lineage) else {
                 // A repair needs a definite response. It would otherwise wait for this replica
                 // forever.
                 if options.bound == ReadBound::LogEnd && is_loaded {
                     return Err(self.missing_from(partition, offset, &lineage).into());
                 }
+
                 ready(self.look_up_again(partition, offset))?;
                 return Err(ReplicaError::RemotePending);
             };
-            match self.first_batch(partition, &segment, offset)? {
-                Some(found) if found.first.batch.last_offset() < end => {
-                    return self.result(partition, &found, end.min(bound), options, reader, empty);
-                }
-                // The topic was compacted before it was tiered.
-                _ => offset = end,
+
+            if let Some(start) = self.first_batch(partition, &segment, offset)?
+                && start.first.batch.last_offset() < end
+            {
+                return self.read_extent(partition, &start, end.min(bound), options, reader, empty);
             }
+
+            // The segment has no further record, because the topic was compacted before it was
+            // tiered.
+            offset = end;
         }
+
         match log.read(&ReadOptions { offset, ..*options }) {
             Err(ReadError::Tiered | ReadError::RemoteUnknown) => Err(ReplicaError::RemotePending),
             read => Ok(read?),
@@ -116,10 +137,10 @@ impl RemoteTier for Tier {
         position: FetchPosition,
     ) -> BoxFuture<'static, Result<LogPrefix, ReplicaError>> {
         let wait = self.waits.begin(&partition, WaitKind::Follower);
-        let prefix = wait
-            .during(async move { self.prefix_for_follower(&partition, leader, position).await });
-        prefix
-            .map(|prefix| prefix.map_err(|error| ReplicaError::Remote(error.to_string())))
+        let prefix = async move { self.prefix_for_follower(&partition, leader, position).await };
+
+        wait.during(prefix)
+            .map_err(|error| ReplicaError::Remote(error.to_string()))
             .boxed()
     }
 
@@ -135,38 +156,54 @@ fn read_bytes_max(
     first_bytes: usize,
     response_bytes_max: usize,
 ) -> Option<usize> {
-    let bytes = options
-        .max_bytes
-        .min(response_bytes_max.saturating_sub(reader.response_bytes));
-    (options.min_one_batch || first_bytes <= bytes).then_some(bytes.max(first_bytes))
+    let response_room_bytes = response_bytes_max.saturating_sub(reader.response_bytes);
+    let bytes_max = options.max_bytes.min(response_room_bytes);
+    if first_bytes > bytes_max && !options.min_one_batch {
+        return None;
+    }
+
+    Some(bytes_max.max(first_bytes))
 }
 
+/// Returns whether the request uses all records at `offsets`, so that it does not read them again.
 fn uses_all(reader: RemoteReader, offsets: Range<i64>) -> bool {
     reader
         .records_max
         .is_none_or(|records| offsets.end - offsets.start <= records)
 }
 
+/// Returns a cached value, or the error that makes the request wait for its download.
 fn ready<V: Weighted>(entry: Entry<V>) -> Result<Arc<V>, ReplicaError> {
     entry.now()?.ok_or(ReplicaError::RemotePending)
 }
 
 impl Tier {
+    /// Returns the segment with `offset`, if the replayed metadata has one.
+    fn find_segment(
+        &self,
+        partition: &Partition,
+        offset: i64,
+        lineage: &Lineage,
+    ) -> Option<Located> {
+        self.metadata
+            .with_segments(partition.id(), |segments| segments.find(offset, lineage))
+    }
+
     /// Returns the segment with `offset`. Reads the metadata topic if there is none.
     async fn locate(&self, partition: &Partition, offset: i64) -> Result<Located> {
-        let find = || {
-            let lineage = Lineage::of(&partition.log());
-            self.metadata
-                .with(partition.id(), |segments| segments.find(offset, &lineage))
-        };
-        if let Some(found) = find() {
-            return Ok(found);
+        let find = || self.find_segment(partition, offset, &Lineage::of(&partition.log()));
+        if let Some(located) = find() {
+            return Ok(located);
         }
-        let is_current = self
-            .metadata
-            .catch_up(self.metadata.index_of(partition.id()))
-            .await;
-        find().ok_or_else(|| is_current.err().unwrap_or(TierError::NoSegment(offset)))
+
+        // Even a failed catch-up may have applied the record of the segment.
+        let caught_up = self.metadata.catch_up_for(partition.id()).await;
+        if let Some(located) = find() {
+            return Ok(located);
+        }
+
+        caught_up?;
+        Err(TierError::NoSegment(offset))
     }
 
     /// Returns the error for offsets that are in neither tier.
@@ -177,9 +214,10 @@ impl Tier {
         lineage: &Lineage,
     ) -> ReadError {
         let local_start = partition.log().local_start_offset();
-        let later = self.metadata.with(partition.id(), |segments| {
+        let later = self.metadata.with_segments(partition.id(), |segments| {
             segments.of_log(first_offset..local_start, lineage)
         });
+
         let next_offset = later
             .first()
             .map_or(local_start, |(segment, _)| segment.offsets.start);
@@ -189,31 +227,36 @@ impl Tier {
         }
     }
 
+    /// Runs [`Self::locate`] in the background, and wakes the waiting requests when it ends.
     fn look_up_again(self: &Arc<Self>, partition: &Arc<Partition>, offset: i64) -> Entry<()> {
-        self.downloads
-            .lookups
-            .get((partition.id(), offset), partition, || {
-                let (tier, partition) = (self.clone(), partition.clone());
-                async move { tier.locate(&partition, offset).await.map(drop) }
-            })
+        let key = (partition.id(), offset);
+        self.downloads.lookups.get(key, partition, || {
+            let tier = self.clone();
+            let partition = partition.clone();
+            async move { tier.locate(&partition, offset).await.map(drop) }
+        })
     }
 
+    /// Returns the first batch of a segment that ends at or after `offset`. Also releases the
+    /// extents that the reader has passed.
     fn first_batch(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         segment: &Arc<RemoteSegment>,
         offset: i64,
-    ) -> Result<Option<Found>, ReplicaError> {
+    ) -> Result<Option<ReadStart>, ReplicaError> {
         let layout = ready(self.layout(partition, segment))?;
         let extent = |number| match self.extent(partition, &layout, number) {
             Lookup::Ready(extent) => Ok(extent),
             Lookup::Pending(None) => Err(ReplicaError::RemotePending),
             Lookup::Pending(Some(error)) | Lookup::Failed(error) => Err(ReplicaError::from(error)),
         };
+
         let mut start = layout.extent_of(offset);
         if let Some(previous) = start.checked_sub(1) {
-            self.downloads.release((segment.id, previous));
+            self.downloads.release(layout.extent_key(previous));
         }
+
         // The offset index has no checksum, so it may point past the batch.
         while start > 0
             && !layout.ends_before(start, offset)
@@ -221,91 +264,92 @@ impl Tier {
         {
             start -= 1;
         }
+
         for number in start..layout.extent_count() {
             if layout.ends_before(number, offset) {
-                self.downloads.release((segment.id, number));
+                self.downloads.release(layout.extent_key(number));
                 continue;
             }
+
             let extent = extent(number)?;
             let first = extent.batches_from(offset).next();
             if let Some(first) = first {
-                let layout = layout.clone();
-                return Ok(Some(Found {
-                    layout,
+                return Ok(Some(ReadStart {
+                    layout: layout.clone(),
                     number,
                     extent,
                     first,
                 }));
             }
         }
+
         Ok(None)
     }
 
-    /// Returns the batches of an extent from the first one on, below the offset `end`.
-    fn result(
+    /// Adds the batches of an extent from `start` on, below the offset `end`, to the empty
+    /// `result`.
+    fn read_extent(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
-        found: &Found,
+        start: &ReadStart,
         end: i64,
         options: &ReadOptions<'_>,
         reader: RemoteReader,
         mut result: ReadResult,
     ) -> Result<ReadResult, ReplicaError> {
-        let Found { extent, first, .. } = found;
-        let (position, size_bytes) = (first.position as usize, extent.batches.len());
-        let end_position = extent
-            .batches_from(end)
-            .next()
-            .map_or(size_bytes, |batch| batch.position as usize);
+        let ReadStart { extent, first, .. } = start;
+        let extent_bytes = extent.batches.len();
+        let position = first.position as usize;
+        let end_position = match extent.batches_from(end).next() {
+            Some(batch) => batch.position as usize,
+            None => extent_bytes,
+        };
+
         let first_bytes = first.batch.size_bytes();
         result.first_batch_too_large = first_bytes > options.max_bytes && !options.min_one_batch;
-        let bytes_max = read_bytes_max(
-            options,
-            reader,
-            first_bytes,
-            self.downloads.response_bytes_max,
-        );
-        let Some(bytes_max) = bytes_max.filter(|_| position < end_position) else {
+        let response_bytes_max = self.downloads.response_bytes_max;
+        let Some(bytes_max) = read_bytes_max(options, reader, first_bytes, response_bytes_max)
+        else {
             return Ok(result);
         };
+        if position >= end_position {
+            return Ok(result);
+        }
+
         if options.bound == ReadBound::LastStable && extent.has_transactions {
             // The outcome of all transactions in the extent must be known. That is only delayed on
             // a follower or a new leader.
             if result.last_stable_offset < extent.offsets.end.min(result.log_end_offset) {
                 return Err(ReplicaError::RemotePending);
             }
-            let aborted = ready(self.aborted(partition, found))?;
+
+            let aborted = ready(self.aborted(partition, start))?;
             let overlapping = aborted
                 .iter()
                 .filter(|(_, marker_offset)| *marker_offset >= options.offset);
             result.aborted = Some(overlapping.map(|(range, _)| *range).collect());
         }
+
         result.has_more = true;
         let len = bytes_max.min(end_position - position);
-        // Clients that do not read their responses must not stop the others, so each response has
-        // some records.
-        let records = match self.downloads.response_memory.try_acquire(len as u64) {
-            Some(_memory) => Bytes::from_owner(Counted {
-                records: extent.part(position, len),
-                _memory,
-            }),
-            None if options.min_one_batch => {
-                extent.part(position, len.min(SMALL_RESPONSE_BYTES.max(first_bytes)))
-            }
-            None => return Ok(result),
+        let Some(records) = self.take_records(start, len, options.min_one_batch) else {
+            return Ok(result);
         };
-        let (key, read_end) = (
-            (found.layout.segment.id, found.number),
-            position + records.len(),
-        );
-        let window = (self.downloads.schedule.lock()).record_read(
-            key,
-            2 * read_end >= size_bytes,
-            read_end == size_bytes && uses_all(reader, options.offset..extent.offsets.end),
-        );
+
+        let key = start.layout.extent_key(start.number);
+        let read_end = position + records.len();
+        let is_past_middle = 2 * read_end >= extent_bytes;
+        let is_at_end =
+            read_end == extent_bytes && uses_all(reader, options.offset..extent.offsets.end);
+        let window = self
+            .downloads
+            .schedule
+            .lock()
+            .record_read(key, is_past_middle, is_at_end);
         if let Some(window) = window {
-            self.read_ahead(partition, found, options.offset, window);
+            self.read_ahead(partition, start, options.offset, window);
         }
+
         Ok(ReadResult {
             downloaded: Some(records),
             first_offset: first.first_offset(),
@@ -313,82 +357,138 @@ impl Tier {
         })
     }
 
+    /// Returns `len` bytes from `start` on. While the memory for responses is used up, returns
+    /// fewer with `min_one_batch`, and none without it.
+    fn take_records(&self, start: &ReadStart, len: usize, min_one_batch: bool) -> Option<Bytes> {
+        let ReadStart { extent, first, .. } = start;
+        let position = first.position as usize;
+
+        match self.downloads.response_memory.try_acquire(len as u64) {
+            Some(memory) => Some(Bytes::from_owner(CountedRecords {
+                records: extent.part(position, len),
+                _memory: memory,
+            })),
+            // Clients that do not read their responses must not stop the others, so each response
+            // has some records.
+            None if min_one_batch => {
+                let bytes_max = SMALL_RESPONSE_BYTES.max(first.batch.size_bytes());
+                Some(extent.part(position, len.min(bytes_max)))
+            }
+            None => None,
+        }
+    }
+
+    /// Starts the downloads of about `window` extents after that of `start`, also in later
+    /// segments.
     fn read_ahead(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
-        found: &Found,
+        start: &ReadStart,
         fetch_offset: i64,
         window: usize,
     ) {
+        let ReadStart { layout, extent, .. } = start;
+
         // After a gap in the offsets, the previous extent ends at the fetch offset.
-        let offsets = fetch_offset.min(found.extent.offsets.start)..found.extent.offsets.end;
-        let window_max = (self.downloads.sequences.lock()).extend(partition.id(), &offsets);
-        let (next, window) = (
-            found.number + 1,
-            window.clamp(WINDOW_MIN, WINDOW_MAX).min(window_max),
-        );
-        if !self.read_extents_ahead(partition, &found.layout, next..next + window, window) {
+        let offsets = fetch_offset.min(extent.offsets.start)..extent.offsets.end;
+        let window_max = self
+            .downloads
+            .sequences
+            .lock()
+            .extend(partition.id(), &offsets);
+        let window = window.clamp(WINDOW_MIN, WINDOW_MAX).min(window_max);
+
+        let next = start.number + 1;
+        let has_room = self.read_extents_ahead(partition, layout, next..next + window, window);
+        if !has_room {
             return;
         }
-        let mut remaining = (next + window).saturating_sub(found.layout.extent_count());
-        let (log, mut offset) = (partition.log(), found.layout.segment.offsets.end);
+
+        // The rest of the window is in the following segments.
+        let mut remaining = (next + window).saturating_sub(layout.extent_count());
+        let mut offset = layout.segment.offsets.end;
+        let log = partition.log();
         let lineage = Lineage::of(&log);
         while remaining > 0
             && offset < log.local_start_offset()
-            && let Some((segment, end)) = self
-                .metadata
-                .with(partition.id(), |segments| segments.find(offset, &lineage))
+            && let Some((segment, end)) = self.find_segment(partition, offset, &lineage)
         {
-            let (tier, partition, layout) = (
-                self.clone(),
-                partition.clone(),
-                self.layout(partition, &segment),
-            );
-            self.runtime.spawn(async move {
-                if let Ok(layout) = layout.wait().await {
-                    let first = layout.extent_of(offset);
-                    tier.read_extents_ahead(&partition, &layout, first..first + remaining, window);
-                }
-            });
-            let extents = u64::from(segment.size_bytes).div_ceil(found.layout.extent_bytes());
-            remaining = remaining.saturating_sub(extents.max(1) as usize);
+            self.read_segment_ahead(partition, &segment, offset, remaining, window);
+
+            // The layout of that segment may not be loaded yet, so its extents are estimated.
+            let extent_count = u64::from(segment.size_bytes).div_ceil(layout.extent_bytes());
+            remaining = remaining.saturating_sub(extent_count.max(1) as usize);
             offset = end;
         }
     }
 
-    /// Returns the remote offsets that are known to have no abort marker (KIP-1058), in order.
-    fn without_aborts(self: &Arc<Self>, partition: &Arc<Partition>) -> Entry<Vec<Range<i64>>> {
-        let (id, log) = (partition.id(), partition.log());
-        let remote = log.log_start_offset()..log.local_start_offset();
-        self.downloads
-            .without_aborts
-            .get((id, remote.end, log.truncations()), partition, || {
-                let (tier, partition) = (self.clone(), partition.clone());
-                let find = move || {
-                    let lineage = Lineage::of(&partition.log());
-                    Ok(tier
-                        .metadata
-                        .with(id, |segments| segments.without_aborts(remote, &lineage)))
-                };
-                async move { spawn_blocking(find).await? }
-            })
+    /// Loads the layout of a segment in the background, and then starts the downloads of `count`
+    /// extents from `offset` on.
+    fn read_segment_ahead(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        segment: &Arc<RemoteSegment>,
+        offset: i64,
+        count: usize,
+        window: usize,
+    ) {
+        let layout = self.layout(partition, segment);
+        let tier = self.clone();
+        let partition = partition.clone();
+
+        self.runtime.spawn(async move {
+            if let Ok(layout) = layout.wait().await {
+                let first = layout.extent_of(offset);
+                tier.read_extents_ahead(&partition, &layout, first..first + count, window);
+            }
+        });
     }
 
+    /// Returns the remote offsets that are known to have no abort marker (KIP-1058), in order.
+    fn without_aborts(self: &Arc<Self>, partition: &Arc<Partition>) -> Entry<Vec<Range<i64>>> {
+        let id = partition.id();
+        let log = partition.log();
+        let remote = log.log_start_offset()..log.local_start_offset();
+
+        let key = (id, remote.end, log.truncations());
+        self.downloads.without_aborts.get(key, partition, || {
+            let tier = self.clone();
+            let partition = partition.clone();
+            let find = move || {
+                let lineage = Lineage::of(&partition.log());
+                tier.metadata
+                    .with_segments(id, |segments| segments.without_aborts(remote, &lineage))
+            };
+
+            async move { Ok(spawn_blocking(find).await?) }
+        })
+    }
+
+    /// Returns the cached result of [`Self::collect_aborted`] for the extent of `start`.
     fn aborted(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
-        found: &Found,
+        start: &ReadStart,
     ) -> Entry<Vec<(AbortedRange, i64)>> {
-        let (segment, offsets) = (&found.layout.segment, &found.extent.offsets);
-        let key = (segment.id, found.number, partition.log().truncations());
+        let key = (
+            start.layout.segment.id,
+            start.number,
+            partition.log().truncations(),
+        );
+
         self.downloads.aborted.get(key, partition, || {
-            let (tier, partition, offsets) = (self.clone(), partition.clone(), offsets.clone());
+            let tier = self.clone();
+            let partition = partition.clone();
+            let offsets = start.extent.offsets.clone();
             async move { tier.collect_aborted(&partition, offsets).await }
         })
     }
 
     /// Returns the aborted transactions with records at `offsets`, and the offsets of their
-    /// markers. A marker may be in any later segment.
+    /// markers.
+    ///
+    /// A marker may be in any later segment. The search ends at the log end, or at a marker after
+    /// which all transactions at `offsets` had ended.
     async fn collect_aborted(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -396,67 +496,69 @@ impl Tier {
     ) -> Result<Vec<(AbortedRange, i64)>> {
         let log = partition.log();
         let without_aborts = self.without_aborts(partition).wait().await?;
-        let (mut found, mut offset) = (Vec::new(), offsets.start);
+
+        let mut aborted = Vec::new();
+        let mut offset = offsets.start;
         loop {
             tokio::task::yield_now().await;
-            offset = offset.max(log.log_start_offset());
-            let next =
-                without_aborts.get(without_aborts.partition_point(|range| range.end <= offset));
-            offset = next
-                .filter(|range| range.start <= offset)
-                .map_or(offset, |range| range.end);
-            let (markers, entries) = if offset < log.local_start_offset() {
-                let (segment, end) = self.locate(partition, offset).await?;
-                let mut entries = Arc::default();
-                if segment.may_have_aborts {
-                    entries = self.transaction_index(partition, &segment).wait().await?;
-                }
-                (offset..end, entries)
+            offset = skip_ranges(&without_aborts, offset.max(log.log_start_offset()));
+
+            let index = if offset < log.local_start_offset() {
+                self.remote_abort_index(partition, offset).await?
+            } else if let Some(index) = local_abort_index(&log, offset, offsets.end).await? {
+                index
             } else {
-                let (local, upper) = (log.clone(), offsets.end);
-                if log
-                    .damaged_ranges()
-                    .iter()
-                    .any(|range| range.first_undecided_offset < upper && range.next_offset > offset)
-                {
-                    return Err(TierError::local(
-                        "the outcome of a transaction is unknown until the damaged local records \
-                         are repaired",
-                    ));
-                }
-                let entries = spawn_blocking(move || local.aborted_entries(offset, upper)).await?;
-                if offset < log.local_start_offset() {
-                    // Local retention has deleted segments in the meantime.
+                continue;
+            };
+
+            let mut is_complete = index.offsets.end == i64::MAX;
+            for txn in index.entries.iter() {
+                if !index.offsets.contains(&txn.last_offset) {
                     continue;
                 }
-                (offset..i64::MAX, Arc::new(entries?))
-            };
-            let mut is_complete = markers.end == i64::MAX;
-            for txn in entries
-                .iter()
-                .filter(|txn| markers.contains(&txn.last_offset))
-            {
+
                 if txn.first_offset < offsets.end {
-                    found.push((
-                        AbortedRange {
-                            producer_id: txn.producer_id,
-                            first_offset: txn.first_offset,
-                        },
-                        txn.last_offset,
-                    ));
+                    let range = AbortedRange {
+                        producer_id: txn.producer_id,
+                        first_offset: txn.first_offset,
+                    };
+                    aborted.push((range, txn.last_offset));
                 }
+
                 // A last stable offset above the marker may be damaged, so it does not end the
                 // search.
                 is_complete |=
                     (offsets.end..=txn.last_offset + 1).contains(&txn.last_stable_offset);
             }
+
             if is_complete {
-                return Ok(found);
+                return Ok(aborted);
             }
-            offset = markers.end;
+            offset = index.offsets.end;
         }
     }
 
+    /// Returns the aborted transactions whose markers are in the remote segment with `offset`, from
+    /// that offset on.
+    async fn remote_abort_index(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        offset: i64,
+    ) -> Result<AbortIndex> {
+        let (segment, end) = self.locate(partition, offset).await?;
+        let entries = if segment.may_have_aborts {
+            self.transaction_index(partition, &segment).wait().await?
+        } else {
+            Arc::default()
+        };
+
+        Ok(AbortIndex {
+            offsets: offset..end,
+            entries,
+        })
+    }
+
+    /// Returns the first remote record at `offsets` whose timestamp is at least `timestamp`.
     async fn search(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -466,6 +568,8 @@ impl Tier {
         let mut offset = offsets.start;
         while offset < offsets.end {
             tokio::task::coop::consume_budget().await;
+
+            // A missing segment is no error if its records were deleted during the search.
             let located = self.locate(partition, offset).await;
             let log_start = partition.log().log_start_offset();
             if offset < log_start {
@@ -473,18 +577,22 @@ impl Tier {
                 continue;
             }
             let (segment, end) = located?;
-            if segment.max_timestamp_ms >= timestamp
-                && let Some(found) = self
+
+            if segment.max_timestamp_ms >= timestamp {
+                let found = self
                     .search_segment(partition, &segment, offset..end, timestamp)
-                    .await?
-            {
-                return Ok(Some(found));
+                    .await?;
+                if found.is_some() {
+                    return Ok(found);
+                }
             }
             offset = end;
         }
+
         Ok(None)
     }
 
+    /// Like [`Self::search`], within one segment.
     async fn search_segment(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -493,33 +601,79 @@ impl Tier {
         timestamp: i64,
     ) -> Result<Option<FoundTimestamp>> {
         let layout = self.layout(partition, segment).wait().await?;
+
+        // The time index shows which extents have only older records.
         let mut floor = offsets.start;
         if layout.extent_count() > 1 {
             let index = self.index(&layout, IndexKind::Timestamp).await?;
-            let older = time_entries(&index, segment.offsets.start)
-                .take_while(|(largest, _)| *largest < timestamp);
-            floor = older.last().map_or(floor, |(_, offset)| offset.max(floor));
+            let last_older = time_entries(&index, segment.offsets.start)
+                .take_while(|(max_timestamp, _)| *max_timestamp < timestamp)
+                .last();
+            if let Some((_, offset)) = last_older {
+                floor = floor.max(offset);
+            }
         }
+
         for number in layout.extent_of(floor)..layout.extent_count() {
             let extent = self.wait_for_extent(partition, &layout, number).await?;
-            let (offsets, key) = (offsets.clone(), layout.name.key(LOG));
+
             // The search has its own reference, so the extent stays in memory only until another
             // download needs the space.
+            let extent_key = layout.extent_key(number);
             self.downloads
                 .schedule
                 .lock()
-                .record_read((segment.id, number), false, true);
-            let found = self.decode(move || {
+                .record_read(extent_key, false, true);
+
+            let offsets = offsets.clone();
+            let key = layout.name.key(LOG);
+            let search = move || {
                 extent
                     .search(offsets, timestamp)
                     .map_err(TierError::damaged(&key))
-            });
-            if let Some(found) = found.await? {
+            };
+            if let Some(found) = self.decode(search).await? {
                 return Ok(Some(found));
             }
         }
+
         Ok(None)
     }
+}
+
+/// Returns the end of the range that contains `offset`, or `offset` if there is none. The `ranges`
+/// must be sorted.
+fn skip_ranges(ranges: &[Range<i64>], offset: i64) -> i64 {
+    let next = ranges.partition_point(|range| range.end <= offset);
+    match ranges.get(next) {
+        Some(range) if range.start <= offset => range.end,
+        _ => offset,
+    }
+}
+
+/// Returns the aborted transactions that start before `upper`, and whose markers are in the local
+/// log from `offset` on. Returns `None` if local retention has deleted that offset in the meantime.
+async fn local_abort_index(log: &Arc<Log>, offset: i64, upper: i64) -> Result<Option<AbortIndex>> {
+    let is_undecided = log
+        .damaged_ranges()
+        .iter()
+        .any(|range| range.first_undecided_offset < upper && range.next_offset > offset);
+    if is_undecided {
+        return Err(TierError::local(
+            "the outcome of a transaction is unknown until the damaged local records are repaired",
+        ));
+    }
+
+    let local = log.clone();
+    let entries = spawn_blocking(move || local.aborted_entries(offset, upper)).await?;
+    if offset < log.local_start_offset() {
+        return Ok(None);
+    }
+
+    Ok(Some(AbortIndex {
+        offsets: offset..i64::MAX,
+        entries: Arc::new(entries?),
+    }))
 }
 
 #[cfg(test)]
@@ -543,6 +697,7 @@ mod tests {
                 response_bytes,
                 records_max: None,
             };
+
             assert_eq!(read_bytes_max(&options, reader, first_bytes, 100), expected);
         }
     }
@@ -553,6 +708,7 @@ mod tests {
             records_max: Some(500),
             ..RemoteReader::default()
         };
+
         assert!(!uses_all(reader, 9_499..10_000));
         assert!(uses_all(reader, 9_500..10_000));
         assert!(uses_all(RemoteReader::default(), 0..10_000));

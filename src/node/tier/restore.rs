@@ -54,9 +54,10 @@ impl RestorePlan {
     /// Returns a leader epoch above those of all records. Clients reject a leader whose epoch is
     /// below that of a record.
     pub fn leader_epoch(&self) -> i32 {
-        let segments = self.partitions.values().flatten();
-        let epochs = segments.flat_map(|segment| &segment.record.epochs);
-        epochs
+        self.partitions
+            .values()
+            .flatten()
+            .flat_map(|segment| &segment.record.epochs)
             .map(|entry| entry.epoch.saturating_add(1))
             .max()
             .unwrap_or(0)
@@ -71,9 +72,15 @@ impl RestorePlan {
 
     /// Returns whether the segments of `target`, if it has any, come from this plan.
     pub fn is_source_of(&self, target: Uuid, catalog: &Catalog) -> bool {
-        let mut segments = self.partitions.values().flatten();
-        !catalog.partitions.keys().any(|id| id.topic_id == target)
-            || segments.any(|segment| segment.state_in(target, catalog).is_some())
+        let has_segments = catalog.partitions.keys().any(|id| id.topic_id == target);
+        if !has_segments {
+            return true;
+        }
+
+        self.partitions
+            .values()
+            .flatten()
+            .any(|segment| segment.state_in(target, catalog).is_some())
     }
 }
 
@@ -100,15 +107,19 @@ impl SourceSegment {
     ) -> Result<(i32, Bytes)> {
         let started = self.record_in(target, now_ms);
         let index = metadata_partition(started.id.partition.id(), partitions);
-        Ok((
-            index,
-            in_state(started, is_finished)
-                .encode()
-                .map_err(TierError::local)?,
-        ))
+
+        let record = if is_finished {
+            copy_finished(started)
+        } else {
+            MetadataRecord::Segment(started)
+        };
+        let value = record.encode().map_err(TierError::local)?;
+
+        Ok((index, value))
     }
 
-    /// The id is new, because brokers cache segments by id. It is the same in each attempt.
+    /// Returns the key of the copy for the topic `target`. Its id is new, because brokers cache
+    /// segments by id. It is the same in each attempt.
     fn key_in(&self, target: Uuid) -> SegmentKey {
         let id = Uuid::from_u128(self.key.id.as_u128() ^ target.as_u128());
         SegmentKey { id, ..self.key }
@@ -118,29 +129,24 @@ impl SourceSegment {
         catalog.state(target, self.key.partition, self.key_in(target).id)
     }
 
+    /// Returns the record that starts the copy for the topic `target`.
     fn record_in(&self, target: &StoredTopic, now_ms: i64) -> SegmentRecord {
-        let (topic_id, partition) = (target.id, self.key.partition);
-        let name = TopicPartition::new(&*target.name, partition);
+        let partition = TopicIdPartition {
+            topic_id: target.id,
+            partition: self.key.partition,
+        };
+        let name = TopicPartition::new(&*target.name, self.key.partition);
+
         SegmentRecord {
-            id: segment_id(
-                TopicIdPartition {
-                    topic_id,
-                    partition,
-                },
-                &name,
-                self.key_in(topic_id).id,
-            ),
+            id: segment_id(partition, &name, self.key_in(target.id).id),
             event_timestamp_ms: now_ms,
             ..self.record.clone()
         }
     }
 }
 
-/// Returns the record that starts or finishes the copy of a segment.
-fn in_state(segment: SegmentRecord, is_finished: bool) -> MetadataRecord {
-    if !is_finished {
-        return MetadataRecord::Segment(segment);
-    }
+/// Returns the record that finishes the copy of a segment.
+fn copy_finished(segment: SegmentRecord) -> MetadataRecord {
     MetadataRecord::Update(UpdateRecord {
         id: segment.id,
         broker_id: segment.broker_id,
@@ -153,10 +159,7 @@ fn in_state(segment: SegmentRecord, is_finished: bool) -> MetadataRecord {
 impl Catalog {
     /// Returns the offset at which the leader of a restored partition continues.
     pub fn restored_end(&self, topic_id: Uuid, partition: i32) -> Option<i64> {
-        let segments = self.partitions.get(&TopicIdPartition {
-            topic_id,
-            partition,
-        })?;
+        let segments = self.partition(topic_id, partition)?;
         segments.last_restored().map(|segment| segment.offsets.end)
     }
 }
@@ -165,30 +168,32 @@ impl RemoteStore {
     /// Reads the manifests of a topic. A segment without one was not uploaded completely, or is
     /// being deleted.
     pub async fn plan_restore(&self, topic: &StoredTopic, listing: Listing) -> Result<RestorePlan> {
-        let stored = listing.segments.into_iter();
-        let stored = stored.filter(|(_, [manifest, ..])| manifest.is_some());
-        let segments =
-            stream::iter(stored).map(|(key, sizes)| self.source_segment(topic, key, sizes));
-        let (mut segments, mut plan) = (
-            segments.buffered(REQUESTS_IN_FLIGHT),
-            RestorePlan::default(),
-        );
+        let with_manifest = listing
+            .segments
+            .into_iter()
+            .filter(|(_, [manifest, ..])| manifest.is_some());
+        let mut segments = stream::iter(with_manifest)
+            .map(|(key, sizes)| self.source_segment(topic, key, sizes))
+            .buffered(REQUESTS_IN_FLIGHT);
+
+        let mut plan = RestorePlan::default();
         while let Some(segment) = segments.next().await {
             match segment {
-                Ok(segment) => plan
-                    .partitions
-                    .entry(segment.key.partition)
-                    .or_default()
-                    .push(segment),
+                Ok(segment) => {
+                    let partition = segment.key.partition;
+                    plan.partitions.entry(partition).or_default().push(segment);
+                }
                 Err(error @ (TierError::NotFound { .. } | TierError::Damaged { .. })) => {
                     plan.unusable.push(error)
                 }
                 Err(error) => return Err(error),
             }
         }
+
         for segments in plan.partitions.values_mut() {
             self.retain_lineage(topic, segments).await?;
         }
+
         Ok(plan)
     }
 
@@ -199,49 +204,62 @@ impl RemoteStore {
         topic: &StoredTopic,
         segments: &mut Vec<SourceSegment>,
     ) -> Result<()> {
-        let mut all = PartitionSegments::new(TopicPartition::new("", 0));
+        // The segments are replayed, so that the rules of a broker decide which ones form the log.
+        let mut replayed = PartitionSegments::new(TopicPartition::new("", 0));
         for segment in segments.iter() {
-            [false, true]
-                .into_iter()
-                .for_each(|is_finished| all.apply(in_state(segment.record.clone(), is_finished)));
+            replayed.apply(MetadataRecord::Segment(segment.record.clone()));
+            replayed.apply(copy_finished(segment.record.clone()));
         }
-        let last = all
+
+        let last = replayed
             .last_restored()
             .and_then(|last| segments.iter().find(|segment| segment.key.id == last.id));
         let Some(last) = last else {
             return Ok(());
         };
-        let [manifest_key, key] =
-            [MANIFEST, INDEXES].map(|suffix| self.key_of(topic, last.key, suffix));
-        let manifest = self.read_manifest(&manifest_key).await?;
-        let cipher = manifest
-            .encryption
-            .map(|wrapped| self.keys.open(&wrapped))
-            .transpose();
-        let cipher = cipher.map_err(TierError::damaged(&manifest_key))?;
-        let epochs = self
-            .index(
-                &key,
-                &manifest.segment_indexes,
-                cipher.as_ref(),
-                IndexKind::LeaderEpoch,
-            )
-            .await?;
-        let lineage = Lineage {
-            epochs: decode_epochs(&epochs).map_err(TierError::damaged(&key))?,
-            end_offset: last.end_offset,
-        };
-        let located = all.of_log(0..lineage.end_offset, &lineage).into_iter();
-        let ends: HashMap<_, _> = located
+        let lineage = self.lineage_at_end(topic, last).await?;
+
+        let mut end_offsets: HashMap<_, _> = replayed
+            .of_log(0..lineage.end_offset, &lineage)
+            .into_iter()
             .map(|(segment, end)| (segment.id, end))
-            .chain([(last.key.id, last.end_offset)])
             .collect();
+        end_offsets.insert(last.key.id, last.end_offset);
+
         segments.retain_mut(|segment| {
-            ends.get(&segment.key.id)
-                .map(|end| segment.end_offset = *end)
-                .is_some()
+            let Some(end_offset) = end_offsets.get(&segment.key.id) else {
+                return false;
+            };
+            segment.end_offset = *end_offset;
+            true
         });
+
         Ok(())
+    }
+
+    /// Downloads the leader epochs that the log had at the end of a segment.
+    async fn lineage_at_end(
+        &self,
+        topic: &StoredTopic,
+        segment: &SourceSegment,
+    ) -> Result<Lineage> {
+        let manifest_key = self.key_of(topic, segment.key, MANIFEST);
+        let manifest = self.read_manifest(&manifest_key).await?;
+        let cipher = self
+            .keys
+            .open_if_encrypted(manifest.encryption.as_ref())
+            .map_err(TierError::damaged(&manifest_key))?;
+
+        let key = self.key_of(topic, segment.key, INDEXES);
+        let ranges = &manifest.segment_indexes;
+        let index = self
+            .index(&key, ranges, cipher.as_ref(), IndexKind::LeaderEpoch)
+            .await?;
+
+        Ok(Lineage {
+            epochs: decode_epochs(&index).map_err(TierError::damaged(&key))?,
+            end_offset: segment.end_offset,
+        })
     }
 
     /// Creates or deletes the object that shows a later restore that `target` lacks segments.
@@ -254,6 +272,7 @@ impl RemoteStore {
         }
     }
 
+    /// Reads the manifest of a segment, and checks that its other objects are complete.
     async fn source_segment(
         &self,
         topic: &StoredTopic,
@@ -263,30 +282,23 @@ impl RemoteStore {
         let [manifest_key, indexes_key, log_key] =
             SUFFIXES.map(|suffix| self.key_of(topic, key, suffix));
         let manifest = self.read_manifest(&manifest_key).await?;
-        let log_bytes =
+
+        let expected_log_bytes =
             stored_bytes(&manifest.chunk_index).map_err(TierError::damaged(&manifest_key))?;
-        let [_, indexes, log] = sizes;
-        for (key, size, expected) in [
-            (indexes_key, indexes, manifest.segment_indexes.end()),
-            (log_key, log, log_bytes),
-        ] {
-            match size {
-                None => return Err(TierError::NotFound { key }),
-                Some(size) if size < expected => {
-                    return Err(TierError::damaged(&key)(format!(
-                        "it ends before byte {expected}"
-                    )));
-                }
-                Some(_) => {}
+        let [_, indexes_bytes, log_bytes] = sizes;
+        check_size(indexes_key, indexes_bytes, manifest.segment_indexes.end())?;
+        check_size(log_key, log_bytes, expected_log_bytes)?;
+
+        let mut record = match manifest.segment_record() {
+            Some(record) if record.start_offset == key.start_offset => record,
+            _ => {
+                let why = "it has no valid offsets and leader epochs";
+                return Err(TierError::damaged(&manifest_key)(why));
             }
-        }
-        let record = manifest
-            .segment_record()
-            .filter(|record| record.start_offset == key.start_offset);
-        let mut record = record.ok_or_else(|| {
-            TierError::damaged(&manifest_key)("it has no valid offsets and leader epochs")
-        })?;
-        (record.id.id, record.broker_id) = (key.id, RESTORED_BROKER_ID);
+        };
+        record.id.id = key.id;
+        record.broker_id = RESTORED_BROKER_ID;
+
         Ok(SourceSegment {
             key,
             end_offset: record.end_offset + 1,
@@ -305,22 +317,39 @@ impl RemoteStore {
     ) -> Result<()> {
         let keys = |suffix| {
             let from = self.key_of(source, segment.key, suffix);
-            (from, self.key_of(target, segment.key_in(target.id), suffix))
+            let to = self.key_of(target, segment.key_in(target.id), suffix);
+            (from, to)
         };
+
         for (from, to) in [LOG, INDEXES].map(keys) {
             self.copy(&from, &to).await?;
         }
+
+        // The manifest names the segment, so it is rewritten. Like in an upload, it is the last
+        // object.
         let (from, to) = keys(MANIFEST);
-        let manifest = Manifest {
-            remote_log_segment_metadata: Description::of(&segment.record_in(target, now_ms)),
-            ..self.read_manifest(&from).await?
-        };
+        let mut manifest = self.read_manifest(&from).await?;
+        manifest.remote_log_segment_metadata = Description::of(&segment.record_in(target, now_ms));
+
         let manifest = serde_json::to_vec(&manifest).map_err(TierError::local)?;
         self.put(&to, manifest.into()).await
     }
 
     async fn read_manifest(&self, key: &str) -> Result<Manifest> {
-        serde_json::from_slice(&self.manifest(key).await?).map_err(TierError::damaged(key))
+        let json = self.manifest(key).await?;
+        serde_json::from_slice(&json).map_err(TierError::damaged(key))
+    }
+}
+
+/// Fails if an object does not exist, or is smaller than its manifest says.
+fn check_size(key: String, size_bytes: Option<u64>, expected: u64) -> Result<()> {
+    match size_bytes {
+        None => Err(TierError::NotFound { key }),
+        Some(size_bytes) if size_bytes < expected => {
+            let why = format!("it ends before byte {expected}");
+            Err(TierError::damaged(&key)(why))
+        }
+        Some(_) => Ok(()),
     }
 }
 
@@ -331,7 +360,9 @@ impl Tier {
         self: &Arc<Self>,
         partition: &Arc<Partition>,
     ) -> Result<()> {
-        let (id, log) = (partition.id(), partition.log());
+        let id = partition.id();
+        let log = partition.log();
+
         let is_enabled = log
             .config()
             .remote
@@ -339,25 +370,30 @@ impl Tier {
         if !is_enabled || log.local_start_offset() < log.log_end_offset() {
             return Ok(());
         }
+
         let last = self
             .metadata
-            .with(id, |segments| segments.last_restored().cloned());
+            .with_segments(id, |segments| segments.last_restored().cloned());
         let Some(last) = last.filter(|last| last.offsets.end > log.log_end_offset()) else {
             return Ok(());
         };
+
         let prefix = self.prefix_after(partition, &last).await?;
         let lineage = Lineage {
             epochs: prefix.epochs.clone(),
             end_offset: prefix.end_offset,
         };
-        let (tier, partition) = (self.clone(), partition.clone());
+
+        let tier = self.clone();
+        let partition = partition.clone();
         spawn_blocking(move || {
-            let segments = tier.metadata.with(id, |segments| {
+            let segments = tier.metadata.with_segments(id, |segments| {
                 segments.of_log(0..lineage.end_offset, &lineage)
             });
             let (first, _) = segments
                 .first()
                 .ok_or(TierError::NoSegment(last.offsets.start))?;
+
             Ok(partition.continue_after_remote(first.offsets.start, &prefix)?)
         })
         .await?

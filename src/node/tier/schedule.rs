@@ -8,6 +8,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
+use std::mem;
 use std::num::NonZero;
 use std::ops::Range;
 use std::time::Duration;
@@ -37,22 +38,30 @@ const SLOTS_MAX: NonZero<usize> = NonZero::new(4096).unwrap();
 /// Limit for the read-ahead, relative to the extents that the reader has read. It is wasted when
 /// the reader stops.
 const READ_AHEAD_PERCENT: usize = 30;
+/// The initial and the lowest limit for the bytes in flight. See [`InFlight`].
 const IN_FLIGHT_BYTES_FIRST: u64 = 8 << 20;
 const IN_FLIGHT_BYTES_MIN: u64 = 2 << 20;
 
-/// `J` describes a download, and `V` is a downloaded extent.
+/// The downloads and the extents in memory. `K` identifies an extent, `J` describes its download,
+/// and `V` is the downloaded extent.
 pub struct Schedule<K, J, V> {
     capacity_bytes: u64,
+    /// Memory of the running downloads and of the downloaded extents.
     used_bytes: u64,
     in_flight: InFlight,
+
     slots: HashMap<K, Slot<J, V>>,
+    /// The slots in [`Stage::Queued`], in the order of their first request.
     queue: VecDeque<K>,
     /// Time of the last request for a queued download. Leases end relative to it, so that the
     /// queued downloads of a reader that has paused do not evict its other extents.
     demanded_at: Option<Instant>,
+
     /// The extents that were requested, and were dropped before any read.
     missed: LruCache<K, ()>,
+    /// Limits the memory of the extents that have a [`LONG_LEASE`].
     long_leases: Budget,
+    /// The error of each extent whose last download has failed, and the time of the failure.
     failures: LruCache<K, (TierError, Instant)>,
 }
 
@@ -67,10 +76,12 @@ pub struct Cost {
     pub kept_bytes: u64,
 }
 
+/// An extent, from its first request or its read-ahead until its eviction.
 struct Slot<J, V> {
     stage: Stage<J, V>,
     cost: Cost,
     usage: Usage,
+    /// Time of the last request, or of the end of the download. The lease counts from it.
     used_at: Instant,
     /// Size of the read-ahead that has started the download, in extents.
     window: usize,
@@ -83,9 +94,10 @@ struct Slot<J, V> {
 enum Stage<J, V> {
     Queued(J),
     Loading,
-    Ready(V, Instant),
+    Ready { extent: V, loaded_at: Instant },
 }
 
+/// How far the reader has advanced in an extent. It determines the lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Usage {
     Unread,
@@ -96,6 +108,7 @@ enum Usage {
     Released,
 }
 
+/// Result of [`Schedule::request`].
 pub enum Lookup<V> {
     Ready(V),
     /// A download is queued or in progress. The error is that of the previous attempt.
@@ -115,12 +128,12 @@ impl<J, V> Slot<J, V> {
 
     /// Returns `None` unless the extent is in memory.
     fn lease_end(&self) -> Option<Instant> {
-        match self.stage {
-            Stage::Ready(_, loaded_at) => {
-                Some((self.used_at + self.lease()).min(loaded_at + LONG_LEASE))
-            }
-            _ => None,
-        }
+        let Stage::Ready { loaded_at, .. } = self.stage else {
+            return None;
+        };
+
+        let renewed_end = self.used_at + self.lease();
+        Some(renewed_end.min(loaded_at + LONG_LEASE))
     }
 
     /// Returns whether a reader has waited for the extent, and has not read it yet.
@@ -128,9 +141,19 @@ impl<J, V> Slot<J, V> {
         self.is_awaited && self.usage == Usage::Unread
     }
 
+    /// Returns whether the extent was read to its end, and its lease has ended.
     fn is_done(&self, now: Instant) -> bool {
         matches!(self.usage, Usage::Finished | Usage::Released)
             && self.used_at + self.lease() <= now
+    }
+
+    /// Returns whether the slot is dropped even if no other download needs its memory.
+    fn has_expired(&self, now: Instant) -> bool {
+        match self.stage {
+            Stage::Queued(_) => self.used_at + self.lease() <= now,
+            Stage::Loading => false,
+            Stage::Ready { .. } => !self.is_expected() && self.used_at + LONG_LEASE <= now,
+        }
     }
 }
 
@@ -159,10 +182,11 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         job: impl FnOnce() -> J,
     ) -> Lookup<V> {
         let (error, failed_at) = self.failures.get(&key).cloned().unzip();
+
         if let Some(slot) = self.slots.get_mut(&key) {
             slot.used_at = now;
             match &slot.stage {
-                Stage::Ready(extent, _) => {
+                Stage::Ready { extent, .. } => {
                     if slot.usage != Usage::Unread {
                         slot.usage = Usage::Reading;
                     }
@@ -171,26 +195,35 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
                 Stage::Queued(_) => self.demanded_at = Some(now),
                 Stage::Loading => {}
             }
+
             slot.is_awaited = true;
             return Lookup::Pending(error);
         }
-        if let Some(error) = error
-            .as_ref()
-            .filter(|_| failed_at.is_some_and(|at| now < at + RETRY_BACKOFF))
-        {
-            return Lookup::Failed(error.clone());
+
+        let is_backing_off = failed_at.is_some_and(|at| now < at + RETRY_BACKOFF);
+        if is_backing_off && let Some(error) = error {
+            return Lookup::Failed(error);
         }
+
         if self.queue.len() < SLOTS_MAX.get() {
-            let mut slot = self.new_slot(Stage::Queued(job()), cost, now);
-            slot.is_awaited = true;
-            if self.missed.pop(&key).is_some() {
-                slot.long_lease = self.long_leases.try_acquire(slot.cost.kept_bytes);
-            }
-            self.slots.insert(key, slot);
-            self.queue.push_back(key);
-            self.demanded_at = Some(now);
+            self.enqueue(key, cost, now, job());
         }
         Lookup::Pending(error)
+    }
+
+    fn enqueue(&mut self, key: K, cost: Cost, now: Instant, job: J) {
+        let mut slot = self.new_slot(Stage::Queued(job), cost, now);
+        slot.is_awaited = true;
+
+        // A reader that fetches rarely would otherwise miss each download of the extent.
+        let was_missed = self.missed.pop(&key).is_some();
+        if was_missed {
+            slot.long_lease = self.long_leases.try_acquire(slot.cost.kept_bytes);
+        }
+
+        self.slots.insert(key, slot);
+        self.queue.push_back(key);
+        self.demanded_at = Some(now);
     }
 
     /// Returns whether an extent is in memory, or its download is queued or in progress.
@@ -202,20 +235,24 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     /// leaves half of the limit for the bytes in flight, and a quarter of the memory, to other
     /// downloads.
     pub fn read_ahead(&mut self, key: K, cost: Cost, window: usize, now: Instant) -> bool {
-        if self.contains(key)
-            || self.failures.contains(&key)
-            || !self.queue.is_empty()
-            || !self.in_flight.has_spare_room()
-        {
+        let is_known = self.contains(key) || self.failures.contains(&key);
+        let is_busy = self.has_queue() || !self.in_flight.has_spare_room();
+        if is_known || is_busy {
             return false;
         }
+
         let mut slot = self.new_slot(Stage::Loading, cost, now);
         slot.window = window;
-        let others_bytes_max = (self.capacity_bytes / 4 * 3).checked_sub(slot.cost.peak_bytes);
+
+        let usable_bytes = self.capacity_bytes / 4 * 3;
+        let Some(others_bytes_max) = usable_bytes.checked_sub(slot.cost.peak_bytes) else {
+            return false;
+        };
         let is_unused = |slot: &Slot<J, V>| slot.is_done(now) || slot.used_at + ABANDONED <= now;
-        if !others_bytes_max.is_some_and(|bytes| self.shrink_to(bytes, is_unused)) {
+        if !self.shrink_to(others_bytes_max, is_unused) {
             return false;
         }
+
         self.start(slot.cost);
         self.slots.insert(key, slot);
         true
@@ -224,29 +261,31 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     /// Returns the queued downloads that the caller must start now. Drops the downloads and the
     /// extents that are no longer requested.
     pub fn admit(&mut self, now: Instant) -> Vec<J> {
-        self.drop_unused(now);
-        let (mut admitted, demanded_at) = (Vec::new(), self.demanded_at);
+        self.drop_expired(now);
+
+        let demanded_at = self.demanded_at;
+        let is_evictable = |slot: &Slot<J, V>| slot.is_done(now) || slot.lease_end() <= demanded_at;
+
+        let mut admitted = Vec::new();
         while self.in_flight.has_room()
             && let Some(key) = self.queue.front().copied()
             && let Some(cost) = self.slots.get(&key).map(|slot| slot.cost)
         {
             // An extent that exceeds the capacity is the only one in memory.
             let others_bytes_max = self.capacity_bytes.saturating_sub(cost.peak_bytes);
-            if !self.shrink_to(others_bytes_max, |slot| {
-                slot.is_done(now) || slot.lease_end() <= demanded_at
-            }) {
+            if !self.shrink_to(others_bytes_max, is_evictable) {
                 break;
             }
+
             self.queue.pop_front();
             self.start(cost);
-            let stage = self
-                .slots
-                .get_mut(&key)
-                .map(|slot| std::mem::replace(&mut slot.stage, Stage::Loading));
-            if let Some(Stage::Queued(job)) = stage {
+            if let Some(slot) = self.slots.get_mut(&key)
+                && let Stage::Queued(job) = mem::replace(&mut slot.stage, Stage::Loading)
+            {
                 admitted.push(job);
             }
         }
+
         admitted
     }
 
@@ -268,8 +307,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     /// hang do not block the others.
     pub fn record_silence(&mut self, key: K) {
         if let Some(slot) = self.slots.get_mut(&key) {
-            self.in_flight
-                .finish(std::mem::take(&mut slot.cost.stored_bytes), None);
+            let stored_bytes = mem::take(&mut slot.cost.stored_bytes);
+            self.in_flight.finish(stored_bytes, None);
         }
     }
 
@@ -280,18 +319,27 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         let Some(mut slot) = self.slots.remove(&key) else {
             return is_retry;
         };
+
         self.used_bytes -= slot.cost.peak_bytes;
         // A failure may concern only this object, so it does not lower the limit.
         let duration = result.as_ref().ok().map(|(_, duration)| *duration);
         self.in_flight.finish(slot.cost.stored_bytes, duration);
+
         match result {
             Ok((extent, _)) => {
                 self.used_bytes += slot.cost.kept_bytes;
-                (slot.stage, slot.used_at) = (Stage::Ready(extent, now), now);
+                slot.stage = Stage::Ready {
+                    extent,
+                    loaded_at: now,
+                };
+                slot.used_at = now;
                 self.slots.insert(key, slot);
             }
-            Err(error) => drop(self.failures.put(key, (error, now))),
+            Err(error) => {
+                self.failures.put(key, (error, now));
+            }
         }
+
         is_retry
     }
 
@@ -305,28 +353,32 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
             Usage::Reading
         };
         slot.long_lease = None;
+
         let is_sequential = slot.window > 0 || is_past_middle;
-        if !is_sequential || std::mem::replace(&mut slot.has_started_read_ahead, true) {
+        if !is_sequential || slot.has_started_read_ahead {
             return None;
         }
-        Some(if slot.is_awaited {
-            2 * slot.window
-        } else {
-            slot.window
-        })
+        slot.has_started_read_ahead = true;
+
+        let factor = if slot.is_awaited { 2 } else { 1 };
+        Some(factor * slot.window)
     }
 
     /// Ends the lease of an extent whose last batch was read. Returns whether there was one.
     pub fn release(&mut self, key: K) -> bool {
-        let finished = self
-            .slots
-            .get_mut(&key)
-            .filter(|slot| slot.usage == Usage::Finished);
-        finished.map(|slot| slot.usage = Usage::Released).is_some()
+        match self.slots.get_mut(&key) {
+            Some(slot) if slot.usage == Usage::Finished => {
+                slot.usage = Usage::Released;
+                true
+            }
+            _ => false,
+        }
     }
 
     fn new_slot(&self, stage: Stage<J, V>, cost: Cost, now: Instant) -> Slot<J, V> {
+        // With a minimum size, the capacity also limits the number of extents in memory.
         let bytes_min = self.capacity_bytes / SLOTS_MAX.get() as u64;
+
         Slot {
             stage,
             cost: Cost {
@@ -343,47 +395,56 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         }
     }
 
+    /// Reserves the memory and the link for a download.
     fn start(&mut self, cost: Cost) {
         self.used_bytes += cost.peak_bytes;
         self.in_flight.start(cost.stored_bytes);
     }
 
     /// Evicts extents, in the order in which their leases end, until at most `bytes_max` are used.
-    /// Evicts none if that is impossible. The extents that a reader still expects are the last
-    /// ones.
+    /// Evicts none and returns false if that is impossible. The extents that a reader still expects
+    /// are the last ones.
     fn shrink_to(&mut self, bytes_max: u64, is_evictable: impl Fn(&Slot<J, V>) -> bool) -> bool {
         if self.used_bytes <= bytes_max {
             return true;
         }
-        let ready = self
-            .slots
-            .iter()
-            .filter_map(|(key, slot)| Some((slot.lease_end()?, *key, slot)));
-        let mut candidates: Vec<_> = ready
-            .filter(|(.., slot)| is_evictable(slot))
-            .map(|(end, key, slot)| ((slot.is_expected(), end), key, slot.cost.kept_bytes))
-            .collect();
-        if self.used_bytes - candidates.iter().map(|(.., bytes)| bytes).sum::<u64>() > bytes_max {
+
+        let mut candidates = Vec::new();
+        let mut evictable_bytes = 0;
+        for (key, slot) in &self.slots {
+            if let Some(lease_end) = slot.lease_end()
+                && is_evictable(slot)
+            {
+                let order = (slot.is_expected(), lease_end);
+                candidates.push((order, *key));
+                evictable_bytes += slot.cost.kept_bytes;
+            }
+        }
+        if self.used_bytes - evictable_bytes > bytes_max {
             return false;
         }
-        candidates.sort_unstable_by_key(|(order, ..)| *order);
-        for (_, key, _) in candidates {
+
+        candidates.sort_unstable_by_key(|(order, _)| *order);
+        for (_, key) in candidates {
             if self.used_bytes > bytes_max {
                 self.remove(key);
             }
         }
+
         true
     }
 
-    fn drop_unused(&mut self, now: Instant) {
-        let unused = self.slots.iter().filter(|(_, slot)| match slot.stage {
-            Stage::Queued(_) => slot.used_at + slot.lease() <= now,
-            Stage::Loading => false,
-            Stage::Ready(..) => !slot.is_expected() && slot.used_at + LONG_LEASE <= now,
-        });
-        for key in unused.map(|(key, _)| *key).collect::<Vec<_>>() {
+    fn drop_expired(&mut self, now: Instant) {
+        let expired: Vec<K> = self
+            .slots
+            .iter()
+            .filter(|(_, slot)| slot.has_expired(now))
+            .map(|(key, _)| *key)
+            .collect();
+        for key in expired {
             self.remove(key);
         }
+
         self.queue.retain(|key| self.slots.contains_key(key));
     }
 
@@ -391,7 +452,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         let Some(slot) = self.slots.remove(&key) else {
             return;
         };
-        if matches!(slot.stage, Stage::Ready(..)) {
+
+        if matches!(slot.stage, Stage::Ready { .. }) {
             self.used_bytes -= slot.cost.kept_bytes;
         }
         if slot.is_expected() {
@@ -400,13 +462,19 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     }
 }
 
-/// The number of consecutive extents that have been read, by partition and by the offset at which
-/// they end.
-pub struct Sequences<P>(LruCache<(P, i64), usize>);
+/// Recognizes sequential readers, which have no identity: a read that starts where an earlier one
+/// has ended continues its sequence.
+pub struct Sequences<P> {
+    /// The number of consecutive extents that have been read, by partition and by the offset at
+    /// which they end.
+    lengths: LruCache<(P, i64), usize>,
+}
 
 impl<P: Eq + Hash> Default for Sequences<P> {
     fn default() -> Self {
-        Self(LruCache::new(SLOTS_MAX))
+        Self {
+            lengths: LruCache::new(SLOTS_MAX),
+        }
     }
 }
 
@@ -414,8 +482,9 @@ impl<P: Copy + Eq + Hash> Sequences<P> {
     /// Records the read of an extent with these offsets. Returns the largest read-ahead, in
     /// extents.
     pub fn extend(&mut self, partition: P, offsets: &Range<i64>) -> usize {
-        let extents = self.0.pop(&(partition, offsets.start)).unwrap_or(0) + 1;
-        self.0.put((partition, offsets.end), extents);
+        let extents = self.lengths.pop(&(partition, offsets.start)).unwrap_or(0) + 1;
+        self.lengths.put((partition, offsets.end), extents);
+
         extents * READ_AHEAD_PERCENT / 100
     }
 }
@@ -462,10 +531,9 @@ mod tests {
 
         /// Tries the read with this number, and returns whether it has succeeded.
         fn read(&mut self, reader: usize, number: usize) -> bool {
-            let (key, is_at_end) = (
-                (reader, number / READS_PER_EXTENT),
-                (number + 1).is_multiple_of(READS_PER_EXTENT),
-            );
+            let key = (reader, number / READS_PER_EXTENT);
+            let is_at_end = (number + 1).is_multiple_of(READS_PER_EXTENT);
+
             let is_ready = self.is_ready(key);
             if is_ready {
                 self.schedule.record_read(key, is_at_end, is_at_end);
@@ -476,6 +544,7 @@ mod tests {
         fn step(&mut self) {
             let admitted = self.schedule.admit(self.now);
             assert!(self.schedule.used_bytes <= self.schedule.capacity_bytes);
+
             self.now += STEP;
             for key in admitted {
                 self.downloads += 1;
@@ -487,7 +556,9 @@ mod tests {
     #[test]
     fn more_readers_than_memory_download_each_extent_once() {
         const READS: usize = 3 * READS_PER_EXTENT;
-        let (mut simulation, mut positions) = (Simulation::new(4), [0; 50]);
+        let mut simulation = Simulation::new(4);
+        let mut positions = [0; 50];
+
         for _ in 0..1000 {
             for (reader, position) in positions.iter_mut().enumerate() {
                 if *position < READS && simulation.read(reader, *position) {
@@ -496,12 +567,16 @@ mod tests {
             }
             simulation.step();
         }
+
         assert_eq!((positions, simulation.downloads), ([READS; 50], 3 * 50));
     }
 
     #[test]
     fn a_reader_that_polls_rarely_makes_progress_beside_busy_ones() {
-        let (mut simulation, mut positions, mut rare) = (Simulation::new(4), [0; 20], 0);
+        let mut simulation = Simulation::new(4);
+        let mut positions = [0; 20];
+        let mut rare = 0;
+
         for step in 0..1000_usize {
             for (reader, position) in positions.iter_mut().enumerate() {
                 *position += usize::from(simulation.read(reader, *position));
@@ -511,21 +586,25 @@ mod tests {
             }
             simulation.step();
         }
+
         assert!(rare >= 3, "{rare}");
     }
 
     #[test]
     fn readers_that_leave_block_others_only_for_a_lease() {
-        let (mut simulation, mut steps) = (Simulation::new(4), 0);
+        let mut simulation = Simulation::new(4);
         for reader in 0..1000 {
             simulation.read(reader, 0);
         }
+
+        let mut steps = 0;
         while !simulation.read(1000, 0) {
             simulation.step();
             steps += 1;
             assert!(steps * STEP <= LEASE + 2 * STEP);
         }
         assert_eq!(simulation.downloads, 5);
+
         simulation.now += LONG_LEASE;
         simulation.step();
         // Only the unread extents remain.
@@ -540,14 +619,17 @@ mod tests {
 
     #[test]
     fn an_awaited_extent_stays_while_other_memory_can_be_used() {
-        let (mut simulation, mut position) = (Simulation::new(8), 0);
+        let mut simulation = Simulation::new(8);
         assert!(!simulation.read(0, 0));
+
+        let mut position = 0;
         for step in 0..1000_usize {
             if step.is_multiple_of(2) {
                 position += usize::from(simulation.read(1, position));
             }
             simulation.step();
         }
+
         assert!(position > 8 * READS_PER_EXTENT);
         assert!(simulation.read(0, 0));
     }
@@ -558,10 +640,14 @@ mod tests {
         for reader in 0..9 {
             simulation.is_ready((reader, 0));
         }
-        let (mut schedule, now) = (simulation.schedule, simulation.now);
+        let Simulation {
+            mut schedule, now, ..
+        } = simulation;
         assert_eq!(schedule.admit(now).len(), 8);
+
         schedule.record_silence((0, 0));
         assert_eq!(schedule.admit(now), [(8, 0)]);
+
         schedule.finish((0, 0), Err(TierError::Busy), now);
         assert!(!schedule.in_flight.has_room());
     }
@@ -577,12 +663,15 @@ mod tests {
 
     #[test]
     fn a_reader_that_never_advances_loses_its_extent() {
-        let (mut simulation, mut steps) = (Simulation::new(1), 0);
+        let mut simulation = Simulation::new(1);
+        let mut steps = 0;
+
         loop {
             simulation.read(0, 0);
             if simulation.read(1, 0) {
                 return;
             }
+
             simulation.step();
             steps += 1;
             assert!(steps * STEP <= LONG_LEASE + 3 * STEP);
@@ -594,13 +683,12 @@ mod tests {
         let mut simulation = Simulation::new(2);
         simulation.read(0, 0);
         simulation.step();
-        let (large, now) = (
-            Cost {
-                peak_bytes: 3 * MIB,
-                ..COST
-            },
-            simulation.now,
-        );
+
+        let large = Cost {
+            peak_bytes: 3 * MIB,
+            ..COST
+        };
+        let now = simulation.now;
         for (now, expected) in [(now, vec![]), (now + LEASE, vec![(1, 0)])] {
             simulation.schedule.request((1, 0), large, now, || (1, 0));
             assert_eq!(simulation.schedule.admit(now), expected);
@@ -609,8 +697,10 @@ mod tests {
 
     #[test]
     fn a_slow_link_gets_few_downloads_at_a_time() {
-        let (mut simulation, slow) = (Simulation::new(100), Duration::from_secs(20));
+        let mut simulation = Simulation::new(100);
+        let slow = Duration::from_secs(20);
         let mut rounds = Vec::new();
+
         for _ in 0..3 {
             for reader in 0..50 {
                 simulation.is_ready((reader, 0));
@@ -623,6 +713,7 @@ mod tests {
                     .finish(key, Ok(((), slow)), simulation.now);
             }
         }
+
         assert_eq!(rounds, [8, 2, 2]);
     }
 
@@ -630,10 +721,12 @@ mod tests {
     fn read_ahead_yields_to_readers_and_grows_only_for_fast_ones() {
         let mut simulation = Simulation::new(4);
         let now = simulation.now;
+
         let started =
             [0, 1, 2, 3].map(|number| simulation.schedule.read_ahead((0, number), COST, 4, now));
         assert_eq!(started, [true, true, true, false]);
         assert!(!simulation.is_ready((0, 0)));
+
         for (number, window) in [(0, 8), (1, 4)] {
             let schedule = &mut simulation.schedule;
             schedule.finish((0, number), Ok(((), STEP)), now);
@@ -641,6 +734,7 @@ mod tests {
             assert_eq!(schedule.record_read((0, number), true, true), None);
             assert!(schedule.release((0, number)));
         }
+
         assert!(simulation.schedule.read_ahead((0, 3), COST, 4, now));
         assert!(!simulation.is_ready((1, 0)));
         assert!(!simulation.schedule.read_ahead((0, 4), COST, 4, now));
@@ -648,19 +742,20 @@ mod tests {
 
     #[test]
     fn a_failed_download_is_repeated_after_a_backoff() {
-        let (
-            Simulation {
-                mut schedule, now, ..
-            },
-            key,
-        ) = (Simulation::new(1), (0, 0));
+        let Simulation {
+            mut schedule, now, ..
+        } = Simulation::new(1);
+        let key = (0, 0);
+
         schedule.request(key, COST, now, || key);
         assert_eq!(schedule.admit(now), [key]);
         assert!(!schedule.finish(key, Err(TierError::Busy), now));
+
         assert!(matches!(
             schedule.request(key, COST, now, || key),
             Lookup::Failed(_)
         ));
+
         let now = now + RETRY_BACKOFF;
         assert!(matches!(
             schedule.request(key, COST, now, || key),
@@ -675,6 +770,7 @@ mod tests {
         let mut sequences = Sequences::default();
         let windows = [0, 1, 2, 3, 4, 5, 6].map(|start| sequences.extend("a", &(start..start + 1)));
         assert_eq!(windows, [0, 0, 0, 1, 1, 1, 2]);
+
         assert_eq!(sequences.extend("a", &(5..6)), 0, "another reader");
         assert_eq!(sequences.extend("b", &(7..8)), 0, "another partition");
         assert_eq!(sequences.extend("a", &(7..8)), 2);

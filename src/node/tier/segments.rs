@@ -18,6 +18,7 @@ use crate::ranges::merged;
 /// The broker id in the metadata of a segment that `ottla tier restore` has copied.
 pub const RESTORED_BROKER_ID: i32 = -1;
 
+/// The metadata of a segment in remote storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteSegment {
     pub id: Uuid,
@@ -28,19 +29,26 @@ pub struct RemoteSegment {
     pub size_bytes: u32,
     /// The leader epochs of its records.
     pub epochs: Box<[EpochStart]>,
+    /// Data of the plugin, which can name another key prefix for the objects.
     pub custom_metadata: Option<Box<[u8]>>,
+    /// False if the transaction index is known to be empty (KIP-1058).
     pub may_have_aborts: bool,
+    /// Whether `ottla tier restore` has copied the segment.
     pub is_restored: bool,
 }
 
 impl From<SegmentRecord> for RemoteSegment {
     fn from(record: SegmentRecord) -> Self {
-        let epochs = record.epochs.iter().map(|entry| EpochStart {
-            epoch: entry.epoch,
-            start_offset: entry.start_offset,
-        });
-        let mut epochs: Box<[_]> = epochs.collect();
+        let mut epochs: Box<[_]> = record
+            .epochs
+            .iter()
+            .map(|entry| EpochStart {
+                epoch: entry.epoch,
+                start_offset: entry.start_offset,
+            })
+            .collect();
         epochs.sort_unstable_by_key(|entry| entry.epoch);
+
         Self {
             id: record.id.id,
             offsets: record.start_offset..record.end_offset.saturating_add(1),
@@ -86,21 +94,40 @@ impl Lineage {
     /// The records before the first known epoch cannot be compared. They are accepted, so that the
     /// loss of the leader epoch checkpoint does not lose the remote records.
     pub fn common_end(&self, segment: &RemoteSegment) -> i64 {
-        let ends = segment.epochs.iter().skip(1).map(|next| next.start_offset);
-        let epochs = segment.epochs.iter().zip(ends.chain([segment.offsets.end]));
-        let common_ends = epochs.filter_map(|(entry, end)| {
-            let next = self.epochs.partition_point(|own| own.epoch <= entry.epoch);
-            let own = next.checked_sub(1).and_then(|own| self.epochs.get(own));
-            let own_end = self
-                .epochs
-                .get(next)
-                .map_or(self.end_offset, |next| next.start_offset);
-            let is_common =
-                own.is_none_or(|own| own.epoch == entry.epoch) && entry.start_offset < own_end;
-            is_common.then_some(end.min(own_end))
-        });
-        let end = common_ends.max().unwrap_or(segment.offsets.start);
+        // Each epoch of the segment ends where the next one starts.
+        let next_starts = segment.epochs.iter().skip(1).map(|next| next.start_offset);
+        let ends = next_starts.chain([segment.offsets.end]);
+
+        let end = segment
+            .epochs
+            .iter()
+            .zip(ends)
+            .filter_map(|(entry, end)| self.common_end_of_epoch(entry, end))
+            .max()
+            .unwrap_or(segment.offsets.start);
+
         end.min(segment.offsets.end).min(self.end_offset)
+    }
+
+    /// Returns the offset up to which this log shares an epoch of a segment, or `None` if it has
+    /// none of its records. In the segment, the epoch lasts from `entry` to `end`.
+    fn common_end_of_epoch(&self, entry: &EpochStart, end: i64) -> Option<i64> {
+        let next = self
+            .epochs
+            .partition_point(|in_log| in_log.epoch <= entry.epoch);
+        let in_log = next.checked_sub(1).and_then(|index| self.epochs.get(index));
+        let end_in_log = match self.epochs.get(next) {
+            Some(next) => next.start_offset,
+            None => self.end_offset,
+        };
+
+        // An epoch before the first known one is accepted.
+        let has_epoch = in_log.is_none_or(|in_log| in_log.epoch == entry.epoch);
+        if !has_epoch || entry.start_offset >= end_in_log {
+            return None;
+        }
+
+        Some(end.min(end_in_log))
     }
 }
 
@@ -115,6 +142,7 @@ pub struct Retention {
     pub local_bytes: u64,
 }
 
+/// The remote segments of a partition, of all lineages.
 #[derive(Debug)]
 pub struct PartitionSegments {
     pub name: TopicPartition,
@@ -142,48 +170,63 @@ impl PartitionSegments {
     /// Applies a record. Like Apache Kafka, ignores transitions that are not valid.
     pub fn apply(&mut self, record: MetadataRecord) {
         match record {
-            MetadataRecord::Segment(record) => {
-                let is_valid = (0..=record.end_offset).contains(&record.start_offset);
-                if is_valid
-                    && record.state == State::CopyStarted as i8
-                    && self.state(record.id.id).is_none()
-                {
-                    self.unfinished
-                        .insert(record.id.id, (State::CopyStarted, Arc::new(record.into())));
-                }
+            MetadataRecord::Segment(record) => self.add(record),
+            MetadataRecord::Update(record) => {
+                self.update(&record);
             }
-            MetadataRecord::Update(record) => drop(self.update(&record)),
         }
     }
 
+    fn add(&mut self, record: SegmentRecord) {
+        let id = record.id.id;
+        let has_valid_offsets = (0..=record.end_offset).contains(&record.start_offset);
+        let starts_copy = record.state == State::CopyStarted as i8;
+
+        if has_valid_offsets && starts_copy && self.state(id).is_none() {
+            let segment = Arc::new(RemoteSegment::from(record));
+            self.unfinished.insert(id, (State::CopyStarted, segment));
+        }
+    }
+
+    /// Changes the state of a segment. Returns `None` if the segment or the new state is unknown.
     fn update(&mut self, record: &UpdateRecord) -> Option<()> {
         let id = record.id.id;
+
         match (self.state(id)?, State::of(record.state)?) {
             (State::CopyStarted, State::CopyFinished) => {
                 let (_, mut segment) = self.unfinished.remove(&id)?;
                 Arc::make_mut(&mut segment).custom_metadata =
                     record.custom_metadata.as_deref().map(Box::from);
+
                 self.starts.insert(id, segment.offsets.start);
                 self.finished.insert((segment.offsets.start, id), segment);
             }
             (State::CopyStarted, State::DeleteStarted) => {
-                self.unfinished.get_mut(&id)?.0 = State::DeleteStarted
+                let (state, _) = self.unfinished.get_mut(&id)?;
+                *state = State::DeleteStarted;
             }
             (State::CopyFinished, State::DeleteStarted) => {
-                let segment = self.finished.remove(&(self.starts.remove(&id)?, id))?;
+                let start_offset = self.starts.remove(&id)?;
+                let segment = self.finished.remove(&(start_offset, id))?;
+
                 self.deleted_end = self.deleted_end.max(segment.offsets.end);
                 self.unfinished.insert(id, (State::DeleteStarted, segment));
             }
-            (State::DeleteStarted, State::DeleteFinished) => drop(self.unfinished.remove(&id)),
+            (State::DeleteStarted, State::DeleteFinished) => {
+                self.unfinished.remove(&id);
+            }
             _ => {}
         }
+
         Some(())
     }
 
     /// Returns `None` for a segment that is unknown or deleted.
     pub fn state(&self, id: Uuid) -> Option<State> {
-        let unfinished = self.unfinished.get(&id).map(|(state, _)| *state);
-        unfinished.or(self.starts.get(&id).map(|_| State::CopyFinished))
+        if let Some((state, _)) = self.unfinished.get(&id) {
+            return Some(*state);
+        }
+        self.starts.contains_key(&id).then_some(State::CopyFinished)
     }
 
     /// Returns the readable segments, by start offset.
@@ -194,30 +237,31 @@ impl PartitionSegments {
     /// Returns the restored segment with the newest records. A segment with higher offsets was
     /// discarded by an unclean election, so the result is `None` once any segment is deleted.
     pub fn last_restored(&self) -> Option<&Arc<RemoteSegment>> {
-        let restored = self
-            .finished()
-            .take_while(|segment| segment.is_restored && self.deleted_end == 0);
-        restored.max_by_key(|segment| {
-            (
-                segment.epochs.last().map(|last| last.epoch),
-                segment.offsets.end,
-            )
-        })
+        if self.deleted_end != 0 {
+            return None;
+        }
+
+        self.finished()
+            .take_while(|segment| segment.is_restored)
+            .max_by_key(|segment| {
+                let last_epoch = segment.epochs.last().map(|last| last.epoch);
+                (last_epoch, segment.offsets.end)
+            })
     }
 
     /// Returns the segments that are being copied, or those that are being deleted.
     pub fn unfinished(&self, state: State) -> impl Iterator<Item = &Arc<RemoteSegment>> {
-        let in_state = self
-            .unfinished
+        self.unfinished
             .values()
-            .filter(move |(found, _)| *found == state);
-        in_state.map(|(_, segment)| segment)
+            .filter(move |(current, _)| *current == state)
+            .map(|(_, segment)| segment)
     }
 
     /// Returns the readable segments that contain `offset`, in any lineage.
     pub fn containing(&self, offset: i64) -> impl Iterator<Item = &Arc<RemoteSegment>> {
-        let before = self.finished.range(..=(offset, Uuid::max())).rev();
-        before
+        self.finished
+            .range(..=(offset, Uuid::max()))
+            .rev()
             .map(|(_, segment)| segment)
             .filter(move |segment| offset < segment.offsets.end)
     }
@@ -235,6 +279,7 @@ impl PartitionSegments {
     pub fn tiered_end(&self, local_start: i64, lineage: &Lineage) -> i64 {
         let is_complete =
             |segment: &&Arc<RemoteSegment>| lineage.common_end(segment) == segment.offsets.end;
+
         let mut end = local_start;
         while let Some(segment) = self.containing(end).find(is_complete) {
             end = segment.offsets.end;
@@ -245,29 +290,35 @@ impl PartitionSegments {
     /// Returns the segments of the log with records at `offsets`, except those that add nothing to
     /// the previous ones.
     pub fn of_log(&self, offsets: Range<i64>, lineage: &Lineage) -> Vec<Located> {
-        let mut found: Vec<Located> = Vec::new();
-        for segment in self
+        let candidates = self
             .finished()
-            .take_while(|segment| segment.offsets.start < offsets.end)
-        {
+            .take_while(|segment| segment.offsets.start < offsets.end);
+
+        let mut located: Vec<Located> = Vec::new();
+        for segment in candidates {
             let end = lineage.common_end(segment);
-            let covered_end = found.last().map_or(offsets.start, |(_, end)| *end);
-            if end > covered_end.max(segment.offsets.start) {
-                let replaces =
-                    |(last, _): &mut Located| last.offsets.start >= segment.offsets.start;
-                found.pop_if(replaces);
-                found.push((segment.clone(), end));
+            let covered_end = located.last().map_or(offsets.start, |(_, end)| *end);
+            if end <= covered_end.max(segment.offsets.start) {
+                continue;
             }
+
+            // A previous segment with the same start offset has no record that this one lacks.
+            located.pop_if(|(previous, _)| previous.offsets.start >= segment.offsets.start);
+            located.push((segment.clone(), end));
         }
-        found
+
+        located
     }
 
     /// Returns the ranges of the log whose segments have no abort marker, in order. Offsets without
     /// a segment are in none of them.
     pub fn without_aborts(&self, offsets: Range<i64>, lineage: &Lineage) -> Vec<Range<i64>> {
-        let segments = self.of_log(offsets.clone(), lineage).into_iter();
-        let without = segments.filter(|(segment, _)| !segment.may_have_aborts);
-        merged(without.map(|(segment, end)| segment.offsets.start..end.min(offsets.end)))
+        let ranges = self
+            .of_log(offsets.clone(), lineage)
+            .into_iter()
+            .filter(|(segment, _)| !segment.may_have_aborts)
+            .map(|(segment, end)| segment.offsets.start..end.min(offsets.end));
+        merged(ranges)
     }
 
     /// Returns the first of the `offsets` of the log that no segment has.
@@ -279,11 +330,13 @@ impl PartitionSegments {
                 None => return Some(offset),
             }
         }
+
         None
     }
 
     /// Returns the last range of the `offsets` of the log that no segment has.
     pub fn last_missing(&self, offsets: Range<i64>, lineage: &Lineage) -> Option<Range<i64>> {
+        // From the last segment backwards, each one shortens the range until one leaves a gap.
         let mut missing = offsets.clone();
         for (segment, end) in self.of_log(offsets, lineage).iter().rev() {
             if *end < missing.end {
@@ -291,6 +344,7 @@ impl PartitionSegments {
             }
             missing.end = missing.end.min(segment.offsets.start);
         }
+
         (!missing.is_empty()).then_some(missing)
     }
 
@@ -307,9 +361,11 @@ impl PartitionSegments {
             self.finished()
                 .filter(|segment| segment.offsets.end > log_start)
         };
+
         if retained().any(|segment| lineage.common_end(segment) > segment.offsets.start) {
             return None;
         }
+
         retained()
             .filter(|segment| !segment.is_restored && !segment.is_after_epoch(leader_epoch))
             .map(|segment| segment.offsets.clone())
@@ -342,9 +398,10 @@ impl PartitionSegments {
             .epochs
             .first()
             .map_or(remote.end, |first| first.start_offset);
-        first_readable
-            .min(first_epoch_start.max(self.deleted_end))
-            .max(remote.start)
+
+        // Both the truncation of the leader epochs and a deleted segment prove a deletion.
+        let proven_end = first_epoch_start.max(self.deleted_end);
+        first_readable.min(proven_end).max(remote.start)
     }
 }
 
@@ -355,6 +412,7 @@ impl Retention {
         let expired = segments.iter().take_while(|(segment, end)| {
             *end <= surplus_end || segment.max_timestamp_ms < self.oldest_timestamp_ms
         });
+
         expired.map(|(_, end)| *end).last()
     }
 
@@ -363,19 +421,26 @@ impl Retention {
     /// segments count, and only those that belong to the log completely.
     fn surplus_end(&self, segments: &[Located]) -> Option<i64> {
         let limit_bytes = u64::try_from(self.bytes).ok()?;
-        let (mut kept_bytes, mut kept_start) = (self.local_bytes, i64::MAX);
+        let mut kept_bytes = self.local_bytes;
+        let mut kept_start = i64::MAX;
+
         for (segment, end) in segments.iter().rev() {
-            if *end > kept_start {
+            let overlaps_kept = *end > kept_start;
+            if overlaps_kept {
                 continue;
             }
+
             if kept_bytes >= limit_bytes {
                 return Some(*end);
             }
-            if *end == segment.offsets.end {
+
+            let is_complete = *end == segment.offsets.end;
+            if is_complete {
                 kept_bytes += u64::from(segment.size_bytes);
                 kept_start = segment.offsets.start;
             }
         }
+
         None
     }
 }
@@ -404,10 +469,9 @@ mod tests {
     }
 
     fn update(segments: &mut PartitionSegments, number: u128, state: State) {
-        let (id, state) = (id(number), state as i8);
         segments.apply(MetadataRecord::Update(UpdateRecord {
-            id,
-            state,
+            id: id(number),
+            state: state as i8,
             ..UpdateRecord::default()
         }));
     }
@@ -432,6 +496,7 @@ mod tests {
             }));
             update(&mut segments, number, State::CopyFinished);
         }
+
         segments
     }
 
@@ -446,6 +511,7 @@ mod tests {
     fn the_last_missing_offsets_are_found_before_between_and_after_the_segments() {
         let segments = finished(&[(&[(0, 5)], 10), (&[(0, 8)], 20), (&[(0, 30)], 40)]);
         let missing = |offsets| segments.last_missing(offsets, &lineage(&[(0, 0)], 100));
+
         assert_eq!(
             [0..50, 0..35, 0..25, 0..20, 5..20, 22..40, 30..40, 50..50].map(missing),
             [
@@ -464,6 +530,7 @@ mod tests {
     #[test]
     fn segments_are_detached_only_if_the_log_has_none_of_them() {
         let segments = finished(&[(&[(1, 0)], 10), (&[(1, 10)], 20)]);
+
         assert_eq!(
             segments.detached(0, 2, &lineage(&[(2, 0)], 30)),
             Some(0..20)
@@ -474,6 +541,7 @@ mod tests {
             None
         );
         assert_eq!(segments.detached(20, 2, &lineage(&[(2, 20)], 30)), None);
+
         // An outdated leader sees the segments of its successor.
         assert_eq!(segments.detached(0, 0, &lineage(&[(0, 0)], 0)), None);
     }
@@ -483,6 +551,7 @@ mod tests {
         let segments = finished(&[(&[(0, 0)], 10), (&[(0, 10), (1, 15)], 20), (&[(1, 20)], 30)]);
         // The new leader had the records up to offset 17.
         let log = lineage(&[(0, 0), (1, 15), (2, 17)], 40);
+
         assert_eq!(numbers(segments.find(16, &log)), [(1, 17)]);
         assert!(segments.find(17, &log).is_none() && segments.find(25, &log).is_none());
         assert_eq!(segments.tiered_end(0, &log), 10);
@@ -498,7 +567,9 @@ mod tests {
 
     #[test]
     fn records_before_a_hole_are_not_counted_as_copied() {
-        let (segments, log) = (finished(&[(&[(0, 10)], 20)]), lineage(&[(0, 0)], 30));
+        let segments = finished(&[(&[(0, 10)], 20)]);
+        let log = lineage(&[(0, 0)], 30);
+
         assert_eq!(segments.tiered_end(5, &log), 5);
         assert_eq!(segments.tiered_end(12, &log), 20);
     }
@@ -511,6 +582,7 @@ mod tests {
             (&[(0, 2)], 11),
             (&[(0, 8)], 20),
         ]);
+
         assert_eq!(
             numbers(segments.of_log(0..20, &lineage(&[(0, 0)], 30))),
             [(1, 12), (3, 20)]
@@ -529,6 +601,7 @@ mod tests {
         for segment in segments.finished.values_mut() {
             Arc::make_mut(segment).may_have_aborts = segment.offsets.start == 20;
         }
+
         let log = lineage(&[(0, 0), (1, 55)], 70);
         assert_eq!(
             segments.without_aborts(0..70, &log),
@@ -538,22 +611,21 @@ mod tests {
 
     #[test]
     fn segments_survive_the_loss_of_their_leader_epochs() {
-        let (segments, log) = (
-            finished(&[(&[(0, 0), (1, 5)], 10)]),
-            lineage(&[(3, 10)], 20),
-        );
+        let segments = finished(&[(&[(0, 0), (1, 5)], 10)]);
+        let log = lineage(&[(3, 10)], 20);
+
         assert_eq!(numbers(segments.find(2, &log)), [(0, 10)]);
         assert_eq!(segments.deleted_before(0..10, &log), 0);
     }
 
     #[test]
     fn the_log_start_advances_only_over_records_that_were_deleted() {
-        let (mut segments, log) = (
-            finished(&[(&[(0, 10)], 20), (&[(0, 20)], 30)]),
-            lineage(&[(0, 0)], 40),
-        );
+        let mut segments = finished(&[(&[(0, 10)], 20), (&[(0, 20)], 30)]);
+        let log = lineage(&[(0, 0)], 40);
+
         assert_eq!(segments.deleted_before(0..30, &log), 0);
         assert_eq!(segments.deleted_before(0..30, &lineage(&[(0, 10)], 40)), 10);
+
         update(&mut segments, 0, State::DeleteStarted);
         assert_eq!(segments.deleted_before(0..30, &log), 20);
     }
@@ -563,6 +635,7 @@ mod tests {
         let mut segments = finished(&[(&[(0, 0)], 10)]);
         update(&mut segments, 0, State::DeleteFinished);
         assert_eq!(segments.finished().count(), 1);
+
         for state in [
             State::DeleteStarted,
             State::CopyFinished,
@@ -571,22 +644,22 @@ mod tests {
             update(&mut segments, 0, state);
             assert_eq!(segments.state(Uuid::nil()), Some(State::DeleteStarted));
         }
+
         update(&mut segments, 0, State::DeleteFinished);
         assert_eq!(segments.state(Uuid::nil()), None);
     }
 
     #[test]
     fn an_unfinished_copy_is_kept_until_other_segments_have_its_records() {
-        let (mut segments, log) = (
-            finished(&[(&[(0, 0)], 10), (&[(0, 15)], 20)]),
-            lineage(&[(0, 0)], 30),
-        );
+        let mut segments = finished(&[(&[(0, 0)], 10), (&[(0, 15)], 20)]);
+        let log = lineage(&[(0, 0)], 30);
         segments.apply(MetadataRecord::Segment(SegmentRecord {
             id: id(9),
             start_offset: 10,
             end_offset: 19,
             ..SegmentRecord::default()
         }));
+
         assert_eq!(
             [0, 14, 15, 20].map(|log_start| segments.redundant_copies(log_start, &log).count()),
             [0, 0, 1, 1]
@@ -601,6 +674,7 @@ mod tests {
             .values_mut()
             .for_each(|segment| Arc::make_mut(segment).is_restored = true);
         assert_eq!(segments.last_restored().unwrap().offsets.end, 10);
+
         update(&mut segments, 1, State::DeleteStarted);
         assert_eq!(segments.last_restored(), None);
     }
@@ -609,6 +683,7 @@ mod tests {
     fn retention_does_not_count_an_overlap_twice() {
         let segments = finished(&[(&[(0, 0)], 10), (&[(0, 10)], 20), (&[(0, 11)], 21)]);
         let located = segments.of_log(0..21, &lineage(&[(0, 0)], 21));
+
         for (bytes, end) in [(200, None), (100, Some(10))] {
             let retention = Retention {
                 oldest_timestamp_ms: -1,
@@ -623,6 +698,7 @@ mod tests {
     fn retention_deletes_whole_segments_from_the_start() {
         let segments = finished(&[(&[(0, 0)], 10), (&[(0, 10)], 20), (&[(0, 20)], 30)]);
         let located = segments.of_log(0..30, &lineage(&[(0, 0)], 40));
+
         for (oldest_timestamp_ms, bytes, end) in [
             (-1, -1, None),
             (20, -1, Some(10)),

@@ -8,18 +8,20 @@ use object_store::client::{
 use ottla_base::background;
 use ring::{digest, hmac};
 
+/// Number of bytes after which the thread may yield its core.
 const PIECE_BYTES: usize = 16 << 10;
 
+/// A provider of SHA-256 and HMAC-SHA256, which are all that S3 requests need.
 #[derive(Debug)]
 pub struct YieldingSha256;
 
 impl CryptoProvider for YieldingSha256 {
     fn digest(&self, algorithm: DigestAlgorithm) -> Result<Box<dyn DigestContext>> {
         match algorithm {
-            DigestAlgorithm::Sha256 => Ok(Box::new(Digest(
-                digest::Context::new(&digest::SHA256),
-                None,
-            ))),
+            DigestAlgorithm::Sha256 => Ok(Box::new(Digest {
+                context: digest::Context::new(&digest::SHA256),
+                output: None,
+            })),
             _ => Err(unsupported()),
         }
     }
@@ -27,7 +29,10 @@ impl CryptoProvider for YieldingSha256 {
     fn hmac(&self, algorithm: DigestAlgorithm, secret: &[u8]) -> Result<Box<dyn HmacContext>> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
         match algorithm {
-            DigestAlgorithm::Sha256 => Ok(Box::new(Hmac(hmac::Context::with_key(&key), None))),
+            DigestAlgorithm::Sha256 => Ok(Box::new(Hmac {
+                context: hmac::Context::with_key(&key),
+                output: None,
+            })),
             _ => Err(unsupported()),
         }
     }
@@ -43,31 +48,39 @@ fn unsupported() -> object_store::Error {
     }
 }
 
-struct Digest(digest::Context, Option<digest::Digest>);
+struct Digest {
+    context: digest::Context,
+    /// Owns the bytes that `finish` returns.
+    output: Option<digest::Digest>,
+}
 
 impl DigestContext for Digest {
     fn update(&mut self, data: &[u8]) {
         for piece in data.chunks(PIECE_BYTES) {
-            self.0.update(piece);
+            self.context.update(piece);
             background::yield_if_due();
         }
     }
 
     fn finish(&mut self) -> Result<&[u8]> {
-        Ok(digest::Digest::as_ref(
-            self.1.insert(self.0.clone().finish()),
-        ))
+        let output = self.output.insert(self.context.clone().finish());
+        Ok(digest::Digest::as_ref(output))
     }
 }
 
-struct Hmac(hmac::Context, Option<hmac::Tag>);
+struct Hmac {
+    context: hmac::Context,
+    /// Owns the bytes that `finish` returns.
+    output: Option<hmac::Tag>,
+}
 
 impl HmacContext for Hmac {
     fn update(&mut self, data: &[u8]) {
-        self.0.update(data);
+        self.context.update(data);
     }
 
     fn finish(&mut self) -> Result<&[u8]> {
-        Ok(hmac::Tag::as_ref(self.1.insert(self.0.clone().sign())))
+        let output = self.output.insert(self.context.clone().sign());
+        Ok(hmac::Tag::as_ref(output))
     }
 }

@@ -1,4 +1,8 @@
-//! The objects of remote segments. All errors name the key.
+//! Reads, writes and deletes the objects of remote segments. All errors name the key.
+//!
+//! A request to a cloud store runs on the threads of [`Transfers`], and its HTTP client applies the
+//! timeouts. A file system has no such client, so this module limits its requests, and checks that
+//! it is mounted.
 
 use std::fmt;
 use std::ops::Range;
@@ -23,7 +27,7 @@ use tokio::time::timeout;
 
 use crate::backend;
 use crate::error::{Result, TierError, failed, store_error};
-use crate::format::encryption::{Cipher, KeyRing};
+use crate::format::encryption::{Cipher, KeyPair, KeyRing};
 use crate::format::indexes::{self, CHECKSUMS_BYTES};
 use crate::format::manifest::{IndexKind, IndexRanges};
 use crate::format::records::ObjectName;
@@ -32,6 +36,7 @@ use crate::segments::RemoteSegment;
 use crate::transfers::Transfers;
 use crate::upload::{PART_BYTES, PARTS_IN_FLIGHT, Upload};
 
+// The suffixes of the keys of a segment.
 pub const LOG: &str = "log";
 pub const INDEXES: &str = "indexes";
 pub const MANIFEST: &str = "rsm-manifest";
@@ -53,18 +58,23 @@ const FILE_REQUESTS_MAX: usize = 32;
 /// The object store of a broker, with its settings and keys.
 pub struct RemoteStore {
     objects: Arc<dyn ObjectStore>,
+    /// The attributes of new objects, which can have the storage class of S3.
     attributes: Attributes,
+
     file_requests: Arc<Semaphore>,
+    /// Limits the bytes that all large uploads together have in flight.
     uploads: Arc<Link>,
     transfers: Arc<Transfers>,
     /// Keys of probes that may still exist. The next deletions use them again, so that they do not
     /// accumulate.
     failed_probes: Mutex<Vec<String>>,
+
     pub(crate) settings: TieredSettings,
     pub(crate) keys: KeyRing,
 }
 
 impl ObjectName {
+    /// Returns the key of one of the objects of the segment.
     pub fn key(&self, suffix: &str) -> String {
         format!("{}{}.{suffix}", self.prefix, self.path)
     }
@@ -96,37 +106,46 @@ impl RemoteStore {
         if let Backend::FileSystem { creates_root, .. } = &mut settings.backend {
             *creates_root &= is_broker;
         }
+
+        // An error names `ottla.tiered.url` if that is set, and otherwise the setting of the
+        // plugin.
         let plugin = PluginSettings::of_storage(config);
-        let invalid = |key: &str, why: String| match config.raw_value(keys::OTTLA_TIERED_URL.name())
-        {
-            Some(_) => config.locate(SettingError::new(keys::OTTLA_TIERED_URL.name(), why)),
+        let url_key = keys::OTTLA_TIERED_URL.name();
+        let invalid = |key: &str, why: String| match config.raw_value(url_key) {
+            Some(_) => config.locate(SettingError::new(url_key, why)),
             None => plugin.error(key, why),
         };
+
+        // A prefix may end with a slash, which a key must not, so the check uses a sample key.
         path(&format!("{}x", settings.key_prefix))
             .map_err(|error| invalid("key.prefix", error.to_string()))?;
+
         let objects = backend::open(&settings.backend, &plugin)?
             .map_err(|why| invalid("storage.backend.class", why))?;
-        let class = plugin
-            .get("storage.s3.storage.class")
-            .filter(|_| matches!(settings.backend, Backend::S3 { .. }));
-        let attributes = class.map(|class| (Attribute::StorageClass, class.to_owned()));
+        let mut attributes = Attributes::new();
+        if let Some(class) = plugin.get("storage.s3.storage.class")
+            && matches!(settings.backend, Backend::S3 { .. })
+        {
+            attributes.insert(Attribute::StorageClass, class.to_owned().into());
+        }
+
         let transfers = match settings.backend {
             Backend::FileSystem { .. } => Transfers::default(),
             _ => Transfers::start()
                 .map_err(|error| invalid("storage.backend.class", error.to_string()))?,
         };
+        let in_flight = InFlight::new((PARTS_IN_FLIGHT * PART_BYTES) as u64, PART_BYTES as u64);
+        let keys = key_ring(&settings, &plugin)?;
+
         Ok(Some(Self {
-            transfers: Arc::new(transfers),
             objects,
-            attributes: attributes.into_iter().collect(),
+            attributes,
             file_requests: Arc::new(Semaphore::new(FILE_REQUESTS_MAX)),
-            uploads: Arc::new(Link::new(InFlight::new(
-                (PARTS_IN_FLIGHT * PART_BYTES) as u64,
-                PART_BYTES as u64,
-            ))),
+            uploads: Arc::new(Link::new(in_flight)),
+            transfers: Arc::new(transfers),
             failed_probes: Mutex::default(),
-            keys: key_ring(&settings, &plugin)?,
             settings,
+            keys,
         }))
     }
 
@@ -134,8 +153,11 @@ impl RemoteStore {
     pub async fn check_access(&self) -> Result<()> {
         let key = self.probe_key();
         self.put(&key, key.clone().into()).await?;
+
+        // The object is deleted even if it cannot be read.
         let read = self.get_range(&key, 0..key.len() as u64).await;
-        self.delete(&key).await.and(read.map(drop))
+        self.delete(&key).await?;
+        read.map(drop)
     }
 
     /// Fails if the directory of a file system is missing. A write would create it again, and a
@@ -150,14 +172,19 @@ impl RemoteStore {
         let Backend::FileSystem { root, .. } = &self.settings.backend else {
             return Ok(false);
         };
+
         let directory = root.clone();
         let read = self.on_file_system(0, async {
             tokio::fs::read_dir(directory).await?.next_entry().await
         });
-        let first = read.await.and_then(|read| read);
-        first.map(|first| first.is_none()).map_err(|error| {
-            TierError::local(format!("{} is not available: {error}", root.display()))
-        })
+
+        match read.await.flatten() {
+            Ok(first_entry) => Ok(first_entry.is_none()),
+            Err(error) => Err(TierError::local(format!(
+                "{} is not available: {error}",
+                root.display()
+            ))),
+        }
     }
 
     /// Fails if the directory of a file system is missing or empty. Deletions would then succeed,
@@ -169,6 +196,7 @@ impl RemoteStore {
                  brokers share. If the objects are lost, create any file in the directory"
             )));
         }
+
         self.mark_mounted().await;
         Ok(())
     }
@@ -177,9 +205,8 @@ impl RemoteStore {
     pub(crate) async fn mark_mounted(&self) {
         if let Backend::FileSystem { root, .. } = &self.settings.backend {
             // Deletions must also work on a full file system, so an error is ignored.
-            let _ = self
-                .on_file_system(0, tokio::fs::create_dir(root.join(MOUNT_SENTINEL)))
-                .await;
+            let create = tokio::fs::create_dir(root.join(MOUNT_SENTINEL));
+            let _ = self.on_file_system(0, create).await;
         }
     }
 
@@ -196,12 +223,20 @@ impl RemoteStore {
     ) -> std::io::Result<T> {
         let limited = async {
             let permit = self.file_requests.clone().acquire_owned().await;
+            let task = async move {
+                let response = request.await;
+                drop(permit);
+                response
+            };
+
             // With the box, requests with the same output share one task type.
-            tokio::spawn(async move { (request.await, permit).0 }.boxed()).await
+            tokio::spawn(task.boxed()).await
         };
+
         Ok(timeout(stall_timeout(bytes), limited).await??)
     }
 
+    /// Like [`Self::transfer`], for a request whose size does not extend its timeout.
     async fn request<T: Send + 'static, F>(
         &self,
         key: &str,
@@ -224,23 +259,27 @@ impl RemoteStore {
         F: Future<Output = object_store::Result<T>> + Send + 'static,
     {
         let request = send(self.objects.clone(), path(key)?);
-        let response = match self.settings.backend {
-            Backend::FileSystem { .. } => self
-                .on_file_system(bytes, request)
+        let response = if self.is_file_system() {
+            self.on_file_system(bytes, request)
                 .await
-                .map_err(|error| store_error(key, &error))?,
-            _ => self.transfers.run(request).await,
+                .map_err(|error| store_error(key, &error))?
+        } else {
+            self.transfers.run(request).await
         };
+
         response.map_err(failed(key))
     }
 
-    pub(crate) fn name(
+    /// Returns the name of the objects of a segment. Its custom metadata can override the key
+    /// prefix.
+    pub(crate) fn object_name(
         &self,
         id: TopicIdPartition,
         name: &TopicPartition,
         segment: &RemoteSegment,
     ) -> ObjectName {
-        let (topic_id, segment_id) = (uuid_to_string(id.topic_id), uuid_to_string(segment.id));
+        let topic_id = uuid_to_string(id.topic_id);
+        let segment_id = uuid_to_string(segment.id);
         let default = ObjectName {
             prefix: self.settings.key_prefix.clone(),
             path: format!(
@@ -248,25 +287,31 @@ impl RemoteStore {
                 name.topic, name.partition, segment.offsets.start
             ),
         };
-        let (mut named, custom) = (default.clone(), segment.custom_metadata.as_deref());
+
+        let Some(custom_metadata) = &segment.custom_metadata else {
+            return default;
+        };
+
         // The custom metadata is not trusted to name the objects of another partition or segment.
-        match custom.map(|custom| named.apply(custom)) {
-            Some(Ok(())) if named.path == default.path => named,
+        let mut custom = default.clone();
+        match custom.apply(custom_metadata) {
+            Ok(()) if custom.path == default.path => custom,
             _ => default,
         }
     }
 
+    /// Downloads a manifest without decoding it.
     pub(crate) async fn manifest(&self, key: &str) -> Result<Bytes> {
-        let found = self.request(key, |objects, path| async move {
-            let found = objects.get(&path).await?;
-            if found.meta.size > MANIFEST_BYTES_MAX {
+        let request = self.request(key, |objects, path| async move {
+            let object = objects.get(&path).await?;
+            if object.meta.size > MANIFEST_BYTES_MAX {
                 return Ok(None);
             }
-            found.bytes().await.map(Some)
+            object.bytes().await.map(Some)
         });
-        found
-            .await?
-            .ok_or_else(|| TierError::damaged(key)("it is too large"))
+
+        let manifest = request.await?;
+        manifest.ok_or_else(|| TierError::damaged(key)("it is too large"))
     }
 
     /// Returns exactly these bytes.
@@ -285,59 +330,52 @@ impl RemoteStore {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
+
+        let len = range.end - range.start;
+        let unobserved_bytes = if self.is_file_system() { len } else { 0 };
         let progress = Arc::new(Notify::new());
-        let unobserved_bytes = if self.is_file_system() {
-            range.end - range.start
-        } else {
-            0
-        };
         let request = self.get_at_most(key, range.clone(), progress.clone());
         let bytes = watch(request, &progress, unobserved_bytes, on_silence).await?;
-        if bytes.len() as u64 != range.end - range.start {
-            return Err(TierError::damaged(key)(format!(
-                "it ends before byte {}",
-                range.end
-            )));
+
+        if bytes.len() as u64 != len {
+            let why = format!("it ends before byte {}", range.end);
+            return Err(TierError::damaged(key)(why));
         }
+
         Ok(bytes)
     }
 
     /// Returns up to `len` bytes from `position` on, which may be the end of the object.
     async fn get_after(&self, key: &str, position: u64, len: u64) -> Result<Bytes> {
-        // A range must start inside the object.
-        let bytes = self
-            .get_at_most(
-                key,
-                position.saturating_sub(1)..position + len,
-                Arc::default(),
-            )
-            .await?;
+        // A range must start inside the object, so the request includes the previous byte.
+        let range = position.saturating_sub(1)..position + len;
+        let bytes = self.get_at_most(key, range, Arc::default()).await?;
+
         Ok(bytes.slice(bytes.len().min(1)..))
     }
 
-    /// Notifies `progress` whenever bytes arrive over the network.
+    /// Returns the part of `range` that the object has. Notifies `progress` whenever bytes arrive
+    /// over the network.
     async fn get_at_most(
         &self,
         key: &str,
         range: Range<u64>,
         progress: Arc<Notify>,
     ) -> Result<Bytes> {
-        self.transfer(
-            key,
-            range.end.saturating_sub(range.start),
-            |objects, path| async move {
-                let mut found = objects
-                    .get_opts(&path, GetOptions::new().with_range(Some(range)))
-                    .await?;
-                found.payload = match found.payload {
-                    GetResultPayload::Stream(parts) => GetResultPayload::Stream(
-                        parts.inspect(move |_| progress.notify_one()).boxed(),
-                    ),
-                    file => file,
-                };
-                found.bytes().await
-            },
-        )
+        let len = range.end.saturating_sub(range.start);
+        let options = GetOptions::new().with_range(Some(range));
+
+        self.transfer(key, len, |objects, path| async move {
+            let mut object = objects.get_opts(&path, options).await?;
+            object.payload = match object.payload {
+                GetResultPayload::Stream(parts) => {
+                    let observed = parts.inspect(move |_| progress.notify_one());
+                    GetResultPayload::Stream(observed.boxed())
+                }
+                file => file,
+            };
+            object.bytes().await
+        })
         .await
     }
 
@@ -355,6 +393,7 @@ impl RemoteStore {
                 "its manifest has an index that is too large",
             ));
         }
+
         let checksums = async {
             match kind {
                 // Reads verify it against the batches, so its damage need not fail them.
@@ -367,18 +406,23 @@ impl RemoteStore {
         };
         let (stored, checksums) = tokio::try_join!(self.get_range(key, range.bytes()), checksums)?;
         indexes::verify(kind, &stored, &checksums).map_err(TierError::damaged(key))?;
-        match cipher.filter(|_| !stored.is_empty()) {
-            Some(cipher) => cipher.decrypt(&stored).map_err(TierError::damaged(key)),
-            None => Ok(stored.into()),
+
+        // An empty index is not encrypted.
+        match cipher {
+            Some(cipher) if !stored.is_empty() => {
+                cipher.decrypt(&stored).map_err(TierError::damaged(key))
+            }
+            _ => Ok(stored.into()),
         }
     }
 
+    /// Returns the size of an object, or [`TierError::NotFound`].
     pub(crate) async fn size_bytes(&self, key: &str) -> Result<u64> {
-        let found = self.request(
+        let head = self.request(
             key,
             |objects, path| async move { objects.head(&path).await },
         );
-        Ok(found.await?.size)
+        Ok(head.await?.size)
     }
 
     /// Returns the keys of the directories in `parent`.
@@ -386,23 +430,24 @@ impl RemoteStore {
         let listed = self.request(parent, |objects, path| async move {
             objects.list_with_delimiter(Some(&path)).await
         });
-        let listed = listed.await.map_err(|error| self.of_bucket(error))?;
-        Ok(listed
-            .common_prefixes
-            .into_iter()
-            .map(String::from)
-            .collect())
+        let listed = listed
+            .await
+            .map_err(|error| self.explain_not_found(error))?;
+
+        let directories = listed.common_prefixes.into_iter().map(String::from);
+        Ok(directories.collect())
     }
 
     /// Returns the objects below a directory.
     pub(crate) fn list(&self, directory: &str) -> Result<impl Stream<Item = Result<ObjectMeta>>> {
         let objects = self.objects.list(Some(&path(directory)?));
-        Ok(objects.map(move |found| found.map_err(failed(directory))))
+        Ok(objects.map_err(failed(directory)))
     }
 
     /// Copies an object inside the store.
     pub(crate) async fn copy(&self, from: &str, to: &str) -> Result<()> {
         let target = path(to)?;
+
         // On a file system, a copy is a hard link and a rename. If the target is the same inode,
         // the rename leaves the temporary link behind.
         self.remove(to).await?;
@@ -410,30 +455,37 @@ impl RemoteStore {
             objects.copy(&path, &target).await
         })
         .await?;
+
         // Azure can complete a copy after its response.
-        let (expected, found) = tokio::try_join!(self.size_bytes(from), self.size_bytes(to))?;
-        (found == expected)
-            .then_some(())
-            .ok_or_else(|| TierError::damaged(to)("its copy is incomplete"))
+        let (source_bytes, copy_bytes) =
+            tokio::try_join!(self.size_bytes(from), self.size_bytes(to))?;
+        if copy_bytes != source_bytes {
+            return Err(TierError::damaged(to)("its copy is incomplete"));
+        }
+
+        Ok(())
     }
 
+    /// Writes an object with a single request.
     pub(crate) async fn put(&self, key: &str, bytes: Bytes) -> Result<()> {
-        let (options, size_bytes) = (
-            PutOptions::from(self.attributes.clone()),
-            bytes.len() as u64,
-        );
-        let written = self.transfer(key, size_bytes, |objects, path| async move {
+        let options = PutOptions::from(self.attributes.clone());
+        let size_bytes = bytes.len() as u64;
+        let request = self.transfer(key, size_bytes, |objects, path| async move {
             objects.put_opts(&path, bytes.into(), options).await
         });
-        let written = match size_bytes {
-            LINK_BYTES_MIN.. => self.uploads.transfer(size_bytes, written).await,
-            _ => written.await,
+
+        let written = if size_bytes >= LINK_BYTES_MIN {
+            self.uploads.transfer(size_bytes, request).await
+        } else {
+            request.await
         };
-        written.map(drop).map_err(|error| self.of_bucket(error))
+        written.map_err(|error| self.explain_not_found(error))?;
+
+        Ok(())
     }
 
     /// Explains the status 404 for a request that needs no object.
-    fn of_bucket(&self, error: TierError) -> TierError {
+    fn explain_not_found(&self, error: TierError) -> TierError {
         match error {
             TierError::NotFound { .. } => {
                 TierError::Local(format!("the bucket of {self} does not exist"))
@@ -442,12 +494,16 @@ impl RemoteStore {
         }
     }
 
+    /// Starts a multipart upload.
     pub(crate) async fn start_upload(&self, key: &str) -> Result<Upload> {
         let options = PutMultipartOptions::from(self.attributes.clone());
         let upload = self.request(key, |objects, path| async move {
             objects.put_multipart_opts(&path, options).await
         });
-        let upload = upload.await.map_err(|error| self.of_bucket(error))?;
+        let upload = upload
+            .await
+            .map_err(|error| self.explain_not_found(error))?;
+
         Ok(Upload::new(
             key,
             upload,
@@ -457,10 +513,15 @@ impl RemoteStore {
         ))
     }
 
-    /// Succeeds also if the object does not exist.
+    /// Deletes an object. Succeeds also if it does not exist.
     pub(crate) async fn delete(&self, key: &str) -> Result<()> {
-        let missing = (!self.remove(key).await?).then(|| key.to_owned());
-        self.confirm_deletions(missing.into_iter().collect()).await
+        let existed = self.remove(key).await?;
+        let missing = if existed {
+            Vec::new()
+        } else {
+            vec![key.to_owned()]
+        };
+        self.confirm_deletions(missing).await
     }
 
     /// Completes the deletion of the objects for which [`Self::remove`] has returned false.
@@ -469,11 +530,13 @@ impl RemoteStore {
     /// route. Only the deletion of an existing object proves that requests reach the bucket. That
     /// probe has a random key, because several brokers may delete the same objects.
     pub(crate) async fn confirm_deletions(&self, keys: Vec<String>) -> Result<()> {
-        let left_over = self.failed_probes.lock().pop();
-        if self.is_file_system() || (keys.is_empty() && left_over.is_none()) {
+        let failed_probe = self.failed_probes.lock().pop();
+        let needs_probe = !keys.is_empty() || failed_probe.is_some();
+        if self.is_file_system() || !needs_probe {
             return Ok(());
         }
-        let mut next = left_over.or_else(|| Some(self.probe_key()));
+
+        let mut next = failed_probe.or_else(|| Some(self.probe_key()));
         // Concurrent deletions may have left several probes, and this may be the last deletion.
         while let Some(probe) = next {
             if let Err(error) = self.write_and_remove(&probe).await {
@@ -482,6 +545,7 @@ impl RemoteStore {
             }
             next = self.failed_probes.lock().pop();
         }
+
         // The bucket may have returned only after the first attempt.
         stream::iter(keys)
             .map(Ok)
@@ -491,6 +555,7 @@ impl RemoteStore {
             .await
     }
 
+    /// Returns a new random key for a temporary object.
     fn probe_key(&self) -> String {
         format!(
             "{}ottla-check-{}",
@@ -501,55 +566,62 @@ impl RemoteStore {
 
     async fn write_and_remove(&self, key: &str) -> Result<()> {
         self.put(key, Bytes::new()).await?;
-        let is_removed = self.remove(key).await?;
-        is_removed.then_some(()).ok_or_else(|| TierError::Store {
-            key: key.to_owned(),
-            why: "the store reports that the object does not exist, although it was just written"
-                .to_owned(),
-        })
+
+        let existed = self.remove(key).await?;
+        if !existed {
+            let why =
+                "the store reports that the object does not exist, although it was just written";
+            return Err(TierError::Store {
+                key: key.to_owned(),
+                why: why.to_owned(),
+            });
+        }
+
+        Ok(())
     }
 
-    /// Returns false if the store reports that the object does not exist.
+    /// Sends the request that deletes an object. Returns false if the store reports that it does
+    /// not exist, which [`Self::confirm_deletions`] must then confirm.
     pub(crate) async fn remove(&self, key: &str) -> Result<bool> {
         if let Backend::FileSystem { root, .. } = &self.settings.backend {
-            // A crash during an upload leaves a temporary file. The crate `object_store` appends a
-            // number to its name, and can neither list nor delete such files.
             let file = root.join(key).display().to_string();
-            let removed = self.on_file_system(0, async move {
-                for number in 0.. {
-                    // Copies count from 0, and uploads from 1.
-                    if tokio::fs::remove_file(format!("{file}#{number}"))
-                        .await
-                        .is_err()
-                        && number > 0
-                    {
-                        break;
-                    }
-                }
-            });
-            removed.await.map_err(|error| store_error(key, &error))?;
+            self.on_file_system(0, remove_temporary_files(file))
+                .await
+                .map_err(|error| store_error(key, &error))?;
         }
-        match self
-            .request(
-                key,
-                |objects, path| async move { objects.delete(&path).await },
-            )
-            .await
-        {
+
+        let request = self.request(
+            key,
+            |objects, path| async move { objects.delete(&path).await },
+        );
+        match request.await {
+            Ok(()) => Ok(true),
             Err(TierError::NotFound { .. }) => Ok(false),
-            deleted => deleted.map(|()| true),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Removes the temporary files that crashes during uploads of `file` have left. The crate
+/// `object_store` appends a number to their names, and can neither list nor delete them.
+async fn remove_temporary_files(file: String) {
+    for number in 0.. {
+        let removed = tokio::fs::remove_file(format!("{file}#{number}")).await;
+        // Copies count from 0, and uploads from 1.
+        if removed.is_err() && number > 0 {
+            break;
         }
     }
 }
 
 /// Fails for a key that the client would change, such as one with a leading slash.
 fn path(key: &str) -> Result<Path> {
-    let path = Path::parse(key).ok().filter(|path| path.as_ref() == key);
-    path.ok_or_else(|| {
-        TierError::local(format!(
+    match Path::parse(key) {
+        Ok(path) if path.as_ref() == key => Ok(path),
+        _ => Err(TierError::local(format!(
             "{key} is not a valid object key: it must not contain empty or relative path segments"
-        ))
-    })
+        ))),
+    }
 }
 
 /// Reads the key pairs. Checks that the one for new segments decrypts its own data keys, because
@@ -558,33 +630,36 @@ fn key_ring(
     settings: &TieredSettings,
     plugin: &PluginSettings<'_>,
 ) -> Result<KeyRing, SettingError> {
+    let read = |(setting, path): &(String, std::path::PathBuf)| {
+        std::fs::read_to_string(path).map_err(|error| {
+            plugin.error(setting, format!("cannot read {}: {error}", path.display()))
+        })
+    };
+
     let mut ring = KeyRing::default();
     for pair in &settings.key_pairs {
-        let read = |(key, path): &(String, std::path::PathBuf)| {
-            std::fs::read_to_string(path).map_err(|error| {
-                plugin.error(key, format!("cannot read {}: {error}", path.display()))
-            })
-        };
-        let public = PublicKey::from_public_key_pem(read(&pair.public)?.trim());
-        let public = public.map_err(|error| {
-            plugin.error(
-                &pair.public.0,
-                format!("is not an RSA PUBLIC KEY in PEM: {error}"),
-            )
+        let (public_setting, _) = &pair.public;
+        let pem = read(&pair.public)?;
+        let public = PublicKey::from_public_key_pem(pem.trim()).map_err(|error| {
+            let why = format!("is not an RSA PUBLIC KEY in PEM: {error}");
+            plugin.error(public_setting, why)
         })?;
-        let private = PrivateKey::from_pkcs8_pem(read(&pair.private)?.trim());
-        let private = private.map_err(|error| {
-            plugin.error(
-                &pair.private.0,
-                format!("is not an RSA PRIVATE KEY in PEM: {error}"),
-            )
+
+        let (private_setting, _) = &pair.private;
+        let pem = read(&pair.private)?;
+        let private = PrivateKey::from_pkcs8_pem(pem.trim()).map_err(|error| {
+            let why = format!("is not an RSA PRIVATE KEY in PEM: {error}");
+            plugin.error(private_setting, why)
         })?;
-        ring.0.insert(pair.id.clone(), (public, private));
+
+        ring.insert(pair.id.clone(), KeyPair { public, private });
     }
+
     if let Some(id) = &settings.encryption_key_id {
         let round_trip = ring.generate(id).and_then(|wrapped| ring.open(&wrapped));
         round_trip.map_err(|why| plugin.error("encryption.key.pair.id", why))?;
     }
+
     Ok(ring)
 }
 
@@ -629,7 +704,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_outage_during_a_deletion_leaves_neither_objects_nor_probes() {
-        let (store, key) = (in_memory(), "segment".to_owned());
+        let store = in_memory();
+        let key = "segment".to_owned();
         store.put(&key, Bytes::new()).await.unwrap();
         store.confirm_deletions(vec![key]).await.unwrap();
         assert_eq!(store.objects.list(None).count().await, 0);
@@ -660,6 +736,7 @@ mod tests {
             store.put(probe, Bytes::new()).await.unwrap();
             store.failed_probes.lock().push(probe.to_owned());
         }
+
         store.confirm_deletions(Vec::new()).await.unwrap();
         assert_eq!(store.objects.list(None).count().await, 0);
     }

@@ -30,12 +30,16 @@ use crate::segments::RemoteSegment;
 
 const ENABLE: &str = keys::topic::REMOTE_STORAGE_ENABLE.name();
 const DELETE_ON_DISABLE: &str = keys::topic::REMOTE_LOG_DELETE_ON_DISABLE.name();
+/// Time for which a shutdown waits until the deletions of topics are recorded.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a task checks whether the transaction that delays its copy has ended.
 const TRANSACTION_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 /// Failures before this one are not reported. They are normal while leaders change.
 const FIRST_REPORTED_FAILURE: u32 = 3;
+/// After the first reported failure, only each failure whose number is a multiple of this is
+/// logged.
+const LOGGED_FAILURES_INTERVAL: u32 = 10;
 
 /// The running tasks.
 pub struct TierTasks {
@@ -50,7 +54,9 @@ pub struct TierTasks {
 #[derive(Default)]
 struct Running {
     tasks: JoinSet<()>,
+    /// The task of each partition that has one.
     partitions: HashMap<TopicIdPartition, (Assignment, AbortHandle)>,
+    /// `None` until the first call of [`TierTasks::apply`].
     previous_image: Option<Arc<Image>>,
 }
 
@@ -62,17 +68,24 @@ struct Assignment {
     config: Option<RemoteConfig>,
 }
 
+impl Assignment {
+    fn is_same_as(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.partition, &other.partition)
+            && self.leader_epoch == other.leader_epoch
+            && self.config == other.config
+    }
+}
+
 impl TierTasks {
     /// Must be called on the runtime.
     pub fn start(tier: Arc<Tier>) -> Arc<Self> {
+        let deletions = tier.clone().finish_interrupted_deletions();
+        let downloads = tier.clone().run_downloads();
+
         let mut running = Running::default();
-        running.tasks.spawn(critical(
-            "tiered storage",
-            tier.clone().finish_interrupted_deletions(),
-        ));
-        running
-            .tasks
-            .spawn(critical("tiered storage", tier.clone().run_downloads()));
+        running.tasks.spawn(critical("tiered storage", deletions));
+        running.tasks.spawn(critical("tiered storage", downloads));
+
         Arc::new(Self {
             tier,
             runtime: Handle::current(),
@@ -86,20 +99,20 @@ impl TierTasks {
         let Some(running) = &mut *self.running.lock() else {
             return;
         };
+
+        // The set keeps finished tasks until they are joined.
         while running.tasks.try_join_next().is_some() {}
-        let changed = match running.previous_image {
-            Some(_) => changed_partitions(image, delta, running.partitions.keys()),
-            None => self
-                .tier
-                .replicas
-                .all()
-                .iter()
-                .map(|partition| partition.id())
-                .collect(),
+
+        let changed = if running.previous_image.is_some() {
+            changed_partitions(image, delta, running.partitions.keys())
+        } else {
+            let partitions = self.tier.replicas.all();
+            partitions.iter().map(|partition| partition.id()).collect()
         };
         for id in changed {
             self.assign(running, image, id);
         }
+
         if let Some(previous) = running.previous_image.replace(image.clone()) {
             self.delete_topics(running, &previous, delta);
         }
@@ -108,49 +121,32 @@ impl TierTasks {
     /// Cancels all tasks. First waits briefly until the deletions of topics are recorded, because
     /// no broker would resume them otherwise.
     pub async fn stop(&self) {
-        if timeout(STOP_TIMEOUT, self.unrecorded.closed())
-            .await
-            .is_err()
-        {
+        let recorded = timeout(STOP_TIMEOUT, self.unrecorded.closed()).await;
+        if recorded.is_err() {
             tracing::warn!(
                 "objects of deleted topics may remain in remote storage; see 'ottla tier check'"
             );
         }
+
         self.running.lock().take();
     }
 
     /// Starts, replaces or stops the task of a partition.
     fn assign(&self, running: &mut Running, image: &Image, id: TopicIdPartition) {
         let previous = running.partitions.remove(&id);
-        let assignment = self.tier.replicas.get(&id).and_then(|partition| {
-            let (leader_epoch, config) =
-                (partition.leader_epoch(), partition.log().config().remote);
-            let topic = &partition.name().topic;
-            // Tiered storage can only be disabled together with the deletion. That continues if its
-            // setting is removed afterwards.
-            let is_disabled = || {
-                (previous.is_some() || is_set(image, topic, DELETE_ON_DISABLE))
-                    && !is_set(image, topic, ENABLE)
-            };
-            (config.is_some() || is_disabled()).then(|| Assignment {
-                partition: partition.clone(),
-                leader_epoch,
-                config,
-            })
-        });
+        let assignment = self.assignment(image, id, previous.is_some());
+
         if let Some((old, task)) = previous {
-            let is_same = |new: &Assignment| {
-                Arc::ptr_eq(&old.partition, &new.partition)
-                    && (old.leader_epoch, old.config) == (new.leader_epoch, new.config)
-            };
-            if assignment.as_ref().is_some_and(is_same) {
+            if assignment.as_ref().is_some_and(|new| old.is_same_as(new)) {
                 running.partitions.insert(id, (old, task));
                 return;
             }
             task.abort();
         }
+
         if let Some(assignment) = assignment {
-            let (tier, partition) = (self.tier.clone(), assignment.partition.clone());
+            let tier = self.tier.clone();
+            let partition = assignment.partition.clone();
             let task = match assignment.config {
                 Some(_) => self.spawn(running, tier.run_partition(partition)),
                 None => self.spawn(running, tier.run_disabled(partition)),
@@ -159,40 +155,88 @@ impl TierTasks {
         }
     }
 
+    /// Returns `None` if a partition needs no task on this broker.
+    fn assignment(
+        &self,
+        image: &Image,
+        id: TopicIdPartition,
+        has_task: bool,
+    ) -> Option<Assignment> {
+        let partition = self.tier.replicas.get(&id)?;
+        let leader_epoch = partition.leader_epoch();
+        let config = partition.log().config().remote;
+
+        if config.is_none() {
+            // Tiered storage can only be disabled together with the deletion. That continues if its
+            // setting is removed afterwards.
+            let topic = &partition.name().topic;
+            let needs_deletion = has_task || is_set(image, topic, DELETE_ON_DISABLE);
+            if !needs_deletion || is_set(image, topic, ENABLE) {
+                return None;
+            }
+        }
+
+        Some(Assignment {
+            partition,
+            leader_epoch,
+            config,
+        })
+    }
+
     /// Deletes the segments of deleted topics. That a topic is missing in an image is no proof of a
     /// deletion, because the image may be old.
     fn delete_topics(&self, running: &mut Running, previous: &Image, delta: &Delta) {
         let node_id = self.tier.replicas.node_id();
+
         for topic in delta.deleted_topics.values() {
             let is_tiered = is_set(previous, &topic.name, ENABLE)
                 || is_set(previous, &topic.name, DELETE_ON_DISABLE);
+
             for (index, state) in topic.partitions.iter() {
                 let id = TopicIdPartition {
                     topic_id: topic.id,
                     partition: *index,
                 };
-                let metadata =
-                    previous.partition(REMOTE_LOG_METADATA_TOPIC, self.tier.metadata.index_of(id));
+                let metadata_index = self.tier.metadata.index_of(id);
+                let leads_metadata = previous
+                    .partition(REMOTE_LOG_METADATA_TOPIC, metadata_index)
+                    .is_some_and(|metadata| metadata.leader == node_id);
+
                 // The leader of the metadata partition takes over if the leader of the partition is
                 // offline. It also finds the segments of a topic that has lost these settings.
-                let delay = match metadata {
-                    _ if is_tiered && state.leader == node_id => Duration::ZERO,
-                    Some(metadata) if metadata.leader == node_id => self.tier.interval,
-                    _ => continue,
+                let delay = if is_tiered && state.leader == node_id {
+                    Duration::ZERO
+                } else if leads_metadata {
+                    self.tier.interval
+                } else {
+                    continue;
                 };
-                let (tier, name) = (
-                    self.tier.clone(),
-                    TopicPartition::new(topic.name.clone(), *index),
-                );
-                let unrecorded = delay.is_zero().then(|| self.unrecorded.subscribe());
-                self.spawn(running, async move {
-                    sleep(delay).await;
-                    tier.record_deletion(id, &name, |_| true).await;
-                    drop(unrecorded);
-                    tier.complete_deletion(id, &name).await;
-                });
+
+                let name = TopicPartition::new(topic.name.clone(), *index);
+                self.delete_partition(running, id, name, delay);
             }
         }
+    }
+
+    /// Starts a task that deletes all segments of a partition after `delay`. Without a delay,
+    /// [`Self::stop`] waits until the deletion is recorded.
+    fn delete_partition(
+        &self,
+        running: &mut Running,
+        id: TopicIdPartition,
+        name: TopicPartition,
+        delay: Duration,
+    ) {
+        let tier = self.tier.clone();
+        let unrecorded = delay.is_zero().then(|| self.unrecorded.subscribe());
+
+        self.spawn(running, async move {
+            sleep(delay).await;
+            tier.record_deletion(id, &name, |_| true).await;
+            drop(unrecorded);
+
+            tier.complete_deletion(id, &name).await;
+        });
     }
 
     fn spawn(
@@ -218,31 +262,34 @@ fn changed_partitions<'a>(
         partition: *partition,
     };
     let mut changed = HashSet::new();
+
     for (topic_id, topic) in &delta.topics {
         changed.extend(topic.partitions.iter().map(|index| id(*topic_id, index)));
     }
+
     let mut add_all =
         |topic: &Topic| changed.extend(topic.partitions.keys().map(|index| id(topic.id, index)));
-    delta
-        .deleted_topics
-        .values()
-        .for_each(|topic| add_all(topic));
-    let configured = delta
-        .configs
-        .iter()
-        .filter(|resource| resource.kind == ConfigKind::Topic);
-    configured
-        .filter_map(|resource| image.topics.by_name(&resource.name))
-        .for_each(|topic| add_all(topic));
+    for topic in delta.deleted_topics.values() {
+        add_all(topic);
+    }
+    for resource in &delta.configs {
+        if resource.kind == ConfigKind::Topic
+            && let Some(topic) = image.topics.by_name(&resource.name)
+        {
+            add_all(topic);
+        }
+    }
+
     // The defaults of a broker can change the limits of a tiered topic, but not whether a topic is
     // tiered.
-    if delta
+    let has_broker_change = delta
         .configs
         .iter()
-        .any(|resource| resource.kind == ConfigKind::Broker)
-    {
+        .any(|resource| resource.kind == ConfigKind::Broker);
+    if has_broker_change {
         changed.extend(assigned);
     }
+
     changed
 }
 
@@ -252,6 +299,7 @@ async fn transaction_end(partition: &Partition, first_offset: Option<i64>) {
     let Some(first_offset) = first_offset else {
         return std::future::pending().await;
     };
+
     loop {
         sleep(TRANSACTION_INTERVAL).await;
         if partition.log().last_stable_offset() != first_offset {
@@ -260,52 +308,59 @@ async fn transaction_end(partition: &Partition, first_offset: Option<i64>) {
     }
 }
 
+/// Returns whether the configuration of a topic itself sets `key` to true.
 fn is_set(image: &Image, topic: &str, key: &str) -> bool {
     let value = image.configs.value(&ConfigResource::topic(topic), key);
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-/// Counts consecutive failures.
+/// Exponential backoff for a task that repeats a failed operation.
 #[derive(Default)]
-struct Backoff(u32);
+struct Backoff {
+    /// Number of consecutive failures.
+    failures: u32,
+}
 
 impl Backoff {
     /// Logs a failure and waits, for at most `interval`.
     async fn after(&mut self, error: &TierError, partition: &TopicPartition, interval: Duration) {
-        self.0 += 1;
-        if self.0 >= FIRST_REPORTED_FAILURE
-            && (self.0 == FIRST_REPORTED_FAILURE || self.0.is_multiple_of(10))
-        {
-            tracing::error!(%partition, %error, failures = self.0, "tiered storage task failed; retrying");
+        self.failures += 1;
+        let failures = self.failures;
+
+        let is_reminder =
+            failures > FIRST_REPORTED_FAILURE && failures.is_multiple_of(LOGGED_FAILURES_INTERVAL);
+        if failures == FIRST_REPORTED_FAILURE || is_reminder {
+            tracing::error!(%partition, %error, failures, "tiered storage task failed; retrying");
         }
-        sleep(
-            FIRST_BACKOFF
-                .saturating_mul(1 << (self.0 - 1).min(16))
-                .min(interval),
-        )
-        .await;
+
+        let doublings = (failures - 1).min(16);
+        let delay = FIRST_BACKOFF.saturating_mul(1 << doublings);
+        sleep(delay.min(interval)).await;
     }
 }
 
 impl Tier {
+    /// Maintains a tiered partition at each interval. Never returns.
     async fn run_partition(self: Arc<Self>, partition: Arc<Partition>) {
-        let (mut progress, mut backoff) = (Progress::default(), Backoff::default());
+        let mut progress = Progress::default();
+        let mut backoff = Backoff::default();
+
         loop {
             match self.maintain(&partition, &mut progress).await {
                 Ok(()) => {
                     backoff = Backoff::default();
                     partition.update_remote_stats(|stats| stats.error = None);
-                    let _ = timeout(
-                        self.interval,
-                        transaction_end(&partition, progress.awaited_transaction()),
-                    )
-                    .await;
+
+                    // A copy that waits for a transaction starts soon after its end.
+                    let ended = transaction_end(&partition, progress.awaited_transaction());
+                    let _ = timeout(self.interval, ended).await;
                 }
                 Err(error) => {
-                    if backoff.0 + 1 >= FIRST_REPORTED_FAILURE {
+                    if backoff.failures + 1 >= FIRST_REPORTED_FAILURE {
                         partition
                             .update_remote_stats(|stats| stats.error = Some(error.to_string()));
                     }
+
                     backoff.after(&error, partition.name(), self.interval).await;
                 }
             }
@@ -318,34 +373,29 @@ impl Tier {
     async fn run_disabled(self: Arc<Self>, partition: Arc<Partition>) {
         partition.clear_remote_stats();
         partition.set_lacks_uncopied_records(false);
-        let (leader_epoch, started_ms, mut backoff) = (
-            partition.leader_epoch(),
-            self.clock.now_ms(),
-            Backoff::default(),
-        );
+
+        let leader_epoch = partition.leader_epoch();
+        let started_ms = self.clock.now_ms();
         if !partition.is_leader() {
             return;
         }
-        let raise_log_start = || {
-            let log = partition.log();
-            spawn_blocking(move || {
-                log.delete_records_before(log.local_start_offset())
-                    .map_err(TierError::local)
-            })
-        };
-        while let Err(error) = raise_log_start().await.map_err(TierError::from).flatten() {
+
+        // As with retention, the log start offset passes the segments before they are deleted.
+        let mut backoff = Backoff::default();
+        while let Err(error) = start_at_local_log(&partition).await {
             backoff.after(&error, partition.name(), self.interval).await;
         }
         partition.wake_waiters();
+
+        let id = partition.id();
         let is_older = |segment: &RemoteSegment| {
             segment.copied_ms <= started_ms && !segment.is_after_epoch(leader_epoch)
         };
-        self.record_deletion(partition.id(), partition.name(), is_older)
-            .await;
-        self.complete_deletion(partition.id(), partition.name())
-            .await;
+        self.record_deletion(id, partition.name(), is_older).await;
+        self.complete_deletion(id, partition.name()).await;
     }
 
+    /// Repeats [`Self::start_deleting`] until it succeeds.
     async fn record_deletion(
         &self,
         id: TopicIdPartition,
@@ -358,6 +408,7 @@ impl Tier {
         }
     }
 
+    /// Repeats [`Self::finish_all_deletions`] until it succeeds.
     async fn complete_deletion(&self, id: TopicIdPartition, name: &TopicPartition) {
         let mut backoff = Backoff::default();
         while let Err(error) = self.finish_all_deletions(id).await {
@@ -365,6 +416,7 @@ impl Tier {
         }
     }
 
+    /// Removes the objects of all segments of a partition whose deletion has started.
     async fn finish_all_deletions(&self, id: TopicIdPartition) -> Result<()> {
         while self.finish_deletions(id).await? {}
         Ok(())
@@ -375,24 +427,46 @@ impl Tier {
     async fn finish_interrupted_deletions(self: Arc<Self>) {
         loop {
             sleep(self.interval).await;
-            for index in self.metadata.led().collect::<Vec<_>>() {
-                if self.metadata.catch_up(index).await.is_err() {
-                    continue;
-                }
-                let (image, ids) = (self.replicas.image(), self.metadata.partitions_in(index));
-                let is_tiered = |id: &TopicIdPartition| {
-                    let topic = image.topics.by_id(id.topic_id);
-                    topic.is_some_and(|topic| is_set(&image, &topic.name, ENABLE))
-                };
-                for id in ids.into_iter().filter(|id| !is_tiered(id)) {
-                    if let Err(error) = self.finish_all_deletions(id).await {
-                        tracing::warn!(%error, "failed to delete the remote segments of a topic that is deleted or no longer tiered");
-                        break;
-                    }
+
+            let indexes: Vec<i32> = self.metadata.led_indexes().collect();
+            for index in indexes {
+                if self.metadata.catch_up(index).await.is_ok() {
+                    self.finish_untiered_deletions(index).await;
                 }
             }
         }
     }
+
+    /// Finishes the deletions in one metadata partition, up to the first failure. Skips tiered
+    /// topics, whose leaders finish their own.
+    async fn finish_untiered_deletions(&self, index: i32) {
+        let image = self.replicas.image();
+        let ids = self.metadata.partitions_in(index);
+        let is_tiered = |id: &TopicIdPartition| {
+            let topic = image.topics.by_id(id.topic_id);
+            topic.is_some_and(|topic| is_set(&image, &topic.name, ENABLE))
+        };
+
+        for id in ids.into_iter().filter(|id| !is_tiered(id)) {
+            if let Err(error) = self.finish_all_deletions(id).await {
+                tracing::warn!(
+                    %error,
+                    "failed to delete the remote segments of a topic that is deleted or no longer \
+                     tiered"
+                );
+                break;
+            }
+        }
+    }
+}
+
+/// Raises the log start offset to the local start offset.
+async fn start_at_local_log(partition: &Partition) -> Result<()> {
+    let log = partition.log();
+    spawn_blocking(move || log.delete_records_before(log.local_start_offset()))
+        .await?
+        .map_err(TierError::local)?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -407,7 +481,9 @@ mod tests {
             topic_id: Uuid::from_u128(topic),
             partition: 3,
         });
-        let (image, mut delta) = (Image::empty(), Delta::default());
+        let image = Image::empty();
+
+        let mut delta = Delta::default();
         delta
             .topics
             .entry(changed.topic_id)
@@ -418,6 +494,7 @@ mod tests {
             changed_partitions(&image, &delta, [tiered].iter()),
             [changed].into()
         );
+
         delta.configs.insert(ConfigResource::cluster_default());
         assert_eq!(
             changed_partitions(&image, &delta, [tiered].iter()),

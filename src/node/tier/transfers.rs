@@ -16,16 +16,22 @@ const THREADS_MAX: usize = 8;
 /// A runtime for [`background`] work. The default has none, and runs each request in the task of
 /// its caller.
 #[derive(Default)]
-pub struct Transfers(Option<Runtime>);
+pub struct Transfers {
+    runtime: Option<Runtime>,
+}
 
 impl Transfers {
     pub fn start() -> io::Result<Self> {
-        let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(cores().div_ceil(2).min(THREADS_MAX));
-        builder
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(cores().div_ceil(2).min(THREADS_MAX))
             .thread_name("object-store")
-            .on_thread_start(background::enter);
-        Ok(Self(Some(builder.enable_all().build()?)))
+            .on_thread_start(background::enter)
+            .enable_all()
+            .build()?;
+
+        Ok(Self {
+            runtime: Some(runtime),
+        })
     }
 
     /// Runs a request, and the connection that it opens. Dropping the future cancels it.
@@ -33,12 +39,15 @@ impl Transfers {
         &self,
         request: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        let Some(runtime) = &self.0 else {
+        let Some(runtime) = &self.runtime else {
             return request.await;
         };
+
+        // Unlike a join handle, a set aborts its task when it is dropped.
         let mut task = JoinSet::new();
         // With the box, requests with the same output share one task type.
         task.spawn_on(request.boxed(), runtime.handle());
+
         match task.join_next().await {
             Some(Ok(response)) => response,
             Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
@@ -50,7 +59,7 @@ impl Transfers {
 impl Drop for Transfers {
     fn drop(&mut self) {
         // A task of another runtime must not wait for the threads.
-        if let Some(runtime) = self.0.take() {
+        if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
     }

@@ -6,7 +6,8 @@
 //!
 //! ```text
 //! one chunk:   i32 1 | i32 size
-//! n chunks:    i32 n | i32 base | u8 width | n-1 times (size - base) in `width` bytes | i32 size of the last one
+//! n chunks:    i32 n | i32 base | u8 width | n-1 times (size - base) in `width` bytes
+//!                    | i32 size of the last one
 //! ```
 
 use std::borrow::Cow;
@@ -24,6 +25,8 @@ use super::manifest::ChunkIndex;
 const COMPRESSION_LEVEL: i32 = 3;
 /// The plugin has the same limit for the list of sizes.
 const SIZES_BYTES_MAX: usize = 10 << 20;
+/// Size of the fixed fields of that list: the count, the base, the width and the last size.
+const SIZES_OVERHEAD_BYTES: usize = 13;
 
 /// How the chunks of a segment are stored.
 pub struct Transform {
@@ -37,8 +40,13 @@ impl Transform {
         !self.is_compressed && self.cipher.is_none()
     }
 
+    /// Returns the number of bytes that encryption adds to each chunk.
     fn overhead_bytes(&self) -> u32 {
-        self.cipher.as_ref().map_or(0, |_| OVERHEAD_BYTES)
+        if self.cipher.is_some() {
+            OVERHEAD_BYTES
+        } else {
+            0
+        }
     }
 }
 
@@ -65,9 +73,12 @@ impl ChunkEncoder {
         if self.transform.is_identity() {
             return Ok(plain);
         }
+
         let mut out = Vec::new();
         for chunk in plain.chunks(self.chunk_bytes as usize) {
-            let (start, mut chunk) = (out.len(), Cow::from(chunk));
+            let start = out.len();
+
+            let mut chunk = Cow::from(chunk);
             if self.transform.is_compressed {
                 chunk = compress(&chunk)?.into();
             }
@@ -75,10 +86,12 @@ impl ChunkEncoder {
                 Some(cipher) => cipher.encrypt(&chunk, &mut out)?,
                 None => out.extend_from_slice(&chunk),
             }
+
             if self.transform.is_compressed {
                 self.sizes.push((out.len() - start) as u32);
             }
         }
+
         Ok(out)
     }
 
@@ -91,9 +104,11 @@ impl ChunkEncoder {
                 transformed_chunks: encode_sizes(&self.sizes)?,
             });
         }
-        let last_bytes = file_bytes
-            .checked_sub(1)
-            .map_or(0, |last| last % self.chunk_bytes + 1);
+
+        let last_bytes = match file_bytes {
+            0 => 0,
+            _ => (file_bytes - 1) % self.chunk_bytes + 1,
+        };
         Ok(ChunkIndex::Fixed {
             original_chunk_size: self.chunk_bytes,
             original_file_size: file_bytes,
@@ -113,26 +128,30 @@ pub struct ChunkDecoder {
 }
 
 impl ChunkDecoder {
+    /// Fails if the chunk index from a manifest is not valid.
     pub fn new(index: &ChunkIndex, transform: Transform) -> Result<Self> {
         let (chunk_bytes, file_bytes) = index.sizes();
-        let (chunk_bytes, file_bytes) = (u64::from(chunk_bytes), u64::from(file_bytes));
+        let chunk_bytes = u64::from(chunk_bytes);
+        let file_bytes = u64::from(file_bytes);
         if chunk_bytes == 0 {
             return Err("the chunk size is 0".to_owned());
         }
-        let sizes = match (index, transform.is_compressed) {
-            (ChunkIndex::Fixed { .. }, false) => Vec::new(),
-            (
-                ChunkIndex::Variable {
-                    transformed_chunks, ..
-                },
-                true,
-            ) => decode_sizes(transformed_chunks, file_bytes.div_ceil(chunk_bytes))?,
+
+        let sizes = match index {
+            ChunkIndex::Fixed { .. } if !transform.is_compressed => Vec::new(),
+            ChunkIndex::Variable {
+                transformed_chunks, ..
+            } if transform.is_compressed => {
+                decode_sizes(transformed_chunks, file_bytes.div_ceil(chunk_bytes))?
+            }
             _ => return Err("the type of the chunk index contradicts the compression".to_owned()),
         };
+
         let ends = sizes.into_iter().scan(0, |end, size| {
             *end += size;
             Some(*end)
         });
+
         Ok(Self {
             transform,
             chunk_bytes,
@@ -146,8 +165,14 @@ impl ChunkDecoder {
         if self.transform.is_identity() {
             return plain.clone();
         }
-        self.stored_start(plain.start / self.chunk_bytes)
-            ..self.stored_start(plain.end.div_ceil(self.chunk_bytes))
+
+        let chunks = self.chunks_of(plain);
+        self.stored_start(chunks.start)..self.stored_start(chunks.end)
+    }
+
+    /// Returns the numbers of the chunks that overlap a range of the file.
+    fn chunks_of(&self, plain: &Range<u64>) -> Range<u64> {
+        plain.start / self.chunk_bytes..plain.end.div_ceil(self.chunk_bytes)
     }
 
     /// Passes the bytes of the file at `plain` to `sink`, in order.
@@ -161,26 +186,32 @@ impl ChunkDecoder {
             sink(stored);
             return Ok(());
         }
-        for number in plain.start / self.chunk_bytes..plain.end.div_ceil(self.chunk_bytes) {
+
+        for number in self.chunks_of(plain) {
             let start = number * self.chunk_bytes;
             let len = self.chunk_bytes.min(self.file_bytes.saturating_sub(start));
             let stored_len = self.stored_start(number + 1) - self.stored_start(number);
-            let mut chunk = Cow::from(
-                stored
-                    .split_off(..stored_len as usize)
-                    .ok_or("a chunk is truncated")?,
-            );
+            let stored_chunk = stored
+                .split_off(..stored_len as usize)
+                .ok_or("a chunk is truncated")?;
+
+            let mut chunk = Cow::from(stored_chunk);
             if let Some(cipher) = &self.transform.cipher {
                 chunk = cipher.decrypt(&chunk)?.into();
             }
             if self.transform.is_compressed {
                 chunk = decompress(&chunk, len as usize)?.into();
             }
-            let wanted =
-                plain.start.saturating_sub(start) as usize..(plain.end - start).min(len) as usize;
-            let wanted = chunk.get(wanted).filter(|_| chunk.len() as u64 == len);
-            sink(wanted.ok_or_else(|| format!("chunk {number} has a wrong size"))?);
+
+            // The range can start inside the first chunk, and end inside the last one.
+            let wanted_start = plain.start.saturating_sub(start) as usize;
+            let wanted_end = (plain.end - start).min(len) as usize;
+            match chunk.get(wanted_start..wanted_end) {
+                Some(wanted) if chunk.len() as u64 == len => sink(wanted),
+                _ => return Err(format!("chunk {number} has a wrong size")),
+            }
         }
+
         Ok(())
     }
 
@@ -190,8 +221,9 @@ impl ChunkDecoder {
             let before = self.ends.iter().take(number as usize).next_back();
             return before.copied().unwrap_or(0);
         }
-        (number * self.chunk_bytes).min(self.file_bytes)
-            + number * u64::from(self.transform.overhead_bytes())
+
+        let plain_bytes = (number * self.chunk_bytes).min(self.file_bytes);
+        plain_bytes + number * u64::from(self.transform.overhead_bytes())
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -203,14 +235,20 @@ impl ChunkDecoder {
 pub fn stored_bytes(index: &ChunkIndex) -> Result<u64> {
     let (chunk_bytes, file_bytes) = index.sizes();
     let count = u64::from(file_bytes.div_ceil(chunk_bytes.max(1)));
+
+    if count == 0 {
+        return Ok(0);
+    }
+
     match index {
-        _ if count == 0 => Ok(0),
         ChunkIndex::Fixed {
             transformed_chunk_size,
             final_transformed_chunk_size,
             ..
-        } => Ok((count - 1) * u64::from(*transformed_chunk_size)
-            + u64::from(*final_transformed_chunk_size)),
+        } => {
+            let full_chunks_bytes = (count - 1) * u64::from(*transformed_chunk_size);
+            Ok(full_chunks_bytes + u64::from(*final_transformed_chunk_size))
+        }
         ChunkIndex::Variable {
             transformed_chunks, ..
         } => Ok(decode_sizes(transformed_chunks, count)?.iter().sum()),
@@ -228,42 +266,54 @@ fn decompress(frame: &[u8], bytes_max: usize) -> Result<Vec<u8>> {
         .map_err(|error| format!("decompression failed: {error}"))
 }
 
+/// Encodes the sizes of compressed chunks for the manifest, in the format at the top of this file.
 fn encode_sizes(sizes: &[u32]) -> Result<String> {
     let (last, others) = sizes
         .split_last()
         .ok_or("an empty segment cannot be compressed")?;
     let mut bytes = (sizes.len() as u32).to_be_bytes().to_vec();
-    if let (Some(base), Some(largest)) = (others.iter().min(), others.iter().max()) {
-        let width = (u32::BITS - (largest - base).leading_zeros())
-            .div_ceil(8)
-            .max(1) as usize;
+
+    if let Some(base) = others.iter().min()
+        && let Some(largest) = others.iter().max()
+    {
+        let bits = u32::BITS - (largest - base).leading_zeros();
+        let width = bits.div_ceil(8).max(1) as usize;
+
         bytes.extend(base.to_be_bytes());
         bytes.push(width as u8);
         for size in others {
             bytes.extend((size - base).to_be_bytes().into_iter().skip(4 - width));
         }
     }
+
     bytes.extend(last.to_be_bytes());
     Ok(STANDARD.encode(compress(&bytes)?))
 }
 
+/// Reverses [`encode_sizes`]. Fails unless the list has `count` sizes.
 fn decode_sizes(text: &str, count: u64) -> Result<Vec<u64>> {
     let frame = STANDARD.decode(text).map_err(|error| error.to_string())?;
-    let bytes = decompress(&frame, (4 * count as usize + 13).min(SIZES_BYTES_MAX))?;
+    let bytes_max = (4 * count as usize + SIZES_OVERHEAD_BYTES).min(SIZES_BYTES_MAX);
+    let bytes = decompress(&frame, bytes_max)?;
+
     let mut rest = bytes.as_slice();
     let mut next = |width| {
         rest.try_get_uint(width)
             .map_err(|_| "the chunk sizes are truncated")
     };
+
     if next(4)? != count {
         return Err("the number of chunks contradicts the size of the segment".to_owned());
     }
+
     let mut sizes = Vec::new();
     if count > 1 {
-        let (base, width) = (next(4)?, next(1)?);
+        let base = next(4)?;
+        let width = next(1)?;
         if !(1..=4).contains(&width) {
             return Err("the chunk sizes have an invalid width".to_owned());
         }
+
         for _ in 1..count {
             sizes.push(base + next(width as usize)?);
         }
@@ -271,6 +321,7 @@ fn decode_sizes(text: &str, count: u64) -> Result<Vec<u64>> {
     if count > 0 {
         sizes.push(next(4)?);
     }
+
     Ok(sizes)
 }
 
@@ -281,6 +332,7 @@ mod tests {
     #[test]
     fn sizes_have_the_encoding_of_the_plugin() {
         assert_eq!(decode_sizes("KLUv/SAIQQAAAAAAAQAAASQ=", 1), Ok(vec![292]));
+
         for sizes in [&[7][..], &[7, 7], &[300, 44, 1], &[1, 1 << 30, 70_000, 2]] {
             let decoded = decode_sizes(&encode_sizes(sizes).unwrap(), sizes.len() as u64).unwrap();
             assert!(
@@ -303,9 +355,12 @@ mod tests {
             let mut encoder = ChunkEncoder::new(transform(), chunk_bytes);
             let object = encoder.encode(file.clone()).unwrap();
             let decoder = ChunkDecoder::new(&encoder.index(25).unwrap(), transform()).unwrap();
+
             for plain in (0..25).flat_map(|start| (start + 1..=25).map(move |end| start..end)) {
-                let (stored, mut found) = (decoder.stored_range(&plain), Vec::new());
+                let stored = decoder.stored_range(&plain);
                 let stored = &object[stored.start as usize..stored.end as usize];
+
+                let mut found = Vec::new();
                 decoder
                     .decode(&plain, stored, |bytes| found.extend_from_slice(bytes))
                     .unwrap();

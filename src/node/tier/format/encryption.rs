@@ -22,21 +22,39 @@ pub const OVERHEAD_BYTES: u32 = 28;
 
 /// The RSA key pairs by id.
 #[derive(Default)]
-pub struct KeyRing(pub HashMap<String, (PublicKey, PrivateKey)>);
+pub struct KeyRing {
+    pairs: HashMap<String, KeyPair>,
+}
+
+/// An RSA key pair, which encrypts and decrypts data keys.
+pub struct KeyPair {
+    pub public: PublicKey,
+    pub private: PrivateKey,
+}
 
 /// The data key of a segment.
 pub struct Cipher {
     key: LessSafeKey,
+    /// The additional authenticated data of AES-GCM.
     aad: Vec<u8>,
 }
 
 impl KeyRing {
+    pub fn insert(&mut self, id: String, pair: KeyPair) {
+        self.pairs.insert(id, pair);
+    }
+
     /// Creates the data key for a new segment.
     pub fn generate(&self, id: &str) -> Result<WrappedKey> {
-        let (key, aad) = (random::<32>()?, random::<32>()?);
-        let encrypted = self.pair(id)?.0.oaep_encrypt::<Sha3_512>(&key);
-        let encrypted = encrypted
+        let key = random::<32>()?;
+        let aad = random::<32>()?;
+
+        let encrypted = self
+            .pair(id)?
+            .public
+            .oaep_encrypt::<Sha3_512>(&key)
             .map_err(|error| format!("key pair {id} cannot encrypt a data key: {error}"))?;
+
         Ok(WrappedKey {
             data_key: format!("{id}:{}", STANDARD.encode(encrypted)),
             aad: STANDARD.encode(aad),
@@ -50,17 +68,23 @@ impl KeyRing {
             .data_key
             .split_once(':')
             .ok_or("the data key has no id")?;
-        let key = self
-            .pair(id)?
-            .1
-            .oaep_decrypt::<Sha3_512>(&decode(encrypted)?);
-        let key =
-            key.map_err(|_| format!("the private key of pair {id} does not decrypt the data key"))?;
+
+        let pair = self.pair(id)?;
+        let key = pair
+            .private
+            .oaep_decrypt::<Sha3_512>(&decode(encrypted)?)
+            .map_err(|_| format!("the private key of pair {id} does not decrypt the data key"))?;
+
         Cipher::new(&key, decode(&wrapped.aad)?)
     }
 
-    fn pair(&self, id: &str) -> Result<&(PublicKey, PrivateKey)> {
-        let pair = self.0.get(id);
+    /// Like [`Self::open`], for a segment that may have no data key.
+    pub fn open_if_encrypted(&self, wrapped: Option<&WrappedKey>) -> Result<Option<Cipher>> {
+        wrapped.map(|wrapped| self.open(wrapped)).transpose()
+    }
+
+    fn pair(&self, id: &str) -> Result<&KeyPair> {
+        let pair = self.pairs.get(id);
         pair.ok_or_else(|| format!("key pair {id} is not in encryption.key.pairs"))
     }
 }
@@ -77,27 +101,36 @@ impl Cipher {
     pub fn encrypt(&self, plain: &[u8], out: &mut Vec<u8>) -> Result<()> {
         let iv = random::<NONCE_LEN>()?;
         out.extend_from_slice(&iv);
+
         let start = out.len();
         out.extend_from_slice(plain);
-        let (nonce, data) = (Nonce::assume_unique_for_key(iv), out.split_at_mut(start).1);
+        let (_, data) = out.split_at_mut(start);
+
+        let nonce = Nonce::assume_unique_for_key(iv);
         let tag = self
             .key
-            .seal_in_place_separate_tag(nonce, Aad::from(&self.aad), data);
-        out.extend_from_slice(tag.map_err(|_| "encryption failed")?.as_ref());
+            .seal_in_place_separate_tag(nonce, Aad::from(&self.aad), data)
+            .map_err(|_| "encryption failed")?;
+        out.extend_from_slice(tag.as_ref());
+
         Ok(())
     }
 
+    /// Authenticates and decrypts the output of [`Self::encrypt`].
     pub fn decrypt(&self, stored: &[u8]) -> Result<Vec<u8>> {
         let (iv, rest) = stored
             .split_first_chunk()
             .ok_or("encrypted data is truncated")?;
-        let (nonce, mut data) = (Nonce::assume_unique_for_key(*iv), rest.to_vec());
+        let nonce = Nonce::assume_unique_for_key(*iv);
+
+        let mut data = rest.to_vec();
         let plain = self
             .key
-            .open_in_place(nonce, Aad::from(&self.aad), &mut data);
-        let len = plain
-            .map_err(|_| "authentication of encrypted data failed")?
-            .len();
+            .open_in_place(nonce, Aad::from(&self.aad), &mut data)
+            .map_err(|_| "authentication of encrypted data failed")?;
+
+        // The buffer still ends with the tag.
+        let len = plain.len();
         data.truncate(len);
         Ok(data)
     }
@@ -105,7 +138,8 @@ impl Cipher {
 
 fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
-    let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map_err(|_| "the system has no random numbers")?;
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| "the system has no random numbers")?;
     Ok(bytes)
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::records::{SegmentEpoch, SegmentRecord};
 
+/// The contents of a manifest, with the field names of the plugin.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
@@ -35,17 +36,22 @@ pub struct Description {
 }
 
 impl Description {
+    /// Returns the description of a segment as JSON. It has more fields than a restore reads.
     pub fn of(record: &SegmentRecord) -> Value {
         let partition = &record.id.partition;
         let epochs = record
             .epochs
             .iter()
             .map(|entry| (entry.epoch.to_string(), entry.start_offset.into()));
+
         json!({
             "remoteLogSegmentId": {
                 "topicIdPartition": {
                     "topicId": uuid_to_string(partition.topic_id),
-                    "topicPartition": { "topic": partition.topic, "partition": partition.partition },
+                    "topicPartition": {
+                        "topic": partition.topic,
+                        "partition": partition.partition,
+                    },
                 },
                 "id": uuid_to_string(record.id.id),
             },
@@ -65,24 +71,37 @@ impl Manifest {
     /// or impossible.
     pub fn segment_record(&self) -> Option<SegmentRecord> {
         let described = Description::deserialize(&self.remote_log_segment_metadata).ok()?;
-        let (start_offset, end_offset) = (described.start_offset, described.end_offset);
-        let epochs = described.segment_leader_epochs.into_iter();
-        let epochs: Vec<_> = epochs
+        let Description {
+            start_offset,
+            end_offset,
+            ..
+        } = described;
+        let epochs: Vec<_> = described
+            .segment_leader_epochs
+            .into_iter()
             .map(|(epoch, start_offset)| SegmentEpoch {
                 epoch,
                 start_offset,
             })
             .collect();
-        let is_possible = end_offset < i64::MAX
-            && (0..=i32::MAX.into()).contains(&end_offset.checked_sub(start_offset)?)
-            && epochs.is_sorted_by_key(|entry| entry.start_offset)
+
+        // The indexes store offsets relative to the start of the segment in 32 bits.
+        let last_relative_offset = end_offset.checked_sub(start_offset)?;
+        let has_valid_offsets =
+            end_offset < i64::MAX && (0..=i32::MAX.into()).contains(&last_relative_offset);
+        let has_valid_epochs = epochs.is_sorted_by_key(|entry| entry.start_offset)
             && epochs.first().is_some_and(|first| first.epoch >= 0);
-        is_possible.then_some(SegmentRecord {
+        if !has_valid_offsets || !has_valid_epochs {
+            return None;
+        }
+
+        let (_, file_bytes) = self.chunk_index.sizes();
+        Some(SegmentRecord {
             start_offset,
             end_offset,
             max_timestamp_ms: described.max_timestamp_ms,
             epochs,
-            size_bytes: self.chunk_index.sizes().1.try_into().ok()?,
+            size_bytes: file_bytes.try_into().ok()?,
             is_txn_index_empty: self.segment_indexes.transaction.is_none(),
             ..SegmentRecord::default()
         })
@@ -104,12 +123,14 @@ pub enum Version {
     rename_all_fields = "camelCase"
 )]
 pub enum ChunkIndex {
+    /// Without compression, all chunks but the last have the same size.
     Fixed {
         original_chunk_size: u32,
         original_file_size: u32,
         transformed_chunk_size: u32,
         final_transformed_chunk_size: u32,
     },
+    /// With compression, the sizes are listed. [`super::chunks`] describes their encoding.
     Variable {
         original_chunk_size: u32,
         original_file_size: u32,
@@ -120,17 +141,18 @@ pub enum ChunkIndex {
 impl ChunkIndex {
     /// Returns the original sizes of a chunk and of the file.
     pub fn sizes(&self) -> (u32, u32) {
-        let (Self::Fixed {
-            original_chunk_size,
-            original_file_size,
-            ..
+        match *self {
+            Self::Fixed {
+                original_chunk_size,
+                original_file_size,
+                ..
+            }
+            | Self::Variable {
+                original_chunk_size,
+                original_file_size,
+                ..
+            } => (original_chunk_size, original_file_size),
         }
-        | Self::Variable {
-            original_chunk_size,
-            original_file_size,
-            ..
-        }) = self;
-        (*original_chunk_size, *original_file_size)
     }
 }
 
@@ -159,6 +181,7 @@ pub enum IndexKind {
 }
 
 impl IndexRanges {
+    /// Returns the place of an index. A missing transaction index is empty.
     pub fn of(&self, kind: IndexKind) -> IndexRange {
         match kind {
             IndexKind::Offset => self.offset,
@@ -175,6 +198,7 @@ impl IndexRanges {
     }
 }
 
+/// The place of one index in `.indexes`, in bytes as they are stored.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct IndexRange {
     pub position: u32,
@@ -183,7 +207,8 @@ pub struct IndexRange {
 
 impl IndexRange {
     pub fn bytes(self) -> Range<u64> {
-        self.position.into()..u64::from(self.position) + u64::from(self.size)
+        let start = u64::from(self.position);
+        start..start + u64::from(self.size)
     }
 }
 

@@ -1,10 +1,12 @@
 //! Formats of tiered storage, without I/O. A remote segment consists of three objects:
 //!
 //! ```text
-//! <prefix><topic>-<topic id>/<partition>/<start offset>-<segment id>.log            the segment file, in chunks
-//!                                                                   .indexes        its indexes, joined
-//!                                                                   .rsm-manifest   positions and keys; written last
+//! <prefix><topic>-<topic id>/<partition>/<start offset>-<segment id>
+//!     .log            the segment file, in chunks
+//!     .indexes        its indexes, joined
+//!     .rsm-manifest   positions and keys; written last
 //! ```
+//!
 //! The errors are sentences about an object. The caller adds its key.
 
 pub mod chunks;

@@ -11,6 +11,9 @@ use ottla_base::{TopicIdPartition, Uuid, record_schema};
 use ottla_config::tiered::CustomField;
 
 const FRAME_VERSION: u32 = 1;
+/// The version of the messages that Ottla writes.
+const MESSAGE_VERSION: i16 = 0;
+
 const SEGMENT_TYPE: u32 = 0;
 const UPDATE_TYPE: u32 = 1;
 const PARTITION_DELETION_TYPE: u32 = 2;
@@ -80,6 +83,7 @@ impl State {
     }
 }
 
+/// The value of a record of `__remote_log_metadata`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MetadataRecord {
     Segment(SegmentRecord),
@@ -90,17 +94,19 @@ impl MetadataRecord {
     /// Returns `None` for the deletion of a partition, which Apache Kafka defines but never writes.
     pub fn decode(value: &[u8]) -> Result<Option<Self>, SchemaError> {
         let mut reader = Reader::new(value);
-        let (frame, kind, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
-        let version = i16::try_from(version).unwrap_or(i16::MAX);
-        match (frame, kind) {
-            (FRAME_VERSION, SEGMENT_TYPE) => Ok(Some(Self::Segment(SegmentRecord::decode(
-                &mut reader,
-                version,
-            )?))),
-            (FRAME_VERSION, UPDATE_TYPE) => Ok(Some(Self::Update(UpdateRecord::decode(
-                &mut reader,
-                version,
-            )?))),
+        let frame_version = reader.uvarint()?;
+        let kind = reader.uvarint()?;
+        let version = i16::try_from(reader.uvarint()?).unwrap_or(i16::MAX);
+
+        match (frame_version, kind) {
+            (FRAME_VERSION, SEGMENT_TYPE) => {
+                let record = SegmentRecord::decode(&mut reader, version)?;
+                Ok(Some(Self::Segment(record)))
+            }
+            (FRAME_VERSION, UPDATE_TYPE) => {
+                let record = UpdateRecord::decode(&mut reader, version)?;
+                Ok(Some(Self::Update(record)))
+            }
             (FRAME_VERSION, PARTITION_DELETION_TYPE) => Ok(None),
             _ => Err(SchemaError::UnsupportedVersion {
                 name: "an unknown record",
@@ -110,18 +116,20 @@ impl MetadataRecord {
     }
 
     pub fn encode(&self) -> Result<Bytes, SchemaError> {
-        let mut writer = Writer::new();
         let kind = match self {
             Self::Segment(_) => SEGMENT_TYPE,
             Self::Update(_) => UPDATE_TYPE,
         };
-        [FRAME_VERSION, kind, 0]
-            .into_iter()
-            .for_each(|value| writer.uvarint(value));
+
+        let mut writer = Writer::new();
+        writer.uvarint(FRAME_VERSION);
+        writer.uvarint(kind);
+        writer.uvarint(MESSAGE_VERSION as u32);
         match self {
-            Self::Segment(record) => record.encode(&mut writer, 0)?,
-            Self::Update(record) => record.encode(&mut writer, 0)?,
+            Self::Segment(record) => record.encode(&mut writer, MESSAGE_VERSION)?,
+            Self::Update(record) => record.encode(&mut writer, MESSAGE_VERSION)?,
         }
+
         Ok(writer.into_bytes())
     }
 
@@ -153,14 +161,13 @@ impl SegmentPartition {
 /// Java's `Objects.hash` of the halves of the topic id and the partition number.
 pub fn metadata_partition(id: TopicIdPartition, count: usize) -> i32 {
     let (high, low) = id.topic_id.as_u64_pair();
-    let parts = [
-        (low ^ low >> 32) as i32,
-        (high ^ high >> 32) as i32,
-        id.partition,
-    ];
-    let hash = parts
-        .into_iter()
-        .fold(1i32, |hash, part| hash.wrapping_mul(31).wrapping_add(part));
+    let long_hash_code = |value: u64| (value ^ (value >> 32)) as i32;
+
+    let mut hash = 1_i32;
+    for part in [long_hash_code(low), long_hash_code(high), id.partition] {
+        hash = hash.wrapping_mul(31).wrapping_add(part);
+    }
+
     partition_of_key(&hash.to_be_bytes(), count)
 }
 
@@ -176,18 +183,14 @@ impl ObjectName {
     /// fields.
     pub fn apply(&mut self, custom_metadata: &[u8]) -> Result<(), SchemaError> {
         Reader::new(custom_metadata).tagged_fields(|tag, value| {
-            let part = match tag {
-                _ if tag == CustomField::ObjectPrefix as u32 => &mut self.prefix,
-                _ if tag == CustomField::ObjectKey as u32 => &mut self.path,
-                _ => return value.take(value.rest().len()).map(drop),
-            };
-            let len = value
-                .uvarint()?
-                .checked_sub(1)
-                .ok_or(SchemaError::UnexpectedNull)?;
-            let text =
-                str::from_utf8(value.take(len as usize)?).map_err(|_| SchemaError::NotUtf8)?;
-            text.clone_into(part);
+            if tag == CustomField::ObjectPrefix as u32 {
+                read_compact_string(value)?.clone_into(&mut self.prefix);
+            } else if tag == CustomField::ObjectKey as u32 {
+                read_compact_string(value)?.clone_into(&mut self.path);
+            } else {
+                // Other fields are skipped.
+                value.take(value.rest().len())?;
+            }
             Ok(())
         })
     }
@@ -197,29 +200,52 @@ impl ObjectName {
     pub fn custom_metadata(&self, fields: &[CustomField], stored_bytes: u64) -> Bytes {
         let mut out = Writer::new();
         out.uvarint(fields.len() as u32);
+
         for field in fields {
             let mut value = Writer::new();
-            let mut put_string = |text: &str| {
-                value.uvarint(text.len() as u32 + 1);
-                value.put(text.as_bytes());
-            };
             match field {
-                CustomField::ObjectPrefix => put_string(&self.prefix),
-                CustomField::ObjectKey => put_string(&self.path),
-                CustomField::RemoteSize => {
-                    // A zigzag varlong. Its first group of bits leaves the rest small enough for a
-                    // varint.
-                    let (low, high) =
-                        ((stored_bytes << 1) as u8 & 0x7f, (stored_bytes >> 6) as u32);
-                    value.put(&[low | u8::from(high > 0) << 7]);
-                    (high > 0).then(|| value.uvarint(high));
-                }
+                CustomField::ObjectPrefix => write_compact_string(&mut value, &self.prefix),
+                CustomField::ObjectKey => write_compact_string(&mut value, &self.path),
+                CustomField::RemoteSize => write_varlong(&mut value, stored_bytes),
             }
+
             out.uvarint(*field as u32);
             out.uvarint(value.len() as u32);
             out.put(value.as_slice());
         }
+
         out.into_bytes()
+    }
+}
+
+fn read_compact_string<'a>(reader: &mut Reader<'a>) -> Result<&'a str, SchemaError> {
+    // The length is stored plus one, because 0 stands for null.
+    let len = reader
+        .uvarint()?
+        .checked_sub(1)
+        .ok_or(SchemaError::UnexpectedNull)?;
+    str::from_utf8(reader.take(len as usize)?).map_err(|_| SchemaError::NotUtf8)
+}
+
+fn write_compact_string(writer: &mut Writer, text: &str) {
+    writer.uvarint(text.len() as u32 + 1);
+    writer.put(text.as_bytes());
+}
+
+/// Writes a size as a zigzag varlong. Its first group of bits leaves the rest small enough for a
+/// varint.
+fn write_varlong(writer: &mut Writer, size_bytes: u64) {
+    const CONTINUATION_BIT: u8 = 0x80;
+
+    // The zigzag encoding doubles a positive number.
+    let first_group = (size_bytes << 1) as u8 & !CONTINUATION_BIT;
+    let rest = (size_bytes >> 6) as u32;
+
+    if rest == 0 {
+        writer.put(&[first_group]);
+    } else {
+        writer.put(&[first_group | CONTINUATION_BIT]);
+        writer.uvarint(rest);
     }
 }
 
@@ -229,8 +255,11 @@ mod tests {
 
     /// Written by Apache Kafka 4.3.1 to partition 1 of 5.
     const RECORDS: [&str; 2] = [
-        "01000007676f6c64656ea86b3880dc2b40d090c5b0b0f6c2a23700000000003da10a270f7c4bbf8e90463b97abba6b000000000000000000000000000000003b00000001000001a2a3e0c612000001a2a4860b9e030000000000000000000000000000000002000000000000001e00000035a9000001000101",
-        "01010007676f6c64656ea86b3880dc2b40d090c5b0b0f6c2a23700000000003da10a270f7c4bbf8e90463b97abba6b0000000001000001a2a4860c9c000100",
+        "01000007676f6c64656ea86b3880dc2b40d090c5b0b0f6c2a23700000000003da10a270f7c4bbf8e90463b97\
+         abba6b000000000000000000000000000000003b00000001000001a2a3e0c612000001a2a4860b9e03000000\
+         0000000000000000000000000002000000000000001e00000035a9000001000101",
+        "01010007676f6c64656ea86b3880dc2b40d090c5b0b0f6c2a23700000000003da10a270f7c4bbf8e90463b97\
+         abba6b0000000001000001a2a4860c9c000100",
     ];
 
     #[test]
@@ -240,6 +269,7 @@ mod tests {
             let bytes: Vec<u8> = digits
                 .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
                 .collect();
+
             let record = MetadataRecord::decode(&bytes).unwrap().unwrap();
             assert_eq!(record.encode().unwrap(), bytes);
             assert_eq!(metadata_partition(record.partition().id(), 5), 1);
@@ -253,16 +283,19 @@ mod tests {
             prefix: prefix.into(),
             path: path.into(),
         };
-        let (written, mut read) = (name("old/", "t/0/x"), name("new/", "other"));
+        let written = name("old/", "t/0/x");
+
         assert_eq!(
             *written.custom_metadata(&[CustomField::RemoteSize], 3967),
             [1, 0, 2, 0xfe, 0x3d]
         );
+
         let all = [
             CustomField::RemoteSize,
             CustomField::ObjectPrefix,
             CustomField::ObjectKey,
         ];
+        let mut read = name("new/", "other");
         read.apply(&written.custom_metadata(&all, 3 << 30)).unwrap();
         assert_eq!(read, written);
     }
