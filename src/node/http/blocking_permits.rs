@@ -17,6 +17,7 @@ type Job = Box<dyn FnOnce() + Send>;
 /// The threads without work. A thread ends when its sender is dropped.
 type IdleThreads = Arc<Mutex<Vec<mpsc::Sender<Job>>>>;
 
+/// A pool with at most one thread for each permit. The threads start on demand.
 pub struct BlockingPermits {
     permits: FairSemaphore,
     idle: IdleThreads,
@@ -55,27 +56,49 @@ impl BlockingPermit {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, result) = oneshot::channel();
-        self.start(Box::new(move || drop(sender.send(work()))))?;
+        let job = move || {
+            // The send fails if the caller was dropped.
+            let _ = sender.send(work());
+        };
+
+        self.start(Box::new(job))?;
         result.await.ok()
     }
 
+    /// Passes `work` to an idle or a new thread. Returns `None` if there is none.
     fn start(self, work: Job) -> Option<()> {
         let idle = self.idle.lock().pop();
         let thread = idle.or_else(start_thread)?;
-        let (runtime, finished) = (Handle::current(), thread.clone());
+
+        let runtime = Handle::current();
+        let own_sender = thread.clone();
         let job = move || {
-            let (permit, _context) = (self, runtime.enter());
+            // The whole permit moves into the job, so it is held until the work is finished.
+            let permit = self;
+            let _context = runtime.enter();
             work();
-            permit.idle.lock().push(finished);
+
+            // The thread becomes idle before the permit is released, so that the next job finds it.
+            permit.idle.lock().push(own_sender);
         };
+
         thread.send(Box::new(job)).ok()
     }
 }
 
+/// Starts a thread that runs the jobs that it receives.
 fn start_thread() -> Option<mpsc::Sender<Job>> {
     let (sender, jobs) = mpsc::channel::<Job>();
-    let builder = thread::Builder::new().name("http".to_owned());
-    match builder.spawn(move || jobs.into_iter().for_each(|job| job())) {
+    let run_jobs = move || {
+        for job in jobs {
+            job();
+        }
+    };
+
+    match thread::Builder::new()
+        .name("http".to_owned())
+        .spawn(run_jobs)
+    {
         Ok(_) => Some(sender),
         Err(error) => {
             tracing::error!(%error, "failed to start a thread for an HTTP request");
@@ -96,14 +119,17 @@ mod tests {
 
     #[tokio::test]
     async fn permits_are_released_when_the_work_is_done() {
-        let (permits, owner) = (BlockingPermits::new(1), owner("a"));
+        let permits = BlockingPermits::new(1);
+        let owner = owner("a");
         let (end, ended) = mpsc::channel::<()>();
+
         let work = permits.acquire(&owner).await.run(move || ended.recv());
         assert!(work.now_or_never().is_none(), "it is under way");
         assert!(
             permits.acquire(&owner).now_or_never().is_none(),
             "it is still under way"
         );
+
         drop(end);
         assert_eq!(permits.acquire(&owner).await.run(|| 1).await, Some(1));
     }

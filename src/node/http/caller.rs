@@ -18,6 +18,7 @@ pub struct Socket {
     pub certified: Option<String>,
 }
 
+/// The browser or other client that has sent a request, as far as trusted proxies reveal it.
 #[derive(Clone)]
 pub struct Caller {
     /// Address for host ACLs, the login back-off and the audit log.
@@ -32,11 +33,13 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// The `X-Forwarded-` headers count only if the peer is one of `proxies`.
+    /// Determines the caller of a request. The `X-Forwarded-` headers count only if the peer is one
+    /// of `proxies`.
     pub fn of(socket: &Socket, headers: &HeaderMap, proxies: &[AddressRange]) -> Self {
         let is_proxy = |address: IpAddr| proxies.iter().any(|range| range.contains(address));
         let mut address = socket.peer.ip().to_canonical();
         let is_proxied = is_proxy(address);
+
         // Each proxy appends its own peer. The entries before the last untrusted one can be forged.
         let mut hops = entries(headers, "x-forwarded-for");
         while is_proxy(address)
@@ -44,16 +47,33 @@ impl Caller {
         {
             address = parse_hop(hop);
         }
-        let forwarded = |name: &str| entries(headers, name).pop().filter(|_| is_proxied);
+
+        let forwarded = |name: &str| {
+            if is_proxied {
+                entries(headers, name).pop()
+            } else {
+                None
+            }
+        };
         let host = forwarded("x-forwarded-host").or_else(|| headers.get("host")?.to_str().ok());
+        let is_https = match forwarded("x-forwarded-proto") {
+            Some(scheme) => scheme == "https",
+            None => socket.has_tls,
+        };
+
+        // The certificate of a proxy must not log in all of its users.
+        let certified = if is_proxied {
+            None
+        } else {
+            socket.certified.clone()
+        };
+
         Self {
             address,
             host: host.unwrap_or_default().to_owned(),
-            is_https: forwarded("x-forwarded-proto")
-                .map_or(socket.has_tls, |scheme| scheme == "https"),
+            is_https,
             is_local: socket.is_loopback_listener && address.is_loopback(),
-            // The certificate of a proxy must not log in all of its users.
-            certified: socket.certified.clone().filter(|_| !is_proxied),
+            certified,
         }
     }
 
@@ -80,21 +100,24 @@ pub fn network_of(address: IpAddr) -> IpAddr {
 /// Returns the comma-separated entries of all headers with this name. An entry that is not UTF-8
 /// becomes empty.
 fn entries<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
-    let values = headers.get_all(name).into_iter();
-    let entries = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-    entries
+    headers
+        .get_all(name)
+        .into_iter()
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
         .map(|entry| str::from_utf8(entry).unwrap_or_default().trim())
         .collect()
 }
 
-/// An invalid entry becomes the unspecified address, so that it does not get the permissions of the
-/// proxy's address.
+/// Parses an entry of `X-Forwarded-For`, which may have a port. An invalid entry becomes the
+/// unspecified address, so that it does not get the permissions of the proxy's address.
 fn parse_hop(text: &str) -> IpAddr {
-    let with_port = |_| text.parse::<SocketAddr>().map(|address| address.ip());
-    let address = text.parse::<IpAddr>().or_else(with_port);
-    address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| {
+    if let Ok(address) = text.parse::<IpAddr>() {
         address.to_canonical()
-    })
+    } else if let Ok(with_port) = text.parse::<SocketAddr>() {
+        with_port.ip().to_canonical()
+    } else {
+        Ipv4Addr::UNSPECIFIED.into()
+    }
 }
 
 #[cfg(test)]
@@ -109,6 +132,7 @@ mod tests {
             has_tls: false,
             certified: Some("User:peer".to_owned()),
         };
+
         let mut headers = HeaderMap::new();
         for (name, value) in [
             ("host", "node"),
@@ -118,6 +142,7 @@ mod tests {
         ] {
             headers.insert(name, value.parse().unwrap());
         }
+
         Caller::of(&socket, &headers, &["10.1.0.0/16".parse().unwrap()])
     }
 
@@ -131,8 +156,11 @@ mod tests {
         ] {
             assert_eq!(caller(peer, forwarded_for).address.to_string(), expected);
         }
-        let (direct, proxied) = (caller("10.9.9.9", "1.1.1.1"), caller("10.1.0.1", "1.1.1.1"));
+
+        let direct = caller("10.9.9.9", "1.1.1.1");
         assert!(!direct.is_private() && direct.host == "node" && direct.certified.is_some());
+
+        let proxied = caller("10.1.0.1", "1.1.1.1");
         assert!(proxied.is_private() && proxied.host == "proxy" && proxied.certified.is_none());
     }
 }

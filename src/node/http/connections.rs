@@ -6,6 +6,7 @@
 //! connections. Many clients can share an address, so connections without a running request are
 //! closed first, the least recently used one before the others.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
 use std::net::IpAddr;
@@ -18,10 +19,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// Limit for the metrics pages that wait for their clients, and the size from which a page counts.
+/// Limit for the large metrics pages that wait for their clients.
 const LARGE_PAGES_MAX: usize = 4;
+/// Size from which a page is large.
 const LARGE_PAGE_BYTES: usize = 1 << 20;
 
+/// The connections of a site.
 pub struct Connections {
     open: Arc<Slots>,
     large_pages: Arc<Slots>,
@@ -35,23 +38,28 @@ struct Slots {
     changed: Notify,
 }
 
+/// The slots that are in use.
 #[derive(Default)]
 struct Taken {
     by_id: BTreeMap<u64, Holder>,
     /// Counter for the ids of slots and for the order of their use.
-    next_number: u64,
+    last_number: u64,
 }
 
+/// The connection that holds a slot.
 struct Holder {
     network: IpAddr,
     /// Position in the order of use, lowest first; `None` while the budget covers the connection.
-    used: Option<u64>,
+    last_use: Option<u64>,
     /// Number of [`Running`] guards.
     running: usize,
+    /// Whether the connection was displaced, and has not released the slot yet.
     is_closing: bool,
+    /// Tells the task of the connection to close it.
     close: Arc<Notify>,
 }
 
+/// A taken slot. Dropping it frees the slot.
 struct Slot {
     slots: Arc<Slots>,
     id: u64,
@@ -78,8 +86,10 @@ impl Connections {
     /// Adds a connection. At the limit, waits until a displaced one is closed.
     pub async fn admit(&self, network: IpAddr) -> Connection {
         let close = Arc::new(Notify::new());
+        let slot = self.open.take(network, &close).await;
+
         Connection {
-            slot: self.open.take(network, &close).await,
+            slot,
             large_pages: self.large_pages.clone(),
             close,
             has_sent_request: AtomicBool::new(false),
@@ -97,52 +107,57 @@ impl Slots {
         })
     }
 
+    /// Takes a slot. If none is free, waits until a displaced connection has released one.
     async fn take(self: &Arc<Self>, network: IpAddr, close: &Arc<Notify>) -> Slot {
         loop {
+            // Created before the attempt, so that a slot that is freed in between is not missed.
             let changed = self.changed.notified();
             if let Some(id) = self.try_take(network, close) {
                 let slots = self.clone();
                 return Slot { slots, id };
             }
+
             changed.await;
         }
     }
 
+    /// Returns the id of a new slot. If none is free, displaces a connection and returns `None`.
     fn try_take(&self, network: IpAddr, close: &Arc<Notify>) -> Option<u64> {
         let mut taken = self.taken.lock();
-        if taken
-            .by_id
-            .values()
-            .filter(|holder| holder.counts())
-            .count()
-            >= self.count_max
-        {
+        if taken.counted().count() >= self.count_max {
             taken.displace();
             return None;
         }
-        let id = taken.number();
+
+        let id = taken.next_number();
         let holder = Holder {
             network,
-            used: Some(id),
+            last_use: Some(id),
             running: 0,
             is_closing: false,
             close: close.clone(),
         };
         taken.by_id.insert(id, holder);
+
         Some(id)
     }
 }
 
 impl Holder {
-    fn counts(&self) -> bool {
-        self.used.is_some() || self.is_closing
+    /// Returns whether the connection counts towards the limit.
+    fn is_counted(&self) -> bool {
+        self.last_use.is_some() || self.is_closing
     }
 }
 
 impl Taken {
-    fn number(&mut self) -> u64 {
-        self.next_number += 1;
-        self.next_number
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    fn counted(&self) -> impl Iterator<Item = &Holder> {
+        self.by_id.values().filter(|holder| holder.is_counted())
     }
 
     /// Closes a single connection; each new connection calls this again.
@@ -150,19 +165,25 @@ impl Taken {
         if self.by_id.values().any(|holder| holder.is_closing) {
             return;
         }
+
         let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-        for holder in self.by_id.values().filter(|holder| holder.counts()) {
+        for holder in self.counted() {
             *counts.entry(holder.network).or_default() += 1;
         }
-        let counted = self.by_id.values_mut().filter(|holder| holder.counts());
+
+        // The lowest rank is closed: the largest network, then no running request, then the oldest
+        // use.
         let rank = |holder: &Holder| {
-            (
-                std::cmp::Reverse(counts.get(&holder.network).copied()),
-                holder.running > 0,
-                holder.used,
-            )
+            let network_count = counts.get(&holder.network).copied();
+            (Reverse(network_count), holder.running > 0, holder.last_use)
         };
-        if let Some(holder) = counted.min_by_key(|holder| rank(holder)) {
+        let displaced = self
+            .by_id
+            .values_mut()
+            .filter(|holder| holder.is_counted())
+            .min_by_key(|holder| rank(holder));
+
+        if let Some(holder) = displaced {
             holder.is_closing = true;
             holder.close.notify_one();
         }
@@ -173,7 +194,7 @@ impl Slot {
     /// Passes the holder and the next position in the order of use to `change`.
     fn update(&self, change: impl FnOnce(&mut Holder, u64)) {
         let mut taken = self.slots.taken.lock();
-        let number = taken.number();
+        let number = taken.next_number();
         if let Some(holder) = taken.by_id.get_mut(&self.id) {
             change(holder, number);
         }
@@ -192,8 +213,10 @@ impl Connection {
     /// proxy's client.
     pub fn record_request(&self, network: IpAddr) {
         self.has_sent_request.store(true, Ordering::Relaxed);
-        self.slot
-            .update(|holder, number| (holder.network, holder.used) = (network, Some(number)));
+        self.slot.update(|holder, number| {
+            holder.network = network;
+            holder.last_use = Some(number);
+        });
     }
 
     /// Marks a request as running until the guard is dropped. Its body must have arrived, because a
@@ -206,7 +229,7 @@ impl Connection {
     /// Exempts the connection from the limit until the guard is dropped, for a request that the
     /// budget has admitted.
     pub fn exempt(&self) -> Exemption<'_> {
-        self.slot.update(|holder, _| holder.used = None);
+        self.slot.update(|holder, _| holder.last_use = None);
         Exemption(self)
     }
 
@@ -220,27 +243,22 @@ impl Connection {
         self.stream.lock().is_some()
     }
 
-    /// Extends a scrape until its page is sent, and counts a large page. Its size grows with the
-    /// number of partitions.
+    /// Returns the body for a metrics page. The scrape counts as running until the body is dropped,
+    /// after it is sent.
+    ///
+    /// The size of a page grows with the number of partitions, so a large one also needs a slot.
     pub async fn hold_page(self: &Arc<Self>, network: IpAddr, page: String) -> Bytes {
-        struct Held {
-            page: String,
-            _running: Running,
-            _slot: Option<Slot>,
-        }
-        impl AsRef<[u8]> for Held {
-            fn as_ref(&self) -> &[u8] {
-                self.page.as_bytes()
-            }
-        }
-        let _slot = match page.len() {
-            ..LARGE_PAGE_BYTES => None,
-            _ => Some(self.large_pages.take(network, &self.close).await),
+        let slot = if page.len() >= LARGE_PAGE_BYTES {
+            Some(self.large_pages.take(network, &self.close).await)
+        } else {
+            None
         };
-        Bytes::from_owner(Held {
+        let running = self.start_request();
+
+        Bytes::from_owner(HeldPage {
             page,
-            _running: self.start_request(),
-            _slot,
+            _running: running,
+            _slot: slot,
         })
     }
 
@@ -258,6 +276,20 @@ impl Connection {
     }
 }
 
+/// A metrics page, with the guards that last until it is sent.
+struct HeldPage {
+    page: String,
+    _running: Running,
+    _slot: Option<Slot>,
+}
+
+impl AsRef<[u8]> for HeldPage {
+    fn as_ref(&self) -> &[u8] {
+        self.page.as_bytes()
+    }
+}
+
+/// Guard of [`Connection::start_request`].
 pub struct Running(Arc<Connection>);
 
 impl Drop for Running {
@@ -266,14 +298,16 @@ impl Drop for Running {
     }
 }
 
+/// Guard of [`Connection::exempt`].
 pub struct Exemption<'a>(&'a Connection);
 
 impl Drop for Exemption<'_> {
     fn drop(&mut self) {
-        if !self.0.is_streaming() {
-            self.0
+        let Self(connection) = self;
+        if !connection.is_streaming() {
+            connection
                 .slot
-                .update(|holder, number| holder.used = Some(number));
+                .update(|holder, number| holder.last_use = Some(number));
         }
     }
 }
@@ -298,13 +332,16 @@ mod tests {
         let admit = |number| connections.admit(network(number)).now_or_never();
         let [other, first, second] = [1, 2, 2].map(|number| admit(number).unwrap());
         first.record_request(network(2));
+
         assert!(admit(3).is_none());
         assert_eq!(
             [&other, &first, &second].map(is_displaced),
             [false, false, true]
         );
+
         assert!(admit(3).is_none());
         assert!(!is_displaced(&first), "one is closed at a time");
+
         drop(second);
         assert!(admit(3).is_some());
     }
@@ -318,11 +355,13 @@ mod tests {
         let page = scrape
             .hold_page(network(1), "page".to_owned())
             .now_or_never();
+
         for _ in 0..10 {
             assert!(admit().is_none() && is_displaced(&empty));
             drop(empty);
             empty = admit().unwrap();
         }
+
         drop(page);
         assert!(admit().is_none() && is_displaced(&scrape) && !is_displaced(&login));
     }
@@ -332,8 +371,10 @@ mod tests {
         let connections = Connections::new(1);
         let admit = || connections.admit(network(1)).now_or_never();
         let first = admit().unwrap();
+
         let exemption = first.exempt();
         assert!(admit().is_some() && !is_displaced(&first));
+
         drop(exemption);
         assert!(admit().is_none() && is_displaced(&first));
     }
@@ -347,6 +388,7 @@ mod tests {
             let page = page.now_or_never();
             (connection, page)
         };
+
         let scrapes = [1, 2, 2, 2, 2].map(scrape);
         let displaced = scrapes
             .each_ref()
@@ -358,11 +400,10 @@ mod tests {
     async fn a_connection_without_a_request_is_silent() {
         const LIMIT: Duration = Duration::from_secs(2);
         let connections = Connections::new(2);
-        let (silent, active) = (
-            connections.admit(network(1)).await,
-            connections.admit(network(1)).await,
-        );
+        let silent = connections.admit(network(1)).await;
+        let active = connections.admit(network(1)).await;
         active.record_request(network(1));
+
         tokio::select! {
             () = silent.idle_for(LIMIT) => {}
             () = active.idle_for(LIMIT) => panic!("it has sent a request"),

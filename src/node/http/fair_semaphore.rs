@@ -1,4 +1,7 @@
 //! A semaphore for which owners take turns.
+//!
+//! A request first takes a permit of its owner, and then one of the shared semaphore, whose queue
+//! is first in, first out.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,6 +19,7 @@ pub enum Owner {
     Network(IpAddr),
 }
 
+/// A semaphore with `count` permits, for which one owner cannot fill the queue.
 pub struct FairSemaphore {
     count: usize,
     shared: Arc<Semaphore>,
@@ -24,8 +28,10 @@ pub struct FairSemaphore {
     by_owner: Mutex<HashMap<Owner, Weak<Semaphore>>>,
 }
 
+/// A permit of a [`FairSemaphore`]. Dropping it releases it.
 pub struct FairPermit {
-    _permits: [Option<OwnedSemaphorePermit>; 2],
+    _shared: Option<OwnedSemaphorePermit>,
+    _place: Option<OwnedSemaphorePermit>,
 }
 
 impl FairSemaphore {
@@ -41,19 +47,25 @@ impl FairSemaphore {
     pub async fn acquire(&self, owner: &Owner) -> FairPermit {
         // Acquiring a permit only fails if the semaphore is closed, which never happens.
         let place = self.places_of(owner).acquire_owned().await.ok();
+        let shared = self.shared.clone().acquire_owned().await.ok();
+
         FairPermit {
-            _permits: [self.shared.clone().acquire_owned().await.ok(), place],
+            _shared: shared,
+            _place: place,
         }
     }
 
+    /// Returns the semaphore of an owner. It exists only while the owner holds or awaits a permit.
     fn places_of(&self, owner: &Owner) -> Arc<Semaphore> {
         let mut by_owner = self.by_owner.lock();
         if let Some(places) = by_owner.get(owner).and_then(Weak::upgrade) {
             return places;
         }
+
         by_owner.retain(|_, places| places.strong_count() > 0);
         let places = Arc::new(Semaphore::new(self.count));
         by_owner.insert(owner.clone(), Arc::downgrade(&places));
+
         places
     }
 }
@@ -69,6 +81,7 @@ mod tests {
         let [busy, other] = ["busy", "other"].map(|name| Owner::Principal(name.into()));
         let permits = FairSemaphore::new(1);
         let running = permits.acquire(&busy).await;
+
         let mut queue = [&busy, &busy, &other].map(|owner| Box::pin(permits.acquire(owner)));
         let mut poll = || {
             queue
@@ -76,6 +89,7 @@ mod tests {
                 .map(|waiting| waiting.now_or_never().is_some())
         };
         assert_eq!(poll(), [false; 3]);
+
         drop(running);
         assert_eq!(poll(), [false, false, true]);
     }

@@ -1,5 +1,8 @@
 //! Listeners and connections. The number of connections, the size of requests and their duration
 //! are limited.
+//!
+//! Each listening socket has a task that accepts connections, and each connection has a task that
+//! serves it. That task ends early if the connection is displaced or sends no request.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -43,11 +46,14 @@ const HEADERS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Maximum duration of a connection without a stream. It is then shut down gracefully, and closed a
 /// short time later, so that a client that does not read cannot occupy a connection forever.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(300);
+/// Time for the last response after the graceful shutdown.
 const LAST_RESPONSE_MAX: Duration = Duration::from_secs(10);
 /// Maximum time for sending a response, or one line of a stream. The metrics of a large node can
 /// take up several megabytes.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(30);
+/// Pause after a failed accept, so that a lack of file descriptors causes no busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const LISTEN_BACKLOG: u32 = 128;
 
 /// The endpoints of an HTTP listener.
 #[derive(Clone, Default)]
@@ -88,21 +94,25 @@ pub async fn listen(
     tasks: &mut JoinSet<()>,
 ) -> (Vec<SocketAddr>, Vec<(Address, io::Error)>) {
     let connections = Arc::new(Connections::new(CONNECTIONS_MAX));
-    let (mut addresses, mut failures) = (Vec::new(), Vec::new());
+    let mut addresses = Vec::new();
+    let mut failures = Vec::new();
+
     for listener in listeners {
-        match bind(listener).await {
-            Ok(sockets) => {
-                for (address, socket) in sockets {
-                    addresses.push(address);
-                    tasks.spawn(critical(
-                        "HTTP acceptor",
-                        accept(socket, site.clone(), connections.clone()),
-                    ));
-                }
+        let sockets = match bind(listener).await {
+            Ok(sockets) => sockets,
+            Err(error) => {
+                failures.push((listener.clone(), error));
+                continue;
             }
-            Err(error) => failures.push((listener.clone(), error)),
+        };
+
+        for (address, socket) in sockets {
+            addresses.push(address);
+            let acceptor = accept(socket, site.clone(), connections.clone());
+            tasks.spawn(critical("HTTP acceptor", acceptor));
         }
     }
+
     (addresses, failures)
 }
 
@@ -110,20 +120,14 @@ pub async fn listen(
 /// an IPv6 address.
 async fn bind(listener: &Address) -> io::Result<Vec<(SocketAddr, TcpListener)>> {
     let mut bound: Vec<(SocketAddr, TcpListener)> = Vec::new();
-    let mut addresses: Vec<SocketAddr> = match (listener.host.as_str(), listener.port) {
-        ("", port) => vec![
-            (Ipv4Addr::UNSPECIFIED, port).into(),
-            (Ipv6Addr::UNSPECIFIED, port).into(),
-        ],
-        address => lookup_host(address).await?.collect(),
-    };
-    addresses.sort_by_key(SocketAddr::is_ipv6);
-    addresses.dedup();
     let mut refused = None;
-    for mut address in addresses {
+
+    for mut address in resolve(listener).await? {
+        // With port 0, the other sockets use the port that the first one has received.
         if let Some((first, _)) = bound.first() {
             address.set_port(first.port());
         }
+
         match bind_one(address, !bound.is_empty()) {
             Ok(socket) => bound.push((socket.local_addr()?, socket)),
             // Without IPv6, the IPv4 address is sufficient.
@@ -133,11 +137,30 @@ async fn bind(listener: &Address) -> io::Result<Vec<(SocketAddr, TcpListener)>> 
             Err(error) => refused = Some(error),
         }
     }
-    match (bound.is_empty(), refused) {
-        (false, None) => Ok(bound),
-        (_, Some(error)) => Err(error),
-        (true, None) => Err(io::ErrorKind::AddrNotAvailable.into()),
+
+    if let Some(error) = refused {
+        return Err(error);
     }
+    if bound.is_empty() {
+        return Err(io::ErrorKind::AddrNotAvailable.into());
+    }
+
+    Ok(bound)
+}
+
+/// Returns the addresses of a listener, with those of IPv4 first.
+async fn resolve(listener: &Address) -> io::Result<Vec<SocketAddr>> {
+    let mut addresses: Vec<SocketAddr> = match (listener.host.as_str(), listener.port) {
+        ("", port) => vec![
+            (Ipv4Addr::UNSPECIFIED, port).into(),
+            (Ipv6Addr::UNSPECIFIED, port).into(),
+        ],
+        address => lookup_host(address).await?.collect(),
+    };
+
+    addresses.sort_by_key(SocketAddr::is_ipv6);
+    addresses.dedup();
+    Ok(addresses)
 }
 
 /// With `is_ipv6_only`, an IPv6 socket accepts no IPv4 connections, so an IPv4 socket can have the
@@ -147,19 +170,23 @@ fn bind_one(address: SocketAddr, is_ipv6_only: bool) -> io::Result<TcpListener> 
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
+
     if is_ipv6_only && address.is_ipv6() {
         socket2::SockRef::from(&socket).set_only_v6(true)?;
     }
     socket.set_reuseaddr(true)?;
+
     socket.bind(address)?;
-    socket.listen(128)
+    socket.listen(LISTEN_BACKLOG)
 }
 
+/// Accepts connections, and starts a task for each one. Never returns.
 async fn accept(listener: TcpListener, site: Site, connections: Arc<Connections>) {
     let is_loopback_listener = listener
         .local_addr()
         .is_ok_and(|bound| bound.ip().is_loopback());
     let mut tasks = JoinSet::new();
+
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
@@ -173,6 +200,7 @@ async fn accept(listener: TcpListener, site: Site, connections: Arc<Connections>
                     has_tls: false,
                     certified: None,
                 };
+
                 let connection = Arc::new(connections.admit(network_of(peer.ip())).await);
                 tasks.spawn(serve(stream, socket, site.clone(), connection));
             }
@@ -181,21 +209,31 @@ async fn accept(listener: TcpListener, site: Site, connections: Arc<Connections>
                 sleep(ACCEPT_PAUSE).await;
             }
         }
+
+        // The set keeps finished tasks until they are joined.
         while tasks.try_join_next().is_some() {}
     }
 }
 
+/// Serves a connection until it ends, is displaced, or is too slow to send its first request.
 async fn serve(stream: TcpStream, socket: Socket, site: Site, connection: Arc<Connection>) {
     let peer = socket.peer;
+
     tokio::select! {
         served = serve_socket(stream, socket, &site, &connection) => {
             if let Err(error) = served {
                 debug!(%peer, %error, "HTTP connection closed");
             }
         }
-        () = connection.displaced() => debug!(%peer, "HTTP connection closed in favour of a new one"),
+        () = connection.displaced() => {
+            debug!(%peer, "HTTP connection closed in favour of a new one");
+        }
         () = connection.idle_for(FIRST_HEADERS_WAIT_MAX) => {
-            debug!(%peer, limit = ?FIRST_HEADERS_WAIT_MAX, "HTTP connection closed: no request received");
+            debug!(
+                %peer,
+                limit = ?FIRST_HEADERS_WAIT_MAX,
+                "HTTP connection closed: no request received"
+            );
         }
     }
 }
@@ -210,7 +248,8 @@ async fn serve_socket(
     // Without this, a line of a stream could wait for the acknowledgement of the previous one.
     stream.set_nodelay(true)?;
     let stream = WriteTimeout::new(stream, RESPONSE_TIME_MAX);
-    let (config, login) = match &site.tls {
+
+    let (config, login_identity) = match &site.tls {
         None => return serve_http(stream, &socket, site, connection).await,
         Some(Tls::Fixed(config)) => (config.clone(), None),
         Some(Tls::Listener {
@@ -218,23 +257,26 @@ async fn serve_socket(
             is_certificate_login,
         }) => {
             let identity = identity().ok_or(io::ErrorKind::NotFound)?;
-            (
-                identity.server().clone(),
-                is_certificate_login.then_some(identity),
-            )
+            let config = identity.server().clone();
+            (config, is_certificate_login.then_some(identity))
         }
     };
+
     let stream = TlsAcceptor::from(config).accept(stream).await?;
     socket.has_tls = true;
-    if let Some(identity) = login
-        && let Some([certificate, ..]) = stream.get_ref().1.peer_certificates()
+
+    let (_, session) = stream.get_ref();
+    if let Some(identity) = login_identity
+        && let Some([certificate, ..]) = session.peer_certificates()
     {
         let user = identity.user(certificate).map_err(io::Error::other)?;
         socket.certified = Some(format!("User:{user}"));
     }
+
     serve_http(stream, &socket, site, connection).await
 }
 
+/// Passes the requests of a connection to the router, for up to [`CONNECTION_TIME_MAX`].
 async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     socket: &Socket,
@@ -249,19 +291,24 @@ async fn serve_http(
             connection: connection.clone(),
             local: socket.local,
         });
+
         site.router.clone().call(request).map_ok(with_policies)
     });
+
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(HEADERS_WAIT_MAX)
         .max_buf_size(REQUEST_BYTES_MAX);
+
     let mut served = std::pin::pin!(http.serve_connection(TokioIo::new(stream), service));
     if let Ok(result) = timeout(CONNECTION_TIME_MAX, served.as_mut()).await {
         return result.map_err(io::Error::other);
     }
+
     served.as_mut().graceful_shutdown();
     match timeout(LAST_RESPONSE_MAX, served.as_mut()).await {
         Ok(result) => result.map_err(io::Error::other),
+        // A stream may last for any time.
         Err(_) if connection.is_streaming() => served.await.map_err(io::Error::other),
         Err(_) => Ok(()),
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
+/// A stream whose writes fail once a response has been blocked for `limit`.
 pub struct WriteTimeout<S> {
     stream: S,
     limit: Duration,
@@ -26,18 +27,21 @@ impl<S> WriteTimeout<S> {
         }
     }
 
+    /// Returns the result of a write, or an error if it is still pending at the deadline.
     fn check_deadline<T>(
         &mut self,
         written: Poll<io::Result<T>>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
-        if written.is_pending() {
-            let limit = self.limit;
-            let late = self.deadline.get_or_insert_with(|| Box::pin(sleep(limit)));
-            ready!(late.as_mut().poll(cx));
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        if written.is_ready() {
+            return written;
         }
-        written
+
+        let limit = self.limit;
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(limit)));
+        ready!(deadline.as_mut().poll(cx));
+
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
@@ -102,18 +106,21 @@ mod tests {
                 sleep(Duration::from_secs(1)).await;
             }
         });
+
         for _ in 0..3 {
             // Each response has its own time limit.
             node.write_all(&[0; 20]).await.unwrap();
             node.flush().await.unwrap();
             sleep(Duration::from_secs(20)).await;
         }
+
         let started = Instant::now();
         let error = node.write_all(&[0; 1000]).await.unwrap_err();
         assert_eq!(
             (error.kind(), started.elapsed().as_secs()),
             (io::ErrorKind::TimedOut, 30)
         );
+
         drop(node);
         reader.await.unwrap();
     }
