@@ -46,6 +46,7 @@ pub struct Admission {
     pub windows: Windows,
 }
 
+/// Connection limits of one listener, or of all listeners together.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ListenerAdmission {
     /// `max.connections`
@@ -79,24 +80,26 @@ impl Default for Admission {
 }
 
 impl Admission {
-    fn of_controllers(&self) -> Self {
+    /// Returns the limits that apply to the controller listeners.
+    fn for_controllers(&self) -> Self {
         Self {
             open_connections_max: self.open_controller_connections_max,
             ..self.clone()
         }
     }
 
-    fn of_listener(&self, name: &str) -> ListenerAdmission {
+    fn listener_limits(&self, name: &str) -> ListenerAdmission {
         self.listeners.get(name).copied().unwrap_or(self.all)
     }
 
-    fn protects(&self, listener: &str) -> bool {
+    /// Returns whether the listener is exempt from the limits of all listeners together.
+    fn is_protected(&self, listener: &str) -> bool {
         self.protected_listener.as_deref() == Some(listener)
     }
 
-    fn of_ip(&self, ip: IpAddr) -> usize {
-        let own = self.connections_per_ip_overrides.get(&ip);
-        own.copied().unwrap_or(self.connections_per_ip_max)
+    fn ip_connections_max(&self, ip: IpAddr) -> usize {
+        let overridden = self.connections_per_ip_overrides.get(&ip);
+        overridden.copied().unwrap_or(self.connections_per_ip_max)
     }
 }
 
@@ -117,30 +120,47 @@ pub enum AdmissionError {
     TooOften(Duration),
 }
 
-/// Counts open and new connections.
+/// Counts the connections of a group of listeners, and admits or rejects new ones.
 #[derive(Debug)]
 pub struct ConnectionCount {
     admission: ArcSwap<Admission>,
     ip_rates: ArcSwap<IpRates>,
-    open: Mutex<Open>,
+
+    counters: Mutex<Counters>,
     /// Notified when waiting listeners may be able to accept a connection.
     freed: Notify,
-    began: Instant,
+
+    /// Origin of the millisecond clock that the rates use.
+    created: Instant,
+    /// Maps an address to its key in `Counters::rate_by_ip`.
     hasher: RandomState,
     disconnect_log: DisconnectLog,
 }
 
 #[derive(Debug, Default)]
-struct Open {
-    total: usize,
+struct Counters {
+    // Open connections.
+    open: usize,
     connections: OpenConnections,
-    by_ip: HashMap<IpAddr, usize>,
-    by_listener: HashMap<String, usize>,
-    new: WindowedRate,
-    new_by_listener: HashMap<String, WindowedRate>,
-    new_by_ip: Meters<WindowedRate>,
+    open_by_ip: HashMap<IpAddr, usize>,
+    open_by_listener: HashMap<String, usize>,
+
+    // Rates of new connections.
+    rate: WindowedRate,
+    rate_by_listener: HashMap<String, WindowedRate>,
+    rate_by_ip: Meters<WindowedRate>,
+
+    // Totals by listener, for the metrics.
     failed_handshakes: HashMap<String, u64>,
     accepted: HashMap<String, u64>,
+}
+
+impl Counters {
+    fn listener_rate(&mut self, listener: &str) -> &mut WindowedRate {
+        self.rate_by_listener
+            .entry(listener.to_owned())
+            .or_default()
+    }
 }
 
 /// Connections of a listener since the start of the node.
@@ -163,10 +183,11 @@ impl ConnectionCounts {
     pub fn new(admission: &Admission) -> Self {
         Self {
             brokers: Arc::new(ConnectionCount::new(admission.clone())),
-            controllers: Arc::new(ConnectionCount::new(admission.of_controllers())),
+            controllers: Arc::new(ConnectionCount::new(admission.for_controllers())),
         }
     }
 
+    /// Returns the count that includes this listener.
     pub fn of(&self, listener: &Listener) -> &Arc<ConnectionCount> {
         if listener.is_controller {
             &self.controllers
@@ -179,9 +200,10 @@ impl ConnectionCounts {
         [&self.brokers, &self.controllers]
     }
 
+    /// Replaces the limits, and closes idle connections if more than `max.connections` are open.
     pub fn set_admission(&self, admission: &Admission) {
         self.brokers.set_admission(admission.clone());
-        self.controllers.set_admission(admission.of_controllers());
+        self.controllers.set_admission(admission.for_controllers());
     }
 
     pub fn set_ip_rates(&self, rates: &Arc<IpRates>) {
@@ -203,11 +225,13 @@ impl ConnectionCounts {
     }
 
     pub fn stats(&self, listener: &Listener) -> ListenerStats {
-        let (open, name) = (self.of(listener).open.lock(), &listener.name);
+        let name = &listener.name;
+        let counters = self.of(listener).counters.lock();
+
         ListenerStats {
-            open: open.by_listener.get(name).map_or(0, |count| *count as u64),
-            accepted: open.accepted.get(name).copied().unwrap_or(0),
-            failed_tls_handshakes: open.failed_handshakes.get(name).copied().unwrap_or(0),
+            open: counters.open_by_listener.get(name).copied().unwrap_or(0) as u64,
+            accepted: counters.accepted.get(name).copied().unwrap_or(0),
+            failed_tls_handshakes: counters.failed_handshakes.get(name).copied().unwrap_or(0),
         }
     }
 }
@@ -225,34 +249,53 @@ impl ConnectionPermit {
     /// Records that the TLS handshake and the SASL authentication are complete, as far as the
     /// listener requires them.
     pub fn record_login(&self) {
-        self.count
-            .open
-            .lock()
-            .connections
-            .record_login(&self.activity);
+        let mut counters = self.count.counters.lock();
+        counters.connections.record_login(&self.activity);
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        let mut counters = self.count.counters.lock();
+        counters.open = counters.open.saturating_sub(1);
+        counters.connections.remove(&self.activity);
+        if let Some(listener_open) = counters.open_by_listener.get_mut(&self.listener.name) {
+            *listener_open = listener_open.saturating_sub(1);
+        }
+
+        // Addresses without connections are removed, so that the map does not grow forever.
+        let ip_open = counters.open_by_ip.get(&self.ip).copied().unwrap_or(0);
+        if ip_open > 1 {
+            counters.open_by_ip.insert(self.ip, ip_open - 1);
+        } else {
+            counters.open_by_ip.remove(&self.ip);
+        }
+        drop(counters);
+
+        self.count.freed.notify_waiters();
     }
 }
 
 impl ConnectionCount {
-    pub(super) fn record_failed_handshake(&self, listener: &str) {
-        *self
-            .open
-            .lock()
-            .failed_handshakes
-            .entry(listener.to_owned())
-            .or_default() += 1;
-    }
-
     fn new(admission: Admission) -> Self {
         Self {
             admission: ArcSwap::from_pointee(admission),
             ip_rates: ArcSwap::default(),
-            open: Mutex::default(),
+            counters: Mutex::default(),
             freed: Notify::new(),
-            began: Instant::now(),
+            created: Instant::now(),
             hasher: RandomState::new(),
             disconnect_log: DisconnectLog::default(),
         }
+    }
+
+    pub(super) fn record_failed_handshake(&self, listener: &str) {
+        let mut counters = self.counters.lock();
+        let failures = counters
+            .failed_handshakes
+            .entry(listener.to_owned())
+            .or_default();
+        *failures += 1;
     }
 
     fn set_admission(&self, admission: Admission) {
@@ -268,10 +311,12 @@ impl ConnectionCount {
             .all
             .connections_max
             .min(admission.open_connections_max);
-        let mut open = self.open.lock();
-        let excess = open.total.saturating_sub(connections_max);
-        let count = open.connections.evict(excess, connections_max);
-        drop(open);
+
+        let mut counters = self.counters.lock();
+        let excess = counters.open.saturating_sub(connections_max);
+        let count = counters.connections.evict(excess, connections_max);
+        drop(counters);
+
         if count > 0
             && let Some(held_back) = self.disconnect_log.admit()
         {
@@ -294,7 +339,7 @@ impl ConnectionCount {
     }
 
     fn open(&self) -> usize {
-        self.open.lock().total
+        self.counters.lock().open
     }
 
     /// Waits until the listener may accept another connection, and counts the new connection.
@@ -304,119 +349,160 @@ impl ConnectionCount {
         ip: IpAddr,
     ) -> Result<ConnectionPermit, AdmissionError> {
         let ip = ip.to_canonical();
-        let wait = self.record_new(&listener.name);
-        if !wait.is_zero() {
-            sleep(wait).await;
+        let delay = self.record_attempt(&listener.name);
+        if !delay.is_zero() {
+            sleep(delay).await;
         }
-        let mut is_waiting = false;
-        loop {
+
+        let mut has_waited = false;
+        let admitted = loop {
+            // The future is created before the check, so that it also completes for a connection
+            // that closes between the check and the wait.
             let freed = self.freed.notified();
-            if let Some(admitted) = self.try_admit_connection(&listener.name, ip) {
-                let permit = admitted.map(|activity| ConnectionPermit {
-                    count: self.clone(),
-                    listener: listener.clone(),
-                    ip,
-                    activity,
-                });
-                if let Ok(permit) = &permit
-                    && listener.protocol == SecurityProtocol::Plaintext
-                {
-                    permit.record_login();
-                }
-                self.evict_idle();
-                return permit;
+            if let Some(admitted) = self.try_admit(&listener.name, ip) {
+                break admitted;
             }
-            if !is_waiting && let Some(held_back) = self.disconnect_log.admit() {
-                tracing::warn!(listener = %listener.name, held_back, "max.connections reached; new connections wait");
+
+            if !has_waited && let Some(held_back) = self.disconnect_log.admit() {
+                tracing::warn!(
+                    listener = %listener.name,
+                    held_back,
+                    "max.connections reached; new connections wait"
+                );
             }
-            is_waiting = true;
+            has_waited = true;
             freed.await;
+        };
+
+        let permit = admitted.map(|activity| self.permit(listener, ip, activity));
+        self.evict_idle();
+        permit
+    }
+
+    /// Creates the permit for a connection that [`Self::try_admit`] has counted.
+    fn permit(
+        self: &Arc<Self>,
+        listener: &Arc<Listener>,
+        ip: IpAddr,
+        activity: Arc<ConnectionActivity>,
+    ) -> ConnectionPermit {
+        let permit = ConnectionPermit {
+            count: self.clone(),
+            listener: listener.clone(),
+            ip,
+            activity,
+        };
+
+        // Without TLS and SASL, there is no login to wait for.
+        if listener.protocol == SecurityProtocol::Plaintext {
+            permit.record_login();
         }
+        permit
     }
 
     fn now_ms(&self) -> i64 {
-        i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX)
+        i64::try_from(self.created.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Records a new connection and returns the delay required by the rate limits.
-    fn record_new(&self, listener: &str) -> Duration {
-        let (admission, now_ms) = (self.admission.load(), self.now_ms());
+    /// Records a new connection and returns the delay that `max.connection.creation.rate` requires.
+    fn record_attempt(&self, listener: &str) -> Duration {
+        let admission = self.admission.load();
+        let now_ms = self.now_ms();
         let windows = admission.windows;
-        let mut open = self.open.lock();
-        let count = |rate: &mut WindowedRate, limit: f64| {
+        let record = |rate: &mut WindowedRate, limits: ListenerAdmission| {
             rate.record(windows, 1.0, now_ms);
-            rate.wait_ms(windows, limit, now_ms)
+            rate.wait_ms(windows, limits.new_a_second_max, now_ms)
         };
-        let mut wait_ms = if admission.protects(listener) {
+
+        let mut counters = self.counters.lock();
+        let total_wait_ms = if admission.is_protected(listener) {
             0
         } else {
-            count(&mut open.new, admission.all.new_a_second_max)
+            record(&mut counters.rate, admission.all)
         };
-        let limit = admission.of_listener(listener).new_a_second_max;
-        wait_ms = wait_ms.max(count(open.new_of(listener), limit));
-        within_a_window(windows, wait_ms)
+        let listener_limits = admission.listener_limits(listener);
+        let listener_wait_ms = record(counters.listener_rate(listener), listener_limits);
+
+        at_most_one_window(windows, total_wait_ms.max(listener_wait_ms))
     }
 
-    /// Returns `None` while the listener has reached its limit.
-    fn try_admit_connection(
+    /// Counts a connection as open, or rejects it because of the limits of its address. Returns
+    /// `None` while the listener has reached its limit.
+    fn try_admit(
         &self,
         listener: &str,
         ip: IpAddr,
     ) -> Option<Result<Arc<ConnectionActivity>, AdmissionError>> {
         let admission = self.admission.load();
-        let mut open = self.open.lock();
-        let of_listener = open.by_listener.get(listener).copied().unwrap_or(0);
-        let has_capacity = of_listener < admission.of_listener(listener).connections_max
-            && (admission.protects(listener) || open.total < admission.all.connections_max);
-        if !has_capacity {
+        let is_protected = admission.is_protected(listener);
+        let mut counters = self.counters.lock();
+
+        let listener_open = counters
+            .open_by_listener
+            .get(listener)
+            .copied()
+            .unwrap_or(0);
+        let is_listener_full = listener_open >= admission.listener_limits(listener).connections_max;
+        let is_node_full = counters.open >= admission.all.connections_max;
+        if is_listener_full || (is_node_full && !is_protected) {
             return None;
         }
-        if let Some(refusal) = self.refuses_often(&mut open, &admission, listener, ip) {
-            return Some(Err(refusal));
+
+        if let Some(delay) = self.throttle_ip(&mut counters, &admission, listener, ip) {
+            return Some(Err(AdmissionError::TooOften(delay)));
         }
-        let (of_ip, of_ip_max) = (
-            open.by_ip.get(&ip).copied().unwrap_or(0),
-            admission.of_ip(ip),
-        );
-        if of_ip >= of_ip_max {
-            let why = format!("max.connections.per.ip is {of_ip_max}");
-            return Some(Err(AdmissionError::TooMany(why)));
+
+        let ip_open = counters.open_by_ip.get(&ip).copied().unwrap_or(0);
+        let ip_open_max = admission.ip_connections_max(ip);
+        if ip_open >= ip_open_max {
+            let reason = format!("max.connections.per.ip is {ip_open_max}");
+            return Some(Err(AdmissionError::TooMany(reason)));
         }
-        open.total += 1;
-        *open.accepted.entry(listener.to_owned()).or_default() += 1;
-        open.by_ip.insert(ip, of_ip + 1);
-        open.by_listener
-            .insert(listener.to_owned(), of_listener + 1);
-        Some(Ok(open.connections.add(admission.protects(listener))))
+
+        counters.open += 1;
+        *counters.accepted.entry(listener.to_owned()).or_default() += 1;
+        counters.open_by_ip.insert(ip, ip_open + 1);
+        counters
+            .open_by_listener
+            .insert(listener.to_owned(), listener_open + 1);
+
+        let activity = counters.connections.add(is_protected);
+        Some(Ok(activity))
     }
 
-    fn refuses_often(
+    /// Records a new connection in the rate of its address. If that exceeds the quota, returns the
+    /// delay after which the connection must be closed.
+    fn throttle_ip(
         &self,
-        open: &mut Open,
+        counters: &mut Counters,
         admission: &Admission,
         listener: &str,
         ip: IpAddr,
-    ) -> Option<AdmissionError> {
-        let rates = self.ip_rates.load();
-        let limit = rates.by_ip.get(&ip).copied().or(rates.others)?;
-        let (windows, now_ms) = (admission.windows, self.now_ms());
-        let rate = open
-            .new_by_ip
-            .get(self.hasher.hash_one(ip), windows, now_ms);
-        rate.record(windows, 1.0, now_ms);
-        let wait_ms = rate.wait_ms(windows, limit, now_ms);
+    ) -> Option<Duration> {
+        let quotas = self.ip_rates.load();
+        let quota = quotas.by_ip.get(&ip).copied().or(quotas.others)?;
+
+        let windows = admission.windows;
+        let now_ms = self.now_ms();
+        let ip_key = self.hasher.hash_one(ip);
+        let ip_rate = counters.rate_by_ip.get(ip_key, windows, now_ms);
+        ip_rate.record(windows, 1.0, now_ms);
+
+        let wait_ms = ip_rate.wait_ms(windows, quota, now_ms);
         if wait_ms == 0 {
             return None;
         }
-        // The connection is rejected, so it does not count towards the rate.
-        rate.record(windows, -1.0, now_ms);
-        open.new_of(listener).record(windows, -1.0, now_ms);
-        if !admission.protects(listener) {
-            open.new.record(windows, -1.0, now_ms);
+
+        // The connection is rejected, so it does not count towards any rate.
+        ip_rate.record(windows, -1.0, now_ms);
+        counters
+            .listener_rate(listener)
+            .record(windows, -1.0, now_ms);
+        if !admission.is_protected(listener) {
+            counters.rate.record(windows, -1.0, now_ms);
         }
-        Some(AdmissionError::TooOften(
-            within_a_window(windows, wait_ms).max(REJECTION_DELAY_MIN),
-        ))
+
+        Some(at_most_one_window(windows, wait_ms).max(REJECTION_DELAY_MIN))
     }
 }
 
@@ -426,37 +512,9 @@ impl ConnectionCount {
 const REJECTION_DELAY_MIN: Duration = Duration::from_millis(500);
 
 /// Limits a delay to one sample window.
-fn within_a_window(windows: Windows, wait_ms: i64) -> Duration {
+fn at_most_one_window(windows: Windows, wait_ms: i64) -> Duration {
     let wait_ms = wait_ms.min(windows.length_ms());
     Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0))
-}
-
-impl Open {
-    fn new_of(&mut self, listener: &str) -> &mut WindowedRate {
-        self.new_by_listener.entry(listener.to_owned()).or_default()
-    }
-}
-
-impl Drop for ConnectionPermit {
-    fn drop(&mut self) {
-        let mut open = self.count.open.lock();
-        open.total = open.total.saturating_sub(1);
-        open.connections.remove(&self.activity);
-        if let Some(of_listener) = open.by_listener.get_mut(&self.listener.name) {
-            *of_listener = of_listener.saturating_sub(1);
-        }
-        let left = open
-            .by_ip
-            .get(&self.ip)
-            .map_or(0, |open| open.saturating_sub(1));
-        if left == 0 {
-            open.by_ip.remove(&self.ip);
-        } else {
-            open.by_ip.insert(self.ip, left);
-        }
-        drop(open);
-        self.count.freed.notify_waiters();
-    }
 }
 
 #[cfg(test)]
@@ -509,22 +567,27 @@ mod tests {
             connections_per_ip_max: 2,
             ..Admission::default()
         });
+
         let first = now(&count, "A", ONE).unwrap().unwrap();
         let _second = now(&count, "A", ONE).unwrap().unwrap();
         assert!(matches!(
             now(&count, "A", ONE),
             Some(Err(AdmissionError::TooMany(_)))
         ));
+
         let _third = now(&count, "A", TWO).unwrap().unwrap();
         assert!(now(&count, "A", TWO).is_none());
+
         let waiting = tokio::spawn({
             let count = count.clone();
             async move { count.admit(&listener("A"), TWO).await.map(drop) }
         });
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
+
         drop(first);
         assert_eq!(waiting.await.unwrap(), Ok(()));
+
         count.set_admission(Admission {
             all: most(2),
             ..Admission::default()
@@ -544,10 +607,13 @@ mod tests {
             protected_listener: Some("BROKERS".to_owned()),
             ..Admission::default()
         });
+
         let _small = now(&count, "SMALL", ONE).unwrap().unwrap();
         assert!(now(&count, "SMALL", ONE).is_none());
+
         let _other = now(&count, "OTHER", ONE).unwrap().unwrap();
         assert!(now(&count, "OTHER", ONE).is_none());
+
         let _broker = now(&count, "BROKERS", ONE).unwrap().unwrap();
         assert_eq!(count.open(), 3);
     }
@@ -565,18 +631,24 @@ mod tests {
             permits.push(now(&count, name, ONE).unwrap().unwrap());
             sleep(Duration::from_secs(1)).await;
         }
+
         permits[1].activity.record_request(Instant::now());
         let has_to_leave =
             |index: usize| permits[index].activity.eviction().now_or_never().is_some();
+
         count.set_admission(limited(3));
         assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, true, false]);
+
         // The idle connection is already closing, so no other connection is closed in its place.
         count.set_admission(limited(3));
         assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, true, false]);
+
         let _broker = now(&count, "BROKERS", ONE).unwrap().unwrap();
         assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, true, true]);
+
         count.set_admission(limited(0));
         assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, true, true, true]);
+
         drop(permits);
         assert_eq!(count.open(), 1);
     }
@@ -604,18 +676,23 @@ mod tests {
             by_ip: HashMap::from([(TWO, 100.0)]),
             others: Some(1.0),
         }));
+
         assert!(now(&count, "A", ONE).unwrap().is_ok());
         let Some(Err(AdmissionError::TooOften(wait))) = now(&count, "A", ONE) else {
             panic!("the second one in a second");
         };
         assert!(wait > Duration::from_millis(500) && wait <= Duration::from_secs(1));
+
         for _ in 0..5 {
             assert!(now(&count, "A", TWO).unwrap().is_ok());
         }
+
         let rejected = (0..10_000).find_map(|_| now(&count, "A", TWO).unwrap().err());
-        assert!(
-            matches!(rejected, Some(AdmissionError::TooOften(wait)) if wait >= Duration::from_millis(500))
-        );
+        let Some(AdmissionError::TooOften(wait)) = rejected else {
+            panic!("the rate of the address is not limited");
+        };
+        assert!(wait >= Duration::from_millis(500));
+
         let before = count.ip_rates.load_full();
         count.set_ip_rates(Arc::default());
         count.refine_ip_rates(&before, before.clone());
@@ -629,6 +706,7 @@ mod tests {
             ..Admission::default()
         });
         let permits = [0; 3].map(|_| now(&count, "A", ONE).unwrap().unwrap());
+
         let leaving = permits
             .iter()
             .filter(|permit| permit.activity.eviction().now_or_never().is_some());
@@ -642,10 +720,12 @@ mod tests {
             ..Admission::default()
         });
         let [busy, mut idle] = [0; 2].map(|_| now(&count, "A", ONE).unwrap().unwrap());
+
         for _ in 0..3 {
             sleep(Duration::from_secs(1)).await;
             busy.activity.record_request(Instant::now());
             let new = now(&count, "A", ONE).unwrap().unwrap();
+
             let has_to_leave = [&busy, &idle, &new]
                 .map(|permit| permit.activity.eviction().now_or_never().is_some());
             assert_eq!(has_to_leave, [false, true, false]);

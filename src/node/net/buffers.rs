@@ -23,19 +23,20 @@ const BUFFER_BYTES_MAX: usize = 2 << 20;
 const FREE_BYTES_MAX: usize = 4 << 20;
 /// The free buffers of all cores take at most `queued.max.request.bytes` divided by this number.
 /// With less memory, cores share them.
-const REQUEST_MEMORY_PART: usize = 4;
+const REQUEST_MEMORY_DIVISOR: usize = 4;
 
 /// The free buffers of a server, and the limits for what its connections keep in memory.
 pub struct BufferPool {
-    free: PerCore<Mutex<Free>>,
+    free: PerCore<Mutex<FreeList>>,
     /// Memory limit for all requests, if there is one.
     pub requests: Option<Arc<RequestMemory>>,
     pub unsent: Arc<UnsentResponses>,
 }
 
 #[derive(Default)]
-struct Free {
+struct FreeList {
     buffers: Vec<BytesMut>,
+    /// Total capacity of `buffers`.
     bytes: usize,
 }
 
@@ -52,10 +53,11 @@ impl Default for BufferPool {
 
 impl BufferPool {
     pub fn new(limits: &NetLimits) -> Self {
-        let lists_max = limits.all_request_bytes_max.unwrap_or(usize::MAX)
-            / REQUEST_MEMORY_PART
-            / FREE_BYTES_MAX;
+        let free_bytes_max =
+            limits.all_request_bytes_max.unwrap_or(usize::MAX) / REQUEST_MEMORY_DIVISOR;
+        let lists_max = free_bytes_max / FREE_BYTES_MAX;
         let requests = limits.all_request_bytes_max.map(RequestMemory::new);
+
         Self {
             requests: requests.map(Arc::new),
             unsent: Arc::new(UnsentResponses::new(limits.all_unsent_bytes_max)),
@@ -70,6 +72,7 @@ impl BufferPool {
             drop(free);
             return BytesMut::with_capacity(BUFFER_BYTES);
         };
+
         free.bytes -= buffer.capacity();
         buffer
     }
@@ -83,16 +86,18 @@ impl BufferPool {
             buffer.put_u8(0);
             buffer.advance(1);
         }
+
         // The memory can only be reclaimed if no frame refers to it.
-        let is_whole = buffer.try_reclaim(buffer.capacity() + 1);
-        if !is_whole {
+        let is_reclaimed = buffer.try_reclaim(buffer.capacity() + 1);
+        if !is_reclaimed {
             return Some(buffer);
         }
+
+        let capacity = buffer.capacity();
+        let is_reusable = (BUFFER_BYTES..=BUFFER_BYTES_MAX).contains(&capacity);
         let mut free = self.free.local().lock();
-        if (BUFFER_BYTES..=BUFFER_BYTES_MAX).contains(&buffer.capacity())
-            && free.bytes + buffer.capacity() <= FREE_BYTES_MAX
-        {
-            free.bytes += buffer.capacity();
+        if is_reusable && free.bytes + capacity <= FREE_BYTES_MAX {
+            free.bytes += capacity;
             free.buffers.push(buffer);
         }
         None
@@ -113,9 +118,11 @@ mod tests {
         let mut buffer = pool.take();
         buffer.extend_from_slice(&[7; 1000]);
         let memory = buffer.as_ptr();
+
         drop(buffer.split_to(600));
         assert!(pool.recycle(buffer).is_none());
         assert_eq!(free_bytes(&pool), BUFFER_BYTES);
+
         let again = pool.take();
         assert_eq!(
             (again.as_ptr(), again.len(), again.capacity()),
@@ -139,9 +146,11 @@ mod tests {
         let mut buffer = pool.take();
         buffer.extend_from_slice(&[7; 1000]);
         let frame = buffer.split_to(600).freeze();
+
         let buffer = pool.recycle(buffer).unwrap();
         assert_eq!(free_bytes(&pool), 0);
         assert_eq!(frame, vec![7; 600]);
+
         drop(frame);
         assert!(pool.recycle(buffer).is_none());
         assert_eq!(free_bytes(&pool), BUFFER_BYTES);
@@ -154,6 +163,7 @@ mod tests {
         drop(large.split_to(1000));
         assert!(pool.recycle(large).is_none());
         assert_eq!(free_bytes(&pool), 0);
+
         for _ in 0..100 {
             assert!(
                 pool.recycle(BytesMut::with_capacity(BUFFER_BYTES))

@@ -6,6 +6,7 @@
 //! started, so a client that does not read occupies a limited amount of memory. The duration of a
 //! loop iteration is limited, so that other connections on the same thread are not delayed.
 
+use std::convert::Infallible;
 use std::future::{poll_fn, ready};
 use std::io;
 use std::mem;
@@ -83,6 +84,8 @@ impl Closed {
 }
 
 /// Serves a connection until it closes, and returns the reason.
+///
+/// `claim` counts the memory of the connection until the client has authenticated.
 pub async fn serve<T: Transport>(
     transport: T,
     info: Arc<ConnectionInfo>,
@@ -94,6 +97,7 @@ pub async fn serve<T: Transport>(
 ) -> Closed {
     let now = Instant::now();
     let unsent = Unsent::new(buffers.unsent.clone());
+
     let (login, inbound) = match service.login_bytes_max(&info) {
         Some(bytes_max) => (Some(claim), Inbound::before_login(buffers, bytes_max)),
         None => {
@@ -108,7 +112,7 @@ pub async fn serve<T: Transport>(
         outbound: Outbound::default(),
         unsent,
         in_flight: InFlight::default(),
-        admission: Admission::Reading,
+        intake: Intake::Reading,
         is_exclusive: false,
         transport,
         info,
@@ -124,19 +128,19 @@ pub async fn serve<T: Transport>(
         is_muted_until_written: false,
         loading: None,
     };
-    match connection.run(stop).await {
-        Ok(never) => match never {},
-        Err(closed) => {
-            connection.transport.close();
-            connection.finish_in_flight();
-            closed
-        }
-    }
+
+    let Err(closed) = connection.run(stop).await;
+
+    connection.transport.close();
+    connection.finish_in_flight();
+    closed
 }
 
-enum Never {}
-
+/// Creates the reason for closing a slow connection from the time limit that it has exceeded.
 type CloseReason = fn(Duration) -> Closed;
+
+/// Task that runs [`Transport::load`].
+type LoadTask = BlockingTask<io::Result<Option<Bytes>>>;
 
 /// After this time, a connection with further pipelined requests lets the other tasks of its thread
 /// run.
@@ -145,37 +149,46 @@ const ITERATION_MAX: Duration = Duration::from_millis(1);
 /// Interval at which a slow connection checks whether its memory is needed.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// State of a connection task. [`Self::run`] is its event loop.
 struct Connection<'a, T> {
     transport: T,
     info: Arc<ConnectionInfo>,
     permit: &'a ConnectionPermit,
     service: Arc<dyn Service>,
     limits: Arc<NetLimits>,
-    inbound: Inbound,
-    outbound: Outbound,
-    unsent: Unsent,
-    in_flight: InFlight,
-    admission: Admission,
-    /// The request in flight must not overlap with others.
-    is_exclusive: bool,
     /// Set while the listener requires authentication, and the client has not completed it.
     login: Option<LoginClaim>,
+
+    // A request passes through these stages in order.
+    inbound: Inbound,
+    intake: Intake,
+    in_flight: InFlight,
+    outbound: Outbound,
+
+    /// The request in flight must not overlap with others.
+    is_exclusive: bool,
+    /// The share of `outbound` in the memory limit for unsent responses.
+    unsent: Unsent,
+    /// Task that loads the next file range to send into the page cache.
+    loading: Option<LoadTask>,
+
     /// When a request was started or completed, or a part of a request or response was transferred.
     last_active: Instant,
     /// When the first byte of the current partial frame arrived.
     frame_started: Option<Instant>,
     /// When the socket stopped accepting data while responses were waiting.
     write_stalled: Option<Instant>,
+    /// When the connection last checked whether other requests wait for its memory.
     memory_checked: Instant,
+
+    /// End of the throttle time. No request starts before it.
     muted_until: Option<Instant>,
     /// No request starts until the socket has accepted all queued responses.
     is_muted_until_written: bool,
-    /// Task that loads the next file range to send into the page cache.
-    loading: Option<BlockingTask<io::Result<Option<Bytes>>>>,
 }
 
 /// Source of the next request of a connection.
-enum Admission {
+enum Intake {
     /// All complete frames have been started. The next one comes from the socket.
     Reading,
     /// Complete frames may remain in the buffer, because a limit was reached before all were
@@ -191,19 +204,25 @@ enum Admission {
 /// Events that resume the connection task.
 enum Event {
     Readable,
+    /// A buffered request can start without a read from the socket.
     NextTurn,
     Writable,
+    /// The file range that delayed the next write is loaded.
     Loaded(io::Result<Option<Bytes>>),
+    /// The oldest request in flight has completed.
     Response(Response),
+    /// A timeout or the throttle time may have expired.
     Deadline,
     Evicted(Eviction),
     Stop,
 }
 
 impl<T: Transport> Connection<'_, T> {
-    async fn run(&mut self, stop: watch::Receiver<bool>) -> Result<Never, Closed> {
+    /// Handles one event after the other, until the connection must close.
+    async fn run(&mut self, stop: watch::Receiver<bool>) -> Result<Infallible, Closed> {
         let mut alarm = pin!(sleep_until(self.deadline()));
         let mut stopping = pin!(shutdown(stop));
+
         loop {
             match self.next_event(alarm.as_mut(), stopping.as_mut()).await {
                 Event::Readable => self.read()?,
@@ -223,12 +242,15 @@ impl<T: Transport> Connection<'_, T> {
                 Event::Evicted(reason) => return Err(reason.into()),
                 Event::Stop => return Err(self.drain().await),
             }
+
             self.start_requests()?;
             self.close_if_done()?;
             self.count_login_memory();
         }
     }
 
+    /// Waits for the next event. If several are ready, responses come before new requests.
+    ///
     /// The futures that are awaited in every iteration are reused, because registering a new one
     /// costs more than polling it.
     async fn next_event(
@@ -237,25 +259,33 @@ impl<T: Transport> Connection<'_, T> {
         stopping: Pin<&mut impl Future>,
     ) -> Event {
         let may_read = self.may_read();
+
         // Deadlines usually move later with each request. If the timer fires early, nothing is due
         // and it is set again.
         let deadline = self.deadline();
         if deadline < alarm.deadline() {
             alarm.as_mut().reset(deadline);
         }
+
         let has_in_flight = !self.in_flight.is_empty();
         let may_respond = self.outbound.bytes() < self.limits.backlog_bytes_max;
-        let is_buffered = matches!(self.admission, Admission::Buffered);
+        let is_buffered = matches!(self.intake, Intake::Buffered);
+
         tokio::select! {
             biased;
-            Some(response) = poll_fn(|context| self.in_flight.poll_response(may_respond, context)), if has_in_flight => Event::Response(response),
+
+            Some(response) = poll_fn(|context| self.in_flight.poll_response(may_respond, context)),
+                if has_in_flight => Event::Response(response),
             loaded = loaded(&mut self.loading), if self.loading.is_some() => Event::Loaded(loaded),
             () = writable(&self.transport), if self.may_write() => Event::Writable,
+
             () = yield_now(), if is_buffered && self.may_start() => Event::NextTurn,
             // Wait for memory only if a request could be started; otherwise this branch would
             // always be ready and the loop would spin.
-            () = self.inbound.memory(), if self.inbound.lacks_memory() && self.may_start() => Event::NextTurn,
+            () = self.inbound.memory_available(),
+                if self.inbound.lacks_memory() && self.may_start() => Event::NextTurn,
             _ = self.transport.socket().ready(Interest::READABLE), if may_read => Event::Readable,
+
             _ = stopping => Event::Stop,
             reason = self.permit.activity.eviction() => Event::Evicted(reason),
             () = alarm => Event::Deadline,
@@ -264,19 +294,22 @@ impl<T: Transport> Connection<'_, T> {
 
     /// Returns whether another request may be started now.
     fn may_start(&self) -> bool {
-        !matches!(self.admission, Admission::Closing(_))
-            && !self.is_muted_until_written
-            && self.muted_until.is_none_or(|until| Instant::now() >= until)
+        !matches!(self.intake, Intake::Closing(_))
+            && !self.is_muted()
             && self.in_flight.len() < self.limits.in_flight_max
             && self.in_flight.request_bytes() < self.limits.in_flight_bytes_max
             && self.outbound.bytes() < self.limits.backlog_bytes_max
             && !self.unsent.must_drain()
     }
 
+    fn is_muted(&self) -> bool {
+        self.is_muted_until_written || self.muted_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// The socket is read only while a new request could start, so TCP flow control slows down a
+    /// client that sends too much.
     fn may_read(&self) -> bool {
-        matches!(self.admission, Admission::Reading)
-            && !self.inbound.lacks_memory()
-            && self.may_start()
+        matches!(self.intake, Intake::Reading) && !self.inbound.lacks_memory() && self.may_start()
     }
 
     fn read(&mut self) -> Result<(), Closed> {
@@ -301,66 +334,89 @@ impl<T: Transport> Connection<'_, T> {
 
     /// Starts the complete frames, as far as the limits allow, and writes responses that are ready.
     fn start_requests(&mut self) -> Result<(), Closed> {
-        let mut has_responses = false;
-        let mut started = 0;
-        // Most iterations start a single request, so the clock is only read from the second one on.
-        let mut second_at = None;
-        if matches!(self.admission, Admission::Reading) {
-            self.admission = Admission::Buffered;
+        if matches!(self.intake, Intake::Reading) {
+            self.intake = Intake::Buffered;
         }
+
+        let mut must_write = false;
+        let mut has_taken_request = false;
+        let mut second_request_at = None;
         while self.may_start() {
-            let has_next_frame = started > 0 && self.inbound.has_partial_frame();
-            if has_next_frame
-                && second_at.get_or_insert_with(Instant::now).elapsed() >= ITERATION_MAX
-            {
-                break;
+            // Most iterations start a single request, so the clock is only read from the second one
+            // on.
+            if has_taken_request && self.inbound.has_partial_frame() {
+                let since = second_request_at.get_or_insert_with(Instant::now);
+                if since.elapsed() >= ITERATION_MAX {
+                    break;
+                }
             }
+
             let Some(frame) = self.next_request()? else {
-                self.admission = Admission::Reading;
+                self.intake = Intake::Reading;
                 break;
             };
-            started += 1;
+            has_taken_request = true;
+
             if !self.in_flight.is_empty() {
                 let may_overlap = self.service.may_overlap(&frame);
                 if self.is_exclusive || !may_overlap {
                     // A queued Fetch must not complete the waiting Fetch before it early.
                     // Otherwise, a client that pipelines fetches would poll without delay.
                     self.info.next_request.set_waiting(!may_overlap);
-                    self.admission = Admission::Blocked(frame);
+                    self.intake = Intake::Blocked(frame);
                     break;
                 }
             }
-            self.info.next_request.set_waiting(false);
-            let frame_bytes = frame.len();
-            match self.service.call(&self.info, frame) {
-                MaybeReady::Now(response) if self.in_flight.is_empty() => {
-                    self.queue_response(response)?;
-                    // Other responses are collected, so that one system call writes them.
-                    has_responses = !self.is_muted_until_written;
-                    if self.is_muted_until_written {
-                        self.write()?;
-                    }
-                }
-                MaybeReady::Now(response) => {
-                    self.is_exclusive = matches!(response.then, Next::Mute(_));
-                    self.in_flight.push_ready(response);
-                }
-                MaybeReady::Later {
-                    future,
-                    is_exclusive,
-                } => {
-                    self.is_exclusive = is_exclusive;
-                    self.in_flight.push(future, frame_bytes);
+
+            if let Some(response) = self.start_request(frame) {
+                self.queue_response(response)?;
+
+                // Responses are collected, so that one system call writes them. A muted connection
+                // writes at once, because its next request waits for that.
+                must_write = !self.is_muted_until_written;
+                if self.is_muted_until_written {
+                    self.write()?;
                 }
             }
         }
-        if started > 0 {
+
+        if has_taken_request {
             self.record_login();
             self.last_active = Instant::now();
             self.permit.activity.record_request(self.last_active);
         }
         self.update_frame_deadline();
-        if has_responses { self.write() } else { Ok(()) }
+
+        if must_write {
+            self.write()?;
+        }
+        Ok(())
+    }
+
+    /// Passes a request to the service. Returns the response if it is ready and no earlier one is
+    /// pending. Otherwise, the request joins those in flight.
+    fn start_request(&mut self, frame: Bytes) -> Option<Response> {
+        self.info.next_request.set_waiting(false);
+        let frame_bytes = frame.len();
+
+        match self.service.call(&self.info, frame) {
+            MaybeReady::Now(response) if self.in_flight.is_empty() => Some(response),
+            MaybeReady::Now(response) => {
+                // The mute takes effect only when the response is queued. No further request may
+                // start until then.
+                self.is_exclusive = matches!(response.then, Next::Mute(_));
+                self.in_flight.push_ready(response);
+                None
+            }
+            MaybeReady::Later {
+                future,
+                is_exclusive,
+            } => {
+                self.is_exclusive = is_exclusive;
+                self.in_flight.push(future, frame_bytes);
+                None
+            }
+        }
     }
 
     /// Lifts the limits for unauthenticated clients once the client has authenticated.
@@ -372,28 +428,32 @@ impl<T: Transport> Connection<'_, T> {
         }
     }
 
+    /// Updates the memory that an unauthenticated client occupies. This may close other
+    /// unauthenticated connections, or this one.
     fn count_login_memory(&mut self) {
-        if let Some(claim) = &self.login {
-            let buffer_bytes = self.inbound.shrink();
-            claim.set_buffered(
-                buffer_bytes + self.held_request_bytes() + self.outbound.memory_bytes(),
-            );
-        }
+        let Some(claim) = &self.login else { return };
+
+        let buffer_bytes = self.inbound.shrink();
+        let request_bytes = self.held_request_bytes();
+        let response_bytes = self.outbound.memory_bytes();
+        claim.set_buffered(buffer_bytes + request_bytes + response_bytes);
     }
 
     /// Size of the complete requests that have no response yet.
     fn held_request_bytes(&self) -> usize {
-        match &self.admission {
-            Admission::Blocked(frame) => self.in_flight.request_bytes() + frame.len(),
+        match &self.intake {
+            Intake::Blocked(frame) => self.in_flight.request_bytes() + frame.len(),
             _ => self.in_flight.request_bytes(),
         }
     }
 
     /// Takes the blocked request or the next complete frame. Requires [`Self::may_start`].
     fn next_request(&mut self) -> Result<Option<Bytes>, Closed> {
-        if let Admission::Blocked(frame) = mem::replace(&mut self.admission, Admission::Buffered) {
+        let previous = mem::replace(&mut self.intake, Intake::Buffered);
+        if let Intake::Blocked(frame) = previous {
             return Ok(Some(frame));
         }
+
         let frame = match self.inbound.next_frame() {
             // The previous frame may have completed the authentication, which raises the size
             // limit.
@@ -403,12 +463,15 @@ impl<T: Transport> Connection<'_, T> {
             }
             frame => frame?,
         };
+
         if frame.is_some() {
             self.frame_started = None;
         }
         Ok(frame)
     }
 
+    /// Measures how long the client takes to send the current partial frame. Returns the read
+    /// buffer to the pool if there is no such frame.
     fn update_frame_deadline(&mut self) {
         if !self.inbound.has_partial_frame() {
             self.frame_started = None;
@@ -425,14 +488,17 @@ impl<T: Transport> Connection<'_, T> {
         }
     }
 
+    /// Appends a response to the outbound queue, and mutes or closes the connection if the response
+    /// demands it.
     fn queue_response(&mut self, response: Response) -> Result<(), Closed> {
         if let Some(body) = response.body {
             self.outbound.push(body)?;
         }
+
         match response.then {
             Next::Continue => {}
             Next::Mute(throttle_ms) => self.mute(throttle_ms),
-            Next::Close(reason) => self.admission = Admission::Closing(reason),
+            Next::Close(reason) => self.intake = Intake::Closing(reason),
         }
         Ok(())
     }
@@ -456,72 +522,102 @@ impl<T: Transport> Connection<'_, T> {
         !self.is_written() && self.loading.is_none()
     }
 
+    /// Writes as much as the socket accepts. If the next file range is not in the page cache,
+    /// starts to load it.
     fn write(&mut self) -> Result<(), Closed> {
         if self.loading.is_some() {
             return Ok(());
         }
-        let written = self.transport.write(&mut self.outbound)?;
+
+        let written_bytes = self.transport.write(&mut self.outbound)?;
         if let Some(piece) = self.outbound.missing_pages().cloned() {
             self.loading = Some(spawn_blocking(move || T::load(&piece)));
         }
-        if written > 0 && self.write_stalled.is_some() {
-            self.last_active = Instant::now();
-        }
+
         if self.is_written() {
             self.is_muted_until_written = false;
         }
-        if self.is_written() || self.loading.is_some() {
-            self.write_stalled = None;
-        } else if written > 0 || self.write_stalled.is_none() {
-            self.write_stalled = Some(Instant::now());
-        }
+        self.update_write_stall(written_bytes);
+
         if !self.outbound.is_empty() || self.unsent.is_counted() {
-            let (unsent, in_memory) = (self.outbound.bytes(), self.outbound.memory_bytes());
-            self.unsent
-                .update(written, unsent, in_memory, &self.permit.activity);
+            let unsent_bytes = self.outbound.bytes();
+            let memory_bytes = self.outbound.memory_bytes();
+            self.unsent.update(
+                written_bytes,
+                unsent_bytes,
+                memory_bytes,
+                &self.permit.activity,
+            );
         }
         Ok(())
     }
 
+    /// Measures how long the client has accepted no part of its waiting responses.
+    fn update_write_stall(&mut self, written_bytes: usize) {
+        let was_stalled = self.write_stalled.is_some();
+        let has_progressed = written_bytes > 0;
+
+        // A client that slowly reads a large response is not idle.
+        if was_stalled && has_progressed {
+            self.last_active = Instant::now();
+        }
+
+        // A wait for the disk is not the client's fault.
+        if self.is_written() || self.loading.is_some() {
+            self.write_stalled = None;
+        } else if has_progressed || !was_stalled {
+            self.write_stalled = Some(Instant::now());
+        }
+    }
+
+    /// Continues to write after a file range was loaded.
     fn write_loaded(&mut self, bytes: Option<Bytes>) -> Result<(), Closed> {
         self.loading = None;
         self.outbound.loaded(bytes);
         self.write()
     }
 
+    /// Ends a connection that the service wants to close, once its last response is written.
     fn close_if_done(&mut self) -> Result<(), Closed> {
-        match &self.admission {
-            Admission::Closing(reason) if self.is_written() => Err(Closed::Refused(reason.clone())),
+        match &self.intake {
+            Intake::Closing(reason) if self.is_written() => Err(Closed::Refused(reason.clone())),
             _ => Ok(()),
         }
     }
 
     /// Returns the next time at which a timeout may expire.
     fn deadline(&self) -> Instant {
-        let idle = self.last_active + self.limits.idle_max;
-        let slow = self.slowness().map(|(since, _)| {
-            (since + self.limits.slow_client_max).max(self.memory_checked + MEMORY_CHECK_INTERVAL)
-        });
-        [slow, self.muted_until]
-            .into_iter()
-            .flatten()
-            .fold(idle, Instant::min)
+        let mut deadline = self.last_active + self.limits.idle_max;
+
+        // A slow client stays connected while its memory is not needed, so the check repeats.
+        if let Some((since, _)) = self.slowness() {
+            let too_slow_at = since + self.limits.slow_client_max;
+            let next_check_at = self.memory_checked + MEMORY_CHECK_INTERVAL;
+            deadline = deadline.min(too_slow_at.max(next_check_at));
+        }
+
+        if let Some(muted_until) = self.muted_until {
+            deadline = deadline.min(muted_until);
+        }
+        deadline
     }
 
     /// Returns since when the client has kept request memory in use, and the reason to close its
     /// connection for that.
     fn slowness(&self) -> Option<(Instant, CloseReason)> {
-        match (self.frame_started, self.write_stalled) {
-            (Some(since), _) if self.inbound.has_claim() => Some((since, Closed::SlowFrame)),
-            (_, Some(since))
-                if self.inbound.has_claim() || self.held_request_bytes() > SHORT_REQUEST_BYTES =>
-            {
-                Some((since, Closed::SlowReader))
-            }
-            _ => None,
+        if let Some(since) = self.frame_started
+            && self.inbound.has_claim()
+        {
+            return Some((since, Closed::SlowFrame));
         }
+
+        let since = self.write_stalled?;
+        let holds_memory =
+            self.inbound.has_claim() || self.held_request_bytes() > SHORT_REQUEST_BYTES;
+        holds_memory.then_some((since, Closed::SlowReader))
     }
 
+    /// Ends an expired throttle time, and closes the connection if it is too slow or idle.
     fn check_deadlines(&mut self) -> Result<(), Closed> {
         let now = Instant::now();
         if self.muted_until.is_some_and(|until| now >= until) {
@@ -551,18 +647,23 @@ impl<T: Transport> Connection<'_, T> {
     /// Shutdown: starts no further requests and waits a limited time for those in flight.
     async fn drain(&mut self) -> Closed {
         let drain_max = self.limits.drain_max;
-        let rest = async {
-            while !(self.in_flight.is_empty() && self.is_written()) {
+        let write_remaining = async {
+            while !self.in_flight.is_empty() || !self.is_written() {
                 tokio::select! {
-                    Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => self.queue_response(response)?,
-                    loaded = loaded(&mut self.loading), if self.loading.is_some() => self.write_loaded(loaded?)?,
+                    Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => {
+                        self.queue_response(response)?;
+                    }
+                    loaded = loaded(&mut self.loading), if self.loading.is_some() => {
+                        self.write_loaded(loaded?)?;
+                    }
                     () = writable(&self.transport), if self.may_write() => {}
                 }
                 self.write()?;
             }
             Ok::<(), Closed>(())
         };
-        match timeout(drain_max, rest).await {
+
+        match timeout(drain_max, write_remaining).await {
             Ok(Err(closed)) => closed,
             Ok(Ok(())) | Err(_) => Closed::Shutdown,
         }
@@ -575,7 +676,8 @@ impl<T: Transport> Connection<'_, T> {
             in_flight, limits, ..
         } = self;
         if !in_flight.is_empty() {
-            tokio::spawn(timeout(limits.drain_max, in_flight.for_each(|_| ready(()))));
+            let discard_responses = in_flight.for_each(|_| ready(()));
+            tokio::spawn(timeout(limits.drain_max, discard_responses));
         }
     }
 }
@@ -584,12 +686,16 @@ impl<T: Transport> Connection<'_, T> {
 /// share, so it is only polled to register the task, and after a change. The future must stay in
 /// one task.
 async fn shutdown(mut stop: watch::Receiver<bool>) {
-    let (changes, mut is_registered) = (stop.clone(), false);
+    let changes = stop.clone();
+    let mut is_registered = false;
     let mut stopping = pin!(unconstrained(stop.wait_for(|stopping| *stopping)));
+
     poll_fn(|context| {
-        if mem::replace(&mut is_registered, true) && matches!(changes.has_changed(), Ok(false)) {
+        if is_registered && matches!(changes.has_changed(), Ok(false)) {
             return Poll::Pending;
         }
+
+        is_registered = true;
         stopping.as_mut().poll(context).map(drop)
     })
     .await;
@@ -605,13 +711,9 @@ async fn writable<T: Transport>(transport: &T) {
 }
 
 /// Waits for the thread that loads a file range.
-async fn loaded(
-    loading: &mut Option<BlockingTask<io::Result<Option<Bytes>>>>,
-) -> io::Result<Option<Bytes>> {
+async fn loaded(loading: &mut Option<LoadTask>) -> io::Result<Option<Bytes>> {
     match loading {
-        Some(handle) => handle
-            .await
-            .unwrap_or_else(|error| Err(io::Error::other(error))),
+        Some(task) => task.await.map_err(io::Error::other)?,
         None => Ok(None),
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 /// Recent unauthenticated connections may use the connection limit divided by this number before
 /// they are closed first.
-const LOGINS_PART: usize = 16;
+const LOGINS_DIVISOR: usize = 16;
 /// Lower bound for that share.
 const LOGINS_MIN: usize = 64;
 /// An unauthenticated connection is recent for this long.
@@ -45,15 +45,18 @@ pub struct ConnectionActivity {
     id: u64,
     /// Authenticated connections on the inter-broker listener are never closed as idle.
     is_protected: bool,
+
     /// Time of the last request, in milliseconds since `began`.
     active_ms: AtomicU64,
     /// Value of `active_ms` by which [`OpenConnections`] has sorted this connection.
     sorted_ms: AtomicU64,
     began: Instant,
+
     /// Set if the connection must close, and read by the connection task.
     eviction: OnceLock<Eviction>,
-    /// Registered with every request. A `Notify` would cost 150 instructions each time.
-    connection: AtomicWaker,
+    /// Wakes the connection task, which registers again with every request. A `Notify` would cost
+    /// 150 instructions each time.
+    waker: AtomicWaker,
 }
 
 impl ConnectionActivity {
@@ -66,11 +69,12 @@ impl ConnectionActivity {
     /// Waits until the connection must close. Only the task of the connection may call this.
     pub async fn eviction(&self) -> Eviction {
         poll_fn(|context| {
-            self.connection.register(context.waker());
-            self.eviction
-                .get()
-                .copied()
-                .map_or(Poll::Pending, Poll::Ready)
+            // Register before the check, so that a concurrent eviction is not missed.
+            self.waker.register(context.waker());
+            match self.eviction.get() {
+                Some(reason) => Poll::Ready(*reason),
+                None => Poll::Pending,
+            }
         })
         .await
     }
@@ -78,24 +82,27 @@ impl ConnectionActivity {
     /// Signals the connection to close. The first reason counts.
     pub fn evict(&self, reason: Eviction) {
         self.eviction.get_or_init(|| reason);
-        self.connection.wake();
+        self.waker.wake();
     }
 }
 
 /// Connections that must still authenticate, by id, with the time at which they were accepted.
 type Unauthenticated = BTreeMap<u64, (Instant, Arc<ConnectionActivity>)>;
 
+/// The connections that can be evicted, in the order in which they are selected.
 #[derive(Debug)]
 pub struct OpenConnections {
     began: Instant,
     next_id: u64,
+
     unauthenticated: Unauthenticated,
-    /// Those of the inter-broker listener are separate, so that a flood on another listener does
-    /// not reach them.
+    /// The unauthenticated connections of the inter-broker listener are separate, so that a flood
+    /// on another listener does not evict them.
     protected_unauthenticated: Unauthenticated,
     /// Other connections that may be closed, by `sorted_ms` and id. Requests do not update this
     /// order, because that would need a lock.
     by_activity: BTreeMap<(u64, u64), Arc<ConnectionActivity>>,
+
     /// Ids of the connections that [`Self::evict`] has selected and that are still open.
     evicted: BTreeSet<u64>,
 }
@@ -124,14 +131,16 @@ impl OpenConnections {
             sorted_ms: AtomicU64::new(0),
             began: self.began,
             eviction: OnceLock::new(),
-            connection: AtomicWaker::new(),
+            waker: AtomicWaker::new(),
         });
-        self.unauthenticated_like(&activity)
-            .insert(activity.id, (Instant::now(), activity.clone()));
+
+        let unauthenticated = self.unauthenticated_of(&activity);
+        unauthenticated.insert(activity.id, (Instant::now(), activity.clone()));
         activity
     }
 
-    fn unauthenticated_like(&mut self, activity: &ConnectionActivity) -> &mut Unauthenticated {
+    /// Returns the map that contains this connection until it has authenticated.
+    fn unauthenticated_of(&mut self, activity: &ConnectionActivity) -> &mut Unauthenticated {
         if activity.is_protected {
             &mut self.protected_unauthenticated
         } else {
@@ -139,16 +148,20 @@ impl OpenConnections {
         }
     }
 
+    /// Records that a connection has authenticated. From now on, it is evicted only as the
+    /// longest-idle one, and never if it is protected.
     pub fn record_login(&mut self, activity: &ConnectionActivity) {
-        if let Some((_, activity)) = self.unauthenticated_like(activity).remove(&activity.id)
-            && !activity.is_protected
-        {
+        let Some((_, activity)) = self.unauthenticated_of(activity).remove(&activity.id) else {
+            return;
+        };
+
+        if !activity.is_protected {
             activity.record_request(Instant::now());
-            self.insert(activity);
+            self.insert_by_activity(activity);
         }
     }
 
-    fn insert(&mut self, activity: Arc<ConnectionActivity>) {
+    fn insert_by_activity(&mut self, activity: Arc<ConnectionActivity>) {
         let active_ms = activity.active_ms.load(Ordering::Relaxed);
         activity.sorted_ms.store(active_ms, Ordering::Relaxed);
         self.by_activity.insert((active_ms, activity.id), activity);
@@ -157,26 +170,27 @@ impl OpenConnections {
     pub fn remove(&mut self, activity: &ConnectionActivity) {
         let sorted_ms = activity.sorted_ms.load(Ordering::Relaxed);
         self.by_activity.remove(&(sorted_ms, activity.id));
-        self.unauthenticated_like(activity).remove(&activity.id);
+        self.unauthenticated_of(activity).remove(&activity.id);
         self.evicted.remove(&activity.id);
     }
 
     /// Signals connections to close, until `count` are closing. Returns how many were not already
     /// closing.
     pub fn evict(&mut self, count: usize, connections_max: usize) -> usize {
-        let logins_max = (connections_max / LOGINS_PART).max(LOGINS_MIN);
-        let before = self.evicted.len();
+        let logins_max = (connections_max / LOGINS_DIVISOR).max(LOGINS_MIN);
+        let already_closing = self.evicted.len();
 
-        while self.evicted.len() < count
-            && let Some(activity) = self
+        while self.evicted.len() < count {
+            let victim = self
                 .take_unauthenticated(logins_max)
-                .or_else(|| self.take_longest_idle())
-        {
-            activity.evict(Eviction::TooManyConnections);
-            self.evicted.insert(activity.id);
+                .or_else(|| self.take_longest_idle());
+            let Some(victim) = victim else { break };
+
+            victim.evict(Eviction::TooManyConnections);
+            self.evicted.insert(victim.id);
         }
 
-        self.evicted.len() - before
+        self.evicted.len() - already_closing
     }
 
     /// Removes the oldest unauthenticated connection, unless it is recent and there are at most
@@ -192,10 +206,16 @@ impl OpenConnections {
         let are_many = larger.len() > logins_max;
 
         let oldest = larger.first_entry()?;
-        let (accepted, _) = oldest.get();
-        (are_many || accepted.elapsed() >= RECENT_LOGIN).then(|| oldest.remove().1)
+        let (accepted_at, _) = oldest.get();
+        if !are_many && accepted_at.elapsed() < RECENT_LOGIN {
+            return None;
+        }
+
+        let (_, activity) = oldest.remove();
+        Some(activity)
     }
 
+    /// Removes the authenticated connection whose last request is the oldest.
     fn take_longest_idle(&mut self) -> Option<Arc<ConnectionActivity>> {
         // The limit ends the loop even if all connections send requests continuously.
         for _ in 0..self.by_activity.len() {
@@ -203,8 +223,11 @@ impl OpenConnections {
             if activity.active_ms.load(Ordering::Relaxed) <= sorted_ms {
                 return Some(activity);
             }
-            self.insert(activity);
+
+            // The connection has sent a request since it was sorted, so its position was outdated.
+            self.insert_by_activity(activity);
         }
+
         self.by_activity.pop_first().map(|(_, activity)| activity)
     }
 }

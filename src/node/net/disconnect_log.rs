@@ -13,11 +13,14 @@ use super::connection::Closed;
 pub struct DisconnectLog(LogLimit);
 
 impl DisconnectLog {
+    /// Logs a violation at the info level, within the rate limit, and every other disconnect at the
+    /// debug level.
     pub fn log(&self, listener: &str, peer: SocketAddr, closed: &Closed) {
         if !closed.is_violation() {
             debug!(%listener, %peer, "connection closed: {closed}");
             return;
         }
+
         match self.admit() {
             None => debug!(%listener, %peer, "connection closed: {closed}"),
             Some(0) => info!(%listener, %peer, "connection closed: {closed}"),

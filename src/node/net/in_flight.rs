@@ -10,16 +10,23 @@ use std::task::{Context, Poll, ready};
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, Stream, StreamExt};
-use ottla_wire::{Body, Response};
+use ottla_wire::Response;
 
+/// A stream of the responses to the started requests. In request order, they are in `first`, `done`
+/// and `others`.
 #[derive(Default)]
 pub struct InFlight {
     /// The oldest pending response.
     first: Option<PendingResponse>,
-    /// Completed responses that wait for the first one or for the socket, with the sizes of their
-    /// requests.
-    done: VecDeque<(Response, usize)>,
+    /// Completed responses that wait for the first one or for the socket.
+    done: VecDeque<Completed>,
     others: FuturesOrdered<PendingResponse>,
+    request_bytes: usize,
+}
+
+/// A response and the size of its request.
+struct Completed {
+    response: Response,
     request_bytes: usize,
 }
 
@@ -37,6 +44,7 @@ impl InFlight {
         self.request_bytes
     }
 
+    /// Adds the future response to a request of `request_bytes`.
     pub fn push(&mut self, response: BoxFuture<'static, Response>, request_bytes: usize) {
         let is_first = self.is_empty();
         let pending = PendingResponse {
@@ -44,11 +52,12 @@ impl InFlight {
             request_bytes,
             is_first,
         };
+
         self.request_bytes += request_bytes;
         if is_first {
-            self.first = Some(pending)
+            self.first = Some(pending);
         } else {
-            self.others.push_back(pending)
+            self.others.push_back(pending);
         }
     }
 
@@ -72,28 +81,33 @@ impl InFlight {
         if may_respond {
             return self.poll_next_unpin(context);
         }
-        if let Some(Poll::Ready((mut response, request_bytes))) = self
-            .first
-            .as_mut()
-            .map(|first| Pin::new(first).poll(context))
+
+        if let Some(first) = &mut self.first
+            && let Poll::Ready(mut completed) = Pin::new(first).poll(context)
         {
-            response.body.iter_mut().for_each(Body::release_buffers);
+            // The response may wait long for the socket, so it must not retain produce buffers.
+            if let Some(body) = &mut completed.response.body {
+                body.release_buffers();
+            }
             self.first = None;
-            self.done.push_front((response, request_bytes));
+            self.done.push_front(completed);
         }
+
         self.poll_others(context);
         Poll::Pending
     }
 
+    /// Runs the later requests, and moves their responses to `done` in order.
     fn poll_others(&mut self, context: &mut Context<'_>) {
-        while let Poll::Ready(Some(response)) = self.others.poll_next_unpin(context) {
-            self.done.push_back(response);
+        while let Poll::Ready(Some(completed)) = self.others.poll_next_unpin(context) {
+            self.done.push_back(completed);
         }
     }
 
-    fn finish_response(&mut self, (response, request_bytes): (Response, usize)) -> Response {
-        self.request_bytes -= request_bytes;
-        response
+    /// Stops counting the request of a response that leaves the queue.
+    fn finish_response(&mut self, completed: Completed) -> Response {
+        self.request_bytes -= completed.request_bytes;
+        completed.response
     }
 }
 
@@ -102,19 +116,22 @@ impl Stream for InFlight {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Response>> {
         let this = self.get_mut();
+
         if let Some(first) = &mut this.first {
-            if let Poll::Ready(response) = Pin::new(first).poll(context) {
-                this.first = None;
-                return Poll::Ready(Some(this.finish_response(response)));
-            }
-            this.poll_others(context);
-            return Poll::Pending;
+            let Poll::Ready(completed) = Pin::new(first).poll(context) else {
+                // The later requests must continue, because the first one may depend on them.
+                this.poll_others(context);
+                return Poll::Pending;
+            };
+            this.first = None;
+            return Poll::Ready(Some(this.finish_response(completed)));
         }
+
         let next = match this.done.pop_front() {
-            Some(response) => Some(response),
+            Some(completed) => Some(completed),
             None => ready!(Pin::new(&mut this.others).poll_next(context)),
         };
-        Poll::Ready(next.map(|response| this.finish_response(response)))
+        Poll::Ready(next.map(|completed| this.finish_response(completed)))
     }
 }
 
@@ -134,20 +151,25 @@ enum Awaited {
 }
 
 impl Future for PendingResponse {
-    type Output = (Response, usize);
+    type Output = Completed;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<(Response, usize)> {
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Completed> {
         let this = self.get_mut();
         let mut response = match &mut this.response {
             Awaited::Ready(response) => response.take().unwrap_or_else(Response::none),
             Awaited::Waiting(future) => ready!(future.as_mut().poll(context)),
         };
+
         if !this.is_first
             && let Some(body) = &mut response.body
         {
             body.release_buffers();
         }
-        Poll::Ready((response, this.request_bytes))
+
+        Poll::Ready(Completed {
+            response,
+            request_bytes: this.request_bytes,
+        })
     }
 }
 
@@ -183,9 +205,11 @@ mod tests {
         in_flight.push_ready(close("third"));
         let (fourth, response) = waiting();
         in_flight.push(response, 100);
+
         second.send(close("second")).ok();
         assert!(in_flight.next().now_or_never().is_none());
         assert_eq!(in_flight.len(), 4);
+
         first.send(close("first")).ok();
         let mut responses = Vec::new();
         for _ in 0..3 {
@@ -195,6 +219,7 @@ mod tests {
             }));
         }
         assert_eq!(responses, ["first", "second", "third"]);
+
         assert!(in_flight.next().now_or_never().is_none());
         fourth.send(close("fourth")).ok();
         assert!(in_flight.next().await.is_some());
@@ -215,6 +240,7 @@ mod tests {
             .boxed(),
             50,
         );
+
         assert_eq!(in_flight.request_bytes(), 150);
         assert!(in_flight.next().await.is_some());
         assert_eq!(in_flight.request_bytes(), 50);

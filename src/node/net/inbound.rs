@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
 use super::buffers::BufferPool;
-use super::request_memory::{Claim, SHORT_REQUEST_BYTES};
+use super::request_memory::{Claim, RequestMemory, SHORT_REQUEST_BYTES};
 
 /// Minimum space for a read.
 const READ_BYTES: usize = 16 << 10;
@@ -20,11 +20,13 @@ const READ_BYTES: usize = 16 << 10;
 const PREFERRED_READ_BYTES: usize = 64 << 10;
 /// Space reserved for a partial frame before its bytes arrive. Pages that are not written occupy no
 /// memory.
-const CLAIM_BYTES: usize = 256 << 10;
+const RESERVE_AHEAD_BYTES: usize = 256 << 10;
+/// Length of the size field that precedes each frame.
 const SIZE_BYTES: usize = 4;
 /// Frames up to this size are copied out of the buffer.
 const SHORT_FRAME_BYTES: usize = 2 << 10;
 
+/// Reason why the size field of a frame is rejected.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum FrameError {
     #[error(
@@ -75,6 +77,7 @@ impl Inbound {
         }
     }
 
+    /// Switches to the limits for authenticated clients.
     pub fn record_login(&mut self, request_bytes_max: usize) {
         self.is_authenticated = true;
         self.request_bytes_max = request_bytes_max;
@@ -97,30 +100,45 @@ impl Inbound {
     /// Returns the next complete frame without its size, or `None` if it is incomplete or there is
     /// no memory for it.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
-        let Some(size) = self.announced()? else {
+        let Some(size) = self.announced_size()? else {
             return Ok(None);
         };
-        if !self.has_memory_for(size) || self.buffer.len() < SIZE_BYTES + size {
+
+        // The claim comes first, because the bytes of an incomplete frame count as well.
+        if !self.claim_received_bytes(size) || self.buffer.len() < SIZE_BYTES + size {
             return Ok(None);
         }
+
         self.buffer.advance(SIZE_BYTES);
         if !self.is_authenticated {
-            return Ok(Some(self.take_login_frame(size)));
+            Ok(Some(self.take_login_frame(size)))
+        } else if size > SHORT_FRAME_BYTES {
+            Ok(Some(self.take_long_frame(size)))
+        } else {
+            Ok(self.take_short_frame(size))
         }
-        if size > SHORT_FRAME_BYTES {
-            let frame = self.buffer.split_to(size).freeze();
-            let Some(claim) = self.claim.take() else {
-                return Ok(Some(frame));
-            };
-            // The remaining bytes would keep the whole buffer allocated after the claim has ended.
-            if self.is_memory_scarce() && self.buffer.len() < size {
-                self.buffer = BytesMut::from(&self.buffer[..]);
-            }
-            return Ok(Some(claim.hold(frame)));
-        }
+    }
+
+    /// Copies the frame, so that a long poll does not retain the whole buffer.
+    fn take_short_frame(&mut self, size: usize) -> Option<Bytes> {
         let frame = self.buffer.get(..size).map(Bytes::copy_from_slice);
         self.buffer.advance(size);
-        Ok(frame)
+        frame
+    }
+
+    /// Splits the frame off the buffer without a copy. The frame takes over its claim.
+    fn take_long_frame(&mut self, size: usize) -> Bytes {
+        let frame = self.buffer.split_to(size).freeze();
+        let Some(claim) = self.claim.take() else {
+            return frame;
+        };
+
+        // The remaining bytes would keep the whole buffer allocated after the claim has ended.
+        if self.is_memory_scarce() && self.buffer.len() < size {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
+
+        claim.hold(frame)
     }
 
     /// Copies the frame and the remaining bytes, so that neither retains more memory than it is
@@ -133,7 +151,7 @@ impl Inbound {
 
     /// Reserves memory for the received part of a large request of `size` bytes. Returns false if
     /// no memory is available.
-    fn has_memory_for(&mut self, size: usize) -> bool {
+    fn claim_received_bytes(&mut self, size: usize) -> bool {
         let Some(requests) = &self.pool.requests else {
             return true;
         };
@@ -141,10 +159,9 @@ impl Inbound {
             return true;
         }
 
-        let arrived = self.buffer.len().min(SIZE_BYTES + size);
-        self.claim
-            .get_or_insert_with(|| requests.claim())
-            .grow_to(arrived)
+        let received_bytes = self.buffer.len().min(SIZE_BYTES + size);
+        let claim = self.claim.get_or_insert_with(|| requests.claim());
+        claim.grow_to(received_bytes)
     }
 
     /// Returns whether the partial frame must wait until other requests release memory.
@@ -159,24 +176,20 @@ impl Inbound {
 
     /// Returns whether a request of any connection waits for memory.
     pub fn is_memory_needed(&self) -> bool {
-        self.pool
-            .requests
-            .as_ref()
-            .is_some_and(|requests| requests.is_needed())
+        let requests = self.pool.requests.as_deref();
+        requests.is_some_and(RequestMemory::is_needed)
     }
 
     /// Waits until memory for the partial frame may be available.
-    pub async fn memory(&self) {
+    pub async fn memory_available(&self) {
         if let Some(claim) = &self.claim {
             claim.memory_available().await;
         }
     }
 
     fn is_memory_scarce(&self) -> bool {
-        self.pool
-            .requests
-            .as_ref()
-            .is_some_and(|requests| requests.is_scarce())
+        let requests = self.pool.requests.as_deref();
+        requests.is_some_and(RequestMemory::is_scarce)
     }
 
     /// Returns the limit for the next read. Bytes are claimed after they have arrived, so each
@@ -192,22 +205,29 @@ impl Inbound {
     /// Returns the buffer with space for the next read. The space grows with the received part of
     /// the frame, so a large frame needs few reads and an announced size alone reserves no memory.
     pub fn read_buffer(&mut self) -> &mut BytesMut {
+        // An unauthenticated client gets no pool buffer, which would count towards the login
+        // memory.
         if !self.is_authenticated {
             self.buffer.reserve(READ_BYTES);
             return &mut self.buffer;
         }
+
         if self.buffer.is_empty() && !self.buffer.try_reclaim(PREFERRED_READ_BYTES) {
             self.buffer = self.pool.take();
         }
-        let missing = match self.announced() {
+
+        let missing_bytes = match self.announced_size() {
             Ok(Some(size)) => (SIZE_BYTES + size).saturating_sub(self.buffer.len()),
             Ok(None) | Err(_) => 0,
         };
-        let claim = missing
-            .min(self.buffer.len().max(CLAIM_BYTES))
-            .max(READ_BYTES);
-        if !self.buffer.try_reclaim(claim.max(PREFERRED_READ_BYTES)) {
-            self.buffer.reserve(claim);
+        let growth_bytes_max = self.buffer.len().max(RESERVE_AHEAD_BYTES);
+        let space_bytes = missing_bytes.min(growth_bytes_max).max(READ_BYTES);
+
+        if !self
+            .buffer
+            .try_reclaim(space_bytes.max(PREFERRED_READ_BYTES))
+        {
+            self.buffer.reserve(space_bytes);
         }
         &mut self.buffer
     }
@@ -220,21 +240,24 @@ impl Inbound {
         }
     }
 
-    fn announced(&self) -> Result<Option<usize>, FrameError> {
-        let Some(size) = self.buffer.first_chunk::<SIZE_BYTES>() else {
+    /// Returns the size of the next frame, or `None` if its size field is incomplete.
+    fn announced_size(&self) -> Result<Option<usize>, FrameError> {
+        let Some(size_field) = self.buffer.first_chunk::<SIZE_BYTES>() else {
             return Ok(None);
         };
-        let size = i32::from_be_bytes(*size);
+        let size = i32::from_be_bytes(*size_field);
+
         let max = self.request_bytes_max;
         match usize::try_from(size) {
-            Err(_) => Err(FrameError::Negative(size)),
-            Ok(bytes) if bytes > max && is_tls_handshake(size) => Err(FrameError::Tls),
-            Ok(bytes) if bytes > max && is_http_request(size) => Err(FrameError::Http),
-            Ok(bytes) if bytes > max => Err(FrameError::TooLarge {
+            Ok(bytes) if bytes <= max => Ok(Some(bytes)),
+            // The first bytes of other protocols look like a very large size.
+            Ok(_) if is_tls_handshake(size) => Err(FrameError::Tls),
+            Ok(_) if is_http_request(size) => Err(FrameError::Http),
+            Ok(_) => Err(FrameError::TooLarge {
                 size: i64::from(size),
                 max,
             }),
-            Ok(bytes) => Ok(Some(bytes)),
+            Err(_) => Err(FrameError::Negative(size)),
         }
     }
 }
@@ -272,7 +295,7 @@ mod tests {
         inbound
             .read_buffer()
             .extend_from_slice(&(100i32 << 20).to_be_bytes());
-        assert!(inbound.read_buffer().capacity() <= CLAIM_BYTES + READ_BYTES);
+        assert!(inbound.read_buffer().capacity() <= RESERVE_AHEAD_BYTES + READ_BYTES);
         assert_eq!(inbound.next_frame(), Ok(None));
     }
 
@@ -287,11 +310,14 @@ mod tests {
             let mut inbound = Inbound::new(Arc::new(BufferPool::new(&limits)), SIZE);
             let bytes = framed(&[vec![1; SIZE], vec![2; 100]]);
             let (first, rest) = bytes.split_at(SIZE + 50);
+
             inbound.read_buffer().extend_from_slice(first);
             let frame = inbound.next_frame().unwrap().unwrap();
             assert_eq!(inbound.read_bytes_max() > SIZE, is_kept);
+
             drop(frame);
             assert_eq!(inbound.read_buffer().capacity() >= SIZE, is_kept);
+
             inbound.read_buffer().extend_from_slice(rest);
             assert_eq!(inbound.next_frame().unwrap().unwrap(), vec![2; 100]);
         }
@@ -321,16 +347,19 @@ mod tests {
             inbound.next_frame(),
             Err(FrameError::TooLarge { size: 11, max: 10 })
         );
+
         let mut inbound = Inbound::new(Arc::default(), 10);
         inbound
             .read_buffer()
             .extend_from_slice(&(-1i32).to_be_bytes());
         assert_eq!(inbound.next_frame(), Err(FrameError::Negative(-1)));
+
         let mut inbound = Inbound::new(Arc::default(), 10);
         inbound
             .read_buffer()
             .extend_from_slice(&[0x16, 3, 1, 2, 0, 1]);
         assert_eq!(inbound.next_frame(), Err(FrameError::Tls));
+
         let mut inbound = Inbound::new(Arc::default(), 10);
         inbound
             .read_buffer()

@@ -12,17 +12,20 @@ pub struct NetLimits {
     pub request_bytes_max: usize,
     /// Connection limits at startup.
     pub admission: Admission,
+
     /// `queued.max.request.bytes`: memory for the requests of all connections; `None` for no limit.
     pub all_request_bytes_max: Option<usize>,
     /// Maximum size of the unsent responses in memory, for all connections together.
     pub all_unsent_bytes_max: usize,
     /// Memory for all unauthenticated connections of a listener.
     pub all_login_bytes_max: usize,
+
     /// `connections.max.idle.ms`
     pub idle_max: Duration,
     /// While requests wait for memory, close connections that hold some and have been this slow: in
     /// sending one request, or without accepting a byte of a response.
     pub slow_client_max: Duration,
+
     /// Maximum number of requests in flight.
     pub in_flight_max: usize,
     /// Start no further request while those in flight exceed this total size, because they may
@@ -30,8 +33,10 @@ pub struct NetLimits {
     pub in_flight_bytes_max: usize,
     /// Start no further request while more response bytes than this wait for the socket.
     pub backlog_bytes_max: usize,
+
     /// How long a shutdown waits for requests in flight.
     pub drain_max: Duration,
+
     /// `socket.send.buffer.bytes` and `socket.receive.buffer.bytes`; `None` for the system's
     /// default.
     pub send_buffer_bytes: Option<usize>,
@@ -39,6 +44,7 @@ pub struct NetLimits {
     /// Send buffer for clients on the same machine if none is configured. Without network latency,
     /// a large buffer has no benefit, but the kernel would let it grow to megabytes per consumer.
     pub local_send_buffer_bytes: Option<usize>,
+
     /// `socket.listen.backlog.size`
     pub listen_backlog: i32,
     /// Whether a listener on 0.0.0.0 or without a host also accepts IPv6 connections, as in Java.

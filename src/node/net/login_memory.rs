@@ -15,6 +15,7 @@ use super::connection_eviction::{ConnectionActivity, Eviction};
 /// Estimated size of the task and the state of a connection.
 const CONNECTION_BYTES: usize = 8 << 10;
 
+/// The memory of the unauthenticated connections of one listener.
 #[derive(Debug)]
 pub struct LoginMemory {
     bytes_max: usize,
@@ -26,9 +27,11 @@ struct Holders {
     /// Ids increase, so the first entry is the oldest.
     by_id: BTreeMap<u64, Holder>,
     next_id: u64,
+    /// Total of all entries.
     bytes: usize,
 }
 
+/// An unauthenticated connection and the memory that it occupies.
 #[derive(Debug)]
 struct Holder {
     bytes: usize,
@@ -39,6 +42,7 @@ struct Holder {
 pub struct LoginClaim {
     memory: Arc<LoginMemory>,
     id: u64,
+    /// Memory that the connection occupies even while it buffers nothing.
     retained_bytes: usize,
 }
 
@@ -50,6 +54,7 @@ impl LoginMemory {
         }
     }
 
+    /// Starts to count a new connection. This may close older ones.
     pub fn claim(self: &Arc<Self>, activity: &Arc<ConnectionActivity>) -> LoginClaim {
         let holder = Holder {
             bytes: CONNECTION_BYTES,
@@ -72,7 +77,8 @@ impl LoginMemory {
 }
 
 impl Holders {
-    /// The last holder stays, because `sasl.server.max.receive.size` may exceed the limit.
+    /// Closes the oldest connections until the others are within the limit. The last one stays,
+    /// because `sasl.server.max.receive.size` may exceed the limit.
     fn evict_above(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max
             && self.by_id.len() > 1
@@ -99,11 +105,13 @@ impl LoginClaim {
         let mut holders = self.memory.holders.lock();
 
         // A connection without an entry is already closing.
-        if let Some(holder) = holders.by_id.get_mut(&self.id) {
-            let before = std::mem::replace(&mut holder.bytes, bytes);
-            holders.bytes = holders.bytes - before + bytes;
-            holders.evict_above(self.memory.bytes_max);
-        }
+        let Some(holder) = holders.by_id.get_mut(&self.id) else {
+            return;
+        };
+
+        let previous_bytes = std::mem::replace(&mut holder.bytes, bytes);
+        holders.bytes = holders.bytes - previous_bytes + bytes;
+        holders.evict_above(self.memory.bytes_max);
     }
 }
 

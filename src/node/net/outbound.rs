@@ -22,6 +22,8 @@ use tokio::net::TcpStream;
 use super::buffers::BufferPool;
 use super::page_residency;
 
+/// Length of the size field that precedes each response.
+const SIZE_BYTES: usize = 4;
 /// Maximum number of slices per system call.
 const SLICES_MAX: usize = 64;
 /// Parts up to this size are copied into one slice, which costs less than passing each to the
@@ -39,7 +41,9 @@ pub struct Outbound {
     chunks: VecDeque<Chunk>,
     /// Small parts after the last chunk that do not form a chunk yet.
     small: BytesMut,
+    /// Total size of `chunks` and `small`.
     bytes: usize,
+
     /// The next file range to send, if it is not in the page cache.
     cold: Option<FileSlice>,
     /// Bytes at the front that were just loaded. They are sent without checking the page cache
@@ -52,67 +56,85 @@ impl Outbound {
     pub fn push(&mut self, body: Body) -> io::Result<()> {
         let size = i32::try_from(body.len())
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "response exceeds 2 GiB"))?;
-        self.bytes += 4 + body.len();
-        if self.small.len() > KEPT_BYTES_MAX {
-            // The buffer may contain a file range, which would be copied again if the buffer grew.
-            self.gather();
-        }
-        if self.small.capacity() == 0 {
-            // Most responses fit completely into this space; without the reservation, the buffer
-            // would grow with each part.
-            self.small.reserve(SMALL_BYTES);
-        }
+        self.bytes += SIZE_BYTES + body.len();
+        self.prepare_small();
+
+        // A response behind unsent chunks may wait long, so its records stay in their files.
         let is_behind_others = !self.chunks.is_empty();
-        let mut readable_bytes = if is_behind_others {
+        let mut read_budget_bytes = if is_behind_others {
             0
         } else {
             SHORT_RANGE_BYTES
         };
+
         self.small.extend_from_slice(&size.to_be_bytes());
         self.small.extend_from_slice(body.header());
         for chunk in body.into_chunks() {
             match chunk {
                 Chunk::Bytes(bytes) | Chunk::New(bytes, _) if bytes.len() <= SMALL_BYTES => {
-                    self.small.extend_from_slice(&bytes)
+                    self.small.extend_from_slice(&bytes);
                 }
-                Chunk::File(range) if self.reads(&range, &mut readable_bytes) => {}
-                Chunk::New(_, range) if is_behind_others => {
-                    self.gather();
-                    self.chunks.push_back(Chunk::File(range));
+                Chunk::File(range) => {
+                    if !self.try_read_short_range(&range, &mut read_budget_bytes) {
+                        self.push_chunk(Chunk::File(range));
+                    }
                 }
-                chunk => {
-                    self.gather();
-                    self.chunks.push_back(chunk);
-                }
+                Chunk::New(_, range) if is_behind_others => self.push_chunk(Chunk::File(range)),
+                chunk => self.push_chunk(chunk),
             }
         }
         Ok(())
     }
 
-    /// Reads a short range into the buffer for small parts, if it is in the page cache.
-    fn reads(&mut self, range: &FileSlice, readable_bytes: &mut usize) -> bool {
-        if range.len > *readable_bytes {
+    /// Prepares the buffer for small parts for the start of a response.
+    fn prepare_small(&mut self) {
+        if self.small.len() > KEPT_BYTES_MAX {
+            // The buffer may contain a file range, which would be copied again if the buffer grew.
+            self.seal_small();
+        }
+
+        if self.small.capacity() == 0 {
+            // Most responses fit completely into this space; without the reservation, the buffer
+            // would grow with each part.
+            self.small.reserve(SMALL_BYTES);
+        }
+    }
+
+    /// Reads a range into the buffer for small parts, if it is within the budget and in the page
+    /// cache. Returns whether it was read.
+    fn try_read_short_range(&mut self, range: &FileSlice, budget_bytes: &mut usize) -> bool {
+        if range.len > *budget_bytes {
             return false;
         }
+
         // A failed read also counts, because its buffer stays allocated.
-        *readable_bytes -= range.len;
+        *budget_bytes -= range.len;
+
         if self.small.len() > SMALL_BYTES {
             // A buffer that grows would copy the previous ranges again.
-            self.gather();
+            self.seal_small();
         }
-        // Includes space for the end of the response.
+
+        // The reservation includes space for the end of the response.
         self.small.reserve(range.len + SMALL_BYTES);
         page_residency::read_resident(range, &mut self.small)
     }
 
+    /// Appends a chunk after the small parts that were collected so far.
+    fn push_chunk(&mut self, chunk: Chunk) {
+        self.seal_small();
+        self.chunks.push_back(chunk);
+    }
+
     /// Turns the collected small parts into a chunk.
-    fn gather(&mut self) {
+    fn seal_small(&mut self) {
         if !self.small.is_empty() {
             let small = std::mem::take(&mut self.small);
             self.chunks.push_back(Chunk::Bytes(small.freeze()));
         }
     }
 
+    /// Returns the number of unsent bytes, including file ranges.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -143,6 +165,7 @@ impl Outbound {
         match bytes {
             None => self.loaded_bytes = piece.map_or(0, |piece| piece.len),
             Some(bytes) => {
+                // The bytes replace the start of the file range, so the total size is unchanged.
                 self.drop_front(bytes.len());
                 self.chunks.push_front(Chunk::Bytes(bytes));
             }
@@ -153,8 +176,10 @@ impl Outbound {
     /// cache. Returns the number of written bytes.
     pub fn write(&mut self, stream: &TcpStream) -> io::Result<usize> {
         let mut written = self.write_small(stream);
-        self.gather();
+        self.seal_small();
+
         while let Some(front) = self.chunks.front() {
+            // `sendfile` would block the thread for pages that are not in the page cache.
             if let Chunk::File(slice) = front
                 && self.loaded_bytes == 0
             {
@@ -165,6 +190,7 @@ impl Outbound {
                 }
                 self.loaded_bytes = piece.len;
             }
+
             let result = stream.try_io(Interest::WRITABLE, || match front {
                 Chunk::Bytes(_) | Chunk::New(..) => send_memory(&self.chunks, stream),
                 Chunk::File(slice) => send_file(slice, self.loaded_bytes, stream),
@@ -179,6 +205,7 @@ impl Outbound {
                 Err(error) => return Err(error),
             }
         }
+
         self.replace_by_file_ranges();
         Ok(written)
     }
@@ -190,9 +217,11 @@ impl Outbound {
         if !self.chunks.is_empty() || self.small.is_empty() {
             return 0;
         }
+
         let send = || Ok(send(stream.as_raw_fd(), &self.small, SEND_FLAGS)?);
         let sent = stream.try_io(Interest::WRITABLE, send).unwrap_or(0);
         self.bytes -= sent;
+
         if sent < self.small.len() {
             self.small.advance(sent);
         } else if self.small.capacity() <= KEPT_BYTES_MAX {
@@ -219,37 +248,37 @@ impl Outbound {
         buffers: &BufferPool,
         sink: impl FnOnce(&[IoSlice<'_>]) -> io::Result<usize>,
     ) -> io::Result<usize> {
-        self.gather();
-        let taken = match self.chunks.front() {
+        self.seal_small();
+
+        let accepted = match self.chunks.front() {
             None => return Ok(0),
-            Some(Chunk::Bytes(_) | Chunk::New(..)) => sink(&slices(&self.chunks, bytes_max))?,
+            Some(Chunk::Bytes(_) | Chunk::New(..)) => {
+                sink(&memory_slices(&self.chunks, bytes_max))?
+            }
             Some(Chunk::File(range)) => {
-                let mut buffer = buffers.take();
-                let piece = FileSlice {
-                    len: range.len.min(bytes_max),
-                    ..range.clone()
-                };
-                buffer.reserve(piece.len);
-                if !page_residency::read_resident(&piece, &mut buffer) {
-                    buffers.recycle(buffer);
+                let Some(buffer) = read_front(range, bytes_max, buffers) else {
                     self.cold = Some(page_residency::piece(range));
                     return Ok(0);
-                }
-                let taken = sink(&[IoSlice::new(&buffer)]);
+                };
+
+                let accepted = sink(&[IoSlice::new(&buffer)]);
                 buffers.recycle(buffer);
-                taken?
+                accepted?
             }
         };
-        self.consume(taken);
-        Ok(taken)
+
+        self.consume(accepted);
+        Ok(accepted)
     }
 
+    /// Records that the first `sent` bytes were written.
     fn consume(&mut self, sent: usize) {
         self.bytes -= sent;
         self.loaded_bytes = self.loaded_bytes.saturating_sub(sent);
         self.drop_front(sent);
     }
 
+    /// Removes `sent` bytes from the front of the chunks, without changing the counters.
     fn drop_front(&mut self, mut sent: usize) {
         while let Some(front) = self.chunks.front_mut() {
             let len = front.len();
@@ -258,6 +287,7 @@ impl Outbound {
                 self.chunks.pop_front();
                 continue;
             }
+
             match front {
                 Chunk::Bytes(bytes) => bytes.advance(sent),
                 Chunk::File(slice) => skip(slice, sent),
@@ -271,6 +301,23 @@ impl Outbound {
     }
 }
 
+/// Reads up to `bytes_max` bytes from the start of a range into a buffer of the pool. Returns
+/// `None` if they are not in the page cache.
+fn read_front(range: &FileSlice, bytes_max: usize, buffers: &BufferPool) -> Option<BytesMut> {
+    let piece = FileSlice {
+        len: range.len.min(bytes_max),
+        ..range.clone()
+    };
+    let mut buffer = buffers.take();
+    buffer.reserve(piece.len);
+
+    if !page_residency::read_resident(&piece, &mut buffer) {
+        buffers.recycle(buffer);
+        return None;
+    }
+    Some(buffer)
+}
+
 fn skip(slice: &mut FileSlice, bytes: usize) {
     slice.position += bytes as u64;
     slice.len -= bytes;
@@ -279,43 +326,42 @@ fn skip(slice: &mut FileSlice, bytes: usize) {
 /// Sends the in-memory chunks at the front of the queue with one system call. `MSG_MORE` announces
 /// a following file range, so that a small header is not sent as a separate packet.
 fn send_memory(chunks: &VecDeque<Chunk>, stream: &TcpStream) -> io::Result<usize> {
-    let mut flags = SEND_FLAGS;
-    let memory = chunks.iter().map_while(Chunk::memory);
-    let slices: Vec<IoSlice<'_>> = memory
+    let slices: Vec<IoSlice<'_>> = chunks
+        .iter()
+        .map_while(Chunk::memory)
         .take(SLICES_MAX)
         .map(|bytes| IoSlice::new(bytes))
         .collect();
+
+    let mut flags = SEND_FLAGS;
     if chunks.len() > slices.len() {
         flags |= SEND_MORE;
     }
-    Ok(sendmsg::<()>(
-        stream.as_raw_fd(),
-        &slices,
-        &[],
-        flags,
-        None,
-    )?)
+
+    let sent = sendmsg::<()>(stream.as_raw_fd(), &slices, &[], flags, None)?;
+    Ok(sent)
 }
 
 /// Returns the in-memory chunks at the front of the queue, up to `bytes_max` bytes.
-fn slices(chunks: &VecDeque<Chunk>, bytes_max: usize) -> Vec<IoSlice<'_>> {
-    let mut left = bytes_max;
-    let memory = chunks.iter().map_while(|chunk| {
-        let bytes = chunk.memory().filter(|_| left > 0)?;
-        let part = bytes.get(..left).unwrap_or(bytes);
-        left -= part.len();
-        Some(IoSlice::new(part))
-    });
-    memory.take(SLICES_MAX).collect()
+fn memory_slices(chunks: &VecDeque<Chunk>, bytes_max: usize) -> Vec<IoSlice<'_>> {
+    let mut slices = Vec::new();
+    let mut remaining_bytes = bytes_max;
+
+    for bytes in chunks.iter().map_while(Chunk::memory).take(SLICES_MAX) {
+        if remaining_bytes == 0 {
+            break;
+        }
+        let part = bytes.get(..remaining_bytes).unwrap_or(bytes);
+        remaining_bytes -= part.len();
+        slices.push(IoSlice::new(part));
+    }
+    slices
 }
 
+/// Sends up to `bytes_max` bytes from the start of a file range with `sendfile`.
 fn send_file(slice: &FileSlice, bytes_max: usize, stream: &TcpStream) -> io::Result<usize> {
-    match platform::send_file(
-        stream,
-        &slice.file,
-        slice.position,
-        slice.len.min(bytes_max),
-    )? {
+    let len = slice.len.min(bytes_max);
+    match platform::send_file(stream, &slice.file, slice.position, len)? {
         // The segment file is shorter than the response size in the header. The header is already
         // sent, so the connection must be closed.
         0 => Err(io::Error::new(
@@ -344,6 +390,7 @@ mod tests {
         SockRef::from(&stream)
             .set_send_buffer_size(64 << 10)
             .unwrap();
+
         let records: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"before").unwrap();
@@ -353,6 +400,7 @@ mod tests {
             position: 6,
             len: bytes,
         };
+
         let chunk = Chunk::New(Bytes::from(records.clone()), range);
         (stream, peer, records, chunk)
     }
@@ -372,10 +420,12 @@ mod tests {
         };
         let mut outbound = Outbound::default();
         let mut expected = Vec::new();
+
         // The last two ranges of each response are new. The second response waits behind the first
         // one, so it keeps no records in memory.
         for (ranges, unread) in [(23, 1), (4, 5)] {
-            let (mut body, mut sent) = (Body::from(Bytes::from_static(b"head")), b"head".to_vec());
+            let mut body = Body::from(Bytes::from_static(b"head"));
+            let mut sent = b"head".to_vec();
             for at in 0..ranges {
                 let range = FileSlice {
                     position: file.position + at as u64,
@@ -390,6 +440,7 @@ mod tests {
                 body.push(Chunk::Bytes(Bytes::from_static(b"next")));
                 sent.extend([&records[at..at + BYTES], b"next"].concat());
             }
+
             expected.extend([&(sent.len() as u32).to_be_bytes()[..], &sent].concat());
             outbound.push(body).unwrap();
             assert_eq!(
@@ -401,6 +452,7 @@ mod tests {
                 unread
             );
         }
+
         let mut received = vec![0; expected.len()];
         let reader = std::thread::spawn(move || peer.read_exact(&mut received).map(|()| received));
         while !outbound.is_empty() {
@@ -416,10 +468,12 @@ mod tests {
         const BYTES: usize = 8 << 20;
         let (stream, mut peer, records, chunk) = with_records(BYTES).await;
         let mut outbound = Outbound::default();
+
         stream.writable().await.unwrap();
         outbound.push(response(chunk.clone())).unwrap();
         let written = outbound.write(&stream).unwrap();
         assert!(written > 8 && !outbound.is_empty());
+
         // A chunk that is queued behind unsent data is replaced by its file range immediately.
         outbound.push(response(chunk)).unwrap();
         assert!(
@@ -428,6 +482,7 @@ mod tests {
                 .iter()
                 .any(|chunk| matches!(chunk, Chunk::New(..)))
         );
+
         let reader = std::thread::spawn(move || {
             let mut received = vec![0; 2 * (8 + BYTES)];
             peer.read_exact(&mut received).unwrap();
@@ -438,6 +493,7 @@ mod tests {
             outbound.write(&stream).unwrap();
             outbound.loaded(None);
         }
+
         let size = u32::try_from(4 + BYTES).unwrap().to_be_bytes();
         let frame = [&size[..], b"head", &records].concat();
         assert_eq!(reader.join().unwrap(), [frame.clone(), frame].concat());

@@ -29,11 +29,11 @@ pub fn piece(slice: &FileSlice) -> FileSlice {
 /// Returns whether the range can probably be read without blocking, by checking some pages. File
 /// systems that do not support the check are assumed to be fast.
 pub fn is_resident(slice: &FileSlice) -> bool {
-    let last = slice.len.saturating_sub(1);
-    (0..last)
+    let last_offset = slice.len.saturating_sub(1);
+    let mut sampled_offsets = (0..last_offset)
         .step_by(CHECK_STRIDE_BYTES)
-        .chain([last])
-        .all(|at| is_byte_resident(slice, slice.position + at as u64))
+        .chain([last_offset]);
+    sampled_offsets.all(|offset| is_byte_resident(slice, slice.position + offset as u64))
 }
 
 /// Appends the range to `buffer` if it fits and can be read without blocking. Otherwise leaves the
@@ -43,7 +43,9 @@ pub fn read_resident(slice: &FileSlice, buffer: &mut BytesMut) -> bool {
     let Some(spare) = buffer.spare_capacity_mut().get_mut(..slice.len) else {
         return false;
     };
-    let is_whole = matches!(read_now_uninit(&slice.file, spare, slice.position), Ok(read) if read == slice.len);
+
+    let result = read_now_uninit(&slice.file, spare, slice.position);
+    let is_whole = matches!(result, Ok(read_bytes) if read_bytes == slice.len);
     if is_whole {
         // SAFETY: the kernel has written this many bytes after the existing ones, within the
         // capacity.
@@ -55,18 +57,15 @@ pub fn read_resident(slice: &FileSlice, buffer: &mut BytesMut) -> bool {
 /// Reads a range into the page cache by sending it to `/dev/null`, which copies nothing. Errors are
 /// ignored, because the subsequent `sendfile` reports them.
 pub fn load(slice: &FileSlice) {
-    let Ok(nowhere) = File::options().write(true).open("/dev/null") else {
+    let Ok(dev_null) = File::options().write(true).open("/dev/null") else {
         return;
     };
-    let mut loaded = 0;
-    while loaded < slice.len {
-        match send_file(
-            &nowhere,
-            &slice.file,
-            slice.position + loaded as u64,
-            slice.len - loaded,
-        ) {
-            Ok(sent @ 1..) => loaded += sent,
+
+    let mut loaded_bytes = 0;
+    while loaded_bytes < slice.len {
+        let position = slice.position + loaded_bytes as u64;
+        match send_file(&dev_null, &slice.file, position, slice.len - loaded_bytes) {
+            Ok(sent @ 1..) => loaded_bytes += sent,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             _ => break,
         }
@@ -122,8 +121,10 @@ mod tests {
         };
         let mut buffer = BytesMut::with_capacity(200);
         buffer.extend_from_slice(b"head ");
+
         assert!(read_resident(&slice, &mut buffer));
         assert_eq!(buffer, &b"head the records"[..]);
+
         slice.len = 100;
         assert!(!read_resident(&slice, &mut buffer));
         assert_eq!(buffer, &b"head the records"[..]);

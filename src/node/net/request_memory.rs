@@ -22,6 +22,7 @@ use tracing::warn;
 /// Requests up to this size are short.
 pub const SHORT_REQUEST_BYTES: usize = 64 << 10;
 
+/// The memory that is available for requests. Each large request takes a [`Claim`] from it.
 #[derive(Debug)]
 pub struct RequestMemory {
     bytes_max: i64,
@@ -30,6 +31,7 @@ pub struct RequestMemory {
     /// Every read from a socket needs this. Unlike `free_bytes`, it rarely changes, so it stays in
     /// the caches of all cores.
     is_scarce: AtomicBool,
+
     /// Whether a request currently exceeds the limit. Only one at a time may do so.
     is_exceeded: AtomicBool,
     /// Number of claims whose last attempt to grow has failed.
@@ -42,7 +44,9 @@ pub struct RequestMemory {
 pub struct Claim {
     memory: Arc<RequestMemory>,
     bytes: i64,
+    /// Whether this is the one request that may exceed the limit.
     may_exceed: bool,
+    /// Whether this claim counts in `RequestMemory::waiting`.
     is_waiting: bool,
 }
 
@@ -113,32 +117,56 @@ impl Claim {
     }
 
     fn try_grow_to(&mut self, bytes: usize) -> bool {
-        let more = i64::try_from(bytes)
-            .unwrap_or(i64::MAX)
-            .saturating_sub(self.bytes);
-        if more <= 0 {
+        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        let additional_bytes = bytes.saturating_sub(self.bytes);
+        if additional_bytes <= 0 {
             return true;
         }
-        let memory = &self.memory;
-        let take = |free: i64| (free > 0 || self.may_exceed).then(|| free.saturating_sub(more));
-        let mut taken = memory
-            .free_bytes
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, take);
-        if taken.is_err() && self.bytes > 0 && !memory.is_exceeded.swap(true, Ordering::AcqRel) {
-            self.may_exceed = true;
-            taken = Ok(memory.free_bytes.fetch_sub(more, Ordering::AcqRel));
-        }
-        let Ok(before) = taken else { return false };
-        self.bytes += more;
-        memory.update_scarcity();
-        if before > 0 && before <= more {
-            let bytes_max = memory.bytes_max;
+
+        let Some(free_before) = self.take(additional_bytes) else {
+            return false;
+        };
+        self.bytes += additional_bytes;
+        self.memory.update_scarcity();
+
+        let has_used_up_memory = free_before > 0 && free_before <= additional_bytes;
+        if has_used_up_memory {
+            let bytes_max = self.memory.bytes_max;
             warn!(
                 bytes_max,
                 "queued.max.request.bytes reached; further large requests wait"
             );
         }
         true
+    }
+
+    /// Subtracts `bytes` from the free memory and returns its previous value, or `None` if the
+    /// request must wait. One free byte is enough, because the bytes have already arrived.
+    fn take(&mut self, bytes: i64) -> Option<i64> {
+        let memory = &self.memory;
+        let subtract = |free: i64| {
+            let is_allowed = free > 0 || self.may_exceed;
+            is_allowed.then_some(free.saturating_sub(bytes))
+        };
+        let updated = memory
+            .free_bytes
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, subtract);
+        if let Ok(free_before) = updated {
+            return Some(free_before);
+        }
+
+        // No memory is free. One request that already holds memory may exceed the limit, so that it
+        // can complete and release its memory.
+        if self.bytes == 0 {
+            return None;
+        }
+        let is_another_exceeding = memory.is_exceeded.swap(true, Ordering::AcqRel);
+        if is_another_exceeding {
+            return None;
+        }
+
+        self.may_exceed = true;
+        Some(memory.free_bytes.fetch_sub(bytes, Ordering::AcqRel))
     }
 
     /// Waits until [`Self::grow_to`] may succeed.
@@ -155,6 +183,7 @@ impl Claim {
         }
     }
 
+    /// Returns whether [`Self::take`] would succeed now.
     fn has_capacity(&self) -> bool {
         let memory = &self.memory;
         memory.free_bytes.load(Ordering::Acquire) > 0
@@ -164,7 +193,7 @@ impl Claim {
 
     /// Wraps the request so that its memory is released when its last part is dropped.
     pub fn hold(self, request: Bytes) -> Bytes {
-        Bytes::from_owner(Held {
+        Bytes::from_owner(ClaimedRequest {
             request,
             _claim: self,
         })
@@ -174,26 +203,30 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         self.set_waiting(false);
-        let before = self
-            .memory
-            .free_bytes
-            .fetch_add(self.bytes, Ordering::AcqRel);
-        self.memory.update_scarcity();
+        let memory = &self.memory;
+
+        let free_before = memory.free_bytes.fetch_add(self.bytes, Ordering::AcqRel);
+        memory.update_scarcity();
         if self.may_exceed {
-            self.memory.is_exceeded.store(false, Ordering::Release);
+            memory.is_exceeded.store(false, Ordering::Release);
         }
-        if self.may_exceed || (before <= 0 && before.saturating_add(self.bytes) > 0) {
-            self.memory.freed.notify_waiters();
+
+        // A waiting request can continue if memory is free again, or if it may now exceed the
+        // limit.
+        let ends_shortage = free_before <= 0 && free_before.saturating_add(self.bytes) > 0;
+        if ends_shortage || self.may_exceed {
+            memory.freed.notify_waiters();
         }
     }
 }
 
-struct Held {
+/// Owner of a request's bytes, which keeps the claim alive as long as a slice of them exists.
+struct ClaimedRequest {
     request: Bytes,
     _claim: Claim,
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for ClaimedRequest {
     fn as_ref(&self) -> &[u8] {
         &self.request
     }
@@ -214,14 +247,17 @@ mod tests {
         let memory = Arc::new(RequestMemory::new(100));
         let first = claim(&memory, 60).unwrap();
         let second = claim(&memory, 60).unwrap();
+
         let mut third = memory.claim();
         assert!(!third.grow_to(1));
         assert!(third.memory_available().now_or_never().is_none());
         assert!(memory.is_needed());
+
         drop(first);
         assert!(!memory.is_needed());
         assert!(third.memory_available().now_or_never().is_some());
         assert!(third.grow_to(1));
+
         drop((second, third));
         assert_eq!(memory.free_bytes.load(Ordering::Acquire), 100);
     }
@@ -231,12 +267,15 @@ mod tests {
         let memory = Arc::new(RequestMemory::new(100));
         let mut first = claim(&memory, 60).unwrap();
         let mut second = claim(&memory, 60).unwrap();
+
         assert!(first.grow_to(80) && first.grow_to(1000));
         assert!(!second.grow_to(61));
         assert!(second.memory_available().now_or_never().is_none());
+
         drop(first);
         assert!(second.memory_available().now_or_never().is_some());
         assert!(second.grow_to(1000));
+
         drop(second);
         assert_eq!(memory.free_bytes.load(Ordering::Acquire), 100);
         assert!(!memory.is_exceeded.load(Ordering::Acquire));
@@ -250,12 +289,14 @@ mod tests {
             .hold(Bytes::from_static(b"0123456789"));
         let part = request.slice(3..5);
         drop(request);
+
         let waiting = tokio::spawn({
             let next = memory.claim();
             async move { next.memory_available().await }
         });
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished() && part == b"34"[..]);
+
         drop(part);
         waiting.await.unwrap();
     }

@@ -1,7 +1,7 @@
 //! Server: binds the listeners, accepts connections, and closes them at shutdown.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,38 +84,43 @@ impl Server {
     }
 
     async fn bind_all(&mut self, listener: &Arc<Listener>) -> io::Result<Vec<SocketAddr>> {
+        let resolved = resolve(&listener.host, listener.port, self.limits.is_dual_stack).await?;
+
         let mut addresses: Vec<SocketAddr> = Vec::new();
-        for mut address in resolve(&listener.host, listener.port, self.limits.is_dual_stack).await?
-        {
-            if let (0, Some(first)) = (address.port(), addresses.first()) {
-                // With port 0, the system selects a free port for the first address. The listener's
-                // other addresses use the same port.
+        for mut address in resolved {
+            // With port 0, the system selects a free port for the first address. The listener's
+            // other addresses use the same port.
+            if address.port() == 0
+                && let Some(first) = addresses.first()
+            {
                 address.set_port(first.port());
             }
-            match bind_one(address, &self.limits) {
-                Ok(socket) => {
-                    addresses.extend(socket.local_addr()?.as_socket());
-                    self.bound.push(Bound {
-                        listener: listener.clone(),
-                        socket,
-                    });
-                }
+
+            let socket = match bind_one(address, &self.limits) {
+                Ok(socket) => socket,
                 // Machines without IPv6 use only the IPv4 addresses of "localhost" or of an empty
                 // host.
-                Err(error) if is_absent(&error) && address.is_ipv6() => {
-                    debug!(%address, %error, "failed to bind")
+                Err(error) if is_address_unavailable(&error) && address.is_ipv6() => {
+                    debug!(%address, %error, "failed to bind");
+                    continue;
                 }
                 Err(error) => return Err(error),
-            }
+            };
+
+            addresses.extend(socket.local_addr()?.as_socket());
+            self.bound.push(Bound {
+                listener: listener.clone(),
+                socket,
+            });
         }
+
         if addresses.is_empty() {
-            Err(io::Error::new(
+            return Err(io::Error::new(
                 io::ErrorKind::AddrNotAvailable,
                 "failed to bind any address of the host",
-            ))
-        } else {
-            Ok(addresses)
+            ));
         }
+        Ok(addresses)
     }
 
     /// Accepts connections on the bound listeners that `which` selects. The others can be served
@@ -135,6 +140,7 @@ impl Server {
             .drain(..)
             .partition(|bound| which(&bound.listener));
         self.bound = waiting;
+
         for Bound { listener, socket } in served {
             let listener_tls = identity(&listener.name).map(|identity| {
                 Arc::new(ListenerTls {
@@ -148,11 +154,12 @@ impl Server {
                 error!(listener = %listener.name, "listener disabled: no TLS key");
                 continue;
             }
-            let socket =
-                listen(socket, self.limits.listen_backlog).map_err(|source| ListenError {
-                    listener: listener.clone(),
-                    source,
-                })?;
+
+            let socket = match listen(socket, self.limits.listen_backlog) {
+                Ok(socket) => socket,
+                Err(source) => return Err(ListenError { listener, source }),
+            };
+
             let acceptor = Acceptor {
                 count: self.counts.of(&listener).clone(),
                 listener,
@@ -182,13 +189,18 @@ impl Server {
     /// Stops accepting, waits a limited time for requests in flight, and closes all connections.
     pub async fn shutdown(mut self) {
         self.stop.send_replace(true);
-        let all = async { while self.tasks.join_next().await.is_some() {} };
-        if timeout(self.limits.drain_max * 2, all).await.is_err() {
+
+        let all_closed = async { while self.tasks.join_next().await.is_some() {} };
+        if timeout(self.limits.drain_max * 2, all_closed)
+            .await
+            .is_err()
+        {
             warn!("connections did not close in time; aborting them");
         }
     }
 }
 
+/// Accepts the connections of one bound socket. Each connection task has a clone.
 #[derive(Clone)]
 struct Acceptor {
     listener: Arc<Listener>,
@@ -208,10 +220,12 @@ struct Acceptor {
 const DELAYED_CLOSES_MAX: usize = 64;
 
 impl Acceptor {
+    /// Accepts connections until the shutdown, and then waits for them to close.
     async fn run(self, socket: TcpListener) {
         let mut connections = JoinSet::new();
         let mut delayed_closes = JoinSet::new();
         let mut stop = self.stop.clone();
+
         loop {
             tokio::select! {
                 () = stopped(&mut stop) => break,
@@ -221,24 +235,33 @@ impl Acceptor {
                     }
                 }
                 accepted = socket.accept() => match accepted {
+                    // While the admission waits, further connections stay in the listen backlog.
                     Ok((stream, peer)) => tokio::select! {
                         () = stopped(&mut stop) => break,
                         admitted = self.count.admit(&self.listener, peer.ip()) => match admitted {
-                            Ok(permit) => self.serve(stream, peer, permit, &mut connections),
+                            Ok(permit) => self.spawn(stream, peer, permit, &mut connections),
                             Err(refusal) => self.refuse(stream, peer, refusal, &mut delayed_closes),
                         },
                     },
                     Err(error) => {
-                        warn!(listener = %self.listener.name, %error, "failed to accept connection");
+                        warn!(
+                            listener = %self.listener.name,
+                            %error,
+                            "failed to accept connection"
+                        );
                         sleep(ACCEPT_PAUSE).await;
                     }
                 },
             }
         }
-        drop((socket, delayed_closes));
+
+        // Close the port first, so that new clients are refused while the connections drain.
+        drop(socket);
+        drop(delayed_closes);
         while connections.join_next().await.is_some() {}
     }
 
+    /// Reports and closes a connection that exceeds a limit of its address.
     fn refuse(
         &self,
         stream: TcpStream,
@@ -248,18 +271,15 @@ impl Acceptor {
     ) {
         match refusal {
             AdmissionError::TooMany(limit) => {
-                self.report(
-                    peer,
-                    Cause::ConnectionLimit {
-                        reason: limit.clone(),
-                    },
-                );
-                self.disconnect_log
-                    .log(&self.listener.name, peer, &Closed::Refused(limit));
+                let reason = limit.clone();
+                self.report(peer, Cause::ConnectionLimit { reason });
+                self.log_closed(peer, &Closed::Refused(limit));
             }
             AdmissionError::TooOften(wait) => {
                 let reason = "the address exceeds its connection_creation_rate quota".to_owned();
                 self.report(peer, Cause::ConnectionLimit { reason });
+
+                // Finished tasks count in `len` until they are joined.
                 while delayed_closes.try_join_next().is_some() {}
                 if delayed_closes.len() < DELAYED_CLOSES_MAX {
                     delayed_closes.spawn(async move {
@@ -282,42 +302,44 @@ impl Acceptor {
         self.service.refused(client, cause);
     }
 
-    fn serve(
+    fn log_closed(&self, peer: SocketAddr, closed: &Closed) {
+        self.disconnect_log.log(&self.listener.name, peer, closed);
+    }
+
+    /// Starts the task of an admitted connection.
+    fn spawn(
         &self,
         stream: TcpStream,
         peer: SocketAddr,
         permit: ConnectionPermit,
         connections: &mut JoinSet<()>,
     ) {
-        let Ok(local) = tune(&stream, peer, &self.limits) else {
+        let Ok(local) = configure_socket(&stream, peer, &self.limits) else {
             return;
         };
         let info = ConnectionInfo::new(self.listener.clone(), local, peer);
         let acceptor = self.clone();
+
+        // Each transport has its own future, so that a plain connection allocates no TLS state.
         match self.tls.clone() {
             None => connections.spawn(async move {
                 let claim = acceptor.logins.claim(&permit.activity);
-                let closed = acceptor
-                    .connect(Plain(stream), info, (&permit, claim))
-                    .await;
-                acceptor
-                    .disconnect_log
-                    .log(&acceptor.listener.name, peer, &closed);
+                let closed = acceptor.serve(Plain(stream), info, &permit, claim).await;
+                acceptor.log_closed(peer, &closed);
                 drop(permit);
             }),
             Some(listener_tls) => connections.spawn(async move {
                 let closed = acceptor
-                    .connect_by_tls(&listener_tls, stream, info, &permit)
+                    .serve_tls(&listener_tls, stream, info, &permit)
                     .await;
-                acceptor
-                    .disconnect_log
-                    .log(&acceptor.listener.name, peer, &closed);
+                acceptor.log_closed(peer, &closed);
                 drop(permit);
             }),
         };
     }
 
-    async fn connect_by_tls(
+    /// Performs the TLS handshake, and then serves the connection until it closes.
+    async fn serve_tls(
         &self,
         listener_tls: &ListenerTls,
         stream: TcpStream,
@@ -326,51 +348,51 @@ impl Acceptor {
     ) -> Closed {
         let mut claim = self.logins.claim(&permit.activity);
         let mut stop = self.stop.clone();
+
         let opened = tokio::select! {
             opened = listener_tls.open(stream, self.listener.protocol, &mut claim) => opened,
             () = stopped(&mut stop) => return Closed::Shutdown,
             reason = permit.activity.eviction() => return reason.into(),
         };
+
         match opened {
             Ok((tls, Some(principal))) => {
-                self.connect(tls, info.certified(&principal), (permit, claim))
+                self.serve(tls, info.certified(&principal), permit, claim)
                     .await
             }
-            Ok((tls, None)) => self.connect(tls, info, (permit, claim)).await,
-            Err(refused) => {
-                if refused.is_violation() {
+            Ok((tls, None)) => self.serve(tls, info, permit, claim).await,
+            Err(error) => {
+                if error.is_violation() {
                     self.count.record_failed_handshake(&self.listener.name);
-                    self.report(
-                        info.peer_addr,
-                        Cause::Tls {
-                            reason: refused.to_string(),
-                        },
-                    );
+                    let reason = error.to_string();
+                    self.report(info.peer_addr, Cause::Tls { reason });
                 }
-                Closed::Handshake(refused)
+                Closed::Handshake(error)
             }
         }
     }
 
-    async fn connect<T: Transport>(
+    /// Serves a connection until it closes. Reports the client if it sent an oversized request, or
+    /// used TLS on a listener without TLS.
+    async fn serve<T: Transport>(
         &self,
         transport: T,
         info: ConnectionInfo,
-        admitted: (&ConnectionPermit, LoginClaim),
+        permit: &ConnectionPermit,
+        claim: LoginClaim,
     ) -> Closed {
-        let (service, limits) = (self.service.clone(), self.limits.clone());
-        let (buffers, stop) = (self.buffers.clone(), self.stop.clone());
         let info = Arc::new(info);
         let closed = connection::serve(
             transport,
             info.clone(),
-            service,
-            limits,
-            buffers,
-            admitted,
-            stop,
+            self.service.clone(),
+            self.limits.clone(),
+            self.buffers.clone(),
+            (permit, claim),
+            self.stop.clone(),
         )
         .await;
+
         let cause = match &closed {
             Closed::Frame(FrameError::TooLarge { max, .. }) => {
                 Cause::RequestTooLarge { bytes_max: *max }
@@ -392,52 +414,68 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 }
 
 /// Sets the options of an accepted socket and returns its local address.
-fn tune(stream: &TcpStream, peer: SocketAddr, limits: &NetLimits) -> io::Result<SocketAddr> {
+fn configure_socket(
+    stream: &TcpStream,
+    peer: SocketAddr,
+    limits: &NetLimits,
+) -> io::Result<SocketAddr> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     socket.set_keepalive(true)?;
+
     let local = stream.local_addr()?;
-    let is_local = peer.ip().to_canonical() == local.ip().to_canonical();
-    let of_local = limits.local_send_buffer_bytes.filter(|_| is_local);
-    if let Some(bytes) = limits.send_buffer_bytes.or(of_local) {
+    let is_same_machine = peer.ip().to_canonical() == local.ip().to_canonical();
+    let send_buffer_bytes = match limits.send_buffer_bytes {
+        None if is_same_machine => limits.local_send_buffer_bytes,
+        configured => configured,
+    };
+    if let Some(bytes) = send_buffer_bytes {
         socket.set_send_buffer_size(bytes)?;
     }
+
     Ok(local)
 }
 
+/// Returns the addresses that a listener binds.
+///
 /// An empty host means all addresses, as in `PLAINTEXT://:9092`. So do `[::]` and `0.0.0.0`,
 /// because Java's sockets accept both address families on them.
 async fn resolve(host: &str, port: u16, is_dual_stack: bool) -> io::Result<Vec<SocketAddr>> {
-    let (ipv4, ipv6) = (
-        SocketAddr::from(([0u8; 4], port)),
-        SocketAddr::from(([0u16; 8], port)),
-    );
+    let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+    let ipv6 = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
     match host {
         "" | "0.0.0.0" if !is_dual_stack => return Ok(vec![ipv4]),
         "" | "::" => return Ok(vec![ipv6, ipv4]),
         "0.0.0.0" => return Ok(vec![ipv4, ipv6]),
         _ => {}
     }
+
     let mut addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
     addresses.dedup();
     Ok(addresses)
 }
 
+/// Binds a socket that does not listen yet.
 fn bind_one(address: SocketAddr, limits: &NetLimits) -> io::Result<Socket> {
     let socket = platform::tcp_socket(Domain::for_address(address))?;
+
     // With this option, the system could choose the same free port for two processes that have not
     // called `listen` yet. A fixed port needs it after a restart, while old connections are in
     // TIME_WAIT.
     socket.set_reuse_address(address.port() != 0)?;
+
+    // IPv4 has a socket of its own on the same port.
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
+
     if let Some(bytes) = limits.receive_buffer_bytes {
         // The buffer size must be set before `listen`: accepted sockets inherit it, and the TCP
         // window scale is negotiated in the handshake.
         socket.set_recv_buffer_size(bytes)?;
     }
+
     socket.bind(&address.into())?;
     Ok(socket)
 }
@@ -447,7 +485,8 @@ fn listen(socket: Socket, backlog: i32) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-fn is_absent(error: &io::Error) -> bool {
+/// Returns whether a bind failed because the machine lacks the address or its address family.
+fn is_address_unavailable(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::AddrNotAvailable | io::ErrorKind::Unsupported

@@ -12,6 +12,8 @@ use tokio::net::TcpStream;
 use super::outbound::Outbound;
 use super::page_residency;
 
+/// Non-blocking reads and writes of a connection. The caller waits for the readiness of
+/// [`Self::socket`].
 pub trait Transport: Send + Sync + 'static {
     /// Whether writing is so expensive that other connections on the thread must run before it
     /// continues.
@@ -49,8 +51,9 @@ impl Transport for Plain {
     }
 
     fn read(&mut self, buffer: &mut BytesMut, bytes_max: usize) -> io::Result<usize> {
-        let free = (buffer.capacity() - buffer.len()).min(bytes_max);
-        read_some(&self.0, &mut buffer.limit(free), free)
+        let spare_bytes = buffer.capacity() - buffer.len();
+        let limit = spare_bytes.min(bytes_max);
+        read_some(&self.0, &mut buffer.limit(limit), limit)
     }
 
     fn write(&mut self, outbound: &mut Outbound) -> io::Result<usize> {
@@ -69,19 +72,21 @@ impl Transport for Plain {
     fn close(&mut self) {}
 }
 
-/// Reads at most `free` bytes. If less arrives, the socket counts as drained, which saves the
+/// Reads at most `limit` bytes. If less arrives, the socket counts as drained, which saves the
 /// system call that would only confirm it.
-pub fn read_some(stream: &TcpStream, buffer: &mut impl BufMut, free: usize) -> io::Result<usize> {
+pub fn read_some(stream: &TcpStream, buffer: &mut impl BufMut, limit: usize) -> io::Result<usize> {
+    // The result of the closure only controls the readiness, so that of the read is kept here.
     let mut read = Err(io::ErrorKind::WouldBlock.into());
     let drained = stream.try_io(Interest::READABLE, || {
         read = stream.try_read_buf(buffer);
         match read {
             // `WouldBlock` clears the readiness of the previous event. Data that arrives after this
             // read triggers a new event.
-            Ok(bytes) if (1..free).contains(&bytes) => Err(io::ErrorKind::WouldBlock.into()),
+            Ok(bytes) if (1..limit).contains(&bytes) => Err(io::ErrorKind::WouldBlock.into()),
             _ => Ok(()),
         }
     });
+
     match drained {
         Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
         _ => read,

@@ -18,9 +18,11 @@ use super::disconnect_log::DisconnectLog;
 /// Connections with fewer unsent bytes are not counted.
 const COUNTED_BYTES_MIN: usize = 64 << 10;
 
+/// The unsent responses of all connections.
 pub struct UnsentResponses {
     bytes_max: usize,
     backlogs: Mutex<Backlogs>,
+    /// Whether the backlogs exceed half of the limit. Connections read this without the lock.
     is_half_full: AtomicBool,
     disconnect_log: DisconnectLog,
 }
@@ -33,7 +35,9 @@ struct Backlogs {
     bytes: usize,
 }
 
+/// The unsent responses of a connection whose socket buffer is full.
 struct Backlog {
+    /// Unsent bytes in memory.
     bytes: usize,
     /// The oldest unsent bytes have been waiting since this time or longer.
     since: Instant,
@@ -60,7 +64,7 @@ impl UnsentResponses {
     }
 
     /// Closes the longest waiting connections until the others are within the limit.
-    fn limit(&self, backlogs: &mut Backlogs) {
+    fn enforce_limit(&self, backlogs: &mut Backlogs) {
         let mut closed = 0;
         while backlogs.bytes > self.bytes_max {
             let open = backlogs
@@ -70,13 +74,16 @@ impl UnsentResponses {
             let Some(longest) = open.min_by_key(|backlog| backlog.since) else {
                 break;
             };
+
             longest.is_closing = true;
             longest.activity.evict(Eviction::UnreadResponses);
             backlogs.bytes -= longest.bytes;
             closed += 1;
         }
-        self.is_half_full
-            .store(backlogs.bytes > self.bytes_max / 2, Ordering::Relaxed);
+
+        let is_half_full = backlogs.bytes > self.bytes_max / 2;
+        self.is_half_full.store(is_half_full, Ordering::Relaxed);
+
         if closed > 0
             && let Some(held_back) = self.disconnect_log.admit()
         {
@@ -95,6 +102,7 @@ impl UnsentResponses {
 /// The unsent responses of one connection.
 pub struct Unsent {
     all: Arc<UnsentResponses>,
+    /// Key of this connection's backlog, while it has one.
     id: Option<u64>,
 }
 
@@ -122,8 +130,10 @@ impl Unsent {
         activity: &Arc<ConnectionActivity>,
     ) {
         if in_memory < COUNTED_BYTES_MIN {
-            return self.clear();
+            self.clear();
+            return;
         }
+
         let mut backlogs = self.all.backlogs.lock();
         let id = *self.id.get_or_insert_with(|| {
             backlogs.next_id += 1;
@@ -139,24 +149,33 @@ impl Unsent {
         if backlog.is_closing {
             return;
         }
-        let before = std::mem::replace(&mut backlog.bytes, in_memory);
+
+        // Once the oldest bytes are sent, the wait starts again for the remaining ones. A client
+        // that keeps reading is therefore not the first to be closed.
         backlog.old_bytes = backlog.old_bytes.saturating_sub(sent);
         if backlog.old_bytes == 0 {
-            (backlog.since, backlog.old_bytes) = (Instant::now(), unsent);
+            backlog.since = Instant::now();
+            backlog.old_bytes = unsent;
         }
-        backlogs.bytes = backlogs.bytes - before + in_memory;
-        self.all.limit(&mut backlogs);
+
+        let previous_bytes = std::mem::replace(&mut backlog.bytes, in_memory);
+        backlogs.bytes = backlogs.bytes - previous_bytes + in_memory;
+        self.all.enforce_limit(&mut backlogs);
     }
 
+    /// Stops counting this connection.
     fn clear(&mut self) {
         let Some(id) = self.id.take() else { return };
+
+        // The bytes of a closing connection were subtracted when it was evicted.
         let mut backlogs = self.all.backlogs.lock();
         if let Some(backlog) = backlogs.by_id.remove(&id)
             && !backlog.is_closing
         {
             backlogs.bytes -= backlog.bytes;
         }
-        self.all.limit(&mut backlogs);
+
+        self.all.enforce_limit(&mut backlogs);
     }
 }
 
@@ -187,15 +206,18 @@ mod tests {
         let update = |(unsent, activity): &mut (Unsent, Arc<ConnectionActivity>), sent, left| {
             unsent.update(sent, left, left, activity)
         };
+
         update(&mut reading, 0, 4 * MIB);
         advance(Duration::from_secs(1)).await;
         update(&mut stuck, 0, 4 * MIB);
         assert!(reading.0.must_drain() && stuck.0.must_drain() && !late.0.must_drain());
+
         advance(Duration::from_secs(1)).await;
         // The socket has accepted all previously unsent bytes, and the same amount has been queued
         // again.
         update(&mut reading, 4 * MIB, 4 * MIB);
         update(&mut late, 0, 4 * MIB);
+
         let is_closed =
             |(_, activity): &(Unsent, Arc<ConnectionActivity>)| activity.eviction().now_or_never();
         assert_eq!(
@@ -203,8 +225,10 @@ mod tests {
             [None, Some(Eviction::UnreadResponses), None]
         );
         assert_eq!(all.backlogs.lock().bytes, 8 * MIB);
+
         drop((reading, stuck));
         assert!(!late.0.must_drain());
+
         update(&mut late, 4 * MIB, 0);
         let backlogs = all.backlogs.lock();
         assert!(!late.0.is_counted() && backlogs.by_id.is_empty() && backlogs.bytes == 0);

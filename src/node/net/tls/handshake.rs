@@ -28,6 +28,7 @@ use crate::login_memory::LoginClaim;
 const HANDSHAKE: u8 = 0x16;
 /// How long a rejected client may take to read the alert.
 const ALERT_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Maximum number of bytes that are read and discarded during that time.
 const ALERT_DRAIN_BYTES_MAX: usize = 64 << 10;
 /// Estimated size of a TLS session with a partial record. rustls may also retain all bytes of the
 /// handshake.
@@ -81,24 +82,30 @@ impl ListenerTls {
         let identity = self.identity.load_full();
         let session = match self.begin(&stream, &identity, claim).await {
             Ok(session) => session,
-            Err(refused) => return Err(close_after_alert(stream, refused).await),
+            Err(error) => return Err(close_after_alert(stream, error).await),
         };
         claim.add_retained(SESSION_BYTES);
+
         let mut tls = Tls::new(stream, session, self.buffers.clone());
-        if let Err(refused) = within(self.step_max, finish(&mut tls, claim)).await {
+        if let Err(error) = with_timeout(self.step_max, finish(&mut tls, claim)).await {
             // Send the TLS alert, if there is one.
             tls.flush()?;
-            return Err(close_after_alert(tls.stream, refused).await);
+            return Err(close_after_alert(tls.stream, error).await);
         }
+
+        // On a SASL_SSL listener, the principal comes from the SASL authentication instead.
         let certificate = tls
             .session
             .peer_certificates()
             .and_then(|chain| chain.first());
-        let user = match certificate.filter(|_| protocol == SecurityProtocol::Ssl) {
-            Some(certificate) => Some(identity.user(certificate)?),
-            None => None,
+        let principal = match certificate {
+            Some(certificate) if protocol == SecurityProtocol::Ssl => {
+                let user = identity.user(certificate)?;
+                Some(format!("User:{user}"))
+            }
+            _ => None,
         };
-        Ok((tls, user.map(|user| format!("User:{user}"))))
+        Ok((tls, principal))
     }
 
     /// Performs the handshake up to the server's response to the ClientHello, which is not sent
@@ -109,24 +116,23 @@ impl ListenerTls {
         identity: &Identity,
         claim: &mut LoginClaim,
     ) -> Result<ServerConnection, HandshakeError> {
-        let hello = within(self.step_max, hello(stream, claim)).await?;
-        let permit = self
-            .signers
-            .clone()
-            .acquire_owned()
-            .await
-            .map_err(io::Error::other)?;
-        let server = identity.server().clone();
-        let accepted = spawn_blocking(move || {
+        let hello = with_timeout(self.step_max, read_client_hello(stream, claim)).await?;
+
+        // The blocking task owns the permit, because it continues if this future is cancelled.
+        let signers = self.signers.clone();
+        let permit = signers.acquire_owned().await.map_err(io::Error::other)?;
+        let config = identity.server().clone();
+        let signing = spawn_blocking(move || {
             let _permit = permit;
-            hello.into_connection(server)
+            hello.into_connection(config)
         });
-        let accepted = accepted.await.map_err(io::Error::other)?;
-        accepted.map_err(|(error, alert)| refuse(stream, error, alert))
+
+        let session = signing.await.map_err(io::Error::other)?;
+        session.map_err(|(error, alert)| refuse(stream, error, alert))
     }
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     step: impl Future<Output = Result<T, HandshakeError>>,
 ) -> Result<T, HandshakeError> {
@@ -135,14 +141,21 @@ async fn within<T>(
         .unwrap_or(Err(HandshakeError::Idle(limit)))
 }
 
-/// Reads the ClientHello.
-async fn hello(stream: &TcpStream, claim: &mut LoginClaim) -> Result<Accepted, HandshakeError> {
-    let mut first = [0];
-    match stream.peek(&mut first).await? {
-        0 => return Err(HandshakeError::Gone),
-        _ if first != [HANDSHAKE] => return Err(HandshakeError::NotTls),
-        _ => {}
+async fn read_client_hello(
+    stream: &TcpStream,
+    claim: &mut LoginClaim,
+) -> Result<Accepted, HandshakeError> {
+    // The first byte identifies a client without TLS, which gets a more helpful error than that of
+    // rustls.
+    let mut record_type = [0];
+    let peeked_bytes = stream.peek(&mut record_type).await?;
+    if peeked_bytes == 0 {
+        return Err(HandshakeError::Gone);
     }
+    if record_type != [HANDSHAKE] {
+        return Err(HandshakeError::NotTls);
+    }
+
     let mut acceptor = Acceptor::default();
     loop {
         stream.readable().await?;
@@ -152,6 +165,7 @@ async fn hello(stream: &TcpStream, claim: &mut LoginClaim) -> Result<Accepted, H
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             Err(error) => return Err(error.into()),
         }
+
         match acceptor.accept() {
             Ok(Some(accepted)) => return Ok(accepted),
             Ok(None) => {}
@@ -175,9 +189,11 @@ async fn finish(tls: &mut Tls, claim: &mut LoginClaim) -> Result<(), HandshakeEr
             tls.stream.writable().await?;
             continue;
         }
+
         if !tls.session.is_handshaking() {
             return Ok(());
         }
+
         tls.stream.readable().await?;
         match tls.session.read_tls(&mut Socket(&tls.stream)) {
             Ok(0) => return Err(HandshakeError::Gone),
@@ -185,6 +201,7 @@ async fn finish(tls: &mut Tls, claim: &mut LoginClaim) -> Result<(), HandshakeEr
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             Err(error) => return Err(error.into()),
         }
+
         tls.session
             .process_new_packets()
             .map_err(HandshakeError::Failed)?;
@@ -193,24 +210,27 @@ async fn finish(tls: &mut Tls, claim: &mut LoginClaim) -> Result<(), HandshakeEr
 
 /// Lets a rejected client read the alert. Closing a socket with unread data resets the connection
 /// and discards the alert; clients would then assume a network failure and retry forever.
-async fn close_after_alert(mut stream: TcpStream, refused: HandshakeError) -> HandshakeError {
-    let rest = async {
+async fn close_after_alert(mut stream: TcpStream, error: HandshakeError) -> HandshakeError {
+    let discard_input = async {
         stream.shutdown().await?;
-        let (mut scratch, mut read) = ([0; 1024], 0);
-        while read < ALERT_DRAIN_BYTES_MAX {
+
+        let mut scratch = [0; 1024];
+        let mut discarded_bytes = 0;
+        while discarded_bytes < ALERT_DRAIN_BYTES_MAX {
             stream.readable().await?;
             match stream.try_read(&mut scratch) {
                 Ok(0) => break,
-                Ok(bytes) => read += bytes,
+                Ok(bytes) => discarded_bytes += bytes,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(())
     };
-    if matches!(refused, HandshakeError::Failed(_)) {
+
+    if matches!(error, HandshakeError::Failed(_)) {
         // Ignore errors and timeouts: the connection is closed in any case.
-        let _ = timeout(ALERT_WAIT_MAX, rest).await;
+        let _ = timeout(ALERT_WAIT_MAX, discard_input).await;
     }
-    refused
+    error
 }

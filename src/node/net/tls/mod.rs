@@ -26,11 +26,12 @@ const TURN_BYTES: usize = 128 << 10;
 /// data.
 const READ_BYTES: usize = 16 << 10;
 
+/// A TCP connection with a TLS session.
 pub struct Tls {
     stream: TcpStream,
     session: Box<ServerConnection>,
     /// The client has sent close_notify.
-    is_over: bool,
+    has_peer_closed: bool,
     buffers: Arc<BufferPool>,
 }
 
@@ -39,10 +40,11 @@ impl Tls {
         // The session's own buffer limit is not needed, because `write` limits the amount of
         // encrypted data.
         session.set_buffer_limit(None);
+
         Self {
             stream,
             session: Box::new(session),
-            is_over: false,
+            has_peer_closed: false,
             buffers,
         }
     }
@@ -63,36 +65,41 @@ impl Tls {
 
     /// Decrypts everything that was read, because the socket does not become readable again for
     /// this data.
-    fn open(&mut self, mut encrypted: &[u8], buffer: &mut BytesMut) -> io::Result<()> {
-        while !encrypted.is_empty() && self.session.read_tls(&mut encrypted)? > 0 {
+    fn decrypt(&mut self, mut encrypted: &[u8], buffer: &mut BytesMut) -> io::Result<()> {
+        while !encrypted.is_empty() {
+            let consumed_bytes = self.session.read_tls(&mut encrypted)?;
+            if consumed_bytes == 0 {
+                break;
+            }
+
             match self.session.process_new_packets() {
-                Ok(state) => self.is_over = state.peer_has_closed(),
+                Ok(state) => self.has_peer_closed = state.peer_has_closed(),
                 Err(error) => {
                     // Send the alert if the socket accepts it immediately.
                     let _ = self.flush();
                     return Err(io::Error::new(io::ErrorKind::InvalidData, error));
                 }
             }
+
             self.take_decrypted(buffer)?;
         }
         Ok(())
     }
 
+    /// Moves the plaintext that the session holds to `buffer`.
     fn take_decrypted(&mut self, buffer: &mut BytesMut) -> io::Result<()> {
         let mut reader = self.session.reader();
         loop {
-            let taken = match reader.fill_buf() {
-                Ok(bytes) => {
-                    buffer.extend_from_slice(bytes);
-                    bytes.len()
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
+            let plaintext = match reader.fill_buf() {
+                Ok([]) => return Ok(()),
+                Ok(plaintext) => plaintext,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
             };
-            if taken == 0 {
-                return Ok(());
-            }
-            reader.consume(taken);
+
+            let plaintext_bytes = plaintext.len();
+            buffer.extend_from_slice(plaintext);
+            reader.consume(plaintext_bytes);
         }
     }
 }
@@ -105,48 +112,56 @@ impl Transport for Tls {
     }
 
     fn read(&mut self, buffer: &mut BytesMut, bytes_max: usize) -> io::Result<usize> {
-        let before = buffer.len();
+        let len_before = buffer.len();
+
         // The first request may have been decrypted together with the end of the handshake. This
         // method is called for it because the socket still counts as readable.
         self.take_decrypted(buffer)?;
-        if buffer.len() > before {
-            return Ok(buffer.len() - before);
+        if buffer.len() > len_before {
+            return Ok(buffer.len() - len_before);
         }
+
         let mut encrypted = self.buffers.take();
-        let free = (buffer.capacity() - buffer.len())
+        let spare_bytes = buffer.capacity() - buffer.len();
+        let limit = spare_bytes
             .min(bytes_max)
             .max(READ_BYTES)
             .min(encrypted.capacity());
-        let read = read_some(&self.stream, &mut (&mut encrypted).limit(free), free);
-        let opened = self.open(&encrypted, buffer);
+
+        // Errors are returned only after the buffer is back in the pool.
+        let read = read_some(&self.stream, &mut (&mut encrypted).limit(limit), limit);
+        let decrypted = self.decrypt(&encrypted, buffer);
         self.buffers.recycle(encrypted);
-        opened?;
+        decrypted?;
+
         match read? {
             0 => Ok(0),
-            _ if buffer.len() > before => Ok(buffer.len() - before),
-            _ if self.is_over => Ok(0),
+            _ if buffer.len() > len_before => Ok(buffer.len() - len_before),
+            _ if self.has_peer_closed => Ok(0),
             // Only a part of a TLS record has arrived, or a record without application data.
             _ => Err(io::ErrorKind::WouldBlock.into()),
         }
     }
 
     fn write(&mut self, outbound: &mut Outbound) -> io::Result<usize> {
+        // More data is encrypted only after the socket has accepted all earlier records.
         let mut written = self.flush()?;
         if self.session.wants_write() {
             outbound.replace_by_file_ranges();
             return Ok(written);
         }
-        let mut left = TURN_BYTES;
-        while left > 0 {
-            let session = &mut self.session;
-            match outbound.write_to(left, &self.buffers, |slices| {
-                session.writer().write_vectored(slices)
-            })? {
-                0 => break,
-                taken => left -= taken.min(left),
+
+        let mut remaining_bytes = TURN_BYTES;
+        while remaining_bytes > 0 {
+            let encrypt = |slices: &[io::IoSlice<'_>]| self.session.writer().write_vectored(slices);
+            let encrypted_bytes = outbound.write_to(remaining_bytes, &self.buffers, encrypt)?;
+            if encrypted_bytes == 0 {
+                break;
             }
+            remaining_bytes = remaining_bytes.saturating_sub(encrypted_bytes);
         }
         outbound.replace_by_file_ranges();
+
         written += self.flush()?;
         Ok(written)
     }
