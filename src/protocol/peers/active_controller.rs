@@ -14,12 +14,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::fetch::error;
+use super::error::decode_error;
 use super::{Peer, PeerError, PeerSettings};
 
 /// Delay before a request is retried, for example when a controller is no longer the leader and the
 /// new one is not yet known.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// How long to wait for the response of a controller that was re-elected while the request was in
 /// flight.
 const REELECTED_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -32,10 +32,13 @@ pub struct Leader {
     pub address: Address,
 }
 
+/// A connection that follows the leader of the metadata quorum. Its requests are in
+/// `controller_calls` and [`super::quorum`].
 pub struct ActiveController {
     leader: watch::Receiver<Option<Leader>>,
     settings: PeerSettings,
     request_timeout: Duration,
+    /// The leader of the last request and its client. A new leader or epoch replaces it.
     connection: Mutex<Option<(Leader, Arc<Peer>)>>,
 }
 
@@ -69,40 +72,48 @@ impl ActiveController {
     ) -> Result<C::Response, PeerError> {
         let deadline = Instant::now() + limit;
         let mut leader = self.leader.clone();
-        let mut failure = None;
+        let mut previous_failure = None;
+
         loop {
-            let peer = timeout_at(deadline, self.peer(&mut leader)).await;
-            let (leader_id, peer) = peer.map_err(|_| PeerError::NoController)??;
-            let left = deadline.saturating_duration_since(Instant::now());
-            let response = tokio::select! {
-                response = peer.call(request, left.min(self.request_timeout)) => response,
-                () = replaced(&mut leader, leader_id) => continue,
+            let (leader_id, peer) = timeout_at(deadline, self.leader_peer(&mut leader))
+                .await
+                .map_err(|_| PeerError::NoController)??;
+
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let result = tokio::select! {
+                result = peer.call(request, remaining.min(self.request_timeout)) => result,
+                () = leader_replaced(&mut leader, leader_id) => continue,
             };
-            let cause = match response.map(|response| (error(code_of(&response)), response)) {
-                Ok((ErrorCode::NotController, _)) => {
+
+            let failure = match result {
+                Ok(response) => {
+                    let code = decode_error(code_of(&response));
+                    if code != ErrorCode::NotController {
+                        peer.check_errors([code]);
+                        return Ok(response);
+                    }
+
                     // The leader's host name may have resolved to another controller.
                     peer.reconnect();
                     let address = peer.address().clone();
                     PeerError::NotActive { address }
                 }
-                Ok((code, response)) => {
-                    peer.check_errors([code]);
-                    return Ok(response);
-                }
+                // A retry would fail in the same way.
                 Err(error @ (PeerError::UnsupportedVersion { .. } | PeerError::Wire { .. })) => {
                     return Err(error);
                 }
                 // The deadline interrupted this retry, so the error of the previous attempt is more
                 // informative.
-                Err(error) if Instant::now() >= deadline => failure.unwrap_or(error),
+                Err(error) if Instant::now() >= deadline => previous_failure.unwrap_or(error),
                 Err(error) => error,
             };
-            peer.log_failure("request to the active controller failed", &cause);
-            if Instant::now() + PAUSE >= deadline {
-                return Err(cause);
+            peer.log_failure("request to the active controller failed", &failure);
+
+            if Instant::now() + RETRY_BACKOFF >= deadline {
+                return Err(failure);
             }
-            failure = Some(cause);
-            sleep(PAUSE).await;
+            previous_failure = Some(failure);
+            sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -111,54 +122,63 @@ impl ActiveController {
     pub(super) async fn connect(&self, limit: Duration) {
         let mut leader = self.leader.clone();
         let connected = async {
-            while let Ok((_, peer)) = self.peer(&mut leader).await {
+            while let Ok((_, peer)) = self.leader_peer(&mut leader).await {
                 tokio::select! {
                     _ = peer.connect_if_needed() => return,
                     Ok(()) = leader.changed() => {}
                 }
             }
         };
+
         // Ignore connection errors: the next request reports them.
         let _ = timeout(limit, connected).await;
     }
 
     /// API versions of the leader, or `None` if there was no connection yet.
     pub fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
-        self.connection.lock().as_ref()?.1.api_versions()
+        let connection = self.connection.lock();
+        let (_, peer) = connection.as_ref()?;
+        peer.api_versions()
     }
 
     /// Returns whether a connection to the leader exists or can be established within `limit`.
     pub async fn is_there(&self, limit: Duration) -> bool {
         let mut leader = self.leader.clone();
         let reached = async {
-            while let Ok((_, peer)) = self.peer(&mut leader).await {
+            while let Ok((_, peer)) = self.leader_peer(&mut leader).await {
                 if peer.connect_if_needed().await {
                     return true;
                 }
             }
             false
         };
+
         timeout(limit, reached).await.unwrap_or(false)
     }
 
     /// Waits until the leader is known and returns its id and connection.
-    async fn peer(
+    async fn leader_peer(
         &self,
         leader: &mut watch::Receiver<Option<Leader>>,
     ) -> Result<(i32, Arc<Peer>), PeerError> {
-        let current = leader.wait_for(Option::is_some).await;
-        let current = current.map_err(|_| PeerError::NoController)?.clone();
-        let current = current.ok_or(PeerError::NoController)?;
-        let mut line = self.connection.lock();
-        if let Some((connected, peer)) = &*line
-            && *connected == current
+        let current = leader
+            .wait_for(Option::is_some)
+            .await
+            .map_err(|_| PeerError::NoController)?
+            .clone()
+            .ok_or(PeerError::NoController)?;
+        let leader_id = current.id;
+
+        let mut connection = self.connection.lock();
+        if let Some((connected_to, peer)) = &*connection
+            && *connected_to == current
         {
-            return Ok((connected.id, peer.clone()));
+            return Ok((leader_id, peer.clone()));
         }
+
         let peer = Arc::new(Peer::new(current.address.clone(), self.settings.clone()));
-        let id = current.id;
-        *line = Some((current, peer.clone()));
-        Ok((id, peer))
+        *connection = Some((current, peer.clone()));
+        Ok((leader_id, peer))
     }
 }
 
@@ -166,11 +186,16 @@ impl ActiveController {
 /// same controller is re-elected, it may have received the request after its election, and an
 /// immediate retry would execute the request twice. In this case, the function first allows some
 /// time for the response to arrive.
-async fn replaced(leader: &mut watch::Receiver<Option<Leader>>, leader_id: i32) {
+async fn leader_replaced(leader: &mut watch::Receiver<Option<Leader>>, leader_id: i32) {
     if leader.changed().await.is_err() {
+        // The sender is gone, so the leader never changes again.
         return std::future::pending().await;
     }
-    let is_another =
-        |now: &Option<Leader>| now.as_ref().is_some_and(|leader| leader.id != leader_id);
+
+    let is_another = |current: &Option<Leader>| {
+        current
+            .as_ref()
+            .is_some_and(|leader| leader.id != leader_id)
+    };
     let _ = timeout(REELECTED_WAIT_MAX, leader.wait_for(is_another)).await;
 }

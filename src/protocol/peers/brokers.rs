@@ -9,11 +9,14 @@ use parking_lot::Mutex;
 
 use super::{Memory, Peer, PeerSettings, Transport};
 
+const UNKNOWN_BROKER_EPOCH: i64 = -1;
+
 /// How requests reach the brokers.
 #[derive(Clone)]
 pub enum Connector {
     /// Each [`Peer`] opens a connection with these settings.
     Network(PeerSettings),
+    /// The requests are passed to this transport, and no connection is opened.
     Transport(Arc<dyn Transport>),
 }
 
@@ -23,6 +26,7 @@ impl From<PeerSettings> for Connector {
     }
 }
 
+/// The clients for the brokers of a cluster.
 pub struct BrokerPeers {
     connector: Connector,
     memory: Memory,
@@ -48,7 +52,7 @@ impl BrokerPeers {
 
     /// Returns the client for a broker whose broker epoch is unknown.
     pub fn at(&self, broker_id: i32, address: Address) -> Arc<Peer> {
-        self.registered(broker_id, -1, address)
+        self.registered(broker_id, UNKNOWN_BROKER_EPOCH, address)
     }
 
     /// Returns the client for a broker with this broker epoch. A new epoch gets a new connection,
@@ -61,12 +65,15 @@ impl BrokerPeers {
         {
             return peer.clone();
         }
-        let peer = Arc::new(match &self.connector {
+
+        let peer = match &self.connector {
             Connector::Network(settings) => {
                 Peer::new(address, settings.clone()).limited_by(self.memory.clone())
             }
             Connector::Transport(transport) => Peer::through(transport.clone(), broker_id, address),
-        });
+        };
+
+        let peer = Arc::new(peer);
         peers.insert(broker_id, (broker_epoch, peer.clone()));
         peer
     }

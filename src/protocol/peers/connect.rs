@@ -32,6 +32,7 @@ const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
+/// A TCP connection with or without TLS.
 pub(super) type Stream = Box<dyn Duplex>;
 
 /// Opens a stream. `previous` is the IP address of the last connection to `address`, and is
@@ -42,31 +43,27 @@ pub(super) async fn dial(
     security: &Security,
     fallback: Option<Arc<ClientConfig>>,
 ) -> Result<Stream, PeerError> {
-    let connecting = connect_tcp(&address.host, address.port, *previous);
-    let connected = with_timeout(connecting).await.and_then(|stream| {
-        stream.set_nodelay(true)?;
-        Ok(stream)
-    });
-    let stream = connected.map_err(|source| PeerError::Connect {
+    let connect_error = |source| PeerError::Connect {
         address: address.clone(),
         source,
-    })?;
+    };
+    let connecting = connect_tcp(&address.host, address.port, *previous);
+    let stream = with_timeout(connecting).await.map_err(connect_error)?;
+    stream.set_nodelay(true).map_err(connect_error)?;
     *previous = stream.peer_addr().ok();
+
     let Some(stores) = &security.tls else {
         return Ok(Box::new(stream));
     };
-    let encrypted = with_timeout(tls_handshake(
-        &address.host,
-        stores.clone(),
-        fallback,
-        stream,
-    ))
-    .await;
-    encrypted.map_err(|source| PeerError::Tls {
-        address: address.clone(),
-        listener: security.listener.clone(),
-        source,
-    })
+
+    let handshake = tls_handshake(&address.host, stores.clone(), fallback, stream);
+    with_timeout(handshake)
+        .await
+        .map_err(|source| PeerError::Tls {
+            address: address.clone(),
+            listener: security.listener.clone(),
+            source,
+        })
 }
 
 /// Resolves the host name and connects to one of its addresses (KIP-302). Names are not cached.
@@ -75,29 +72,35 @@ pub(super) async fn connect_tcp(
     port: u16,
     previous: Option<SocketAddr>,
 ) -> io::Result<TcpStream> {
-    let resolved = lookup_host((host, port)).await.map_err(|error| {
-        match error
-            .to_string()
-            .strip_prefix("failed to lookup address information: ")
-        {
-            Some(cause) => io::Error::new(error.kind(), format!("host name not found ({cause})")),
-            None => error,
-        }
-    });
-    let resolved = resolved?.collect();
-    first_connected(attempt_order(resolved, previous), TcpStream::connect).await
+    let resolved = lookup_host((host, port))
+        .await
+        .map_err(reword_lookup_error)?;
+    let addresses = attempt_order(resolved.collect(), previous);
+    first_connected(addresses, TcpStream::connect).await
+}
+
+/// Replaces the standard library's text for a failed name lookup by a plainer one.
+fn reword_lookup_error(error: io::Error) -> io::Error {
+    let message = error.to_string();
+    match message.strip_prefix("failed to lookup address information: ") {
+        Some(cause) => io::Error::new(error.kind(), format!("host name not found ({cause})")),
+        None => error,
+    }
 }
 
 /// Orders the addresses so that those after `previous` come first, because the node at `previous`
 /// may hang or be the wrong one. The address family that the resolver prefers stays first.
 fn attempt_order(mut addresses: Vec<SocketAddr>, previous: Option<SocketAddr>) -> Vec<SocketAddr> {
     let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
-    if let Some(index) = addresses
+
+    let previous_index = addresses
         .iter()
-        .position(|address| Some(*address) == previous)
-    {
+        .position(|address| Some(*address) == previous);
+    if let Some(index) = previous_index {
         addresses.rotate_left(index + 1);
     }
+
+    // The sort is stable, so the rotated order remains within each family.
     addresses.sort_by_key(|address| address.is_ipv4() != prefers_ipv4);
     addresses
 }
@@ -111,8 +114,13 @@ async fn first_connected<T, F: Future<Output = io::Result<T>>>(
     let mut addresses = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut failure = io::Error::new(ErrorKind::NotFound, "the host name has no address");
+
     loop {
-        attempts.extend(addresses.next().map(&connect));
+        // Each failure and each expired delay starts the attempt for one more address.
+        if let Some(address) = addresses.next() {
+            attempts.push(connect(address));
+        }
+
         tokio::select! {
             attempt = attempts.next() => match attempt {
                 Some(Ok(stream)) => return Ok(stream),
@@ -127,23 +135,30 @@ async fn first_connected<T, F: Future<Output = io::Result<T>>>(
     }
 }
 
+/// Performs the client's TLS handshake with the current stores, or with `fallback` if it is set.
 pub(super) async fn tls_handshake(
     host: &str,
     stores: Arc<Stores>,
     fallback: Option<Arc<ClientConfig>>,
     stream: TcpStream,
 ) -> io::Result<Stream> {
-    let name = ServerName::try_from(host.to_owned());
-    let name = name.map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
-    let config = spawn_blocking(move || fallback.unwrap_or_else(|| stores.current())).await;
-    let connector = TlsConnector::from(config.map_err(io::Error::other)?);
+    let name = ServerName::try_from(host.to_owned())
+        .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
+
+    // `Stores::current` reads files.
+    let config = spawn_blocking(move || fallback.unwrap_or_else(|| stores.current()))
+        .await
+        .map_err(io::Error::other)?;
+
     let stream = BufReader::with_capacity(TLS_READ_BYTES, stream);
-    Ok(Box::new(connector.connect(name, stream).await?))
+    let encrypted = TlsConnector::from(config).connect(name, stream).await?;
+    Ok(Box::new(encrypted))
 }
 
 async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let done = timeout(CONNECT_MAX, step).await;
-    done.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+    timeout(CONNECT_MAX, step)
+        .await
+        .unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
 }
 
 #[cfg(test)]
@@ -173,6 +188,7 @@ mod tests {
             with_timeout(first_connected(all, connect)).await.unwrap(),
             4
         );
+
         for failing in ["10.0.0.2:2 [::1]:3", "[::1]:3 10.0.0.2:2"] {
             let error = first_connected(addresses(failing), connect)
                 .await
@@ -185,6 +201,7 @@ mod tests {
     fn the_next_connection_starts_with_the_next_address() {
         let resolved = addresses("10.0.0.1:1 10.0.0.2:1 [::1]:1");
         let order = |previous: &str| attempt_order(resolved.clone(), previous.parse().ok());
+
         assert_eq!(
             order("10.0.0.1:1"),
             addresses("10.0.0.2:1 10.0.0.1:1 [::1]:1")

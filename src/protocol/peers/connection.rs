@@ -11,7 +11,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -25,7 +25,7 @@ use super::memory::Memory;
 const IN_FLIGHT_MAX: usize = 64;
 /// Memory that can be allocated for a response before any of its data has arrived, unless the
 /// connection has received larger responses.
-const CLAIM_BYTES: usize = 64 << 10;
+const INITIAL_RESPONSE_BYTES: usize = 64 << 10;
 /// Size of the read buffer. Small responses are read together with their size field.
 const READ_BYTES: usize = 8 << 10;
 /// Maximum size of the ApiVersions response, which is the first on a connection. A larger size
@@ -69,10 +69,11 @@ impl FrameProgress {
         let mut due = deadline.at;
         loop {
             sleep_until(due).await;
-            let extended = self.last.lock().map(|last| last + deadline.limit);
-            match extended.filter(|extended| *extended > due) {
-                Some(extended) => due = extended,
-                None => return,
+
+            let last_progress = *self.last.lock();
+            match last_progress {
+                Some(last) if last + deadline.limit > due => due = last + deadline.limit,
+                _ => return,
             }
         }
     }
@@ -87,12 +88,14 @@ impl FrameProgress {
     }
 }
 
+/// Handle of the task that owns the stream. Dropping it closes the connection.
 pub(super) struct Connection {
     requests: mpsc::Sender<RequestFrame>,
     close_error: Arc<OnceLock<io::Error>>,
     task: AbortHandle,
 }
 
+/// A request that waits to be written.
 struct RequestFrame {
     correlation_id: i32,
     /// Encoded request, including the size field.
@@ -104,7 +107,7 @@ struct RequestFrame {
 }
 
 /// A request in flight that waits for its response.
-struct Waiting {
+struct PendingResponse {
     correlation_id: i32,
     response_sender: oneshot::Sender<Bytes>,
     deadline: Deadline,
@@ -112,8 +115,9 @@ struct Waiting {
 
 /// Requests in flight, in the order of their responses.
 struct InFlight {
-    oldest: Option<Waiting>,
-    others: mpsc::Receiver<Waiting>,
+    /// Taken out of the channel, so that its deadline can be watched.
+    oldest: Option<PendingResponse>,
+    others: mpsc::Receiver<PendingResponse>,
 }
 
 impl InFlight {
@@ -122,13 +126,14 @@ impl InFlight {
         if self.oldest.is_none() {
             self.oldest = self.others.recv().await;
         }
+
         match &self.oldest {
             Some(oldest) => progress.overdue(oldest.deadline).await,
             None => std::future::pending().await,
         }
     }
 
-    fn take_oldest(&mut self) -> Option<Waiting> {
+    fn take_oldest(&mut self) -> Option<PendingResponse> {
         self.oldest.take().or_else(|| self.others.try_recv().ok())
     }
 }
@@ -142,35 +147,45 @@ impl Connection {
         progress: Arc<FrameProgress>,
     ) -> Self {
         let (sender, requests) = mpsc::channel(IN_FLIGHT_MAX);
-        let ended = Arc::new(OnceLock::new());
-        let why = ended.clone();
+        let close_error = Arc::new(OnceLock::new());
+        let task_close_error = close_error.clone();
+
         let task = tokio::spawn(async move {
-            let (from, to) = tokio::io::split(stream);
-            let (waiting, others) = mpsc::channel(IN_FLIGHT_MAX);
+            let (reader, writer) = tokio::io::split(stream);
+            let (pending, others) = mpsc::channel(IN_FLIGHT_MAX);
             let mut in_flight = InFlight {
                 oldest: None,
                 others,
             };
+
             // Dropping `in_flight` notifies the waiting callers. The error is set before that, so
             // they can read it.
             let reading = async {
-                if let Err(error) =
-                    read(from, &mut in_flight, response_bytes_max, &memory, &progress).await
-                {
+                let result = read_responses(
+                    reader,
+                    &mut in_flight,
+                    response_bytes_max,
+                    &memory,
+                    &progress,
+                )
+                .await;
+                if let Err(error) = result {
                     tracing::debug!(%error, "connection to node closed");
-                    let _ = why.set(error);
+                    let _ = task_close_error.set(error);
                 }
             };
+
             // When either the reader or the writer ends, the other is cancelled and the stream is
             // closed.
             tokio::select! {
-                _ = write(to, requests, waiting, &progress) => {}
+                _ = write_requests(writer, requests, pending, &progress) => {}
                 () = reading => {}
             }
         });
+
         Self {
             requests: sender,
-            close_error: ended,
+            close_error,
             task: task.abort_handle(),
         }
     }
@@ -193,7 +208,8 @@ impl Connection {
     /// Sends a request frame to which there is no response. Returns `None` if the connection has
     /// ended.
     pub async fn send(&self, frame: Bytes, deadline: Deadline) -> Option<()> {
-        self.request(0, frame, deadline, false).await.map(|_| ())
+        self.request(0, frame, deadline, false).await?;
+        Some(())
     }
 
     async fn request(
@@ -211,6 +227,7 @@ impl Connection {
             deadline,
             has_response,
         };
+
         self.requests.send(request).await.ok()?;
         receiver.await.ok()
     }
@@ -231,10 +248,12 @@ impl Drop for Connection {
     }
 }
 
-async fn write(
-    mut to: WriteHalf<Stream>,
+/// Writes the requests in order, and passes each one that has a response to the reader through
+/// `pending`.
+async fn write_requests(
+    mut writer: WriteHalf<Stream>,
     mut requests: mpsc::Receiver<RequestFrame>,
-    waiting: mpsc::Sender<Waiting>,
+    pending: mpsc::Sender<PendingResponse>,
     progress: &FrameProgress,
 ) -> io::Result<()> {
     while let Some(request) = requests.recv().await {
@@ -245,107 +264,144 @@ async fn write(
             deadline,
             has_response,
         } = request;
-        if !has_response {
-            let written = progress.within(deadline, write_frame(&mut to, frame, progress));
-            written.await.ok_or(io::ErrorKind::TimedOut)??;
+
+        if has_response {
+            // The reader must know the request before its response can arrive. It also enforces the
+            // deadline.
+            let response = PendingResponse {
+                correlation_id,
+                response_sender,
+                deadline,
+            };
+            if pending.send(response).await.is_err() {
+                break;
+            }
+            write_frame(&mut writer, frame, progress).await?;
+        } else {
+            let writing = write_frame(&mut writer, frame, progress);
+            progress
+                .within(deadline, writing)
+                .await
+                .ok_or(io::ErrorKind::TimedOut)??;
+
+            // An empty response tells the caller that the request was written.
             let _ = response_sender.send(Bytes::new());
-            continue;
         }
-        let next = Waiting {
-            correlation_id,
-            response_sender,
-            deadline,
-        };
-        if waiting.send(next).await.is_err() {
-            break;
-        }
-        write_frame(&mut to, frame, progress).await?;
     }
     Ok(())
 }
 
 async fn write_frame(
-    to: &mut WriteHalf<Stream>,
+    writer: &mut WriteHalf<Stream>,
     mut frame: Bytes,
     progress: &FrameProgress,
 ) -> io::Result<()> {
-    to.write_buf(&mut frame).await?;
+    // The first write is no progress, because the socket buffer also accepts it while the other
+    // node hangs.
+    writer.write_buf(&mut frame).await?;
+
     while !frame.is_empty() {
-        if to.write_buf(&mut frame).await? == 0 {
+        let written_bytes = writer.write_buf(&mut frame).await?;
+        if written_bytes == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
         progress.record();
     }
-    to.flush().await
+
+    writer.flush().await
 }
 
-async fn read(
-    from: ReadHalf<Stream>,
+/// Passes each response to the caller of the oldest request, until an error occurs or a response is
+/// overdue.
+async fn read_responses(
+    reader: ReadHalf<Stream>,
     in_flight: &mut InFlight,
     response_bytes_max: usize,
     memory: &Memory,
     progress: &FrameProgress,
 ) -> io::Result<()> {
-    let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
-    let mut from = BufReader::with_capacity(READ_BYTES, from);
+    let mut reader = BufReader::with_capacity(READ_BYTES, reader);
     let mut largest_bytes = 0;
+
     loop {
-        let bytes_max = match largest_bytes {
-            0 => response_bytes_max.min(FIRST_RESPONSE_BYTES_MAX),
-            _ => response_bytes_max,
+        let is_first_response = largest_bytes == 0;
+        let bytes_max = if is_first_response {
+            response_bytes_max.min(FIRST_RESPONSE_BYTES_MAX)
+        } else {
+            response_bytes_max
         };
+        let initial_bytes = INITIAL_RESPONSE_BYTES.max(2 * largest_bytes);
+
         let frame = tokio::select! {
             biased;
-            frame = read_frame(&mut from, CLAIM_BYTES.max(2 * largest_bytes), bytes_max, memory, progress) => frame?,
+            frame = read_frame(&mut reader, initial_bytes, bytes_max, memory, progress) => frame?,
             () = in_flight.overdue(progress) => return Err(io::ErrorKind::TimedOut.into()),
         };
         largest_bytes = largest_bytes.max(frame.len());
-        let next = in_flight.take_oldest();
-        let next = next.ok_or_else(|| invalid("response without a request"))?;
-        let Some(mut id) = frame.get(..4) else {
-            return Err(invalid("response without a header"));
-        };
-        if id.get_i32() != next.correlation_id {
-            return Err(invalid("response out of order"));
-        }
-        // The caller may have stopped waiting.
-        let _ = next.response_sender.send(frame);
+
+        deliver(frame, in_flight)?;
     }
+}
+
+/// Checks that a response belongs to the oldest request, and passes it to the caller.
+fn deliver(frame: Bytes, in_flight: &mut InFlight) -> io::Result<()> {
+    let invalid = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason.to_owned());
+
+    let Some(oldest) = in_flight.take_oldest() else {
+        return Err(invalid("response without a request"));
+    };
+    let Some(correlation_id) = frame.first_chunk() else {
+        return Err(invalid("response without a header"));
+    };
+    if i32::from_be_bytes(*correlation_id) != oldest.correlation_id {
+        return Err(invalid("response out of order"));
+    }
+
+    // The caller may have stopped waiting.
+    let _ = oldest.response_sender.send(frame);
+    Ok(())
 }
 
 /// Reads a frame without its size field. The announced size is untrusted, so at most
 /// `initial_bytes` are allocated before data has arrived. Beyond that, the buffer grows with the
 /// received data, which copies it.
 async fn read_frame(
-    from: &mut BufReader<ReadHalf<Stream>>,
+    reader: &mut BufReader<ReadHalf<Stream>>,
     initial_bytes: usize,
     bytes_max: usize,
     memory: &Memory,
     progress: &FrameProgress,
 ) -> io::Result<Bytes> {
-    let announced = from.read_i32().await?;
+    let announced = reader.read_i32().await?;
     let size = usize::try_from(announced).unwrap_or(usize::MAX);
     if size > bytes_max {
-        let why = if announced.to_be_bytes().starts_with(&TLS_ALERT) {
+        let reason = if announced.to_be_bytes().starts_with(&TLS_ALERT) {
             "the listener requires TLS".to_owned()
         } else {
             format!("response of {announced} bytes exceeds the limit of {bytes_max} bytes")
         };
-        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
+
     let reservation = memory.reserve_response(size).map_err(io::Error::other)?;
     let mut frame = BytesMut::new();
     while frame.len() < size {
-        let chunk_bytes = (size - frame.len()).min(frame.len().max(initial_bytes));
+        let missing_bytes = size - frame.len();
+        let chunk_bytes = missing_bytes.min(frame.len().max(initial_bytes));
         frame.reserve(chunk_bytes);
-        let mut part = (&mut *from).take(chunk_bytes as u64);
-        if part.read_buf(&mut frame).await? == 0 {
+
+        // The buffer may have more capacity, but the read must end before the next frame.
+        let mut chunk = (&mut *reader).take(chunk_bytes as u64);
+        let read_bytes = chunk.read_buf(&mut frame).await?;
+        if read_bytes == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         if frame.len() < size {
             progress.record();
             progress.received.notify_waiters();
         }
     }
+
     Ok(reservation.attach(frame.freeze()))
 }

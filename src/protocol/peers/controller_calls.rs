@@ -21,7 +21,7 @@ use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse,
     AssignReplicasToDirsRequest, BrokerId, BrokerRegistrationRequest, CreateTopicsRequest,
-    DefaultPrincipalData, EnvelopeRequest, TopicName,
+    CreateTopicsResponse, DefaultPrincipalData, EnvelopeRequest, TopicName,
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
@@ -37,7 +37,7 @@ use ottla_wire::{PeerRequest, WireError, peer_call};
 
 use super::PeerError;
 use super::active_controller::ActiveController;
-use super::fetch::error;
+use super::error::decode_error;
 
 /// Timeout for connecting and logging in before a heartbeat.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -46,6 +46,8 @@ const PRINCIPAL_VERSION: i16 = 0;
 /// Version of forwarded CreateTopics requests. All KRaft controllers support it, and it enforces
 /// the quota strictly.
 const CREATE_TOPICS_VERSION: i16 = 7;
+/// First version of AlterPartition in which the ISR contains broker epochs (KIP-903).
+const ISR_EPOCHS_VERSION_MIN: i16 = 3;
 
 /// A client on whose behalf this node sends a request.
 #[derive(Clone, Debug)]
@@ -66,12 +68,10 @@ impl ActiveController {
         broker: &RegisterBroker,
         limit: Duration,
     ) -> Result<i64, Problem> {
-        let request = registration(cluster_id, broker);
+        let request = registration_request(cluster_id, broker);
         let response = self
-            .call_until_response(&request, limit, |response| response.error_code)
-            .await;
-        let response = response.map_err(transport_problem)?;
-        check(response.error_code)?;
+            .call_checked(&request, limit, |response| response.error_code)
+            .await?;
         Ok(response.broker_epoch)
     }
 
@@ -80,16 +80,16 @@ impl ActiveController {
     /// exceed it on every attempt.
     pub async fn heartbeat(
         &self,
-        beat: &Heartbeat,
+        heartbeat: &Heartbeat,
         limit: Duration,
     ) -> Result<HeartbeatResponse, Problem> {
         self.connect(CONNECTION_WAIT_MAX).await;
-        let request = heartbeat(beat);
+
+        let request = heartbeat_request(heartbeat);
         let response = self
-            .call_until_response(&request, limit, |response| response.error_code)
-            .await;
-        let response = response.map_err(transport_problem)?;
-        check(response.error_code)?;
+            .call_checked(&request, limit, |response| response.error_code)
+            .await?;
+
         Ok(HeartbeatResponse {
             is_caught_up: response.is_caught_up,
             is_fenced: response.is_fenced,
@@ -97,6 +97,7 @@ impl ActiveController {
         })
     }
 
+    /// Reserves the next block of producer ids for this broker.
     pub async fn allocate_producer_ids(
         &self,
         broker_id: i32,
@@ -106,11 +107,11 @@ impl ActiveController {
         let request = AllocateProducerIdsRequest::default()
             .with_broker_id(BrokerId(broker_id))
             .with_broker_epoch(broker_epoch);
+
         let response = self
-            .call_until_response(&request, limit, |response| response.error_code)
-            .await;
-        let response = response.map_err(transport_problem)?;
-        check(response.error_code)?;
+            .call_checked(&request, limit, |response| response.error_code)
+            .await?;
+
         Ok(ProducerIdBlock {
             first: response.producer_id_start.0,
             count: response.producer_id_len,
@@ -129,10 +130,10 @@ impl ActiveController {
             .with_broker_id(BrokerId(broker_id))
             .with_broker_epoch(broker_epoch)
             .with_directories(directories(replicas));
-        let response = self
-            .call_until_response(&request, limit, |response| response.error_code)
-            .await;
-        check(response.map_err(transport_problem)?.error_code)
+
+        self.call_checked(&request, limit, |response| response.error_code)
+            .await?;
+        Ok(())
     }
 
     /// Creates topics with the permissions and the quota of `client`, or with those of this node.
@@ -144,21 +145,20 @@ impl ActiveController {
     ) -> Result<CreateTopicsResult, ErrorCode> {
         let request = CreateTopicsRequest::default()
             .with_timeout_ms(i32::try_from(limit.as_millis()).unwrap_or(i32::MAX))
-            .with_topics(topics.iter().map(creatable).collect());
-        if let Some(client) = client {
-            let response = self
-                .call_as(client, &request, CREATE_TOPICS_VERSION, limit)
-                .await?;
-            return Ok(response.topics.into_iter().map(created).collect());
-        }
-        // The CreateTopics response has no top-level error code, only one per topic.
-        let first =
-            |topics: &[CreatableTopicResult]| topics.first().map_or(0, |topic| topic.error_code);
-        let response = self
-            .call_until_response(&request, limit, |response| first(&response.topics))
-            .await;
-        let response = response.map_err(|error| transport_problem(error).code)?;
-        Ok(response.topics.into_iter().map(created).collect())
+            .with_topics(topics.iter().map(creatable_topic).collect());
+
+        let response = match client {
+            Some(client) => {
+                self.call_as(client, &request, CREATE_TOPICS_VERSION, limit)
+                    .await?
+            }
+            None => self
+                .call_until_response(&request, limit, first_topic_error)
+                .await
+                .map_err(|error| transport_problem(error).code)?,
+        };
+
+        Ok(response.topics.into_iter().map(creation_result).collect())
     }
 
     /// Returns one result per change, in the same order.
@@ -174,18 +174,41 @@ impl ActiveController {
             broker_epoch,
             changes,
         };
-        let response = self
+
+        let response = match self
             .call_until_response(&request, limit, |response| response.error_code)
-            .await;
-        let response = response.map_err(|error| {
-            tracing::warn!(%error, "failed to send ISR changes to the controller");
-            ErrorCode::NotController
-        })?;
-        error(response.error_code).into_result()?;
-        Ok(changes
+            .await
+        {
+            Ok(response) => response,
+            Err(error) => {
+                tracing::warn!(%error, "failed to send ISR changes to the controller");
+                return Err(ErrorCode::NotController);
+            }
+        };
+        decode_error(response.error_code).into_result()?;
+
+        let results = changes
             .iter()
-            .map(|change| altered(&response, change))
-            .collect())
+            .map(|change| alter_partition_result(&response, change));
+        Ok(results.collect())
+    }
+
+    /// Like [`Self::call_until_response`], but also fails if the response has an error code.
+    pub(super) async fn call_checked<C: PeerRequest>(
+        &self,
+        request: &C,
+        limit: Duration,
+        code_of: fn(&C::Response) -> i16,
+    ) -> Result<C::Response, Problem> {
+        let response = self
+            .call_until_response(request, limit, code_of)
+            .await
+            .map_err(transport_problem)?;
+
+        match decode_error(code_of(&response)) {
+            ErrorCode::None => Ok(response),
+            code => Err(Problem::new(code, "rejected by the active controller")),
+        }
     }
 
     /// Sends a request that this node has built on behalf of a client.
@@ -196,7 +219,8 @@ impl ActiveController {
         version: i16,
         limit: Duration,
     ) -> Result<C::Response, ErrorCode> {
-        let unreadable = |_| ErrorCode::UnknownServerError;
+        let wire_error = |_| ErrorCode::UnknownServerError;
+
         let header = RequestHeader {
             api_key: C::KEY,
             api_version: version,
@@ -207,11 +231,14 @@ impl ActiveController {
         header.write(&mut frame);
         request
             .write_body(version, &mut frame)
-            .map_err(unreadable)?;
-        let forwarded = self.forward(frame.freeze(), &client.principal, client.address, limit);
-        let mut response = forwarded.await?;
-        ResponseHeader::read(C::KEY, version, &mut response).map_err(unreadable)?;
-        peer_call::read_response::<C>(version, response).map_err(unreadable)
+            .map_err(wire_error)?;
+
+        let mut response = self
+            .forward(frame.freeze(), &client.principal, client.address, limit)
+            .await?;
+
+        ResponseHeader::read(C::KEY, version, &mut response).map_err(wire_error)?;
+        peer_call::read_response::<C>(version, response).map_err(wire_error)
     }
 
     /// Forwards a client's request, header and body, on behalf of the client. Returns the response,
@@ -231,29 +258,36 @@ impl ActiveController {
             .with_request_data(request)
             .with_request_principal(Some(principal_data(principal)?))
             .with_client_host_address(address);
+
         let response = self
             .call_until_response(&envelope, limit, |response| response.error_code)
-            .await;
-        let response = response.map_err(|error| transport_problem(error).code)?;
-        error(response.error_code).into_result()?;
+            .await
+            .map_err(|error| transport_problem(error).code)?;
+        decode_error(response.error_code).into_result()?;
+
         response.response_data.ok_or(ErrorCode::UnknownServerError)
     }
 }
 
-pub(super) fn check(code: i16) -> Result<(), Problem> {
-    let refused = |code: ErrorCode| Problem::new(code, "rejected by the active controller");
-    error(code).into_result().map_err(refused)
-}
-
-pub(super) fn transport_problem(error: PeerError) -> Problem {
+/// Reports a request that got no response from the active controller as NOT_CONTROLLER.
+fn transport_problem(error: PeerError) -> Problem {
     Problem::new(ErrorCode::NotController, error.to_string())
 }
 
+/// The CreateTopics response has no top-level error code, only one per topic.
+fn first_topic_error(response: &CreateTopicsResponse) -> i16 {
+    match response.topics.first() {
+        Some(topic) => topic.error_code,
+        None => ErrorCode::None.code(),
+    }
+}
+
+/// Copies a string into the string type of the protocol messages.
 pub(super) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn registration(cluster_id: &str, broker: &RegisterBroker) -> BrokerRegistrationRequest {
+fn registration_request(cluster_id: &str, broker: &RegisterBroker) -> BrokerRegistrationRequest {
     let listeners = broker.endpoints.iter().map(|endpoint| {
         Listener::default()
             .with_name(text(&endpoint.name))
@@ -267,6 +301,7 @@ fn registration(cluster_id: &str, broker: &RegisterBroker) -> BrokerRegistration
             .with_min_supported_version(feature.min_supported_version)
             .with_max_supported_version(feature.max_supported_version)
     });
+
     BrokerRegistrationRequest::default()
         .with_broker_id(BrokerId(broker.broker_id))
         .with_cluster_id(text(cluster_id))
@@ -278,19 +313,20 @@ fn registration(cluster_id: &str, broker: &RegisterBroker) -> BrokerRegistration
         .with_previous_broker_epoch(broker.previous_broker_epoch)
 }
 
-fn heartbeat(beat: &Heartbeat) -> BrokerHeartbeatRequest {
+fn heartbeat_request(heartbeat: &Heartbeat) -> BrokerHeartbeatRequest {
     BrokerHeartbeatRequest {
-        broker_id: beat.broker_id,
-        broker_epoch: beat.broker_epoch,
-        current_metadata_offset: beat.current_metadata_offset,
-        want_fence: beat.want_fence,
-        want_shut_down: beat.want_shut_down,
-        offline_log_dirs: beat.offline_log_dirs.clone(),
-        cordoned_log_dirs: beat.cordoned_log_dirs.clone(),
-        ottla_replica_report: beat.report.as_ref().and_then(ReplicaReport::to_bytes),
+        broker_id: heartbeat.broker_id,
+        broker_epoch: heartbeat.broker_epoch,
+        current_metadata_offset: heartbeat.current_metadata_offset,
+        want_fence: heartbeat.want_fence,
+        want_shut_down: heartbeat.want_shut_down,
+        offline_log_dirs: heartbeat.offline_log_dirs.clone(),
+        cordoned_log_dirs: heartbeat.cordoned_log_dirs.clone(),
+        ottla_replica_report: heartbeat.report.as_ref().and_then(ReplicaReport::to_bytes),
     }
 }
 
+/// Groups the replicas by log directory and topic, as AssignReplicasToDirs requires.
 fn directories(replicas: &[(TopicIdPartition, Uuid)]) -> Vec<DirectoryData> {
     let mut by_dir: BTreeMap<Uuid, BTreeMap<Uuid, Vec<PartitionData>>> = BTreeMap::new();
     for (id, dir) in replicas {
@@ -298,20 +334,21 @@ fn directories(replicas: &[(TopicIdPartition, Uuid)]) -> Vec<DirectoryData> {
         let topics = by_dir.entry(*dir).or_default();
         topics.entry(id.topic_id).or_default().push(partition);
     }
+
     let topic = |(topic_id, partitions)| {
         TopicData::default()
             .with_topic_id(topic_id)
             .with_partitions(partitions)
     };
-    let directories = by_dir.into_iter().map(|(dir, topics)| {
+    let directory = |(dir, topics): (Uuid, BTreeMap<_, _>)| {
         DirectoryData::default()
             .with_id(dir)
             .with_topics(topics.into_iter().map(topic).collect())
-    });
-    directories.collect()
+    };
+    by_dir.into_iter().map(directory).collect()
 }
 
-pub(super) fn creatable(topic: &CreateTopic) -> CreatableTopic {
+pub(super) fn creatable_topic(topic: &CreateTopic) -> CreatableTopic {
     let assignments = topic.assignments.iter().map(|(partition, replicas)| {
         CreatableReplicaAssignment::default()
             .with_partition_index(*partition)
@@ -322,6 +359,7 @@ pub(super) fn creatable(topic: &CreateTopic) -> CreatableTopic {
             .with_name(text(name))
             .with_value(value.as_deref().map(text))
     });
+
     CreatableTopic::default()
         .with_name(TopicName(text(&topic.name)))
         .with_num_partitions(topic.partitions)
@@ -330,17 +368,20 @@ pub(super) fn creatable(topic: &CreateTopic) -> CreatableTopic {
         .with_configs(configs.collect())
 }
 
-pub(super) fn created(result: CreatableTopicResult) -> (String, Result<CreatedTopic, Problem>) {
-    let outcome = match error(result.error_code) {
+/// Returns the name of a topic in a CreateTopics response, and whether it was created.
+pub(super) fn creation_result(
+    result: CreatableTopicResult,
+) -> (String, Result<CreatedTopic, Problem>) {
+    let outcome = match decode_error(result.error_code) {
         ErrorCode::None => Ok(CreatedTopic {
             id: result.topic_id,
             partitions: result.num_partitions,
             replication_factor: result.replication_factor,
         }),
-        code => Err(Problem::new(
-            code,
-            result.error_message.as_deref().unwrap_or(""),
-        )),
+        code => {
+            let message = result.error_message.as_deref().unwrap_or("");
+            Err(Problem::new(code, message))
+        }
     };
     (result.name.to_string(), outcome)
 }
@@ -367,6 +408,7 @@ impl PeerRequest for IsrChanges<'_> {
     }
 }
 
+/// Groups the changes by topic, with the ISR in the format of `version`.
 fn isr_topics(changes: &[AlterPartition], version: i16) -> Vec<IsrTopic> {
     let mut topics: BTreeMap<Uuid, Vec<IsrPartition>> = BTreeMap::new();
     for change in changes {
@@ -380,12 +422,15 @@ fn isr_topics(changes: &[AlterPartition], version: i16) -> Vec<IsrTopic> {
             .with_leader_epoch(change.leader_epoch)
             .with_leader_recovery_state(change.leader_recovery)
             .with_partition_epoch(change.partition_epoch);
-        let partition = match version {
-            3.. => partition.with_new_isr_with_epochs(isr.collect()),
-            _ => partition.with_new_isr(isr.map(|member| member.broker_id).collect()),
+        let partition = if version >= ISR_EPOCHS_VERSION_MIN {
+            partition.with_new_isr_with_epochs(isr.collect())
+        } else {
+            partition.with_new_isr(isr.map(|member| member.broker_id).collect())
         };
+
         topics.entry(change.topic_id).or_default().push(partition);
     }
+
     let topic = |(topic_id, partitions)| {
         IsrTopic::default()
             .with_topic_id(topic_id)
@@ -396,15 +441,22 @@ fn isr_topics(changes: &[AlterPartition], version: i16) -> Vec<IsrTopic> {
 
 /// Extracts the leader and the ISR of one partition from the response. The other fields arrive with
 /// the metadata.
-fn altered(response: &AlterPartitionResponse, change: &AlterPartition) -> AlterPartitionResult {
+fn alter_partition_result(
+    response: &AlterPartitionResponse,
+    change: &AlterPartition,
+) -> AlterPartitionResult {
     let topic = response
         .topics
         .iter()
-        .find(|topic| topic.topic_id == change.topic_id);
-    let mut partitions = topic.into_iter().flat_map(|topic| &topic.partitions);
-    let partition = partitions.find(|partition| partition.partition_index == change.partition_id);
-    let partition = partition.ok_or(ErrorCode::UnknownServerError)?;
-    error(partition.error_code).into_result()?;
+        .find(|topic| topic.topic_id == change.topic_id)
+        .ok_or(ErrorCode::UnknownServerError)?;
+    let partition = topic
+        .partitions
+        .iter()
+        .find(|partition| partition.partition_index == change.partition_id)
+        .ok_or(ErrorCode::UnknownServerError)?;
+    decode_error(partition.error_code).into_result()?;
+
     Ok(Partition {
         isr: partition.isr.iter().map(|id| id.0).collect(),
         leader: partition.leader_id.0,
@@ -423,6 +475,7 @@ fn principal_data(principal: &str) -> Result<Bytes, ErrorCode> {
     let data = DefaultPrincipalData::default()
         .with_type(text(kind))
         .with_name(text(name));
+
     let mut bytes = BytesMut::new();
     bytes.put_i16(PRINCIPAL_VERSION);
     data.encode(&mut bytes, PRINCIPAL_VERSION)

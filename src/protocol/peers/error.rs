@@ -15,6 +15,13 @@ use thiserror::Error;
 
 use super::http_client::HttpError;
 
+/// Converts the error code of a response. A code that this node does not know becomes
+/// UNKNOWN_SERVER_ERROR.
+pub(super) fn decode_error(code: i16) -> ErrorCode {
+    ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
+}
+
+/// Reason why a request to another node got no usable response.
 #[derive(Debug, Error)]
 pub enum PeerError {
     #[error("failed to connect to {address}: {source}")]
@@ -58,7 +65,10 @@ pub enum PeerError {
 impl PeerError {
     /// Returns whether no process listens on the address.
     pub fn is_connection_refused(&self) -> bool {
-        matches!(self, Self::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused)
+        match self {
+            Self::Connect { source, .. } => source.kind() == ErrorKind::ConnectionRefused,
+            _ => false,
+        }
     }
 
     /// Returns whether the node closed the connection or refused a new one, as it does when its
@@ -79,9 +89,10 @@ impl PeerError {
                     ErrorKind::InvalidData | ErrorKind::InvalidInput
                 )
             }
-            Self::Login { source, .. } => {
-                !matches!(&**source, LoginError::Io(error) if error.kind() == ErrorKind::TimedOut)
-            }
+            Self::Login { source, .. } => match source.as_ref() {
+                LoginError::Io(error) => error.kind() != ErrorKind::TimedOut,
+                _ => true,
+            },
             Self::NotSent { .. } => true,
             _ => false,
         }
@@ -128,7 +139,11 @@ pub enum LoginError {
     Request(Box<PeerError>),
     #[error("enabled mechanisms: [{0}]")]
     Mechanism(String),
-    #[error("{}{}", .error.map_or("unknown error code", ErrorCode::name), after_colon(.message.as_ref()))]
+    #[error(
+        "{}{}",
+        .error.map_or("unknown error code", ErrorCode::name),
+        after_colon(.message.as_ref())
+    )]
     Rejected {
         error: Option<ErrorCode>,
         message: Option<StrBytes>,
@@ -153,12 +168,16 @@ pub enum LoginError {
 }
 
 fn after_colon(message: Option<&StrBytes>) -> String {
-    message.map_or(String::new(), |message| format!(": {}", &**message))
+    match message {
+        Some(message) => format!(": {}", message.as_str()),
+        None => String::new(),
+    }
 }
 
 fn listed(failures: &[(Address, io::Error)]) -> String {
-    let failures = failures
+    let descriptions: Vec<String> = failures
         .iter()
-        .map(|(kdc, error)| format!("{kdc}: {error}"));
-    failures.collect::<Vec<_>>().join(", ")
+        .map(|(kdc, error)| format!("{kdc}: {error}"))
+        .collect();
+    descriptions.join(", ")
 }

@@ -37,12 +37,17 @@ impl FailureLog {
     /// Returns whether to log this failure as a warning, and if so remembers its cause.
     fn record(&self, address: String, cause: String) -> bool {
         let mut causes = self.causes.lock();
-        let is_due =
-            causes.get(&address) != Some(&cause) && self.limit.admit(Instant::now()).is_some();
-        if is_due {
-            causes.insert(address, cause);
+        if causes.get(&address) == Some(&cause) {
+            return false;
         }
-        is_due
+
+        // A suppressed cause is not remembered, so that it gets its warning later.
+        if self.limit.admit(Instant::now()).is_none() {
+            return false;
+        }
+
+        causes.insert(address, cause);
+        true
     }
 }
 
@@ -77,9 +82,11 @@ mod tests {
     fn a_warning_is_due_when_the_cause_for_an_address_changes() {
         let log = FailureLog::default();
         let is_due = |address: &str, cause: &str| log.record(address.to_owned(), cause.to_owned());
+
         assert!(is_due("a", "refused") && is_due("b", "timed out"));
         assert!(!is_due("a", "refused") && !is_due("b", "timed out"));
         assert!(is_due("a", "not authorized"));
+
         log.clear();
         assert!(is_due("a", "not authorized"));
     }

@@ -14,10 +14,11 @@ use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_config::Address;
 use ottla_wire::{PeerRequest, WireError};
 
+use super::error::decode_error;
 use super::{Peer, PeerError};
 
 /// First version in which the replica id and epoch are in the ReplicaState structure.
-const REPLICA_STATE_FROM: i16 = 15;
+const REPLICA_STATE_VERSION_MIN: i16 = 15;
 
 /// A fetch request of a replica. Topics are identified by id, which requires version 13.
 #[derive(Clone, Debug)]
@@ -61,6 +62,7 @@ pub struct Fetched {
     pub endpoints: Vec<(i32, Address)>,
 }
 
+/// Response of the leader for one partition.
 #[derive(Clone, Debug)]
 pub struct FetchedPartition {
     pub partition: TopicIdPartition,
@@ -87,40 +89,62 @@ impl Peer {
         fetch: &Fetch,
         limit: Duration,
     ) -> Result<Fetched, PeerError> {
-        Ok(fetched(
-            self.call_up_to(fetch.version_max, fetch, limit).await?,
-        ))
+        let response = self.call_up_to(fetch.version_max, fetch, limit).await?;
+        Ok(Fetched::from_response(response))
     }
 
     /// Sends a request for the metadata log. `limit` must be longer than `max_wait_ms`.
     pub async fn fetch(&self, fetch: &Fetch, limit: Duration) -> Result<Fetched, PeerError> {
         let fetched = self.fetch_without_session(fetch, limit).await?;
-        let is_from_leader =
-            |error| matches!(error, ErrorCode::None | ErrorCode::FencedLeaderEpoch);
-        if !fetched
-            .partitions
-            .iter()
-            .all(|partition| is_from_leader(partition.error))
-        {
-            // The host name may resolve to several controllers, or to the wrong one. Reconnect at
-            // the first error, because the fetch timeout of a voter is short.
+
+        // The host name may resolve to several controllers, or to the wrong one. Reconnect at the
+        // first error, because the fetch timeout of a voter is short.
+        let is_from_leader = fetched.partitions.iter().all(|partition| {
+            matches!(
+                partition.error,
+                ErrorCode::None | ErrorCode::FencedLeaderEpoch
+            )
+        });
+        if !is_from_leader {
             self.reconnect();
         }
         self.reconnect_if_misrouted(fetched.errors());
+
         Ok(fetched)
     }
 }
 
 impl Fetched {
+    pub(super) fn from_response(response: FetchResponse) -> Self {
+        let endpoints = response.node_endpoints.iter().filter_map(|node| {
+            let address = Address {
+                host: node.host.to_string(),
+                port: u16::try_from(node.port).ok()?,
+            };
+            Some((node.node_id.0, address))
+        });
+
+        let partitions = response.responses.into_iter().flat_map(|topic| {
+            let topic_id = topic.topic_id;
+            topic
+                .partitions
+                .into_iter()
+                .map(move |data| fetched_partition(topic_id, data))
+        });
+
+        Self {
+            error: decode_error(response.error_code),
+            endpoints: endpoints.collect(),
+            partitions: partitions.collect(),
+        }
+    }
+
     /// Returns the error of the whole response, if there is one, and the error codes of the
     /// partitions.
     pub(super) fn errors(&self) -> impl Iterator<Item = ErrorCode> + Clone {
-        let of_partitions = self.partitions.iter().map(|partition| partition.error);
-        self.error
-            .into_result()
-            .err()
-            .into_iter()
-            .chain(of_partitions)
+        let top_level_error = self.error.into_result().err();
+        let partition_errors = self.partitions.iter().map(|partition| partition.error);
+        top_level_error.into_iter().chain(partition_errors)
     }
 }
 
@@ -132,23 +156,25 @@ impl PeerRequest for Fetch {
     type Response = FetchResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
-        request(self, &self.partitions, version).write_body(version, frame)
+        fetch_request(self, &self.partitions, version).write_body(version, frame)
     }
 }
 
 /// Builds a Fetch request for `partitions`. In an incremental fetch, these are only the partitions
 /// that have changed.
-pub(super) fn request(fetch: &Fetch, partitions: &[From], version: i16) -> FetchRequest {
+pub(super) fn fetch_request(fetch: &Fetch, partitions: &[From], version: i16) -> FetchRequest {
     let replica_id = BrokerId(fetch.replica_id);
     let request = FetchRequest::default()
         .with_cluster_id(fetch.cluster_id.clone().map(StrBytes::from_string))
         .with_max_wait_ms(fetch.max_wait_ms)
         .with_min_bytes(fetch.min_bytes)
         .with_max_bytes(fetch.max_bytes)
-        .with_topics(topics(partitions));
-    if version < REPLICA_STATE_FROM {
+        .with_topics(fetch_topics(partitions));
+
+    if version < REPLICA_STATE_VERSION_MIN {
         return request.with_replica_id(replica_id);
     }
+
     let state = ReplicaState::default()
         .with_replica_id(replica_id)
         .with_replica_epoch(fetch.replica_epoch);
@@ -156,21 +182,19 @@ pub(super) fn request(fetch: &Fetch, partitions: &[From], version: i16) -> Fetch
 }
 
 /// Groups consecutive partitions of the same topic.
-fn topics(partitions: &[From]) -> Vec<FetchTopic> {
-    let of_one_topic = partitions.chunk_by(|a, b| a.partition.topic_id == b.partition.topic_id);
-    let topics = of_one_topic.filter_map(|chunk| {
-        let topic_id = chunk.first()?.partition.topic_id;
-        let partitions = chunk.iter().map(partition).collect();
-        Some(
-            FetchTopic::default()
-                .with_topic_id(topic_id)
-                .with_partitions(partitions),
-        )
-    });
-    topics.collect()
+fn fetch_topics(partitions: &[From]) -> Vec<FetchTopic> {
+    partitions
+        .chunk_by(|a, b| a.partition.topic_id == b.partition.topic_id)
+        .filter_map(|same_topic| {
+            let topic = FetchTopic::default()
+                .with_topic_id(same_topic.first()?.partition.topic_id)
+                .with_partitions(same_topic.iter().map(fetch_partition).collect());
+            Some(topic)
+        })
+        .collect()
 }
 
-fn partition(from: &From) -> FetchPartition {
+fn fetch_partition(from: &From) -> FetchPartition {
     let partition = FetchPartition::default()
         .with_partition(from.partition.partition)
         .with_current_leader_epoch(from.current_leader_epoch)
@@ -179,58 +203,34 @@ fn partition(from: &From) -> FetchPartition {
         .with_log_start_offset(from.log_start_offset)
         .with_partition_max_bytes(from.max_bytes)
         .with_replica_directory_id(from.directory_id);
+
     match from.high_watermark {
         Some(high_watermark) => partition.with_high_watermark(high_watermark),
         None => partition,
     }
 }
 
-pub(super) fn fetched(response: FetchResponse) -> Fetched {
-    let endpoints = response.node_endpoints.iter().filter_map(|node| {
-        let address = Address {
-            host: node.host.to_string(),
-            port: u16::try_from(node.port).ok()?,
-        };
-        Some((node.node_id.0, address))
-    });
-    Fetched {
-        error: error(response.error_code),
-        endpoints: endpoints.collect(),
-        partitions: response
-            .responses
-            .into_iter()
-            .flat_map(|topic| {
-                let topic_id = topic.topic_id;
-                let partitions = topic.partitions.into_iter();
-                partitions.map(move |data| fetched_partition(topic_id, data))
-            })
-            .collect(),
-    }
-}
-
 fn fetched_partition(topic_id: Uuid, data: PartitionData) -> FetchedPartition {
-    let diverging = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset);
-    let leader = (
-        data.current_leader.leader_id.0,
-        data.current_leader.leader_epoch,
-    );
-    let snapshot = (data.snapshot_id.end_offset, data.snapshot_id.epoch);
+    let diverging = data.diverging_epoch;
+    let leader = data.current_leader;
+    let snapshot = data.snapshot_id;
+
+    // A response without one of these structures has −1 in its fields.
+    let has_diverged = diverging.end_offset >= 0;
+    let has_leader = leader.leader_epoch >= 0;
+    let has_snapshot = snapshot.end_offset >= 0;
+
     FetchedPartition {
         partition: TopicIdPartition {
             topic_id,
             partition: data.partition_index,
         },
-        error: error(data.error_code),
+        error: decode_error(data.error_code),
         high_watermark: data.high_watermark,
         log_start_offset: data.log_start_offset,
-        // For each of these fields, −1 means that it is not set.
-        diverging_epoch: (diverging.1 >= 0).then_some(diverging),
-        leader: (leader.1 >= 0).then_some(leader),
-        snapshot: (snapshot.0 >= 0).then_some(snapshot),
+        diverging_epoch: has_diverged.then_some((diverging.epoch, diverging.end_offset)),
+        leader: has_leader.then_some((leader.leader_id.0, leader.leader_epoch)),
+        snapshot: has_snapshot.then_some((snapshot.end_offset, snapshot.epoch)),
         records: data.records.unwrap_or_default(),
     }
-}
-
-pub(super) fn error(code: i16) -> ErrorCode {
-    ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }

@@ -15,7 +15,7 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_base::{ErrorCode, TopicIdPartition};
 use parking_lot::Mutex;
 
-use super::fetch::{Fetch, Fetched, FetchedPartition, From, fetched, request};
+use super::fetch::{Fetch, Fetched, FetchedPartition, From, fetch_request};
 use super::{Peer, PeerError};
 
 const NO_SESSION: i32 = 0;
@@ -48,18 +48,25 @@ impl FollowedPeer {
         removed: &[TopicIdPartition],
         limit: Duration,
     ) -> Result<Fetched, PeerError> {
+        // The session is taken out, so that no lock is held during the request, and a dropped
+        // future leaves an empty session.
         let mut session = std::mem::take(&mut *self.session.lock());
+
         let request = session.update(fetch, removed);
         let mut response = self.send_fetch(&mut session, fetch, request, limit).await;
+
         if matches!(&response, Ok(fetched) if is_session_error(fetched.error)) {
             // The leader no longer has the session. The retry opens a new one.
             let request = session.full_request(fetch);
             response = self.send_fetch(&mut session, fetch, request, limit).await;
         }
-        if !matches!(&response, Ok(fetched) if fetched.error == ErrorCode::None) {
+
+        let has_succeeded = matches!(&response, Ok(fetched) if fetched.error == ErrorCode::None);
+        if !has_succeeded {
             session.epoch = INITIAL_EPOCH;
             session.partitions.clear();
         }
+
         *self.session.lock() = session;
         response
     }
@@ -75,12 +82,14 @@ impl FollowedPeer {
             .peer
             .call_up_to(fetch.version_max, &request, limit)
             .await?;
+
         let fetched = session.handle_response(fetch, response);
         self.peer.check_errors(fetched.errors());
         Ok(fetched)
     }
 }
 
+/// Returns whether the leader has rejected the session, so that only a full request can succeed.
 fn is_session_error(error: ErrorCode) -> bool {
     matches!(
         error,
@@ -102,7 +111,7 @@ struct Session {
 }
 
 struct SessionPartition {
-    request: From,
+    position: From,
     /// Value of `updates` at the last change of the position. The response size is limited and the
     /// leader fills it in request order, so in a full request the partitions that have waited
     /// longest for records come first.
@@ -114,59 +123,79 @@ struct SessionPartition {
 impl Session {
     /// Applies the changes and returns the next request.
     fn update(&mut self, fetch: &Fetch, removed: &[TopicIdPartition]) -> FetchRequest {
-        let mut changed = Vec::new();
-        for from in &fetch.partitions {
-            let previous = self.partitions.get(&from.partition);
-            if previous.is_some_and(|previous| previous.request == *from) {
-                continue;
-            }
-            self.updates += 1;
-            let partition = SessionPartition {
-                request: *from,
-                last_update: self.updates,
-                leader_offsets: previous.and_then(|previous| previous.leader_offsets),
-            };
-            self.partitions.insert(from.partition, partition);
-            changed.push(*from);
-        }
-        let removed = removed
-            .iter()
-            .filter(|id| self.partitions.remove(id).is_some());
-        let forgotten = removed.map(|id| {
-            ForgottenTopic::default()
-                .with_topic_id(id.topic_id)
-                .with_partitions(vec![id.partition])
-        });
-        let forgotten = forgotten.collect();
+        let changed = self.update_positions(&fetch.partitions);
+        let forgotten = self.forget(removed);
+
         if self.epoch == INITIAL_EPOCH {
             return self.full_request(fetch);
         }
-        request(fetch, &changed, fetch.version_max)
+
+        fetch_request(fetch, &changed, fetch.version_max)
             .with_session_id(self.id)
             .with_session_epoch(self.epoch)
             .with_forgotten_topics_data(forgotten)
     }
 
+    /// Stores the fetch positions, and returns those that are new or have changed.
+    fn update_positions(&mut self, positions: &[From]) -> Vec<From> {
+        let mut changed = Vec::new();
+        for position in positions {
+            let previous = self.partitions.get(&position.partition);
+            if previous.is_some_and(|previous| previous.position == *position) {
+                continue;
+            }
+
+            self.updates += 1;
+            let partition = SessionPartition {
+                position: *position,
+                last_update: self.updates,
+                leader_offsets: previous.and_then(|previous| previous.leader_offsets),
+            };
+            self.partitions.insert(position.partition, partition);
+            changed.push(*position);
+        }
+        changed
+    }
+
+    /// Removes partitions, and returns those that were in the session.
+    fn forget(&mut self, removed: &[TopicIdPartition]) -> Vec<ForgottenTopic> {
+        let mut forgotten = Vec::new();
+        for id in removed {
+            if self.partitions.remove(id).is_some() {
+                let topic = ForgottenTopic::default()
+                    .with_topic_id(id.topic_id)
+                    .with_partitions(vec![id.partition]);
+                forgotten.push(topic);
+            }
+        }
+        forgotten
+    }
+
     /// Returns a request that opens a new session with all partitions.
     fn full_request(&mut self, fetch: &Fetch) -> FetchRequest {
         self.epoch = INITIAL_EPOCH;
+
         let mut partitions: Vec<_> = self.partitions.values().collect();
         partitions.sort_unstable_by_key(|partition| partition.last_update);
-        let partitions: Vec<From> = partitions
+        let positions: Vec<From> = partitions
             .iter()
-            .map(|partition| partition.request)
+            .map(|partition| partition.position)
             .collect();
-        request(fetch, &partitions, fetch.version_max)
+
+        fetch_request(fetch, &positions, fetch.version_max)
             .with_session_id(self.id)
             .with_session_epoch(INITIAL_EPOCH)
     }
 
+    /// Stores the leader's offsets and advances the session epoch, unless the whole response has
+    /// failed.
     fn handle_response(&mut self, fetch: &Fetch, response: FetchResponse) -> Fetched {
         let session_id = response.session_id;
-        let mut fetched = fetched(response);
+        let mut fetched = Fetched::from_response(response);
         if fetched.error != ErrorCode::None {
             return fetched;
         }
+
         for response in &fetched.partitions {
             if let Some(partition) = self.partitions.get_mut(&response.partition) {
                 let offsets = (response.high_watermark, response.log_start_offset);
@@ -174,11 +203,14 @@ impl Session {
             }
         }
         self.add_omitted(fetch, &mut fetched);
+
         self.id = session_id;
         self.epoch = match session_id {
             NO_SESSION => INITIAL_EPOCH,
+            // The epoch wraps around to 1, because 0 would open a new session.
             _ => self.epoch.checked_add(1).unwrap_or(1),
         };
+
         fetched
     }
 
@@ -190,13 +222,19 @@ impl Session {
             .iter()
             .map(|response| response.partition)
             .collect();
-        let updated = fetch.partitions.iter().map(|from| from.partition);
-        let omitted = updated
-            .filter(|id| !included.contains(id))
-            .filter_map(|partition| {
-                let (high_watermark, log_start_offset) =
-                    self.partitions.get(&partition)?.leader_offsets?;
-                Some(FetchedPartition {
+
+        for position in &fetch.partitions {
+            let partition = position.partition;
+            if included.contains(&partition) {
+                continue;
+            }
+
+            let leader_offsets = self
+                .partitions
+                .get(&partition)
+                .and_then(|state| state.leader_offsets);
+            if let Some((high_watermark, log_start_offset)) = leader_offsets {
+                fetched.partitions.push(FetchedPartition {
                     partition,
                     error: ErrorCode::None,
                     high_watermark,
@@ -205,9 +243,9 @@ impl Session {
                     leader: None,
                     snapshot: None,
                     records: Bytes::new(),
-                })
-            });
-        fetched.partitions.extend(omitted);
+                });
+            }
+        }
     }
 }
 
@@ -280,8 +318,9 @@ mod tests {
     }
 
     fn high_watermarks(fetched: &Fetched) -> Vec<(i32, i64)> {
-        let partitions = fetched.partitions.iter();
-        partitions
+        fetched
+            .partitions
+            .iter()
             .map(|response| (response.partition.partition, response.high_watermark))
             .collect()
     }
@@ -334,13 +373,16 @@ mod tests {
 
     #[test]
     fn a_lost_session_is_opened_again_with_all_partitions() {
-        let (mut session, none) = (opened(), fetch(&[]));
+        let mut session = opened();
+        let none = fetch(&[]);
+
         let lost = response(0, &[]).with_error_code(ErrorCode::FetchSessionIdNotFound.code());
         assert!(is_session_error(session.handle_response(&none, lost).error));
         assert_eq!(
             request_contents(&session.full_request(&none)),
             ((9, 0), vec![0, 1, 2], vec![])
         );
+
         session.handle_response(&none, response(4, &[]));
         assert_eq!(
             request_contents(&session.update(&none, &[])),

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use kafka_protocol::messages::fetch_snapshot_request::{
     PartitionSnapshot, SnapshotId, TopicSnapshot,
 };
-use kafka_protocol::messages::{BrokerId, FetchSnapshotRequest, TopicName};
+use kafka_protocol::messages::{BrokerId, FetchSnapshotRequest, FetchSnapshotResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_base::{ErrorCode, Uuid};
 
-use super::fetch::error;
+use super::error::decode_error;
 use super::{Peer, PeerError};
 
 /// Request for one chunk of a snapshot.
@@ -22,12 +22,15 @@ pub struct FetchSnapshot {
     pub replica_id: i32,
     pub directory_id: Uuid,
     pub current_leader_epoch: i32,
+    /// End offset of the snapshot. Together with `epoch`, it identifies the snapshot.
     pub end_offset: i64,
     pub epoch: i32,
+    /// Position in the snapshot file at which the chunk starts.
     pub position: i64,
     pub max_bytes: i32,
 }
 
+/// One chunk of a snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotPiece {
     /// Size of the whole snapshot.
@@ -37,27 +40,31 @@ pub struct SnapshotPiece {
 }
 
 impl Peer {
+    /// Fetches one chunk. The inner error is the error code of the leader's response.
     pub async fn fetch_snapshot(
         &self,
         fetch: &FetchSnapshot,
         limit: Duration,
     ) -> Result<Result<SnapshotPiece, ErrorCode>, PeerError> {
         let response = self.call(&request(fetch), limit).await?;
-        let topic = response.topics.into_iter().next();
-        let partition = topic.and_then(|topic| topic.partitions.into_iter().next());
-        Ok(match (error(response.error_code), partition) {
-            (ErrorCode::None, Some(partition)) => match error(partition.error_code) {
-                ErrorCode::None => Ok(SnapshotPiece {
-                    size_bytes: partition.size,
-                    position: partition.position,
-                    bytes: partition.unaligned_records,
-                }),
-                code => Err(code),
-            },
-            (ErrorCode::None, None) => Err(ErrorCode::UnknownServerError),
-            (code, _) => Err(code),
-        })
+        Ok(snapshot_piece(response))
     }
+}
+
+fn snapshot_piece(response: FetchSnapshotResponse) -> Result<SnapshotPiece, ErrorCode> {
+    decode_error(response.error_code).into_result()?;
+
+    let topic = response.topics.into_iter().next();
+    let partition = topic
+        .and_then(|topic| topic.partitions.into_iter().next())
+        .ok_or(ErrorCode::UnknownServerError)?;
+    decode_error(partition.error_code).into_result()?;
+
+    Ok(SnapshotPiece {
+        size_bytes: partition.size,
+        position: partition.position,
+        bytes: partition.unaligned_records,
+    })
 }
 
 fn request(fetch: &FetchSnapshot) -> FetchSnapshotRequest {
@@ -72,6 +79,7 @@ fn request(fetch: &FetchSnapshot) -> FetchSnapshotRequest {
     let topic = TopicSnapshot::default()
         .with_name(TopicName(StrBytes::from_static_str(METADATA_TOPIC)))
         .with_partitions(vec![partition]);
+
     FetchSnapshotRequest::default()
         .with_cluster_id(Some(StrBytes::from_string(fetch.cluster_id.clone())))
         .with_replica_id(BrokerId(fetch.replica_id))

@@ -65,6 +65,7 @@ enum Bodies {
     },
 }
 
+/// Client for one configured URL. Each request opens its own connection.
 pub struct HttpClient {
     url: Uri,
     tls: Option<Arc<Stores>>,
@@ -75,24 +76,23 @@ pub struct HttpClient {
 impl HttpClient {
     /// Opens the trust store. `key` is the setting that contains the URL. Blocks on file I/O.
     pub fn open(key: &str, location: WebLocation) -> Result<Self, SettingError> {
-        let url = location.url.parse::<Uri>();
-        let url = url.map_err(|error| SettingError::new(key, format!("no URL: {error}")))?;
+        let url: Uri = location
+            .url
+            .parse()
+            .map_err(|error| SettingError::new(key, format!("no URL: {error}")))?;
+
         let tls = if url.scheme() == Some(&Scheme::HTTPS) {
-            let stores = Stores::open(location.tls.map(|tls| *tls));
-            // The inner error has no secrets. A second filter would hide the reason after
-            // `ssl.truststore.password:`.
-            Some(stores.map_err(|error: SettingError| {
-                let mut outer = SettingError::new(key, "");
-                outer.problem = error.to_string();
-                outer
-            })?)
+            let settings = location.tls.map(|tls| *tls);
+            let stores = Stores::open(settings).map_err(|error| store_error(key, &error))?;
+            Some(Arc::new(stores))
         } else {
             None
         };
+
         let limit = |ms: Option<u64>| ms.map_or(WAIT_MAX, Duration::from_millis);
         Ok(Self {
             url,
-            tls: tls.map(Arc::new),
+            tls,
             connect_max: limit(location.connect_ms_max),
             response_time_max: limit(location.read_ms_max),
         })
@@ -107,6 +107,7 @@ impl HttpClient {
         without_secrets(&self.url.to_string())
     }
 
+    /// Sends a GET request for the configured URL, and returns the body of a successful response.
     pub async fn get(&self) -> Result<Bytes, HttpError> {
         self.send(Request::get(self.path()), Bytes::new()).await
     }
@@ -124,12 +125,9 @@ impl HttpClient {
         path: &str,
         authorization: Option<&str>,
     ) -> Result<Bytes, HttpError> {
-        let base = self.url.path().trim_end_matches('/');
-        let mut request = Request::get(format!("{base}/{path}"));
-        if let Some(authorization) = authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        self.send(request, Bytes::new()).await
+        let request = Request::get(self.path_below(path));
+        self.send(authorized(request, authorization), Bytes::new())
+            .await
     }
 
     /// Sends a request for `path`, relative to the configured URL, with a JSON body that may be
@@ -143,16 +141,15 @@ impl HttpClient {
         json: Bytes,
         response_bytes_max: usize,
     ) -> Result<(StatusCode, Bytes), HttpError> {
-        let base = self.url.path().trim_end_matches('/');
-        let mut request = Request::builder()
+        let request = Request::builder()
             .method(method)
-            .uri(format!("{base}/{path}"))
+            .uri(self.path_below(path))
             .header(CONTENT_TYPE, "application/json");
-        if let Some(authorization) = authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        let bytes_max = response_bytes_max;
-        self.send_and_read(request, json, Bodies::All { bytes_max })
+        let bodies = Bodies::All {
+            bytes_max: response_bytes_max,
+        };
+
+        self.send_and_read(authorized(request, authorization), json, bodies)
             .await
     }
 
@@ -162,26 +159,27 @@ impl HttpClient {
         authorization: Option<&str>,
         form: String,
     ) -> Result<Bytes, HttpError> {
-        let mut request =
+        let request =
             Request::post(self.path()).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-        if let Some(authorization) = authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        self.send(request, Bytes::from(form)).await
+        self.send(authorized(request, authorization), Bytes::from(form))
+            .await
     }
 
     fn path(&self) -> &str {
         self.url.path_and_query().map_or("/", |path| path.as_str())
     }
 
-    /// Returns the host to connect to, and the value of the `Host` header.
-    fn host(&self) -> (&str, String) {
+    fn path_below(&self, path: &str) -> String {
+        let base = self.url.path().trim_end_matches('/');
+        format!("{base}/{path}")
+    }
+
+    fn host_header(&self) -> String {
         let host = self.url.host().unwrap_or_default();
-        let named = match self.url.port() {
+        match self.url.port() {
             Some(port) => format!("{host}:{port}"),
             None => host.to_owned(),
-        };
-        (host.trim_matches(['[', ']']), named)
+        }
     }
 
     async fn send(&self, request: Builder, body: Bytes) -> Result<Bytes, HttpError> {
@@ -198,19 +196,26 @@ impl HttpClient {
         bodies: Bodies,
     ) -> Result<(StatusCode, Bytes), HttpError> {
         let request = request
-            .header(HOST, self.host().1)
-            .header(ACCEPT, "application/json");
-        let request = request.body(Full::new(body)).map_err(HttpError::invalid)?;
-        let connected = timeout(self.connect_max, self.connect()).await;
-        let stream = connected.map_err(|_| HttpError::TimedOut("connection"))??;
-        let response = timeout(self.response_time_max, exchange(stream, request, bodies)).await;
-        response.map_err(|_| HttpError::TimedOut("response"))?
+            .header(HOST, self.host_header())
+            .header(ACCEPT, "application/json")
+            .body(Full::new(body))
+            .map_err(HttpError::invalid)?;
+
+        let stream = timeout(self.connect_max, self.connect())
+            .await
+            .map_err(|_| HttpError::TimedOut("connection"))??;
+
+        timeout(self.response_time_max, exchange(stream, request, bodies))
+            .await
+            .map_err(|_| HttpError::TimedOut("response"))?
     }
 
     async fn connect(&self) -> io::Result<Stream> {
-        let port = self.url.port_u16();
-        let port = port.unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let (host, _) = self.host();
+        // A URL has brackets around an IPv6 address.
+        let host = self.url.host().unwrap_or_default().trim_matches(['[', ']']);
+        let default_port = if self.tls.is_some() { 443 } else { 80 };
+        let port = self.url.port_u16().unwrap_or(default_port);
+
         let stream = connect_tcp(host, port, None).await?;
         match &self.tls {
             Some(stores) => tls_handshake(host, stores.clone(), None, stream).await,
@@ -219,28 +224,52 @@ impl HttpClient {
     }
 }
 
+/// Attributes the error of a key store or trust store to the setting that contains the URL.
+fn store_error(key: &str, error: &SettingError) -> SettingError {
+    // The inner error has no secrets. A second filter in `SettingError::new` would hide the reason
+    // after `ssl.truststore.password:`.
+    let mut outer = SettingError::new(key, "");
+    outer.problem = error.to_string();
+    outer
+}
+
+fn authorized(request: Builder, authorization: Option<&str>) -> Builder {
+    match authorization {
+        Some(authorization) => request.header(AUTHORIZATION, authorization),
+        None => request,
+    }
+}
+
+/// Sends one HTTP/1.1 request on the stream, and returns the status and the body of the response.
 async fn exchange(
     stream: Stream,
     request: Request<Full<Bytes>>,
     bodies: Bodies,
 ) -> Result<(StatusCode, Bytes), HttpError> {
-    let opened = http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = opened.map_err(HttpError::invalid)?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(HttpError::invalid)?;
+
     let response_body = async move {
-        let response = sender.send_request(request).await;
-        let response = response.map_err(HttpError::invalid)?;
+        let response = sender
+            .send_request(request)
+            .await
+            .map_err(HttpError::invalid)?;
+
         let status = response.status();
         let bytes_max = match bodies {
             Bodies::All { bytes_max } => bytes_max,
             Bodies::Successful if status.is_success() => RESPONSE_BYTES_MAX,
             Bodies::Successful => return Err(HttpError::Status(status)),
         };
+
         let body = Limited::new(response.into_body(), bytes_max)
             .collect()
-            .await;
-        body.map(|body| (status, body.to_bytes()))
-            .map_err(HttpError::invalid)
+            .await
+            .map_err(HttpError::invalid)?;
+        Ok((status, body.to_bytes()))
     };
+
     // The connection future performs the I/O. It can complete before the response has been read
     // completely.
     match select(pin!(response_body), pin!(connection)).await {
@@ -252,10 +281,10 @@ async fn exchange(
 /// Formats an error with all of its sources, which contain the actual cause.
 fn with_sources(error: &(dyn Error + 'static)) -> String {
     let mut reason = error.to_string();
-    let mut behind = error.source();
-    while let Some(error) = behind {
+    let mut source = error.source();
+    while let Some(error) = source {
         reason.push_str(&format!(": {error}"));
-        behind = error.source();
+        source = error.source();
     }
     reason
 }

@@ -74,15 +74,19 @@ impl InProcess {
         if muted_until > Instant::now() {
             sleep_until(muted_until).await;
         }
+
         let versions = self
             .versions
-            .get_or_try_init(|| self.request_versions(address));
-        let version = request.version(versions.await?, address)?;
-        let body = timeout(limit, self.exchange(address, version, request)).await;
-        let timed_out = |_| PeerError::TimedOut {
-            address: address.clone(),
-        };
-        Ok((version, body.map_err(timed_out)??))
+            .get_or_try_init(|| self.request_versions(address))
+            .await?;
+        let version = request.version(versions, address)?;
+
+        let body = timeout(limit, self.exchange(address, version, request))
+            .await
+            .map_err(|_| PeerError::TimedOut {
+                address: address.clone(),
+            })??;
+        Ok((version, body))
     }
 
     /// Requests the API versions, which for forwarded requests depend on the active controller. The
@@ -92,8 +96,9 @@ impl InProcess {
         let body = self
             .exchange(address, 0, UntypedRequest::new(0, &request))
             .await?;
-        let response = peer_call::read_response::<ApiVersionsRequest>(0, body);
-        let response = response.map_err(|source| wire_error(address, source))?;
+        let response = peer_call::read_response::<ApiVersionsRequest>(0, body)
+            .map_err(|source| wire_error(address, source))?;
+
         let mut apis = response.api_keys;
         apis.extend(PRIVATE_APIS.map(|(_, key, version)| {
             ApiVersion::default()
@@ -103,6 +108,8 @@ impl InProcess {
         Ok(NodeApiVersions::new(apis))
     }
 
+    /// Passes a request to the service, and returns the body of its response. Failures that would
+    /// close a connection are reported as a disconnect.
     async fn exchange(
         &self,
         address: &Address,
@@ -113,8 +120,9 @@ impl InProcess {
             address: address.clone(),
             why: format!(": {why}"),
         };
-        let frame = self.frame(version, request);
-        let frame = frame.map_err(|source| wire_error(address, source))?;
+        let frame = self
+            .frame(version, request)
+            .map_err(|source| wire_error(address, source))?;
 
         let _turn = if request.key() == ApiKey::Produce as i16 {
             self.produce_turn.acquire().await.ok()
@@ -131,16 +139,22 @@ impl InProcess {
             (None, Next::Close(reason)) => return Err(disconnected(reason)),
             (None, _) => return Err(disconnected("the request has no response".to_owned())),
         };
-        let reserved = self.memory.reserve_response(body.len());
-        let reservation = reserved.map_err(|error| disconnected(error.to_string()))?;
-        let loaded = load(body).await;
-        let mut bytes =
-            reservation.attach(loaded.map_err(|error| disconnected(error.to_string()))?);
+
+        let reservation = self
+            .memory
+            .reserve_response(body.len())
+            .map_err(|error| disconnected(error.to_string()))?;
+        let loaded = load(body)
+            .await
+            .map_err(|error| disconnected(error.to_string()))?;
+        let mut bytes = reservation.attach(loaded);
+
         ResponseHeader::read(request.key(), version, &mut bytes)
             .map_err(|source| wire_error(address, source))?;
         Ok(bytes)
     }
 
+    /// Encodes the header and the body. The service expects no size field.
     fn frame(&self, version: i16, request: UntypedRequest<'_>) -> Result<Bytes, WireError> {
         let header = RequestHeader {
             api_key: request.key(),
@@ -148,6 +162,7 @@ impl InProcess {
             correlation_id: 0,
             client_id: Some(StrBytes::from_static_str(self.client_id)),
         };
+
         let mut frame = BytesMut::new();
         header.write(&mut frame);
         request.write_body(version, &mut frame)?;
@@ -165,14 +180,16 @@ async fn load(body: Body) -> io::Result<Bytes> {
     if body.chunks().iter().all(|chunk| chunk.memory().is_some()) {
         concatenate(&body)
     } else {
-        let loaded = spawn_blocking(move || concatenate(&body)).await;
-        loaded.map_err(io::Error::other)?
+        spawn_blocking(move || concatenate(&body))
+            .await
+            .map_err(io::Error::other)?
     }
 }
 
 fn concatenate(body: &Body) -> io::Result<Bytes> {
     let mut bytes = Vec::with_capacity(body.len());
     bytes.extend_from_slice(body.header());
+
     for chunk in body.chunks() {
         match chunk {
             Chunk::Bytes(memory) | Chunk::New(memory, _) => bytes.extend_from_slice(memory),
@@ -185,6 +202,7 @@ fn concatenate(body: &Body) -> io::Result<Bytes> {
             }
         }
     }
+
     Ok(bytes.into())
 }
 
@@ -211,6 +229,7 @@ mod tests {
             body.push_bytes(Bytes::from_static(b">"));
             body
         };
+
         assert_eq!(load(body(2)).await.unwrap(), "<234>");
         assert!(load(body(8)).await.is_err(), "the file has been truncated");
     }

@@ -29,8 +29,9 @@ const RESPONSE_BYTES_MAX: u32 = 256 << 10;
 /// seconds.
 const KDC_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Minimum remaining lifetime of a ticket. Tickets that expire sooner are not used for a login.
-const REST_MS_MIN: i64 = 60_000;
+const REMAINING_LIFETIME_MS_MIN: i64 = 60_000;
 
+/// The principal of this node and its cached tickets.
 pub(super) struct KerberosTickets {
     settings: KerberosClientSettings,
     client: Principal,
@@ -40,11 +41,15 @@ pub(super) struct KerberosTickets {
 impl KerberosTickets {
     /// Validates the keytab and the principal. Blocks on file I/O.
     pub fn open(settings: KerberosClientSettings) -> Result<Self, SettingError> {
-        let fail = |why: &dyn Display| SettingError::new("sasl.jaas.config", why);
-        parse_keytab(&settings, std::fs::read(&settings.keytab)).map_err(|error| fail(&error))?;
+        let invalid = |reason: &dyn Display| SettingError::new("sasl.jaas.config", reason);
+
+        let file = std::fs::read(&settings.keytab);
+        parse_keytab(&settings, file).map_err(|error| invalid(&error))?;
+        let client = Principal::parse(&settings.principal)
+            .ok_or_else(|| invalid(&"the principal has no realm"))?;
+
         Ok(Self {
-            client: Principal::parse(&settings.principal)
-                .ok_or_else(|| fail(&"the principal has no realm"))?,
+            client,
             settings,
             by_host: Mutex::default(),
         })
@@ -53,13 +58,16 @@ impl KerberosTickets {
     /// Returns a ticket for the service on this host.
     pub async fn ticket(&self, host: &str) -> Result<Arc<ClientTicket>, LoginError> {
         let cached = self.by_host.lock().get(host).cloned();
-        let counts_ms = SystemClock.now_ms() + REST_MS_MIN;
-        if let Some(cached) = cached.filter(|cached| cached.ends_ms > counts_ms) {
+        let needed_until_ms = SystemClock.now_ms() + REMAINING_LIFETIME_MS_MIN;
+        if let Some(cached) = cached
+            && cached.ends_ms > needed_until_ms
+        {
             return Ok(cached);
         }
-        let new = Arc::new(self.request_ticket(host).await?);
-        self.by_host.lock().insert(host.to_owned(), new.clone());
-        Ok(new)
+
+        let ticket = Arc::new(self.request_ticket(host).await?);
+        self.by_host.lock().insert(host.to_owned(), ticket.clone());
+        Ok(ticket)
     }
 
     /// Discards the ticket for a host. Called when the service rejects it, possibly because the
@@ -68,17 +76,20 @@ impl KerberosTickets {
         self.by_host.lock().remove(host);
     }
 
+    /// Requests a ticket from the first KDC that responds.
     async fn request_ticket(&self, host: &str) -> Result<ClientTicket, LoginError> {
         // Read the keytab again for each ticket request. Such requests are rare, so it is not
         // cached.
-        let keytab = parse_keytab(&self.settings, tokio::fs::read(&self.settings.keytab).await)?;
+        let file = tokio::fs::read(&self.settings.keytab).await;
+        let keytab = parse_keytab(&self.settings, file)?;
+
         let service = Principal {
             parts: vec![self.settings.service.clone(), host.to_lowercase()],
             realm: self.client.realm.clone(),
         };
-        let (nonce, confounder) = random().zip(random()).ok_or_else(no_random_numbers)?;
         // Some KDCs reject nonces in which the sign bit is set.
-        let nonce = u32::from_be_bytes(nonce) >> 1;
+        let nonce = u32::from_be_bytes(random_bytes()?) >> 1;
+        let confounder = random_bytes()?;
         let now_ms = SystemClock.now_ms();
         let (request, message) = TicketRequest::start_request(
             self.client.clone(),
@@ -88,52 +99,68 @@ impl KerberosTickets {
             nonce,
             &confounder,
         )?;
+
         let mut failures = Vec::new();
         for kdc in &self.settings.kdcs {
-            let response = timeout(KDC_WAIT_MAX, exchange(kdc, &message)).await;
-            match response.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-                Ok(response) => match request.read(&response, &keytab) {
-                    Ok(ticket) => return Ok(ticket),
-                    Err(error) => {
-                        // Other KDCs of the realm have the same data and would give the same
-                        // response.
-                        failures.push((kdc.clone(), io::Error::other(error)));
-                        break;
-                    }
-                },
-                Err(error) => failures.push((kdc.clone(), error)),
+            let exchanged = timeout(KDC_WAIT_MAX, exchange(kdc, &message))
+                .await
+                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+            let response = match exchanged {
+                Ok(response) => response,
+                Err(error) => {
+                    failures.push((kdc.clone(), error));
+                    continue;
+                }
+            };
+
+            match request.read(&response, &keytab) {
+                Ok(ticket) => return Ok(ticket),
+                Err(error) => {
+                    // Other KDCs of the realm have the same data and would give the same response.
+                    failures.push((kdc.clone(), io::Error::other(error)));
+                    break;
+                }
             }
         }
+
         Err(LoginError::NoTicket { service, failures })
     }
 }
 
+/// Parses the result of reading the keytab. Both kinds of error name the file.
 fn parse_keytab(
     settings: &KerberosClientSettings,
     file: io::Result<Vec<u8>>,
 ) -> Result<Keytab, FileError> {
-    let keytab =
-        file.and_then(|file| Keytab::parse(&file, &settings.principal).map_err(io::Error::other));
-    keytab.map_err(|error| FileError::new(&settings.keytab, error))
+    let file_error = |error: io::Error| FileError::new(&settings.keytab, error);
+
+    let content = file.map_err(file_error)?;
+    Keytab::parse(&content, &settings.principal)
+        .map_err(|error| file_error(io::Error::other(error)))
 }
 
-pub(super) fn no_random_numbers() -> io::Error {
-    io::Error::other("no random numbers available")
+pub(super) fn random_bytes<const N: usize>() -> io::Result<[u8; N]> {
+    random().ok_or_else(|| io::Error::other("no random numbers available"))
 }
 
 /// Sends a request to a KDC and returns the response. Both are preceded by their length (RFC 4120,
 /// section 7.2.2).
 async fn exchange(kdc: &Address, message: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = connect_tcp(&kdc.host, kdc.port, None).await?;
-    let bytes = u32::try_from(message.len()).map_err(io::Error::other)?;
-    stream
-        .write_all(&[&bytes.to_be_bytes(), message].concat())
-        .await?;
-    let bytes = stream.read_u32().await?;
-    if bytes > RESPONSE_BYTES_MAX {
+
+    let request_bytes = u32::try_from(message.len()).map_err(io::Error::other)?;
+    let frame = [&request_bytes.to_be_bytes(), message].concat();
+    stream.write_all(&frame).await?;
+
+    let response_bytes = stream.read_u32().await?;
+    if response_bytes > RESPONSE_BYTES_MAX {
         return Err(io::Error::other("response too long"));
     }
+
     let mut response = Vec::new();
-    stream.take(bytes.into()).read_to_end(&mut response).await?;
+    stream
+        .take(response_bytes.into())
+        .read_to_end(&mut response)
+        .await?;
     Ok(response)
 }

@@ -1,8 +1,9 @@
 //! Client for requests to other brokers and controllers.
 //!
 //! ```text
-//! Peer::call(request) -> connection, opened on demand with backoff -> authentication -> highest common version
-//!                     -> request frame -> ... -> response frame -> response
+//! Peer::call(request) -> connection, opened on demand with backoff -> authentication
+//!                     -> highest common version -> request frame
+//!                     -> ... -> response frame -> response
 //! ```
 //!
 //! A [`Peer`] is one connection to one node. Kafka's brokers answer the requests of a connection

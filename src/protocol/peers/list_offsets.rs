@@ -12,10 +12,10 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 use kafka_protocol::messages::{
     BrokerId, ListOffsetsRequest, OffsetForLeaderEpochRequest, TopicName,
 };
-use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, TopicPartition};
 
-use super::fetch::error;
+use super::controller_calls::text;
+use super::error::decode_error;
 use super::{Peer, PeerError};
 
 /// Replica id that identifies a consumer. For consumers, the leader returns the high watermark as
@@ -36,6 +36,7 @@ pub enum OffsetSpec {
 }
 
 impl OffsetSpec {
+    /// Returns the special timestamp that stands for this offset in a ListOffsets request.
     const fn timestamp(self) -> i64 {
         match self {
             Self::Latest => -1,
@@ -61,26 +62,26 @@ impl Peer {
             .with_current_leader_epoch(current_leader_epoch)
             .with_timestamp(spec.timestamp());
         let topic = ListOffsetsTopic::default()
-            .with_name(TopicName(StrBytes::from_string(
-                partition.topic.to_string(),
-            )))
+            .with_name(TopicName(text(&partition.topic)))
             .with_partitions(vec![requested]);
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(replica_id))
             .with_topics(vec![topic]);
+
         let response = self.call(&request, limit).await?;
-        let partition_response = response
-            .topics
-            .first()
-            .and_then(|topic| topic.partitions.first());
-        self.check_errors(partition_response.map(|partition| error(partition.error_code)));
-        Ok(match partition_response {
-            Some(partition_response) if partition_response.error_code == 0 => {
-                Ok((partition_response.offset, partition_response.leader_epoch))
-            }
-            Some(partition_response) => Err(error(partition_response.error_code)),
-            None => Err(ErrorCode::UnknownServerError),
-        })
+        let topic = response.topics.first();
+        let Some(result) = topic.and_then(|topic| topic.partitions.first()) else {
+            // An empty response shows no sign of a misrouted or rejected request.
+            self.check_errors([]);
+            return Ok(Err(ErrorCode::UnknownServerError));
+        };
+
+        let code = decode_error(result.error_code);
+        self.check_errors([code]);
+        match code {
+            ErrorCode::None => Ok(Ok((result.offset, result.leader_epoch))),
+            code => Ok(Err(code)),
+        }
     }
 
     /// Returns the largest epoch in the leader's log that is at most `epoch`, and its end offset
@@ -98,25 +99,24 @@ impl Peer {
             .with_current_leader_epoch(current_leader_epoch)
             .with_leader_epoch(epoch);
         let topic = OffsetForLeaderTopic::default()
-            .with_topic(TopicName(StrBytes::from_string(
-                partition.topic.to_string(),
-            )))
+            .with_topic(TopicName(text(&partition.topic)))
             .with_partitions(vec![requested]);
         let request = OffsetForLeaderEpochRequest::default()
             .with_replica_id(BrokerId(replica_id))
             .with_topics(vec![topic]);
+
         let response = self.call(&request, limit).await?;
-        let Some(found) = response
-            .topics
-            .first()
-            .and_then(|topic| topic.partitions.first())
-        else {
+        let topic = response.topics.first();
+        let Some(result) = topic.and_then(|topic| topic.partitions.first()) else {
             return Ok(Err(ErrorCode::UnknownServerError));
         };
-        self.check_errors([error(found.error_code)]);
-        Ok(error(found.error_code)
-            .into_result()
-            .map(|()| (found.leader_epoch, found.end_offset)))
+
+        let code = decode_error(result.error_code);
+        self.check_errors([code]);
+        match code {
+            ErrorCode::None => Ok(Ok((result.leader_epoch, result.end_offset))),
+            code => Ok(Err(code)),
+        }
     }
 
     /// Returns the high watermarks of partitions that the node leads, and omits those with an
@@ -129,38 +129,41 @@ impl Peer {
         limit: Duration,
     ) -> Result<Vec<(TopicPartition, i64)>, PeerError> {
         let topics = partitions
-            .chunk_by(|one, next| one.topic == next.topic)
-            .filter_map(|of_topic| {
-                let requested = of_topic.iter().map(|partition| {
-                    ListOffsetsPartition::default()
-                        .with_partition_index(partition.partition)
-                        .with_timestamp(OffsetSpec::Latest.timestamp())
-                });
-                let name = TopicName(StrBytes::from_string(of_topic.first()?.topic.to_string()));
-                Some(
-                    ListOffsetsTopic::default()
-                        .with_name(name)
-                        .with_partitions(requested.collect()),
-                )
-            });
+            .chunk_by(|a, b| a.topic == b.topic)
+            .filter_map(latest_offsets_topic)
+            .collect();
         let request = ListOffsetsRequest::default()
             .with_replica_id(CONSUMER)
-            .with_topics(topics.collect())
+            .with_topics(topics)
             .with_isolation_level(is_stable.into());
+
+        let response = self.call(&request, limit).await?;
+
         let mut offsets = Vec::new();
-        for topic in self.call(&request, limit).await?.topics {
+        for topic in response.topics {
             let name: Arc<str> = topic.name.as_str().into();
-            for found in topic
-                .partitions
-                .iter()
-                .filter(|found| found.error_code == 0)
-            {
-                offsets.push((
-                    TopicPartition::new(name.clone(), found.partition_index),
-                    found.offset,
-                ));
+            for result in &topic.partitions {
+                if result.error_code == ErrorCode::None.code() {
+                    let partition = TopicPartition::new(name.clone(), result.partition_index);
+                    offsets.push((partition, result.offset));
+                }
             }
         }
         Ok(offsets)
     }
+}
+
+/// Builds the request entry for the latest offsets of partitions of one topic.
+fn latest_offsets_topic(partitions: &[TopicPartition]) -> Option<ListOffsetsTopic> {
+    let name = TopicName(text(&partitions.first()?.topic));
+    let requested = partitions.iter().map(|partition| {
+        ListOffsetsPartition::default()
+            .with_partition_index(partition.partition)
+            .with_timestamp(OffsetSpec::Latest.timestamp())
+    });
+
+    let topic = ListOffsetsTopic::default()
+        .with_name(name)
+        .with_partitions(requested.collect());
+    Some(topic)
 }

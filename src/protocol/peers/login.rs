@@ -18,13 +18,12 @@ use ottla_config::{Credentials, LoginSettings, SaslMechanism, SettingError};
 use ottla_security::sasl::client::{self, Scram};
 use ottla_security::sasl::{bearer, gssapi};
 use ottla_security::scram::Mechanism;
-use ottla_security::tls::random;
 use ottla_tasks::spawn_blocking;
 use ottla_wire::PeerRequest;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-use super::kerberos_tickets::{KerberosTickets, no_random_numbers};
+use super::kerberos_tickets::{KerberosTickets, random_bytes};
 use super::oauth_token::OauthToken;
 use super::peer::{Connected, Peer};
 use super::security::Security;
@@ -42,6 +41,7 @@ pub(super) struct PeerCredentials {
     pub secret: PeerSecret,
 }
 
+/// The secret with which this node logs in, by SASL mechanism.
 pub(super) enum PeerSecret {
     Plain(User),
     Scram(Mechanism, User),
@@ -67,11 +67,9 @@ impl PeerCredentials {
                 id: name,
                 hmac: password,
             } => {
-                let is_512 = mechanism == SaslMechanism::ScramSha512;
-                let hash = if is_512 {
-                    Mechanism::Sha512
-                } else {
-                    Mechanism::Sha256
+                let hash = match mechanism {
+                    SaslMechanism::ScramSha512 => Mechanism::Sha512,
+                    _ => Mechanism::Sha256,
                 };
                 PeerSecret::DelegationToken(hash, User { name, password })
             }
@@ -88,6 +86,7 @@ impl PeerCredentials {
                 }
             }
         };
+
         Ok(Self { mechanism, secret })
     }
 }
@@ -96,7 +95,7 @@ impl PeerCredentials {
 struct Login<'a> {
     peer: &'a Peer,
     connected: &'a Connected,
-    own: &'a PeerCredentials,
+    credentials: &'a PeerCredentials,
     deadline: Instant,
 }
 
@@ -107,17 +106,23 @@ pub(super) async fn log_in(
     connected: &Connected,
     security: &Security,
 ) -> Result<Option<Instant>, PeerError> {
-    let Some(own) = &security.login else {
+    let Some(credentials) = &security.login else {
         return Ok(None);
     };
+
     let login = Login {
         peer,
         connected,
-        own,
+        credentials,
         deadline: Instant::now() + LOGIN_WAIT_MAX,
     };
-    let mechanism = own.mechanism.name();
-    login.run().await.map_err(|error| match error {
+    let error = match login.run().await {
+        Ok(renew_at) => return Ok(renew_at),
+        Err(error) => error,
+    };
+
+    let mechanism = credentials.mechanism.name();
+    let error = match error {
         // Report a network failure as such and not as a login error, because the node has not
         // rejected the credentials.
         LoginError::Request(error) if error.is_unreachable() => match *error {
@@ -133,13 +138,16 @@ pub(super) async fn log_in(
             mechanism,
             source: Box::new(error),
         },
-    })
+    };
+    Err(error)
 }
 
 impl Login<'_> {
+    /// Returns the time at which the session must be renewed, if it expires.
     async fn run(&self) -> Result<Option<Instant>, LoginError> {
         self.handshake().await?;
-        let done = match &self.own.secret {
+
+        let final_response = match &self.credentials.secret {
             PeerSecret::Plain(user) => self.send(client::plain(&user.name, &user.password)).await?,
             PeerSecret::Scram(mechanism, user) => {
                 self.scram(*mechanism, user, Scram::start).await?
@@ -148,20 +156,27 @@ impl Login<'_> {
                 self.scram(*mechanism, token, Scram::start_with_token)
                     .await?
             }
-            PeerSecret::Token(token) => self.token(token).await?,
-            PeerSecret::Ticket(tickets) => self.ticket(tickets).await?,
+            PeerSecret::Token(token) => self.oauth_bearer(token).await?,
+            PeerSecret::Ticket(tickets) => self.gssapi(tickets).await?,
         };
-        let counts_ms = u64::try_from(done.session_lifetime_ms).unwrap_or(0);
+
+        let lifetime_ms = u64::try_from(final_response.session_lifetime_ms).unwrap_or(0);
+        if lifetime_ms == 0 {
+            return Ok(None);
+        }
+
         // Renew after 80 % of the lifetime, so that requests sent before the renewal still arrive
         // before the session expires.
-        let renewal = Duration::from_millis(counts_ms / 10 * 8);
-        Ok((counts_ms > 0).then(|| Instant::now() + renewal))
+        let renew_after = Duration::from_millis(lifetime_ms / 10 * 8);
+        Ok(Some(Instant::now() + renew_after))
     }
 
+    /// Selects the mechanism.
     async fn handshake(&self) -> Result<(), LoginError> {
-        let name = StrBytes::from_static_str(self.own.mechanism.name());
+        let name = StrBytes::from_static_str(self.credentials.mechanism.name());
         let request = SaslHandshakeRequest::default().with_mechanism(name);
         let response = self.call(HANDSHAKE_VERSION, &request).await?;
+
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => Ok(()),
             Some(ErrorCode::UnsupportedSaslMechanism) => {
@@ -175,6 +190,8 @@ impl Login<'_> {
         }
     }
 
+    /// SCRAM (RFC 5802), in which the server also proves that it knows the credentials. `start`
+    /// creates the first message.
     async fn scram(
         &self,
         mechanism: Mechanism,
@@ -182,23 +199,34 @@ impl Login<'_> {
         start: fn(Mechanism, &str, &str) -> (Scram, Vec<u8>),
     ) -> Result<SaslAuthenticateResponse, LoginError> {
         let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-        let (client, first) = start(mechanism, &user.name, &nonce);
-        let challenge = self.send(first).await?.auth_bytes;
+        let (client, first_message) = start(mechanism, &user.name, &nonce);
+        let challenge = self.send(first_message).await?.auth_bytes;
+
+        // The proof hashes the password thousands of times.
         let password = user.password.clone();
-        let proved = spawn_blocking(move || client.prove(&challenge, &password)).await;
-        let (server, proof) = proved.map_err(io::Error::from)??;
-        let done = self.send(proof).await?;
-        server.check(&done.auth_bytes)?;
-        Ok(done)
+        let (server, proof) = spawn_blocking(move || client.prove(&challenge, &password))
+            .await
+            .map_err(io::Error::from)??;
+
+        let final_response = self.send(proof).await?;
+        server.check(&final_response.auth_bytes)?;
+        Ok(final_response)
     }
 
-    async fn token(&self, token: &OauthToken) -> Result<SaslAuthenticateResponse, LoginError> {
-        let message = timeout_at(self.deadline, token.message()).await;
-        let message = message.map_err(|_| timed_out("a token"))??;
+    /// OAUTHBEARER (RFC 7628).
+    async fn oauth_bearer(
+        &self,
+        token: &OauthToken,
+    ) -> Result<SaslAuthenticateResponse, LoginError> {
+        let message = timeout_at(self.deadline, token.message())
+            .await
+            .map_err(|_| timed_out("a token"))??;
+
         let response = self.send(message).await?;
         if response.auth_bytes.is_empty() {
             return Ok(response);
         }
+
         // A server rejects a token with a challenge instead of an error. The client must respond to
         // it, and the server then returns the error.
         token.discard();
@@ -209,28 +237,36 @@ impl Login<'_> {
         })
     }
 
-    async fn ticket(
+    /// GSSAPI with Kerberos (RFC 4752).
+    async fn gssapi(
         &self,
         tickets: &KerberosTickets,
     ) -> Result<SaslAuthenticateResponse, LoginError> {
         let host = &self.peer.address().host;
-        let ticket = timeout_at(self.deadline, tickets.ticket(host)).await;
-        let ticket = ticket.map_err(|_| timed_out("a ticket"))??;
-        let (sequence, confounder) = random().zip(random()).ok_or_else(no_random_numbers)?;
+        let ticket = timeout_at(self.deadline, tickets.ticket(host))
+            .await
+            .map_err(|_| timed_out("a ticket"))??;
+
         // Some servers use signed sequence numbers and reject values that reach the sign bit.
-        let sequence = u32::from_be_bytes(sequence) >> 2;
-        let (pending, token) =
+        let sequence = u32::from_be_bytes(random_bytes()?) >> 2;
+        let confounder = random_bytes()?;
+        let (pending, ap_request) =
             ticket.create_ap_request(SystemClock.now_ms(), sequence, &confounder)?;
-        // If the login fails, discard the ticket. The service may have new keys, which require a
-        // new ticket.
-        let ap_rep = self
-            .send(token)
-            .await
-            .inspect_err(|_| tickets.discard(host))?;
-        let (key, is_acceptors) = pending.check(&ap_rep.auth_bytes)?;
+
+        let ap_reply = match self.send(ap_request).await {
+            Ok(response) => response.auth_bytes,
+            Err(error) => {
+                // The service may have new keys, which require a new ticket.
+                tickets.discard(host);
+                return Err(error);
+            }
+        };
+        let (key, is_acceptor_subkey) = pending.check(&ap_reply)?;
+
+        // The server answers an empty message with the security layers that it offers.
         let offer = self.send(Vec::new()).await?.auth_bytes;
-        self.send(gssapi::choose(&key, is_acceptors, sequence, &offer)?)
-            .await
+        let choice = gssapi::choose(&key, is_acceptor_subkey, sequence, &offer)?;
+        self.send(choice).await
     }
 
     /// Sends a message of the SASL mechanism. Returns the response, or an error if the server
@@ -240,6 +276,7 @@ impl Login<'_> {
         let response = self
             .call(SaslAuthenticateRequest::VERSION_MAX, &request)
             .await?;
+
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => Ok(response),
             error => Err(LoginError::Rejected {
@@ -254,10 +291,8 @@ impl Login<'_> {
         version_max: i16,
         request: &C,
     ) -> Result<C::Response, LoginError> {
-        let response = self
-            .peer
-            .call_on(self.connected, version_max, request, self.deadline);
-        response
+        self.peer
+            .call_on(self.connected, version_max, request, self.deadline)
             .await
             .map_err(|error| LoginError::Request(Box::new(error)))
     }

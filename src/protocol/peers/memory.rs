@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thiserror::Error;
 
-/// Size up to which a response needs no reservation. The result of a change is smaller, so it is
-/// never lost.
+/// Size up to which a response needs no reservation. Responses to requests that change the cluster
+/// are smaller, so the limit never hides whether a change was made.
 const UNRESERVED_BYTES_MAX: usize = 64 << 10;
 
 /// Counts reserved bytes. It never waits, so callers that hold reservations cannot deadlock.
@@ -29,7 +29,9 @@ pub struct MemoryExhausted {
 
 /// The memory that a client may use. The default has no limit.
 #[derive(Clone, Default)]
-pub struct Memory(Option<Arc<dyn MemoryLimit>>);
+pub struct Memory {
+    limit: Option<Arc<dyn MemoryLimit>>,
+}
 
 /// Bytes that count towards a limit until this value is dropped.
 #[derive(Debug, Default)]
@@ -40,9 +42,10 @@ pub struct Reservation {
 
 impl Memory {
     pub fn limited_by(limit: Arc<dyn MemoryLimit>) -> Self {
-        Self(Some(limit))
+        Self { limit: Some(limit) }
     }
 
+    /// Reserves `bytes`, or fails at once if they exceed the limit.
     pub fn reserve(&self, bytes: usize) -> Result<Reservation, MemoryExhausted> {
         let mut reservation = Reservation {
             memory: self.clone(),
@@ -55,27 +58,27 @@ impl Memory {
     /// Returns the size of the largest reservation that would succeed now, or `usize::MAX` without
     /// a limit.
     pub fn available_bytes(&self) -> usize {
-        self.0
-            .as_ref()
-            .map_or(usize::MAX, |limit| limit.available_bytes())
+        match &self.limit {
+            Some(limit) => limit.available_bytes(),
+            None => usize::MAX,
+        }
     }
 
     /// Reserves the memory for a response of another node, or of this one.
     pub(super) fn reserve_response(&self, bytes: usize) -> Result<Reservation, MemoryExhausted> {
-        match bytes {
-            ..=UNRESERVED_BYTES_MAX => Ok(Reservation::default()),
-            _ => self.reserve(bytes),
+        if bytes <= UNRESERVED_BYTES_MAX {
+            return Ok(Reservation::default());
         }
+        self.reserve(bytes)
     }
 }
 
 impl fmt::Debug for Memory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() {
-            "limited"
-        } else {
-            "unlimited"
-        })
+        match self.limit {
+            Some(_) => f.write_str("limited"),
+            None => f.write_str("unlimited"),
+        }
     }
 }
 
@@ -84,38 +87,51 @@ impl Reservation {
         self.bytes
     }
 
+    /// Adds `bytes` to the reservation. It stays unchanged if they exceed the limit.
     pub fn grow(&mut self, bytes: usize) -> Result<(), MemoryExhausted> {
-        if bytes > 0 && (self.memory.0.as_ref()).is_some_and(|limit| !limit.try_reserve(bytes)) {
-            return Err(MemoryExhausted { bytes });
+        if bytes > 0
+            && let Some(limit) = &self.memory.limit
+        {
+            let is_reserved = limit.try_reserve(bytes);
+            if !is_reserved {
+                return Err(MemoryExhausted { bytes });
+            }
         }
+
         self.bytes += bytes;
         Ok(())
     }
 
     /// Returns a buffer that keeps this reservation until its last slice is dropped.
     pub fn attach(self, buffer: Bytes) -> Bytes {
-        struct Reserved {
-            buffer: Bytes,
-            _reservation: Reservation,
-        }
-        impl AsRef<[u8]> for Reserved {
-            fn as_ref(&self) -> &[u8] {
-                &self.buffer
-            }
-        }
-        if self.memory.0.is_none() {
+        if self.memory.limit.is_none() {
             return buffer;
         }
-        Bytes::from_owner(Reserved {
+
+        Bytes::from_owner(ReservedBuffer {
             buffer,
             _reservation: self,
         })
     }
 }
 
+/// Owner of a buffer, which keeps the reservation alive as long as a slice of the buffer exists.
+struct ReservedBuffer {
+    buffer: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for ReservedBuffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.buffer
+    }
+}
+
 impl Drop for Reservation {
     fn drop(&mut self) {
-        if let Some(limit) = self.memory.0.as_ref().filter(|_| self.bytes > 0) {
+        if self.bytes > 0
+            && let Some(limit) = &self.memory.limit
+        {
             limit.release(self.bytes);
         }
     }

@@ -19,11 +19,12 @@ use tokio::time::Instant;
 use super::LoginError;
 use super::http_client::{HttpClient, HttpError};
 
+/// Supplies the token for each login.
 pub(super) struct OauthToken {
     source: Source,
     extensions: Vec<(String, String)>,
     /// Cached token from the provider.
-    cached: Mutex<Option<Given>>,
+    cached: Mutex<Option<CachedToken>>,
 }
 
 enum Source {
@@ -34,15 +35,17 @@ enum Source {
     File(PathBuf),
     Provider {
         provider: HttpClient,
+        /// Authorization header with the client id and secret.
         authorization: String,
+        /// Body of the token request.
         form: String,
     },
 }
 
 #[derive(Clone)]
-struct Given {
+struct CachedToken {
     token: String,
-    renewal: Instant,
+    renew_at: Instant,
 }
 
 /// Token response of the provider (RFC 6749, section 5.1).
@@ -75,17 +78,16 @@ impl OauthToken {
                 client_secret,
                 scope,
             } => {
+                let credentials = BASE64.encode(format!("{client_id}:{client_secret}"));
                 let scope = scope.map(|scope| format!("&scope={scope}"));
                 Source::Provider {
                     provider: HttpClient::open("sasl.oauthbearer.token.endpoint.url", location)?,
-                    authorization: format!(
-                        "Basic {}",
-                        BASE64.encode(format!("{client_id}:{client_secret}"))
-                    ),
+                    authorization: format!("Basic {credentials}"),
                     form: format!("grant_type=client_credentials{}", scope.unwrap_or_default()),
                 }
             }
         };
+
         Ok(Self {
             source,
             extensions: tokens.extensions,
@@ -100,48 +102,56 @@ impl OauthToken {
                 unsigned::make(claims, *lifetime_s, SystemClock.now_ms())
             }
             Source::File(path) => {
-                let token = tokio::fs::read_to_string(path).await;
-                let token = token.map_err(|error| FileError::new(path, error))?;
-                token.trim().to_owned()
+                let content = tokio::fs::read_to_string(path)
+                    .await
+                    .map_err(|error| FileError::new(path, error))?;
+                content.trim().to_owned()
             }
             Source::Provider {
                 provider,
                 authorization,
                 form,
             } => {
-                let token = self.request_token(provider, authorization, form).await;
+                let token = self.provider_token(provider, authorization, form).await;
                 token.map_err(|source| LoginError::NoToken {
                     url: provider.shown_url(),
                     source,
                 })?
             }
         };
+
         Ok(bearer::client_first(&token, &self.extensions))
     }
 
-    async fn request_token(
+    /// Returns the cached token, or requests a new one from the provider.
+    async fn provider_token(
         &self,
         provider: &HttpClient,
         authorization: &str,
         form: &str,
     ) -> Result<String, HttpError> {
         let cached = self.cached.lock().clone();
-        if let Some(cached) = cached.filter(|cached| cached.renewal > Instant::now()) {
+        if let Some(cached) = cached
+            && Instant::now() < cached.renew_at
+        {
             return Ok(cached.token);
         }
-        let response = provider.post(Some(authorization), form.to_owned()).await?;
-        let response: TokenResponse =
-            serde_json::from_slice(&response).map_err(HttpError::invalid)?;
+
+        let body = provider.post(Some(authorization), form.to_owned()).await?;
+        let response: TokenResponse = serde_json::from_slice(&body).map_err(HttpError::invalid)?;
         let lifetime_s = response.lifetime_s();
-        let token = response.access_token.or(response.id_token);
-        let token = token.ok_or_else(|| HttpError::invalid("the response contains no token"))?;
+        let Some(token) = response.access_token.or(response.id_token) else {
+            return Err(HttpError::invalid("the response contains no token"));
+        };
+
         // Reuse the token for 80 % of its lifetime. A token without an expiry time is only used
         // once.
-        let renewal = Instant::now().checked_add(Duration::from_secs(lifetime_s / 10 * 8));
-        *self.cached.lock() = renewal.map(|renewal| Given {
+        let renew_at = Instant::now().checked_add(Duration::from_secs(lifetime_s / 10 * 8));
+        *self.cached.lock() = renew_at.map(|renew_at| CachedToken {
             token: token.clone(),
-            renewal,
+            renew_at,
         });
+
         Ok(token)
     }
 

@@ -1,5 +1,9 @@
 //! Client for another node. It reconnects when the connection has ended, and keeps the API versions
 //! that the node supports.
+//!
+//! A request passes through [`Peer::call`], [`Peer::call_untyped`], which waits for a connection,
+//! and `Peer::exchange`, which sends the frame. A new connection needs the TCP and TLS handshakes,
+//! an ApiVersions request, and the SASL login.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -32,13 +36,14 @@ use super::traffic::TrafficCounters;
 use super::transport::{Transport, UntypedRequest};
 
 /// Initial and maximum backoff between connection attempts.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Timeout for the ApiVersions response on a new connection.
 const VERSIONS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Version of ApiVersions. All KRaft nodes support it, and later versions only add information
 /// about features.
-const VERSIONS_VERSION: i16 = 3;
+const API_VERSIONS_VERSION: i16 = 3;
+/// Length of the size field that precedes each frame.
 const SIZE_BYTES: usize = 4;
 /// Minimum interval between the reports of [`Peer::reporting_progress`].
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -62,6 +67,15 @@ const MISROUTED: [ErrorCode; 13] = [
     ErrorCode::TopicAuthorizationFailed,
 ];
 
+/// Errors that indicate a misconfigured node, and are therefore logged.
+const REJECTIONS: [ErrorCode; 5] = [
+    ErrorCode::ClusterAuthorizationFailed,
+    ErrorCode::TopicAuthorizationFailed,
+    ErrorCode::BrokerNotAvailable,
+    ErrorCode::InconsistentClusterId,
+    ErrorCode::InvalidVoterKey,
+];
+
 /// Settings that all connections from this node to others share.
 #[derive(Clone)]
 pub struct PeerSettings {
@@ -79,11 +93,13 @@ pub struct Peer {
     settings: PeerSettings,
     /// Replaces the connection for the broker with this id.
     transport: Option<(i32, Arc<dyn Transport>)>,
+
     connection: Mutex<ConnectionSlot>,
     progress: Arc<FrameProgress>,
     correlation_id: AtomicI32,
     /// API versions from the latest ApiVersions response.
     api_versions: ArcSwapOption<NodeApiVersions>,
+
     /// Time since which all responses have had [`MISROUTED`] errors.
     misrouted_since: parking_lot::Mutex<Option<Instant>>,
     failures: FailureLog,
@@ -95,22 +111,25 @@ pub struct Peer {
 /// wait for it.
 struct ConnectionSlot {
     connected: Option<Arc<Connected>>,
-    pause: Duration,
+    /// Delay after the next attempt. It doubles with each failure.
+    backoff: Duration,
+    /// Earliest time of the next attempt.
     retry_at: Instant,
     /// IP address and port of the last TCP connection.
     previous: Option<SocketAddr>,
 }
 
+/// An open connection and the API versions that were negotiated on it.
 pub(super) struct Connected {
     connection: Connection,
     versions: Arc<NodeApiVersions>,
     /// Time at which the connection must be replaced, because its SASL session will expire soon.
-    renewal: Option<Instant>,
+    renew_at: Option<Instant>,
 }
 
 impl Connected {
     fn is_usable(&self) -> bool {
-        !self.connection.is_closed() && self.renewal.is_none_or(|at| Instant::now() < at)
+        !self.connection.is_closed() && self.renew_at.is_none_or(|at| Instant::now() < at)
     }
 }
 
@@ -123,7 +142,7 @@ impl Peer {
             transport: None,
             connection: Mutex::new(ConnectionSlot {
                 connected: None,
-                pause: PAUSE_MIN,
+                backoff: BACKOFF_MIN,
                 retry_at: Instant::now(),
                 previous: None,
             }),
@@ -157,6 +176,7 @@ impl Peer {
             security: Arc::new(Security::none("")),
             response_bytes_max: 0,
         };
+
         let mut peer = Self::new(address, unused);
         peer.transport = Some((broker_id, transport));
         peer
@@ -193,7 +213,7 @@ impl Peer {
     ) -> Result<C::Response, PeerError> {
         let request = UntypedRequest::new(version_max, request);
         let (version, body) = self.call_untyped(request, limit).await?;
-        self.read::<C>(version, body)
+        self.decode::<C>(version, body)
     }
 
     /// Sends a request to which the node does not respond, such as Produce with `acks=0`.
@@ -207,16 +227,19 @@ impl Peer {
         if self.transport.is_some() {
             return Err(self.unsupported_api(request.key()));
         }
+
         let deadline = Deadline::after(limit);
         let sending = async {
             let connected = self.connected().await?;
             let version = request.version(&connected.versions, &self.address)?;
             let frame = self
                 .frame(version, 0, request)
-                .map_err(|e| self.wire_error(e))?;
+                .map_err(|source| self.wire_error(source))?;
+
             let sent = connected.connection.send(frame.freeze(), deadline).await;
             sent.ok_or_else(|| self.disconnected(&connected.connection))
         };
+
         let sent = self.progress.within(deadline, sending).await;
         sent.ok_or_else(|| self.timed_out())?
     }
@@ -234,6 +257,7 @@ impl Peer {
                 self.progress.received.notified().await;
                 sleep(PROGRESS_INTERVAL).await;
             };
+
             tokio::select! {
                 biased;
                 done = &mut calls => return done,
@@ -245,11 +269,11 @@ impl Peer {
     /// Closes the connection. Calls that wait for a response fail, and the next call connects
     /// again. Returns whether there was a connection.
     pub fn disconnect(&self) -> bool {
-        let connected = self.take_connection();
-        if let Some(connected) = &connected {
-            connected.connection.close();
-        }
-        connected.is_some()
+        let Some(connected) = self.take_connection() else {
+            return false;
+        };
+        connected.connection.close();
+        true
     }
 
     /// Makes the next request open a new connection. Requests in flight still receive their
@@ -258,6 +282,7 @@ impl Peer {
         self.take_connection();
     }
 
+    /// Removes the current connection, so that the next request connects without a backoff.
     fn take_connection(&self) -> Option<Arc<Connected>> {
         // If the lock is held, a connection is still being opened and there is none to take.
         let mut slot = self.connection.try_lock().ok()?;
@@ -273,10 +298,15 @@ impl Peer {
         let mut errors = errors.into_iter().peekable();
         let is_misrouted =
             errors.peek().is_some() && errors.all(|error| MISROUTED.contains(&error));
-        let mut since = self.misrouted_since.lock();
+
+        let mut misrouted_since = self.misrouted_since.lock();
         if !is_misrouted {
-            *since = None;
-        } else if since.get_or_insert_with(Instant::now).elapsed() >= MISROUTED_MAX {
+            *misrouted_since = None;
+            return;
+        }
+
+        let since = misrouted_since.get_or_insert_with(Instant::now);
+        if since.elapsed() >= MISROUTED_MAX {
             self.reconnect();
         }
     }
@@ -284,20 +314,15 @@ impl Peer {
     /// Calls [`Self::reconnect_if_misrouted`], and logs errors that indicate a misconfigured node,
     /// such as failed authorization.
     pub(super) fn check_errors(&self, errors: impl IntoIterator<Item = ErrorCode> + Clone) {
-        let rejection = errors.clone().into_iter().find(|error| {
-            matches!(
-                error,
-                ErrorCode::ClusterAuthorizationFailed
-                    | ErrorCode::TopicAuthorizationFailed
-                    | ErrorCode::BrokerNotAvailable
-                    | ErrorCode::InconsistentClusterId
-                    | ErrorCode::InvalidVoterKey
-            )
-        });
+        let rejection = errors
+            .clone()
+            .into_iter()
+            .find(|error| REJECTIONS.contains(error));
         match rejection {
             Some(error) => self.log_failure("another node rejected a request", &explain(error)),
             None => self.failures.clear(),
         }
+
         self.reconnect_if_misrouted(errors);
     }
 
@@ -318,6 +343,7 @@ impl Peer {
         }
     }
 
+    /// Like [`Self::call_up_to`], on a connection whose login is still in progress.
     pub(super) async fn call_on<C: PeerRequest>(
         &self,
         connected: &Connected,
@@ -327,8 +353,9 @@ impl Peer {
     ) -> Result<C::Response, PeerError> {
         let request = UntypedRequest::new(version_max, request);
         let deadline = Deadline::after(deadline.saturating_duration_since(Instant::now()));
+
         let (version, body) = self.call_untyped_on(connected, request, deadline).await?;
-        self.read::<C>(version, body)
+        self.decode::<C>(version, body)
     }
 
     /// Like [`Self::call`], but returns the version and the body of the response.
@@ -342,6 +369,7 @@ impl Peer {
                 .call(*broker_id, &self.address, request, limit)
                 .await;
         }
+
         let deadline = Deadline::after(limit);
         let connected = timeout_at(deadline.at, self.connected())
             .await
@@ -349,6 +377,7 @@ impl Peer {
                 address: self.address.clone(),
                 source: ErrorKind::TimedOut.into(),
             })??;
+
         self.call_untyped_on(&connected, request, deadline).await
     }
 
@@ -360,13 +389,14 @@ impl Peer {
     ) -> Result<(i16, Bytes), PeerError> {
         let version = request.version(&connected.versions, &self.address)?;
         let body = self
-            .request_body(&connected.connection, version, request, deadline)
+            .exchange(&connected.connection, version, request, deadline)
             .await?;
         Ok((version, body))
     }
 
-    /// Returns the body of the response.
-    async fn request_body(
+    /// Sends a request and returns the body of the response. Closes the connection if the response
+    /// is overdue.
+    async fn exchange(
         &self,
         connection: &Connection,
         version: i16,
@@ -374,33 +404,35 @@ impl Peer {
         deadline: Deadline,
     ) -> Result<Bytes, PeerError> {
         let correlation_id = self.correlation_id.fetch_add(1, Ordering::Relaxed);
-        let frame = self.frame(version, correlation_id, request);
-        let frame = frame.map_err(|source| self.wire_error(source))?;
+        let frame = self
+            .frame(version, correlation_id, request)
+            .map_err(|source| self.wire_error(source))?;
         if let Some(traffic) = &self.traffic {
             traffic.sent(frame.len());
         }
-        let response = connection.call(correlation_id, frame.freeze(), deadline);
-        match self.progress.within(deadline, response).await {
-            Some(Some(mut response)) => {
-                if let Some(traffic) = &self.traffic {
-                    traffic.received(SIZE_BYTES + response.len());
-                }
-                ResponseHeader::read(request.key(), version, &mut response)
-                    .map_err(|source| self.wire_error(source))?;
-                Ok(response)
-            }
-            Some(None) => Err(self.disconnected(connection)),
-            None => {
-                connection.close();
-                Err(self.timed_out())
-            }
+
+        let call = connection.call(correlation_id, frame.freeze(), deadline);
+        let Some(response) = self.progress.within(deadline, call).await else {
+            connection.close();
+            return Err(self.timed_out());
+        };
+        let Some(mut response) = response else {
+            return Err(self.disconnected(connection));
+        };
+
+        if let Some(traffic) = &self.traffic {
+            traffic.received(SIZE_BYTES + response.len());
         }
+        ResponseHeader::read(request.key(), version, &mut response)
+            .map_err(|source| self.wire_error(source))?;
+        Ok(response)
     }
 
-    fn read<C: PeerRequest>(&self, version: i16, body: Bytes) -> Result<C::Response, PeerError> {
+    fn decode<C: PeerRequest>(&self, version: i16, body: Bytes) -> Result<C::Response, PeerError> {
         peer_call::read_response::<C>(version, body).map_err(|source| self.wire_error(source))
     }
 
+    /// Encodes the size field, the header and the body of a request.
     fn frame(
         &self,
         version: i16,
@@ -413,10 +445,13 @@ impl Peer {
             correlation_id,
             client_id: Some(StrBytes::from_string(self.settings.client_id.clone())),
         };
+
+        // The size is known only after the encoding, so it starts as a placeholder.
         let mut frame = BytesMut::new();
         frame.put_i32(0);
         header.write(&mut frame);
         request.write_body(version, &mut frame)?;
+
         let size = i32::try_from(frame.len() - SIZE_BYTES)
             .map_err(|_| WireError::Unencodable("request exceeds 2 GiB".to_owned()))?;
         if let Some(field) = frame.first_chunk_mut::<SIZE_BYTES>() {
@@ -425,24 +460,34 @@ impl Peer {
         Ok(frame)
     }
 
+    /// Returns the current connection, or makes one attempt to open a new one after the backoff.
     async fn connected(&self) -> Result<Arc<Connected>, PeerError> {
         let mut slot = self.connection.lock().await;
-        if let Some(connected) = slot.connected.as_ref().filter(|c| c.is_usable()) {
+        if let Some(connected) = &slot.connected
+            && connected.is_usable()
+        {
             return Ok(connected.clone());
         }
+
         sleep_until(slot.retry_at).await;
-        let connected = self.connect(&mut slot.previous).await;
-        if connected.is_ok() {
-            *self.misrouted_since.lock() = None;
-            slot.pause = PAUSE_MIN;
+        match self.connect(&mut slot.previous).await {
+            Ok(connected) => {
+                *self.misrouted_since.lock() = None;
+
+                // The minimum backoff also applies if the node closes this connection at once.
+                slot.backoff = BACKOFF_MIN;
+                slot.retry_at = Instant::now() + BACKOFF_MIN;
+
+                let connected = Arc::new(connected);
+                slot.connected = Some(connected.clone());
+                Ok(connected)
+            }
+            Err(error) => {
+                slot.retry_at = Instant::now() + slot.backoff;
+                slot.backoff = (slot.backoff * 2).min(BACKOFF_MAX);
+                Err(error)
+            }
         }
-        slot.retry_at = Instant::now() + slot.pause;
-        if connected.is_err() {
-            slot.pause = (slot.pause * 2).min(PAUSE_MAX);
-        }
-        let connected = Arc::new(connected?);
-        slot.connected = Some(connected.clone());
-        Ok(connected)
     }
 
     /// Connects and authenticates. The future is boxed so that TLS and SASL are compiled once, not
@@ -456,12 +501,13 @@ impl Peer {
             let (connection, versions) = self.open_with_any_stores(previous).await?;
             let versions = Arc::new(NodeApiVersions::new(versions));
             self.api_versions.store(Some(versions.clone()));
+
             let mut connected = Connected {
                 connection,
                 versions,
-                renewal: None,
+                renew_at: None,
             };
-            connected.renewal = log_in(self, &connected, security).await?;
+            connected.renew_at = log_in(self, &connected, security).await?;
             Ok(connected)
         })
     }
@@ -476,20 +522,24 @@ impl Peer {
         let Some(stores) = &self.settings.security.tls else {
             return opened;
         };
-        match (opened, stores.fallback(&self.address)) {
-            (Ok(opened), Some(_)) => {
+        let Some(fallback) = stores.fallback(&self.address) else {
+            return opened;
+        };
+
+        match opened {
+            Ok(opened) => {
                 stores.confirm(&self.address);
                 Ok(opened)
             }
             // A node may also reject a client certificate by closing the connection.
-            (
-                Err(error @ (PeerError::Tls { .. } | PeerError::Disconnected { .. })),
-                Some(fallback),
-            ) => {
-                tracing::warn!(%error, "replaced key or trust store failed; trying the previous one");
+            Err(error @ (PeerError::Tls { .. } | PeerError::Disconnected { .. })) => {
+                tracing::warn!(
+                    %error,
+                    "replaced key or trust store failed; trying the previous one"
+                );
                 self.open(previous, Some(fallback)).await
             }
-            (opened, _) => opened,
+            Err(error) => Err(error),
         }
     }
 
@@ -507,11 +557,14 @@ impl Peer {
             self.memory.clone(),
             self.progress.clone(),
         );
-        let versions = self.request_api_versions(&connection).await;
-        let versions = versions.map_err(|error| self.tls_alert(&connection).unwrap_or(error))?;
-        Ok((connection, versions))
+
+        match self.request_api_versions(&connection).await {
+            Ok(versions) => Ok((connection, versions)),
+            Err(error) => Err(self.tls_alert(&connection).unwrap_or(error)),
+        }
     }
 
+    /// Returns the APIs that the node supports, including those that only Ottla has.
     async fn request_api_versions(
         &self,
         connection: &Connection,
@@ -520,26 +573,27 @@ impl Peer {
             .with_client_software_name(StrBytes::from_static_str(activity::SOFTWARE_NAME))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         let deadline = Deadline::after(VERSIONS_WAIT_MAX);
-        let untyped = UntypedRequest::new(VERSIONS_VERSION, &request);
+        let untyped = UntypedRequest::new(API_VERSIONS_VERSION, &request);
+
         let body = self
-            .request_body(connection, VERSIONS_VERSION, untyped, deadline)
+            .exchange(connection, API_VERSIONS_VERSION, untyped, deadline)
             .await?;
-        let response = self.read::<ApiVersionsRequest>(VERSIONS_VERSION, body)?;
-        if response.error_code == ErrorCode::None.code() {
-            let mut apis = response.api_keys;
-            for (tag, key, version) in PRIVATE_APIS {
-                if response.unknown_tagged_fields.contains_key(&tag) {
-                    apis.push(
-                        ApiVersion::default()
-                            .with_api_key(key)
-                            .with_max_version(version),
-                    );
-                }
-            }
-            Ok(apis)
-        } else {
-            Err(self.unsupported_api(ApiKey::ApiVersions as i16))
+        let response = self.decode::<ApiVersionsRequest>(API_VERSIONS_VERSION, body)?;
+        if response.error_code != ErrorCode::None.code() {
+            return Err(self.unsupported_api(ApiKey::ApiVersions as i16));
         }
+
+        // An Ottla node announces its private APIs in tagged fields instead of the list.
+        let mut apis = response.api_keys;
+        for (tag, key, version) in PRIVATE_APIS {
+            if response.unknown_tagged_fields.contains_key(&tag) {
+                let api = ApiVersion::default()
+                    .with_api_key(key)
+                    .with_max_version(version);
+                apis.push(api);
+            }
+        }
+        Ok(apis)
     }
 
     fn unsupported_api(&self, key: i16) -> PeerError {
@@ -556,12 +610,14 @@ impl Peer {
         }
     }
 
+    /// Returns the error for a request whose connection has ended, with the cause if it is known.
     fn disconnected(&self, connection: &Connection) -> PeerError {
         let why = match connection.close_error() {
             Some(error) if error.kind() == ErrorKind::TimedOut => return self.timed_out(),
             Some(error) if error.kind() == ErrorKind::InvalidData => format!(": {error}"),
             _ => String::new(),
         };
+
         let address = self.address.clone();
         PeerError::Disconnected { address, why }
     }
@@ -571,6 +627,7 @@ impl Peer {
     fn tls_alert(&self, connection: &Connection) -> Option<PeerError> {
         let error = connection.close_error()?.get_ref()?;
         let alert = error.downcast_ref::<rustls::Error>()?.clone();
+
         Some(PeerError::Tls {
             address: self.address.clone(),
             listener: self.settings.security.listener.clone(),

@@ -25,6 +25,7 @@ use rustls::ClientConfig;
 
 use super::login::PeerCredentials;
 
+/// The TLS stores and the SASL credentials for the connections to one listener.
 pub struct Security {
     /// Name of the listener on the other nodes, for error messages.
     pub listener: String,
@@ -35,12 +36,15 @@ pub struct Security {
 impl Security {
     /// Opens the key store and the trust store, and loads the credentials. Blocks on file I/O.
     pub fn open(settings: PeerConnectionSettings) -> Result<Self, SettingError> {
+        let tls = match settings.tls {
+            Some(tls) => Some(Arc::new(Stores::open(Some(tls))?)),
+            None => None,
+        };
+        let login = settings.login.map(PeerCredentials::open).transpose()?;
+
         Ok(Self {
-            tls: match settings.tls {
-                Some(tls) => Some(Arc::new(Stores::open(Some(tls))?)),
-                None => None,
-            },
-            login: settings.login.map(PeerCredentials::open).transpose()?,
+            tls,
+            login,
             listener: settings.listener.name,
         })
     }
@@ -68,6 +72,7 @@ impl Security {
     }
 }
 
+/// The key store, the trust store and the revocation lists, which are reloaded when they change.
 pub(super) struct Stores {
     /// If `None`, the certificate authorities of the operating system are trusted.
     settings: ArcSwapOption<TlsClientSettings>,
@@ -82,10 +87,12 @@ struct Fallback {
     confirmed: Vec<Address>,
 }
 
+/// The identity in use, and the settings and files from which it was loaded.
 struct Opened {
     settings: Option<Arc<TlsClientSettings>>,
     /// Stamps of the key store and the trust store.
     stores: [Stamp; 2],
+    /// Stamp of the revocation lists.
     lists: Stamp,
     identity: ClientIdentity,
 }
@@ -95,14 +102,16 @@ struct Opened {
 type Stamp = Option<(SystemTime, u64)>;
 
 impl Stores {
+    /// Reads the stores. Blocks on file I/O.
     pub fn open(settings: Option<TlsClientSettings>) -> Result<Self, SettingError> {
         let settings = settings.map(Arc::new);
         let opened = Opened {
             settings: settings.clone(),
             stores: settings.as_deref().map(store_stamps).unwrap_or_default(),
             lists: settings.as_deref().and_then(list_stamp),
-            identity: read(settings.as_deref())?,
+            identity: load_identity(settings.as_deref())?,
         };
+
         Ok(Self {
             settings: ArcSwapOption::new(settings),
             opened: Mutex::new(opened),
@@ -134,10 +143,12 @@ impl Stores {
         opened.identity.config()
     }
 
+    /// Reads the revocation lists again if their file has changed.
     fn reload_lists(&self, opened: &mut Opened) -> Result<(), SettingError> {
         let Some(settings) = opened.settings.clone() else {
             return Ok(());
         };
+
         let lists = list_stamp(&settings);
         if lists == opened.lists {
             return Ok(());
@@ -153,15 +164,18 @@ impl Stores {
         Ok(())
     }
 
+    /// Reads the key store and the trust store again if their files or settings have changed.
     fn reload_stores(&self, opened: &mut Opened) -> Result<(), SettingError> {
         let Some(settings) = self.settings.load_full() else {
             return Ok(());
         };
+
         let stores = store_stamps(&settings);
         let has_same_settings = opened.settings.as_ref() == Some(&settings);
         if has_same_settings && stores == opened.stores {
             return Ok(());
         }
+
         let identity = opened
             .identity
             .with_reloaded_stores(&settings, &read_bounded)?;
@@ -174,6 +188,7 @@ impl Stores {
             config: opened.identity.config(),
             confirmed: Vec::new(),
         });
+        // Only replaced files have a fallback. Changed settings take effect without one.
         *fallback = has_same_settings.then_some(previous);
 
         opened.settings = Some(settings);
@@ -185,10 +200,11 @@ impl Stores {
     /// Returns the previous TLS configuration, for use if `node` rejects [`Self::current`].
     pub fn fallback(&self, node: &Address) -> Option<Arc<ClientConfig>> {
         let fallback = self.fallback.lock();
-        let needed = fallback
-            .as_ref()
-            .filter(|fallback| !fallback.confirmed.contains(node));
-        needed.map(|fallback| fallback.config.clone())
+        let fallback = fallback.as_ref()?;
+        if fallback.confirmed.contains(node) {
+            return None;
+        }
+        Some(fallback.config.clone())
     }
 
     /// Records that `node` has accepted the configuration of [`Self::current`].
@@ -207,7 +223,7 @@ fn list_stamp(settings: &TlsClientSettings) -> Stamp {
     settings.revocation_lists.as_deref().and_then(file_stamp)
 }
 
-fn read(settings: Option<&TlsClientSettings>) -> Result<ClientIdentity, SettingError> {
+fn load_identity(settings: Option<&TlsClientSettings>) -> Result<ClientIdentity, SettingError> {
     match settings {
         Some(settings) => ClientIdentity::load(settings, &read_bounded),
         None => ClientIdentity::for_web()
@@ -228,6 +244,7 @@ mod tests {
         let valid = include_bytes!("../../../tests/golden/tls/ca.pem");
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, valid).unwrap();
+
         let settings = TlsClientSettings {
             keystore: None,
             key_password: None,
@@ -239,6 +256,7 @@ mod tests {
         };
         let stores = Stores::open(Some(settings)).unwrap();
         let first = stores.current();
+
         // Both versions have the same size and modification time, like one file that is unreadable
         // for a while.
         for (content, is_reloaded) in [(&vec![b' '; valid.len()][..], false), (valid, true)] {
@@ -246,6 +264,7 @@ mod tests {
             file.as_file().set_modified(SystemTime::UNIX_EPOCH).unwrap();
             assert_eq!(!Arc::ptr_eq(&first, &stores.current()), is_reloaded);
         }
+
         let [restarted, other] = [1, 2].map(|port| Address {
             host: "node".to_owned(),
             port,

@@ -8,7 +8,7 @@ pub use ottla_wire::messages::share_group_state::{
     StateCall, delete, initialize, read, summary, write,
 };
 
-use super::fetch::error;
+use super::error::decode_error;
 use super::{Peer, PeerError};
 
 /// Sends a request about the partitions of one share group. Partitions that are missing from the
@@ -19,16 +19,22 @@ pub async fn ask<C: StateCall>(
     partitions: Vec<(Uuid, C::RequestPartition)>,
     limit: Duration,
 ) -> Result<HashMap<TopicIdPartition, Result<C::ResponsePartition, ErrorCode>>, PeerError> {
-    let response = peer.call(&C::about(group_id, partitions), limit).await?;
-    let results = C::results(response).into_iter();
-    let results = results.map(|(partition, code, result)| match error(code) {
-        ErrorCode::None => (partition, Ok(result)),
-        error => (partition, Err(error)),
+    let request = C::about(group_id, partitions);
+    let response = peer.call(&request, limit).await?;
+
+    let results: HashMap<_, _> = C::results(response)
+        .into_iter()
+        .map(|(partition, code, result)| match decode_error(code) {
+            ErrorCode::None => (partition, Ok(result)),
+            error => (partition, Err(error)),
+        })
+        .collect();
+
+    let codes = results.values().map(|result| match result {
+        Ok(_) => ErrorCode::None,
+        Err(error) => *error,
     });
-    let results: HashMap<_, _> = results.collect();
-    let codes = results
-        .values()
-        .map(|result| result.as_ref().err().copied());
-    peer.check_errors(codes.map(|code| code.unwrap_or(ErrorCode::None)));
+    peer.check_errors(codes);
+
     Ok(results)
 }

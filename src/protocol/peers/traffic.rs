@@ -11,6 +11,7 @@ pub struct Traffic {
     pub received_bytes: usize,
 }
 
+/// The totals that several clients share.
 #[derive(Default)]
 pub struct TrafficCounters(Mutex<Traffic>);
 

@@ -15,7 +15,8 @@ use ottla_wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 
-use super::fetch::error;
+use super::controller_calls::text;
+use super::error::decode_error;
 use super::{Peer, PeerError};
 
 /// A completed transaction whose markers must be written.
@@ -40,10 +41,12 @@ pub struct OpenTransaction {
     pub adds_partitions: bool,
 }
 
-type Codes = BTreeMap<(String, i32), ErrorCode>;
+/// Error codes of a response, by topic name and partition index.
+type PartitionCodes = BTreeMap<(String, i32), ErrorCode>;
 
 impl Peer {
-    /// Returns one error code per partition, in the same order.
+    /// Asks the leader of the partitions to write the commit or abort markers. Returns one error
+    /// code per partition, in the same order.
     pub async fn write_txn_markers(
         &self,
         ended: &EndedTransaction,
@@ -65,22 +68,24 @@ impl Peer {
         let request = WriteTxnMarkersRequest {
             markers: vec![marker],
         };
+
         let response = self.call(&request, limit).await?;
-        let topics = response
-            .markers
-            .into_iter()
-            .flat_map(|marker| marker.topics);
-        let codes = topics.flat_map(|topic| {
-            let name = topic.name.to_string();
-            let partitions = topic.partitions.into_iter();
-            partitions.map(move |p| ((name.clone(), p.partition_index), error(p.error_code)))
-        });
-        let codes = codes_in_order(partitions, &codes.collect(), ErrorCode::UnknownServerError);
+
+        let mut reported = PartitionCodes::new();
+        for topic in response.markers.iter().flat_map(|marker| &marker.topics) {
+            for partition in &topic.partitions {
+                let key = (topic.name.to_string(), partition.partition_index);
+                reported.insert(key, decode_error(partition.error_code));
+            }
+        }
+
+        let codes = codes_in_order(partitions, &reported, ErrorCode::UnknownServerError);
         self.check_errors(codes.iter().copied());
         Ok(codes)
     }
 
-    /// Returns one error code per partition, in the same order.
+    /// Asks the coordinator to add the partitions to the transaction, or to verify that it contains
+    /// them. Returns one error code per partition, in the same order.
     pub async fn add_partitions_to_txn(
         &self,
         open: &OpenTransaction,
@@ -93,14 +98,13 @@ impl Peer {
                 .with_partitions(indexes)
         };
         let transaction = AddPartitionsToTxnTransaction::default()
-            .with_transactional_id(TransactionalId(StrBytes::from_string(
-                open.transactional_id.clone(),
-            )))
+            .with_transactional_id(TransactionalId(text(&open.transactional_id)))
             .with_producer_id(ProducerId(open.producer_id))
             .with_producer_epoch(open.producer_epoch)
             .with_verify_only(!open.adds_partitions)
             .with_topics(by_topic(partitions).into_iter().map(topic).collect());
         let request = AddPartitionsToTxnRequest::default().with_transactions(vec![transaction]);
+
         let response = match self.call(&request, limit).await {
             // Coordinators before Apache Kafka 3.6 lack version 4, and cannot verify a transaction
             // (KIP-890).
@@ -110,23 +114,25 @@ impl Peer {
             }) if !open.adds_partitions => return Ok(vec![ErrorCode::None; partitions.len()]),
             response => response?,
         };
-        let transactions = response.results_by_transaction.into_iter();
-        let topics = transactions.flat_map(|transaction| transaction.topic_results);
-        let codes = topics.flat_map(|topic| {
-            let name = topic.name.to_string();
-            let partitions = topic.results_by_partition.into_iter();
-            partitions.map(move |p| {
-                (
-                    (name.clone(), p.partition_index),
-                    error(p.partition_error_code),
-                )
-            })
-        });
-        let of_all = match error(response.error_code) {
+
+        let mut reported = PartitionCodes::new();
+        let transactions = &response.results_by_transaction;
+        for topic in transactions
+            .iter()
+            .flat_map(|transaction| &transaction.topic_results)
+        {
+            for partition in &topic.results_by_partition {
+                let key = (topic.name.to_string(), partition.partition_index);
+                reported.insert(key, decode_error(partition.partition_error_code));
+            }
+        }
+
+        // A partition that the response omits gets the top-level error, if there is one.
+        let missing_code = match decode_error(response.error_code) {
             ErrorCode::None => ErrorCode::UnknownServerError,
             code => code,
         };
-        let codes = codes_in_order(partitions, &codes.collect(), of_all);
+        let codes = codes_in_order(partitions, &reported, missing_code);
         self.check_errors(codes.iter().copied());
         Ok(codes)
     }
@@ -145,7 +151,7 @@ fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<String, Vec<i32>> {
 /// response does not contain.
 fn codes_in_order(
     partitions: &[TopicPartition],
-    codes: &Codes,
+    codes: &PartitionCodes,
     missing: ErrorCode,
 ) -> Vec<ErrorCode> {
     let code = |partition: &TopicPartition| {

@@ -65,25 +65,32 @@ impl<'a> UntypedRequest<'a> {
         versions: &NodeApiVersions,
         address: &Address,
     ) -> Result<i16, PeerError> {
-        match versions.range(self.key) {
-            Some(range) if self.version_max.min(*range.end()) >= *range.start() => {
-                Ok(self.version_max.min(*range.end()))
+        if let Some(supported) = versions.range(self.key) {
+            let version = self.version_max.min(*supported.end());
+            if version >= *supported.start() {
+                return Ok(version);
             }
-            _ => Err(PeerError::UnsupportedVersion {
-                address: address.clone(),
-                key: self.key,
-            }),
         }
+
+        Err(PeerError::UnsupportedVersion {
+            address: address.clone(),
+            key: self.key,
+        })
     }
 
+    /// Appends the encoded body to `frame`, and runs the check if there is one.
     pub(super) fn write_body(self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let start = frame.len();
         self.body.write(version, frame)?;
-        self.check
-            .map_or(Ok(()), |check| check(version, &frame[start..]))
+
+        match self.check {
+            Some(check) => check(version, &frame[start..]),
+            None => Ok(()),
+        }
     }
 }
 
+/// The part of [`PeerRequest`] that can be called through a trait object.
 trait RequestBody: Sync {
     fn write(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError>;
 }

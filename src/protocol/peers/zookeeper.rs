@@ -14,20 +14,24 @@ use ottla_base::{Clock as _, SystemClock};
 use ottla_config::Address;
 use ottla_security::kerberos::client_ticket::ClientTicket;
 use ottla_security::sasl::gssapi;
-use ottla_security::tls::random;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::connect::{Stream, dial};
-use super::kerberos_tickets::no_random_numbers;
+use super::kerberos_tickets::random_bytes;
 use super::login::{PeerSecret, User};
 use super::{LoginError, PeerError, Security};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit for reading one response.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of read requests that are sent before their responses have arrived.
 const IN_FLIGHT_MAX: usize = 500;
 const FRAME_BYTES_MAX: u32 = 256 << 20;
+/// Size of the id and the operation at the start of a request.
+const REQUEST_HEADER_BYTES: u32 = 8;
 
+// Operations.
 const CLOSE_SESSION: i32 = -11;
 const CREATE: i32 = 1;
 const GET_DATA: i32 = 4;
@@ -35,10 +39,13 @@ const GET_CHILDREN: i32 = 8;
 const SYNC: i32 = 9;
 const SASL: i32 = 102;
 
+// Error codes.
+const OK: i32 = 0;
 const NO_NODE: i32 = -101;
 const NO_AUTH: i32 = -102;
 const NODE_EXISTS: i32 = -110;
 
+/// Reason why a session or a request has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ZooKeeperError {
     #[error(transparent)]
@@ -79,6 +86,7 @@ impl From<TryGetError> for ZooKeeperError {
 
 type Result<T, E = ZooKeeperError> = std::result::Result<T, E>;
 
+/// The data of a znode, and the parts of its `Stat` that callers need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Znode {
     pub data: Vec<u8>,
@@ -115,80 +123,70 @@ impl ZooKeeper {
         security: &Security,
         session_timeout: Duration,
     ) -> Result<Self> {
-        let mut stream = BufReader::new(dial(address, &mut None, security, None).await?);
-        // Protocol version, last transaction, timeout, session id, session password, and no
-        // read-only server.
-        let timeout_ms = (session_timeout.as_millis() as i32).to_be_bytes();
+        let stream = dial(address, &mut None, security, None).await?;
+        let mut stream = BufReader::new(stream);
+
         stream
-            .write_all(&sized(
-                &[&[0; 12][..], &timeout_ms, &[0; 8], &sized(&[0; 16]), &[0]].concat(),
-            ))
+            .write_all(&sized(&connect_request(session_timeout)))
             .await?;
         stream.flush().await?;
+
         let mut response = read_frame(&mut stream)
             .await
             .map_err(|_| ZooKeeperError::NoSession)?;
-        let (_version, granted_ms) = (response.try_get_i32()?, response.try_get_u32()?);
+        let _protocol_version = response.try_get_i32()?;
+        let granted_ms = response.try_get_u32()?;
+
         let mut session = Self {
             stream,
             chroot: chroot.to_owned(),
             next_id: 1,
             session_timeout: Duration::from_millis(granted_ms.into()),
         };
-        let mut send = async |token: Vec<u8>| {
-            let response = session
-                .call(SASL, &token)
-                .await
-                .and_then(|mut body| read_sized(&mut body));
-            response.map_err(|error| LoginError::from(io::Error::other(error)))
+        session
+            .log_in(&address.host, security)
+            .await
+            .map_err(ZooKeeperError::Login)?;
+        Ok(session)
+    }
+
+    /// Logs in with a password or with Kerberos. ZooKeeper has no mechanism for other credentials.
+    async fn log_in(&mut self, host: &str, security: &Security) -> Result<(), LoginError> {
+        let Some(credentials) = &security.login else {
+            return Ok(());
         };
-        match security.login.as_ref().map(|login| &login.secret) {
-            Some(PeerSecret::Plain(user)) => digest_login(user, &mut send).await,
-            Some(PeerSecret::Ticket(tickets)) => match tickets.ticket(&address.host).await {
-                Ok(ticket) => gssapi_login(&ticket, &mut send).await,
-                Err(error) => Err(error),
-            },
+
+        match &credentials.secret {
+            PeerSecret::Plain(user) => digest_login(self, user).await,
+            PeerSecret::Ticket(tickets) => {
+                let ticket = tickets.ticket(host).await?;
+                gssapi_login(self, &ticket).await
+            }
             _ => Ok(()),
         }
-        .map_err(ZooKeeperError::Login)?;
-        Ok(session)
+    }
+
+    /// Sends a message of the SASL mechanism and returns that of the server.
+    async fn send_sasl(&mut self, token: &[u8]) -> Result<Bytes, LoginError> {
+        let mut body = self.call(SASL, token).await.map_err(io::Error::other)?;
+        let reply = read_sized(&mut body).map_err(io::Error::other)?;
+        Ok(reply)
     }
 
     /// Waits until the server has all changes that its leader has committed.
     pub async fn sync(&mut self) -> Result<()> {
-        self.call(SYNC, b"/").await.map(drop)
+        self.call(SYNC, b"/").await?;
+        Ok(())
     }
 
     /// Returns one entry for each path, which is `None` if the znode does not exist.
     pub async fn data(&mut self, paths: &[String]) -> Result<Vec<Option<Znode>>> {
-        self.read(GET_DATA, paths, |body| {
-            let (data, creation_zxid) = (read_sized(body)?.to_vec(), body.try_get_i64()?);
-            body.try_copy_to_slice(&mut [0; 24])?;
-            let (version, children_version) = (body.try_get_i32()?, body.try_get_i32()?);
-            body.try_copy_to_slice(&mut [0; 16])?;
-            Ok(Znode {
-                data,
-                creation_zxid,
-                version,
-                children_version,
-                has_children: body.try_get_i32()? > 0,
-            })
-        })
-        .await
+        self.read(GET_DATA, paths, decode_znode).await
     }
 
     /// Like [`Self::data`], with the names of the children.
     pub async fn children(&mut self, paths: &[String]) -> Result<Vec<Option<Vec<String>>>> {
-        self.read(GET_CHILDREN, paths, |body| {
-            let count = body.try_get_i32()?;
-            (0..count)
-                .map(|_| {
-                    String::from_utf8(read_sized(body)?.to_vec())
-                        .map_err(|_| ZooKeeperError::Invalid)
-                })
-                .collect()
-        })
-        .await
+        self.read(GET_CHILDREN, paths, decode_children).await
     }
 
     /// Returns the data of a znode. If it is missing, first creates it with `data` and an open ACL,
@@ -199,124 +197,167 @@ impl ZooKeeper {
         data: &[u8],
         mode: CreateMode,
     ) -> Result<Option<Vec<u8>>> {
-        let paths = [path.to_owned()];
-        if let Some(znode) = self.data(&paths).await?.pop().flatten() {
-            return Ok(Some(znode.data));
+        if let Some(existing) = self.data_of(path).await? {
+            return Ok(Some(existing));
         }
-        let path = format!("{}{path}", self.chroot);
-        let parents = path.match_indices('/').skip(1);
-        let mut requests: Vec<_> = parents
-            .map(|(end, _)| create_request(&path[..end], &[], CreateMode::Persistent))
-            .collect();
-        requests.push(create_request(&path, data, mode));
-        match self.pipeline(CREATE, requests.into_iter()).await?.pop() {
-            Some((0 | NODE_EXISTS, _)) => Ok(self
-                .data(&paths)
-                .await?
-                .pop()
-                .flatten()
-                .map(|znode| znode.data)),
-            Some((NO_AUTH | NO_NODE, _)) => Err(ZooKeeperError::CreationDenied(path)),
-            Some((code, _)) => Err(ZooKeeperError::Code(code)),
-            None => Err(ZooKeeperError::Invalid),
+
+        // Only the result for the znode itself matters, because its parents may already exist.
+        let full_path = format!("{}{path}", self.chroot);
+        let requests = create_with_parents(&full_path, data, mode);
+        let (code, _) = self.pipeline_last(CREATE, requests).await?;
+
+        match code {
+            // Another client may have created the znode in the meantime, with other data.
+            OK | NODE_EXISTS => self.data_of(path).await,
+            NO_AUTH | NO_NODE => Err(ZooKeeperError::CreationDenied(full_path)),
+            code => Err(ZooKeeperError::Code(code)),
         }
+    }
+
+    /// Returns the data of one znode, or `None` if it does not exist.
+    async fn data_of(&mut self, path: &str) -> Result<Option<Vec<u8>>> {
+        let mut znodes = self.data(&[path.to_owned()]).await?;
+        let znode = znodes.pop().flatten();
+        Ok(znode.map(|znode| znode.data))
     }
 
     /// Ends the session, which deletes its ephemeral znodes.
     pub async fn close(mut self) -> Result<()> {
-        self.pipeline(CLOSE_SESSION, [Vec::new()].into_iter())
-            .await
-            .map(drop)
+        let empty_body = Vec::new();
+        self.pipeline(CLOSE_SESSION, vec![empty_body]).await?;
+        Ok(())
     }
 
+    /// Sends a read request for each path. The result is `None` for a znode that does not exist.
     async fn read<T>(
         &mut self,
         operation: i32,
         paths: &[String],
         decode: fn(&mut Bytes) -> Result<T>,
     ) -> Result<Vec<Option<T>>> {
-        const NO_WATCH: u8 = 0;
         let mut results = Vec::with_capacity(paths.len());
-        for paths in paths.chunks(IN_FLIGHT_MAX) {
-            let paths: Vec<_> = paths
+        for batch in paths.chunks(IN_FLIGHT_MAX) {
+            let full_paths: Vec<String> = batch
                 .iter()
                 .map(|path| format!("{}{path}", self.chroot))
                 .collect();
-            let bodies = paths
-                .iter()
-                .map(|path| [sized(path.as_bytes()), vec![NO_WATCH]].concat());
-            for (response, path) in self
-                .pipeline(operation, bodies)
-                .await?
-                .into_iter()
-                .zip(paths)
-            {
-                results.push(match response {
-                    (0, mut body) => Some(decode(&mut body)?),
-                    (NO_NODE, _) => None,
-                    (NO_AUTH, _) => return Err(ZooKeeperError::Denied(path)),
-                    (code, _) => return Err(ZooKeeperError::Code(code)),
-                });
+            let requests = full_paths.iter().map(|path| read_request(path)).collect();
+            let responses = self.pipeline(operation, requests).await?;
+
+            for ((code, mut body), path) in responses.into_iter().zip(full_paths) {
+                match code {
+                    OK => results.push(Some(decode(&mut body)?)),
+                    NO_NODE => results.push(None),
+                    NO_AUTH => return Err(ZooKeeperError::Denied(path)),
+                    code => return Err(ZooKeeperError::Code(code)),
+                }
             }
         }
         Ok(results)
     }
 
+    /// Sends a request whose body is one string or buffer, and returns the body of the response.
     async fn call(&mut self, operation: i32, argument: &[u8]) -> Result<Bytes> {
-        match self
-            .pipeline(operation, [sized(argument)].into_iter())
-            .await?
-            .pop()
-            .ok_or(ZooKeeperError::Invalid)?
-        {
-            (0, body) => Ok(body),
-            (code, _) => Err(ZooKeeperError::Code(code)),
+        let (code, body) = self.pipeline_last(operation, vec![sized(argument)]).await?;
+        match code {
+            OK => Ok(body),
+            code => Err(ZooKeeperError::Code(code)),
         }
     }
 
-    /// Returns the error code and the body of each response.
+    /// Like [`Self::pipeline`], but returns only the last response.
+    async fn pipeline_last(
+        &mut self,
+        operation: i32,
+        bodies: Vec<Vec<u8>>,
+    ) -> Result<(i32, Bytes)> {
+        let mut responses = self.pipeline(operation, bodies).await?;
+        responses.pop().ok_or(ZooKeeperError::Invalid)
+    }
+
+    /// Sends one request per body without waiting in between. Returns the error code and the body
+    /// of each response.
     async fn pipeline(
         &mut self,
         operation: i32,
-        bodies: impl Iterator<Item = Vec<u8>>,
+        bodies: Vec<Vec<u8>>,
     ) -> Result<Vec<(i32, Bytes)>> {
-        let (first_id, mut requests) = (self.next_id, Vec::new());
+        let first_id = self.next_id;
+        let mut requests = Vec::new();
         for body in bodies {
-            requests.put_u32(8 + body.len() as u32);
+            requests.put_u32(REQUEST_HEADER_BYTES + body.len() as u32);
             requests.put_i32(self.next_id);
             requests.put_i32(operation);
             requests.extend(body);
             self.next_id += 1;
         }
-        // The server stops reading while its responses are not read.
+
+        // Sending and receiving overlap, because the server stops reading while its responses are
+        // not read.
         let (mut reader, mut writer) = tokio::io::split(&mut self.stream);
         let send = async {
             writer.write_all(&requests).await?;
-            Ok(writer.flush().await?)
+            writer.flush().await?;
+            Ok(())
         };
         let receive = async {
             let mut responses = Vec::new();
-            for expected in first_id..self.next_id {
+            for expected_id in first_id..self.next_id {
                 let mut frame = read_frame(&mut reader).await?;
-                let (id, _zxid, code) = (
-                    frame.try_get_i32()?,
-                    frame.try_get_i64()?,
-                    frame.try_get_i32()?,
-                );
-                if id != expected {
+                let id = frame.try_get_i32()?;
+                let _zxid = frame.try_get_i64()?;
+                let code = frame.try_get_i32()?;
+                if id != expected_id {
                     return Err(ZooKeeperError::Invalid);
                 }
                 responses.push((code, frame));
             }
             Ok(responses)
         };
-        Ok(tokio::try_join!(send, receive)?.1)
+
+        let ((), responses) = tokio::try_join!(send, receive)?;
+        Ok(responses)
     }
 }
 
+/// Builds the request that opens a new session. It has neither an id nor an operation.
+fn connect_request(session_timeout: Duration) -> Vec<u8> {
+    let mut body = Vec::new();
+    body.put_i32(0); // Protocol version.
+    body.put_i64(0); // Last transaction that this client has seen.
+    body.put_i32(session_timeout.as_millis() as i32);
+    body.put_i64(0); // Session id.
+    body.extend(sized(&[0; 16])); // Session password.
+    body.put_u8(0); // A read-only server is not acceptable.
+    body
+}
+
+fn read_request(path: &str) -> Vec<u8> {
+    const NO_WATCH: u8 = 0;
+
+    let mut body = sized(path.as_bytes());
+    body.put_u8(NO_WATCH);
+    body
+}
+
+/// Builds the requests that create each parent of `path`, from the top, and then the znode itself.
+fn create_with_parents(path: &str, data: &[u8], mode: CreateMode) -> Vec<Vec<u8>> {
+    // The first slash is the root, which always exists.
+    let mut requests: Vec<_> = path
+        .match_indices('/')
+        .skip(1)
+        .map(|(end, _)| create_request(&path[..end], &[], CreateMode::Persistent))
+        .collect();
+
+    requests.push(create_request(path, data, mode));
+    requests
+}
+
+/// Builds a request that creates a znode on which every client has all permissions.
 fn create_request(path: &str, data: &[u8], mode: CreateMode) -> Vec<u8> {
     const ACL_COUNT: i32 = 1;
     const ALL_PERMISSIONS: i32 = 31;
+
     let mut body = [sized(path.as_bytes()), sized(data)].concat();
     body.put_i32(ACL_COUNT);
     body.put_i32(ALL_PERMISSIONS);
@@ -325,80 +366,138 @@ fn create_request(path: &str, data: &[u8], mode: CreateMode) -> Vec<u8> {
     body
 }
 
+/// Decodes a GetData response: the data, followed by the `Stat` of the znode.
+fn decode_znode(body: &mut Bytes) -> Result<Znode> {
+    let data = read_sized(body)?.to_vec();
+
+    let creation_zxid = body.try_get_i64()?;
+    let _modification_zxid = body.try_get_i64()?;
+    let _creation_time = body.try_get_i64()?;
+    let _modification_time = body.try_get_i64()?;
+    let version = body.try_get_i32()?;
+    let children_version = body.try_get_i32()?;
+    let _acl_version = body.try_get_i32()?;
+    let _ephemeral_owner = body.try_get_i64()?;
+    let _data_length = body.try_get_i32()?;
+    let children_count = body.try_get_i32()?;
+
+    Ok(Znode {
+        data,
+        creation_zxid,
+        version,
+        children_version,
+        has_children: children_count > 0,
+    })
+}
+
+/// Decodes a GetChildren response.
+fn decode_children(body: &mut Bytes) -> Result<Vec<String>> {
+    let count = body.try_get_i32()?;
+
+    let mut names = Vec::new();
+    for _ in 0..count {
+        let bytes = read_sized(body)?.to_vec();
+        let name = String::from_utf8(bytes).map_err(|_| ZooKeeperError::Invalid)?;
+        names.push(name);
+    }
+    Ok(names)
+}
+
+/// Prefixes the bytes with their length.
 fn sized(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }
 
-/// Null has a negative length, and becomes empty.
+/// Reads a string or buffer. Null has a negative length, and becomes empty.
 fn read_sized(body: &mut Bytes) -> Result<Bytes> {
     let len = usize::try_from(body.try_get_i32()?).unwrap_or(0);
-    (len <= body.len())
-        .then(|| body.split_to(len))
-        .ok_or(ZooKeeperError::Invalid)
+    if len > body.len() {
+        return Err(ZooKeeperError::Invalid);
+    }
+    Ok(body.split_to(len))
 }
 
+/// Reads a frame without its length.
 async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Result<Bytes> {
     let read = async {
-        let (len, mut frame) = (stream.read_u32().await?, Vec::new());
-        if len > FRAME_BYTES_MAX
-            || stream.take(len.into()).read_to_end(&mut frame).await? < len as usize
-        {
+        let len = stream.read_u32().await?;
+        if len > FRAME_BYTES_MAX {
+            return Err(ZooKeeperError::Invalid);
+        }
+
+        let mut frame = Vec::new();
+        let read_bytes = stream.take(len.into()).read_to_end(&mut frame).await?;
+        if read_bytes < len as usize {
             return Err(ZooKeeperError::Invalid);
         }
         Ok(frame.into())
     };
-    timeout(TIMEOUT, read).await.map_err(io::Error::from)?
+
+    timeout(READ_TIMEOUT, read).await.map_err(io::Error::from)?
 }
 
 /// DIGEST-MD5 (RFC 2831), with the fixed realm and service of ZooKeeper.
-async fn digest_login(
-    user: &User,
-    mut send: impl AsyncFnMut(Vec<u8>) -> Result<Bytes, LoginError>,
-) -> Result<(), LoginError> {
+async fn digest_login(session: &mut ZooKeeper, user: &User) -> Result<(), LoginError> {
     const REALM: &str = "zk-sasl-md5";
-    let challenge = send(Vec::new()).await?;
+
+    let challenge = session.send_sasl(&[]).await?;
     let challenge = String::from_utf8_lossy(&challenge);
     let nonce = challenge
         .split(',')
-        .find_map(|part| part.strip_prefix("nonce=\"")?.strip_suffix('"'));
-    let nonce = nonce.ok_or_else(|| io::Error::other("the server does not offer DIGEST-MD5"))?;
+        .find_map(|part| part.strip_prefix("nonce=\"")?.strip_suffix('"'))
+        .ok_or_else(|| io::Error::other("the server does not offer DIGEST-MD5"))?;
     let own_nonce = Uuid::new_v4().simple();
-    let hex = |bytes: &[u8]| format!("{:032x}", u128::from_be_bytes(Md5::digest(bytes).into()));
-    let latin1 = |text: &str| {
-        text.chars()
-            .map(|c| u8::try_from(c).ok())
-            .collect::<Option<Vec<u8>>>()
-            .unwrap_or_else(|| text.into())
-    };
-    let secret = Md5::digest([&user.name, REALM, &user.password].map(latin1).join(&b':'));
-    let key = hex(&[&secret[..], format!(":{nonce}:{own_nonce}").as_bytes()].concat());
+
+    // The RFC calls the key HEX(H(A1)), and the request HEX(H(A2)).
+    let credentials = [&user.name, REALM, &user.password].map(latin1_if_possible);
+    let secret = Md5::digest(credentials.join(&b':'));
+    let nonces = format!(":{nonce}:{own_nonce}");
+    let key = md5_hex(&[&secret[..], nonces.as_bytes()].concat());
     let proof = |method: &str| {
-        let request = hex(format!("{method}:zookeeper/{REALM}").as_bytes());
-        hex(format!("{key}:{nonce}:00000001:{own_nonce}:auth:{request}").as_bytes())
+        let request = md5_hex(format!("{method}:zookeeper/{REALM}").as_bytes());
+        md5_hex(format!("{key}:{nonce}:00000001:{own_nonce}:auth:{request}").as_bytes())
     };
+
     let response = format!(
         "charset=utf-8,username={:?},realm=\"{REALM}\",nonce=\"{nonce}\",nc=00000001,cnonce=\"\
          {own_nonce}\",digest-uri=\"zookeeper/{REALM}\",response={},qop=auth",
         user.name,
         proof("AUTHENTICATE")
     );
-    if send(response.into()).await? != format!("rspauth={}", proof("")) {
+    let confirmation = session.send_sasl(response.as_bytes()).await?;
+
+    // The server proves that it knows the password too, with an empty method.
+    if confirmation != format!("rspauth={}", proof("")) {
         return Err(io::Error::other("the server has rejected the password").into());
     }
     Ok(())
 }
 
+fn md5_hex(bytes: &[u8]) -> String {
+    let digest = u128::from_be_bytes(Md5::digest(bytes).into());
+    format!("{digest:032x}")
+}
+
+/// Encodes the text in ISO 8859-1 if that has all its characters, otherwise in UTF-8, as RFC 2831
+/// requires for the input of the hash.
+fn latin1_if_possible(text: &str) -> Vec<u8> {
+    let latin1: Option<Vec<u8>> = text.chars().map(|c| u8::try_from(c).ok()).collect();
+    latin1.unwrap_or_else(|| text.into())
+}
+
 /// GSSAPI (RFC 4752) without a security layer.
-async fn gssapi_login(
-    ticket: &ClientTicket,
-    mut send: impl AsyncFnMut(Vec<u8>) -> Result<Bytes, LoginError>,
-) -> Result<(), LoginError> {
-    let (sequence, confounder) = random().zip(random()).ok_or_else(no_random_numbers)?;
-    let sequence = u16::from_be_bytes(sequence).into();
-    let (pending, token) = ticket.create_ap_request(SystemClock.now_ms(), sequence, &confounder)?;
-    let (key, is_acceptors) = pending.check(&send(token).await?)?;
-    let offer = send(Vec::new()).await?;
-    send(gssapi::choose(&key, is_acceptors, sequence, &offer)?)
-        .await
-        .map(drop)
+async fn gssapi_login(session: &mut ZooKeeper, ticket: &ClientTicket) -> Result<(), LoginError> {
+    let sequence = u32::from(u16::from_be_bytes(random_bytes()?));
+    let confounder = random_bytes()?;
+    let (pending, ap_request) =
+        ticket.create_ap_request(SystemClock.now_ms(), sequence, &confounder)?;
+
+    let ap_reply = session.send_sasl(&ap_request).await?;
+    let (key, is_acceptor_subkey) = pending.check(&ap_reply)?;
+
+    // The server answers an empty message with the security layers that it offers.
+    let offer = session.send_sasl(&[]).await?;
+    let choice = gssapi::choose(&key, is_acceptor_subkey, sequence, &offer)?;
+    session.send_sasl(&choice).await?;
+    Ok(())
 }
