@@ -1,16 +1,18 @@
-//! Work that blocks its thread.
+//! Work that blocks its thread: [`spawn_blocking`] moves the work to another thread, and
+//! [`run_blocking`] moves the other tasks instead.
 
 #![allow(clippy::disallowed_methods)]
 
 use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures::FutureExt;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinError, JoinHandle, block_in_place};
 
+/// The result of the work with its type erased. [`BlockingTask`] restores the type.
 type AnyOutput = Box<dyn Any + Send>;
 
 /// Starts `work` on a blocking thread of the current runtime. It continues if the returned task is
@@ -18,8 +20,11 @@ type AnyOutput = Box<dyn Any + Send>;
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> BlockingTask<T> {
+    let erased_work = Box::new(move || -> AnyOutput { Box::new(work()) });
+    let handle = spawn_boxed(erased_work);
+
     BlockingTask {
-        handle: spawn_boxed(Box::new(move || Box::new(work()))),
+        handle,
         output: PhantomData,
     }
 }
@@ -46,12 +51,11 @@ impl<T: 'static> Future for BlockingTask<T> {
     type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.handle
-            .poll_unpin(context)
-            .map_ok(|output| match output.downcast() {
-                Ok(output) => *output,
-                Err(_) => unreachable!("the work returns a T"),
-            })
+        let output = ready!(self.handle.poll_unpin(context))?;
+        match output.downcast() {
+            Ok(output) => Poll::Ready(Ok(*output)),
+            Err(_) => unreachable!("the work returns a T"),
+        }
     }
 }
 
@@ -75,11 +79,8 @@ mod tests {
     #[tokio::test]
     async fn the_task_returns_the_output_or_the_panic() {
         assert_eq!(spawn_blocking(|| 7).await.unwrap(), 7);
-        assert!(
-            spawn_blocking::<()>(|| panic!("on purpose"))
-                .await
-                .unwrap_err()
-                .is_panic()
-        );
+
+        let panicked = spawn_blocking::<()>(|| panic!("on purpose")).await;
+        assert!(panicked.unwrap_err().is_panic());
     }
 }

@@ -42,29 +42,37 @@ impl<T> Future for Critical<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        critical_blocking(self.name, || self.task.poll_unpin(context))()
+        let poll_task = critical_blocking(self.name, || self.task.poll_unpin(context));
+        poll_task()
     }
 }
 
 /// Like [`critical`], for work on a blocking thread of the runtime.
 pub fn critical_blocking<T>(name: &'static str, work: impl FnOnce() -> T) -> impl FnOnce() -> T {
-    move || catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| fail(name, panic))
+    move || match catch_unwind(AssertUnwindSafe(work)) {
+        Ok(output) => output,
+        Err(panic) => fail(name, panic),
+    }
 }
 
 /// Like [`critical`], for a thread that does not belong to the node's `runtime`.
 pub fn critical_thread(name: &'static str, runtime: &Handle, work: impl FnOnce()) {
+    // A panic is attributed to the current runtime.
     let _runtime = runtime.enter();
-    critical_blocking(name, work)();
+    let supervised_work = critical_blocking(name, work);
+    supervised_work();
 }
 
 /// Resolves when a critical task on the current runtime has panicked.
 pub async fn failed() {
     let runtime = Handle::current().id();
     let mut failures = FAILED_RUNTIMES.subscribe();
+
     // The sender is never dropped.
     let _ = failures.wait_for(|failed| failed.contains(&runtime)).await;
 }
 
+/// Marks the current runtime as failed, and continues to unwind.
 fn fail(name: &str, panic: Box<dyn Any + Send>) -> ! {
     tracing::error!(task = name, "background task panicked; the node must stop");
     FAILED_RUNTIMES.send_modify(|failed| failed.push(Handle::current().id()));
@@ -88,6 +96,7 @@ mod tests {
     #[test]
     fn only_the_panic_of_a_critical_task_fails_its_node() {
         let [first, second] = [(); 2].map(|()| Builder::new_current_thread().build().unwrap());
+
         first.block_on(first.spawn(async { bug() })).unwrap_err();
         first
             .block_on(first.spawn(critical("test", async {})))
@@ -110,6 +119,7 @@ mod tests {
     fn the_panic_of_a_critical_thread_fails_its_node() {
         let runtime = Builder::new_current_thread().build().unwrap();
         let handle = runtime.handle().clone();
+
         let thread = std::thread::spawn(move || critical_thread("test", &handle, bug));
         assert!(thread.join().is_err());
         assert!(has_failed(&runtime));
