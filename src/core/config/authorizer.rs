@@ -26,16 +26,19 @@ pub struct AuthorizerSettings {
 impl AuthorizerSettings {
     /// Returns `None` if no authorizer is configured. All operations are allowed then.
     pub fn of(config: &BrokerConfig) -> Option<Self> {
-        let is_configured = !config.get(keys::AUTHORIZER_CLASS_NAME).is_empty();
-        is_configured.then(|| Self {
+        if config.get(keys::AUTHORIZER_CLASS_NAME).is_empty() {
+            return None;
+        }
+
+        let allow_everyone = config.raw_value(ALLOW_EVERYONE).unwrap_or_default();
+        Some(Self {
             super_users: super_users(config).map(str::to_owned).collect(),
-            allows_without_acls: config
-                .raw_value(ALLOW_EVERYONE)
-                .is_some_and(|value| java_trim(value).eq_ignore_ascii_case("true")),
+            allows_without_acls: java_trim(allow_everyone).eq_ignore_ascii_case("true"),
         })
     }
 }
 
+/// Splits `super.users`. The separator is a semicolon, because distinguished names contain commas.
 pub(super) fn super_users(config: &BrokerConfig) -> impl Iterator<Item = &str> {
     let users = config.raw_value(SUPER_USERS).unwrap_or_default();
     users

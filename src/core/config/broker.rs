@@ -1,6 +1,14 @@
-//! Startup configuration of a node. It is read from `server.properties` or from Ottla's defaults,
-//! with command line overrides. References are resolved, all values are validated, and the settings
-//! that are needed at startup are parsed.
+//! Startup configuration of a node.
+//!
+//! [`BrokerConfig::load`] works in four steps:
+//!
+//! 1. Merge Ottla's defaults, `server.properties`, the variables of a container and the command
+//!    line overrides.
+//! 2. Resolve references to config providers, and validate each value on its own.
+//! 3. Parse the settings that are needed at startup, such as the listeners.
+//! 4. Check the rules that involve several keys.
+//!
+//! Each value keeps its location, so that an error can name the file and the line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -78,12 +86,14 @@ pub const NO_FILE: &[(&str, &str)] = &[
 
 /// UTF-8 byte order mark at the start of a file.
 const UTF8_MARK: &[u8] = b"\xEF\xBB\xBF";
+/// Byte order mark of little-endian UTF-16.
 const UTF16_MARK: &[u8] = b"\xFF\xFE";
 
 /// The validated startup configuration of a node. Values are read through [`Settings`].
 #[derive(Clone, Debug)]
 pub struct BrokerConfig {
-    originals: BTreeMap<String, OriginalValue>,
+    originals: Originals,
+
     pub node_id: i32,
     pub is_broker: bool,
     pub is_controller: bool,
@@ -91,16 +101,22 @@ pub struct BrokerConfig {
     pub listeners: Listeners,
     pub log_dirs: Vec<PathBuf>,
     pub metadata_log_dir: PathBuf,
+
     /// `controller.quorum.voters`. Empty if the voters are stored in the metadata log.
     pub voters: Vec<Voter>,
     /// `controller.quorum.bootstrap.servers` as host and port.
     pub bootstrap_controllers: Vec<(String, u16)>,
+
     pub(super) java: JavaOptions,
     /// The configuration without the dynamic values that apply at the start, if there are any.
     pub(super) without_dynamic: Option<Arc<Self>>,
     notices: StartupWarnings,
 }
 
+/// The unparsed values by key, including unknown keys. Kafka's `AbstractConfig` uses the same name.
+pub(super) type Originals = BTreeMap<String, OriginalValue>;
+
+/// An unparsed value and its source.
 #[derive(Clone)]
 pub(super) struct OriginalValue {
     pub value: String,
@@ -124,6 +140,7 @@ pub(super) enum ValueLocation {
     Override,
     /// An environment variable, by name.
     Variable(String),
+    /// One of Ottla's own defaults. Error messages omit this location.
     BuiltIn,
     /// Changed dynamically after the file was loaded.
     Changed,
@@ -141,6 +158,7 @@ impl fmt::Display for ValueLocation {
     }
 }
 
+/// Result of [`BrokerConfig::check_start`].
 struct StartFindings {
     problems: Vec<SettingError>,
     /// Log messages, one sentence each.
@@ -159,16 +177,18 @@ impl BrokerConfig {
         container: &ContainerSettings,
     ) -> Result<Self, StartError> {
         let mut config = Self::read(source, container)?;
-        let start = config.check_start();
-        let problems = config.problems(check::rules(&config).into_iter().chain(start.problems));
+
+        let findings = config.check_start();
+        let errors = check::rules(&config).into_iter().chain(findings.problems);
+        let problems = config.problems(errors);
         if !problems.is_empty() {
             return Err(StartError { problems });
         }
-        config.notices.add_security(start.notices);
-        config
-            .notices
-            .warnings
-            .extend(jmx::warnings(source.environment));
+
+        let jmx_warnings = jmx::warnings(source.environment);
+        config.notices.add_security(findings.notices);
+        config.notices.warnings.extend(jmx_warnings);
+
         Ok(config)
     }
 
@@ -178,13 +198,16 @@ impl BrokerConfig {
     /// the environment of the service, such as `KAFKA_OPTS`.
     pub fn load_for_tool(source: &Source<'_>) -> Result<(Self, StartError), StartError> {
         let mut config = Self::read(source, &ContainerSettings::default())?;
+
         let problems = config.problems(check::rules(&config));
         if !problems.is_empty() {
             return Err(StartError { problems });
         }
-        let start = config.check_start();
-        config.notices.add_security(start.notices);
-        let problems = config.problems(start.problems);
+
+        let findings = config.check_start();
+        config.notices.add_security(findings.notices);
+        let problems = config.problems(findings.problems);
+
         Ok((config, StartError { problems }))
     }
 
@@ -192,18 +215,18 @@ impl BrokerConfig {
     fn read(source: &Source<'_>, container: &ContainerSettings) -> Result<Self, StartError> {
         let mut originals = read_sources(source, container)?;
         resolve_references(&mut originals, source.environment)?;
+
+        // The warning depends on which of the two ids is set, so it must precede the copy.
         let deprecation = startup_warnings::of_broker_id(&originals);
         copy_node_id(&mut originals);
         jmx::add_defaults(&mut originals, source.environment);
-        let tiering = keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name();
-        if originals.contains_key(keys::OTTLA_TIERED_URL.name()) && !originals.contains_key(tiering)
-        {
-            insert(&mut originals, tiering, "true", ValueLocation::BuiltIn);
-        }
+        add_tiered_storage_default(&mut originals);
+
         let problems = check_values(&originals, source.file);
         if !problems.is_empty() {
             return Err(StartError { problems });
         }
+
         let mut config = Self::assemble(originals, JavaOptions::of(source.environment))?;
         config.notices.warnings.extend(deprecation);
         Ok(config)
@@ -211,30 +234,33 @@ impl BrokerConfig {
 
     /// Runs the startup checks that Kafka's configuration class does not contain.
     fn check_start(&self) -> StartFindings {
-        let (sasl, tls, console) = (sasl::check(self), tls::check(self), console::check(self));
-        let notices = sasl.notices.into_iter().chain(tls.notices);
-        StartFindings {
-            problems: check::refusals(self)
-                .into_iter()
-                .chain(sasl.problems)
-                .chain(tls.problems)
-                .chain(peer_connections::problems(self))
-                .chain(console.problems)
-                .collect(),
-            notices: notices
-                .map(|notice| self.locate(notice).to_string())
-                .collect(),
-        }
+        let sasl = sasl::check(self);
+        let tls = tls::check(self);
+        let console = console::check(self);
+
+        let mut problems = check::refusals(self);
+        problems.extend(sasl.problems);
+        problems.extend(tls.problems);
+        problems.extend(peer_connections::problems(self));
+        problems.extend(console.problems);
+
+        let notices = sasl
+            .notices
+            .into_iter()
+            .chain(tls.notices)
+            .map(|notice| self.locate(notice).to_string())
+            .collect();
+
+        StartFindings { problems, notices }
     }
 
     /// Returns one sentence for each problem, without duplicates. A problem can be found twice,
     /// because a listener and the connections to other nodes share many keys.
     fn problems(&self, errors: impl IntoIterator<Item = SettingError>) -> Vec<String> {
         let mut seen = BTreeSet::new();
-        let sentences = errors
+        errors
             .into_iter()
-            .map(|error| self.locate(error).to_string());
-        sentences
+            .map(|error| self.locate(error).to_string())
             .filter(|problem| seen.insert(problem.clone()))
             .collect()
     }
@@ -259,7 +285,8 @@ impl BrokerConfig {
         self.raw_values()
             .filter(|(key, _)| !startup_warnings::is_undefined_but_read(key, &self.originals))
             .filter_map(|(key, value)| {
-                Some(SettingError::new(key, super::vendors::refusal(key, value)?))
+                let reason = super::vendors::refusal(key, value)?;
+                Some(SettingError::new(key, reason))
             })
     }
 
@@ -300,49 +327,55 @@ impl BrokerConfig {
     pub(super) fn with(&self, values: &[(&str, &str)]) -> Self {
         let mut config = self.clone();
         for (key, value) in values {
-            let (value, location) = ((*value).to_owned(), ValueLocation::Changed);
-            config
-                .originals
-                .insert((*key).to_owned(), OriginalValue { value, location });
+            insert(&mut config.originals, key, value, ValueLocation::Changed);
         }
         config
     }
 
-    pub(super) fn assemble(
-        originals: BTreeMap<String, OriginalValue>,
-        java: JavaOptions,
-    ) -> Result<Self, StartError> {
+    /// Parses the settings that are needed at startup. The values must have passed
+    /// [`check_values`].
+    pub(super) fn assemble(originals: Originals, java: JavaOptions) -> Result<Self, StartError> {
         let values = Values(&originals);
+
         let roles = values.get(keys::PROCESS_ROLES);
         let is_broker = roles.iter().any(|role| role == "broker");
         let is_controller = roles.iter().any(|role| role == "controller");
+
         let listeners = listeners::parse(&listener_settings(&originals, is_broker, is_controller))
             .map_err(|error| StartError::new(locate(&originals, error)))?;
+
         let log_dirs = match values.get(keys::LOG_DIRS) {
             dirs if dirs.is_empty() => values.get(keys::LOG_DIR),
             dirs => dirs,
         };
         let log_dirs: Vec<PathBuf> = log_dirs.into_iter().map(PathBuf::from).collect();
-        let metadata_log_dir = values.get(keys::METADATA_LOG_DIR).map(PathBuf::from);
-        let bootstrap = values.get(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS);
-        let split =
-            |entry: &String| split_host_port(entry).map(|(host, port)| (host.to_owned(), port));
+        let metadata_log_dir = match values.get(keys::METADATA_LOG_DIR) {
+            Some(dir) => PathBuf::from(dir),
+            None => log_dirs.first().cloned().unwrap_or_default(),
+        };
+
+        let voters = values
+            .get(keys::CONTROLLER_QUORUM_VOTERS)
+            .iter()
+            .filter_map(|entry| parse_voter(entry))
+            .collect();
+        let bootstrap_controllers = values
+            .get(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS)
+            .iter()
+            .filter_map(|entry| split_host_port(entry))
+            .map(|(host, port)| (host.to_owned(), port))
+            .collect();
+
         Ok(Self {
             node_id: values.get(keys::NODE_ID),
             is_broker,
             is_controller,
             rack: values.get(keys::BROKER_RACK),
             listeners,
-            metadata_log_dir: metadata_log_dir
-                .or_else(|| log_dirs.first().cloned())
-                .unwrap_or_default(),
+            metadata_log_dir,
             log_dirs,
-            voters: values
-                .get(keys::CONTROLLER_QUORUM_VOTERS)
-                .iter()
-                .filter_map(|text| parse_voter(text))
-                .collect(),
-            bootstrap_controllers: bootstrap.iter().filter_map(split).collect(),
+            voters,
+            bootstrap_controllers,
             java,
             without_dynamic: None,
             notices: startup_warnings::of(&originals),
@@ -372,74 +405,84 @@ impl Settings for BrokerConfig {
     }
 }
 
-struct Values<'a>(&'a BTreeMap<String, OriginalValue>);
+/// Typed access to the values before a [`BrokerConfig`] exists.
+struct Values<'a>(&'a Originals);
 
 impl Settings for Values<'_> {
     fn value(&self, def: &ConfigDef) -> Option<Value> {
-        value_or_default(
-            def,
-            self.0.get(def.name).map(|original| original.value.as_str()),
-        )
+        let Self(originals) = self;
+        let text = originals
+            .get(def.name)
+            .map(|original| original.value.as_str());
+        value_or_default(def, text)
     }
 }
 
+/// Merges all sources, from the lowest precedence to the highest.
 fn read_sources(
     source: &Source<'_>,
     container: &ContainerSettings,
-) -> Result<BTreeMap<String, OriginalValue>, StartError> {
-    let mut originals = BTreeMap::new();
-    let file = source.file.map(read_file).transpose()?.unwrap_or_default();
+) -> Result<Originals, StartError> {
+    let file = match source.file {
+        Some(path) => read_file(path)?,
+        None => Originals::new(),
+    };
     let variable_keys = container.variables.iter().map(|(_, key, _)| key);
-    let is_configured = file
+    let uses_single_node_defaults = !file
         .keys()
         .chain(variable_keys)
-        .any(|key| names_a_node(key));
-    for (key, value) in NO_FILE.iter().filter(|_| !is_configured) {
+        .any(|key| defines_node(key));
+
+    let mut originals = Originals::new();
+    if uses_single_node_defaults {
+        for (key, value) in NO_FILE {
+            insert(&mut originals, key, value, ValueLocation::BuiltIn);
+        }
+        for (key, value) in &container.single_node_defaults {
+            insert(&mut originals, key, value, ValueLocation::BuiltIn);
+        }
+    }
+    for (key, value) in &container.defaults {
         insert(&mut originals, key, value, ValueLocation::BuiltIn);
     }
-    let single_node = container
-        .single_node_defaults
-        .iter()
-        .filter(|_| !is_configured);
-    for (key, value) in single_node.chain(&container.defaults) {
-        insert(&mut originals, key, value, ValueLocation::BuiltIn);
-    }
+
     originals.extend(file);
     for (variable, key, value) in &container.variables {
-        insert(
-            &mut originals,
-            key,
-            &unescaped(key, value),
-            ValueLocation::Variable(variable.clone()),
-        );
+        let location = ValueLocation::Variable(variable.clone());
+        insert(&mut originals, key, &unescaped(key, value), location);
     }
     for (key, value) in source.overrides {
         insert(&mut originals, key, value, ValueLocation::Override);
     }
-    let is_built_in = |original: &OriginalValue| original.location == ValueLocation::BuiltIn;
-    if originals.contains_key("log.dir") && originals.get("log.dirs").is_some_and(is_built_in) {
+
+    // `log.dirs` takes precedence over `log.dir`, so a built-in `log.dirs` would hide the user's
+    // directory.
+    if originals.contains_key("log.dir") && is_built_in(&originals, "log.dirs") {
         originals.remove("log.dirs");
     }
-    if !is_configured {
+    if uses_single_node_defaults {
         add_controller_listener(&mut originals);
         super::console::restrict_default_listener(&mut originals);
     }
+
     Ok(originals)
 }
 
 /// Returns whether the key defines the node's role, id or quorum. Without such a key, a file or the
 /// variables of a container only override individual values of [`NO_FILE`].
-fn names_a_node(key: &str) -> bool {
+fn defines_node(key: &str) -> bool {
     const KEYS: &[&str] = &["process.roles", "node.id", "broker.id", "zookeeper.connect"];
     KEYS.contains(&key) || key.starts_with("controller.quorum.")
 }
 
-pub(super) fn insert(
-    originals: &mut BTreeMap<String, OriginalValue>,
-    key: &str,
-    value: &str,
-    location: ValueLocation,
-) {
+/// Returns whether the value of the key is one of Ottla's own defaults.
+pub(super) fn is_built_in(originals: &Originals, key: &str) -> bool {
+    originals
+        .get(key)
+        .is_some_and(|original| original.location == ValueLocation::BuiltIn)
+}
+
+pub(super) fn insert(originals: &mut Originals, key: &str, value: &str, location: ValueLocation) {
     let value = value.to_owned();
     originals.insert(key.to_owned(), OriginalValue { value, location });
 }
@@ -448,21 +491,25 @@ pub(super) fn insert(
 /// these variables into a `server.properties`, whose parser does the same.
 fn unescaped(key: &str, value: &str) -> String {
     let mut entries = properties::parse(&format!("{key}={value}")).unwrap_or_default();
-    match (entries.pop(), entries.is_empty()) {
-        (Some(entry), true) => entry.value,
+    match entries.pop() {
+        Some(entry) if entries.is_empty() => entry.value,
         _ => value.to_owned(),
     }
 }
 
-pub(super) fn read_file(path: &Path) -> Result<BTreeMap<String, OriginalValue>, StartError> {
+/// Reads a properties file. If a key is repeated, the last value applies.
+pub(super) fn read_file(path: &Path) -> Result<Originals, StartError> {
     let fail = |why: &dyn fmt::Display| StartError::new(format!("{}: {why}", path.display()));
+
     let bytes = std::fs::read(path).map_err(|error| fail(&error))?;
     if bytes.starts_with(UTF16_MARK) {
         return Err(fail(&"the file is encoded in UTF-16; save it as UTF-8"));
     }
+
     // Some Windows editors start UTF-8 files with a byte order mark.
     let text = bytes.strip_prefix(UTF8_MARK).unwrap_or(&bytes);
     let entries = properties::parse(&properties::latin1(text)).map_err(|error| fail(&error))?;
+
     let path: Arc<Path> = Arc::from(path);
     let originals = entries.into_iter().map(|entry| {
         let location = ValueLocation::File {
@@ -478,24 +525,36 @@ pub(super) fn read_file(path: &Path) -> Result<BTreeMap<String, OriginalValue>, 
 /// Adds a controller listener on a free port if the user overrides `listeners` without one. Without
 /// a file, `--override listeners=PLAINTEXT://:9092` is a common way to start a node, and the
 /// controller in the same process still needs a listener.
-fn add_controller_listener(originals: &mut BTreeMap<String, OriginalValue>) {
-    let names_one = |text: &str| {
-        text.split(',')
-            .any(|entry| entry.trim_start().starts_with("CONTROLLER://"))
+fn add_controller_listener(originals: &mut Originals) {
+    if !is_built_in(originals, "controller.listener.names") {
+        return;
+    }
+    let Some(listeners) = originals.get_mut("listeners") else {
+        return;
     };
-    let keeps_name = originals
-        .get("controller.listener.names")
-        .is_some_and(|names| names.location == ValueLocation::BuiltIn);
-    if let Some(listeners) = originals
-        .get_mut("listeners")
-        .filter(|original| keeps_name && !names_one(&original.value))
-    {
+
+    let has_controller = listeners
+        .value
+        .split(',')
+        .any(|entry| entry.trim_start().starts_with("CONTROLLER://"));
+    if !has_controller {
         listeners.value.push_str(",CONTROLLER://localhost:0");
     }
 }
 
+/// Enables tiered storage if it has a URL, unless it is enabled or disabled explicitly.
+fn add_tiered_storage_default(originals: &mut Originals) {
+    let enable_key = keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name();
+    let has_url = originals.contains_key(keys::OTTLA_TIERED_URL.name());
+    if has_url && !originals.contains_key(enable_key) {
+        insert(originals, enable_key, "true", ValueLocation::BuiltIn);
+    }
+}
+
+/// Replaces references such as `${env:NAME}` with their values (KIP-421). The settings of the
+/// config providers themselves are not resolved.
 pub(super) fn resolve_references(
-    originals: &mut BTreeMap<String, OriginalValue>,
+    originals: &mut Originals,
     environment: Environment<'_>,
 ) -> Result<(), StartError> {
     let texts = originals
@@ -504,10 +563,12 @@ pub(super) fn resolve_references(
         .collect();
     let providers = Providers::from_settings(&texts, environment)
         .map_err(|error| StartError::new(locate(originals, error)))?;
-    for (key, text) in texts
-        .iter()
-        .filter(|(key, _)| !key.starts_with(keys::CONFIG_PROVIDERS.name()))
-    {
+
+    for (key, text) in &texts {
+        if key.starts_with(keys::CONFIG_PROVIDERS.name()) {
+            continue;
+        }
+
         let value = providers
             .resolve(text)
             .map_err(|error| StartError::new(locate(originals, SettingError::new(key, error))))?;
@@ -515,80 +576,108 @@ pub(super) fn resolve_references(
             entry.value = value;
         }
     }
+
     Ok(())
 }
 
 /// Copies `node.id` to `broker.id` or vice versa. `broker.id` is the old name of the same setting.
-fn copy_node_id(originals: &mut BTreeMap<String, OriginalValue>) {
-    let (node_id, broker_id) = (keys::NODE_ID.name(), keys::BROKER_ID.name());
+fn copy_node_id(originals: &mut Originals) {
+    let node_id = keys::NODE_ID.name();
+    let broker_id = keys::BROKER_ID.name();
+
     for (from, to) in [(node_id, broker_id), (broker_id, node_id)] {
-        if let (Some(value), false) = (originals.get(from).cloned(), originals.contains_key(to)) {
+        if !originals.contains_key(to)
+            && let Some(value) = originals.get(from).cloned()
+        {
             originals.insert(to.to_owned(), value);
         }
     }
 }
 
-pub(super) fn check_values(
-    originals: &BTreeMap<String, OriginalValue>,
-    file: Option<&Path>,
-) -> Vec<String> {
+/// Validates each value on its own, and checks that the required keys are set. Returns one sentence
+/// for each problem.
+pub(super) fn check_values(originals: &Originals, file: Option<&Path>) -> Vec<String> {
     if originals.contains_key("zookeeper.connect") && !originals.contains_key("process.roles") {
-        let why = "this is the configuration of a broker that uses ZooKeeper, which neither Apache Kafka 4 nor Ottla supports. Migrate \
-                   the cluster to KRaft with `ottla zookeeper`, and use the file that its check creates";
+        let why = "this is the configuration of a broker that uses ZooKeeper, which neither Apache \
+                   Kafka 4 nor Ottla supports. Migrate the cluster to KRaft with \
+                   `ottla zookeeper`, and use the file that its check creates";
         return vec![locate(originals, SettingError::new("zookeeper.connect", why)).to_string()];
     }
+
     let mut problems = Vec::new();
-    for (key, entry) in originals {
+    for (key, original) in originals {
         let Some(def) = definition(key) else { continue };
-        if let Err(error) = parse_value(def, &entry.value) {
-            let allowed = [def.kind.name().to_owned(), def.valid.to_string()].join(" ");
-            let unit = value::unit(def)
-                .map_or(String::new(), |unit| format!(", a plain number of {unit}"));
-            let why = format!("{error} (allowed: {}{unit})", allowed.trim());
+        if let Err(error) = parse_value(def, &original.value) {
+            let why = format!("{error} (allowed: {})", allowed_values(def));
             problems.push(locate(originals, SettingError::new(key, why)).to_string());
         }
     }
-    let required = defs::broker().filter(|def| def.default == Default::Required);
-    let missing: Vec<&str> = required
+
+    problems.extend(missing_settings_problem(originals, file));
+    problems
+}
+
+/// Describes the type, the range and the unit of a key, for example `INT [1,...]`.
+fn allowed_values(def: &ConfigDef) -> String {
+    let kind_and_range = format!("{} {}", def.kind.name(), def.valid);
+    let allowed = kind_and_range.trim();
+
+    match value::unit(def) {
+        Some(unit) => format!("{allowed}, a plain number of {unit}"),
+        None => allowed.to_owned(),
+    }
+}
+
+/// Returns a sentence that lists the required keys that are not set, if there are any.
+fn missing_settings_problem(originals: &Originals, file: Option<&Path>) -> Option<String> {
+    let missing: Vec<&str> = defs::broker()
+        .filter(|def| def.default == Default::Required)
         .map(|def| def.name)
         .filter(|name| !originals.contains_key(*name))
         .collect();
-    if !missing.is_empty() {
-        let (location, advice) = match file {
-            Some(file) => (
-                file.display().to_string(),
-                "To run a single node with Ottla's defaults, leave out process.roles, node.id and \
-                 controller.quorum.* altogether",
-            ),
-            None => (
-                "the variables of the container".to_owned(),
-                "Set their variables as well, for example KAFKA_PROCESS_ROLES=broker,controller",
-            ),
-        };
-        problems.push(format!(
-            "{location}: required settings are missing: {}. {advice}",
-            missing.join(", ")
-        ));
+    if missing.is_empty() {
+        return None;
     }
-    problems
+
+    let (location, advice) = match file {
+        Some(file) => (
+            file.display().to_string(),
+            "To run a single node with Ottla's defaults, leave out process.roles, node.id and \
+             controller.quorum.* altogether",
+        ),
+        None => (
+            "the variables of the container".to_owned(),
+            "Set their variables as well, for example KAFKA_PROCESS_ROLES=broker,controller",
+        ),
+    };
+    Some(format!(
+        "{location}: required settings are missing: {}. {advice}",
+        missing.join(", ")
+    ))
 }
 
 /// Returns the definition of a key. The key can have a listener prefix, optionally followed by a
 /// SASL mechanism.
 pub(super) fn definition(key: &str) -> Option<&'static ConfigDef> {
-    let fixed = |name: &str| defs::find(Scope::Broker, name).filter(|def| !is_dynamic_only(def));
-    let of_mechanism = |base: &str| fixed(mechanism_key(base)?);
-    // For OAUTHBEARER, every key can have the mechanism prefix, because Kafka's token validator
-    // reads all of its keys with that prefix.
-    let of_tokens = |base: &str| fixed(base.strip_prefix("oauthbearer.")?);
-    let of_listener = || {
-        let base = listener_base(key)?;
-        fixed(base)
-            .or_else(|| of_mechanism(base))
-            .or_else(|| of_tokens(base))
-    };
-    let of_console = || fixed(&console::defined_name(key)?);
-    fixed(key).or_else(of_listener).or_else(of_console)
+    static_definition(key)
+        .or_else(|| listener_definition(key))
+        .or_else(|| static_definition(&console::defined_name(key)?))
+}
+
+/// Returns the definition of a key that starts with `listener.name.<listener>.`.
+fn listener_definition(key: &str) -> Option<&'static ConfigDef> {
+    let base = listener_base(key)?;
+
+    static_definition(base)
+        .or_else(|| static_definition(mechanism_key(base)?))
+        // For OAUTHBEARER, every key can have the mechanism prefix, because Kafka's token validator
+        // reads all of its keys with that prefix.
+        .or_else(|| static_definition(base.strip_prefix("oauthbearer.")?))
+}
+
+/// Returns the definition of a key without a prefix, if the key can be set in the file.
+fn static_definition(name: &str) -> Option<&'static ConfigDef> {
+    defs::find(Scope::Broker, name).filter(|def| !is_dynamic_only(def))
 }
 
 fn is_dynamic_only(def: &ConfigDef) -> bool {
@@ -598,16 +687,18 @@ fn is_dynamic_only(def: &ConfigDef) -> bool {
 }
 
 fn listener_settings(
-    originals: &BTreeMap<String, OriginalValue>,
+    originals: &Originals,
     is_broker: bool,
     is_controller: bool,
 ) -> ListenerSettings {
     let values = Values(originals);
+    let advertised = originals
+        .contains_key("advertised.listeners")
+        .then(|| values.get(keys::ADVERTISED_LISTENERS));
+
     ListenerSettings {
         listeners: values.get(keys::LISTENERS),
-        advertised: originals
-            .contains_key("advertised.listeners")
-            .then(|| values.get(keys::ADVERTISED_LISTENERS)),
+        advertised,
         controller_names: values.get(keys::CONTROLLER_LISTENER_NAMES),
         protocol_map: values.get(keys::LISTENER_SECURITY_PROTOCOL_MAP),
         protocol_map_given: originals.contains_key("listener.security.protocol.map"),
@@ -619,17 +710,13 @@ fn listener_settings(
     }
 }
 
-pub(super) fn locate(
-    originals: &BTreeMap<String, OriginalValue>,
-    error: SettingError,
-) -> SettingError {
+/// Adds the source of the value to an error, unless the value is built in.
+pub(super) fn locate(originals: &Originals, error: SettingError) -> SettingError {
     let location = originals
         .get(&error.key)
-        .map(|original| original.location.clone());
-    SettingError {
-        location: location.filter(|location| *location != ValueLocation::BuiltIn),
-        ..error
-    }
+        .map(|original| original.location.clone())
+        .filter(|location| *location != ValueLocation::BuiltIn);
+    SettingError { location, ..error }
 }
 
 #[cfg(test)]
@@ -656,6 +743,7 @@ mod tests {
         if let Some(text) = file {
             std::fs::write(&path, text).expect("a file");
         }
+
         let overrides: Vec<_> = overrides
             .iter()
             .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
@@ -666,12 +754,16 @@ mod tests {
             environment: &no_environment,
         };
         let loaded = BrokerConfig::load(&source);
+
         std::fs::remove_dir_all(&dir).expect("removed");
         loaded
     }
 
-    const COMBINED: &str = "process.roles=broker,controller\nnode.id=7\ncontroller.listener.names=CONTROLLER\n\
-    listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.quorum.voters=7@localhost:9093\n";
+    const COMBINED: &str = "process.roles=broker,controller\n\
+                            node.id=7\n\
+                            controller.listener.names=CONTROLLER\n\
+                            listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
+                            controller.quorum.voters=7@localhost:9093\n";
 
     fn refusal(extra: &str) -> String {
         load(Some(&format!("{COMBINED}{extra}")), &[])
@@ -682,6 +774,7 @@ mod tests {
     #[test]
     fn without_a_file_a_node_serves_this_machine() {
         let config = load(None, &[]).expect("the defaults start");
+
         assert_eq!(
             (config.node_id, config.is_broker, config.is_controller),
             (1, true, true)
@@ -721,6 +814,7 @@ mod tests {
     fn overrides_win_over_the_file_and_the_file_over_defaults() {
         let file = format!("{COMBINED}num.partitions=3\nlog.retention.hours=2\n");
         let config = load(Some(&file), &[("num.partitions", "5")]).expect("starts");
+
         assert_eq!(config.get(keys::NUM_PARTITIONS), 5);
         assert_eq!(log_retention_ms(&config), 2 * 3_600_000);
         assert_eq!(log_roll_ms(&config), 168 * 3_600_000);
@@ -743,6 +837,7 @@ mod tests {
             log_retention_ms(&load(Some(&file), &[]).expect("starts")),
             300_000
         );
+
         let file = format!("{file}log.retention.ms=-7\n");
         assert_eq!(
             log_retention_ms(&load(Some(&file), &[]).expect("starts")),
@@ -769,6 +864,7 @@ mod tests {
         let message = load(Some("process.roles=broker\nlog.dirs=/tmp/x\n"), &[])
             .expect_err("a refusal")
             .to_string();
+
         let (missing, _) = message.split_once(". ").expect("two sentences");
         assert!(
             missing.contains("server.properties: required settings are missing: "),
@@ -784,6 +880,7 @@ mod tests {
     #[test]
     fn a_file_that_names_no_node_changes_the_defaults() {
         let config = load(Some("log.retention.hours=48\n"), &[]).expect("starts");
+
         assert_eq!(log_retention_ms(&config), 48 * 3_600_000);
         assert_eq!(
             (config.node_id, config.is_broker, config.is_controller),
@@ -793,6 +890,7 @@ mod tests {
             config.get(keys::OTTLA_CONSOLE_LISTENERS),
             ["localhost:9644"]
         );
+
         for node in ["node.id=2\n", "controller.quorum.voters=1@a:9093\n"] {
             let message = load(Some(node), &[]).expect_err("a refusal").to_string();
             assert!(
@@ -800,6 +898,7 @@ mod tests {
                 "{message}"
             );
         }
+
         let zookeeper =
             load(Some("broker.id=0\nzookeeper.connect=a:2181\n"), &[]).expect_err("a refusal");
         assert!(zookeeper.to_string().contains("KRaft"), "{zookeeper}");
@@ -821,6 +920,7 @@ mod tests {
             notices.contains("did you mean log.retention.hours?"),
             "{notices}"
         );
+
         let message = load(Some("log.retention.hours=2d\n"), &[]).expect_err("a refusal");
         let message = message.to_string();
         assert!(message.contains("a plain number of hours"), "{message}");
@@ -843,12 +943,14 @@ mod tests {
             ("security.inter.broker.protocol", "SASL_PLAINTEXT"),
             ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
         ];
+
         let own = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
         let source = Source {
             file: None,
             overrides: &overrides.map(own),
             environment: &no_environment,
         };
+
         let start = BrokerConfig::load(&source).expect_err("no users");
         let (_, problems) = BrokerConfig::load_for_tool(&source).expect("a tool does not log in");
         assert_eq!(problems, start);
@@ -858,11 +960,13 @@ mod tests {
     fn settings_that_are_unsafe_to_ignore_are_rejected() {
         for extra in [
             "authorizer.class.name=com.example.Authorizer",
-            "remote.log.storage.system.enable=true\nremote.log.storage.manager.class.name=com.example.Manager",
+            "remote.log.storage.system.enable=true\n\
+             remote.log.storage.manager.class.name=com.example.Manager",
             "create.topic.policy.class.name=com.example.Policy",
             "principal.builder.class=com.example.Builder",
-            "listener.security.protocol.map=PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT\ninter.broker.listener.name=PLAINTEXT\n\
-         sasl.enabled.mechanisms=DIGEST-MD5",
+            "listener.security.protocol.map=PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT\n\
+             inter.broker.listener.name=PLAINTEXT\n\
+             sasl.enabled.mechanisms=DIGEST-MD5",
             "group.consumer.assignors=uniform,com.example.Assignor",
             "group.streams.assignors=com.example.Assignor",
         ] {
@@ -878,12 +982,14 @@ mod tests {
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let load = |extra: &str| load(Some(&format!("{COMBINED}{extra}")), &[]).expect("starts");
         assert_eq!(AuthorizerSettings::of(&load("super.users=User:a")), None);
+
         let config = load(&format!(
             "{CLASS}\nsuper.users= User:a; User:ANONYMOUS ;;\nallow.everyone.if.no.acl.found=TRUE"
         ));
         let settings = AuthorizerSettings::of(&config).expect("an authorizer");
         assert!(settings.super_users.iter().eq(["User:ANONYMOUS", "User:a"]));
         assert!(settings.allows_without_acls);
+
         let message = refusal(&format!("{CLASS}\nsuper.users=User:a;b"));
         assert!(message.contains("super.users: "), "{message}");
     }
@@ -919,15 +1025,22 @@ mod tests {
     fn ignored_settings_are_reported_once() {
         const SECRET: &str = "sasl.oauthbearer.assertion.private.key.passphrase";
         let file = format!(
-            "{COMBINED}foo.bar=1\nnum.io.threads=16\nsasl.login.retry.backoff.ms=7\nnum.network.threads=3\nsuper.users=User:a\n{SECRET}=hush\n"
+            "{COMBINED}foo.bar=1\n\
+             num.io.threads=16\n\
+             sasl.login.retry.backoff.ms=7\n\
+             num.network.threads=3\n\
+             super.users=User:a\n\
+             {SECRET}=hush\n"
         );
         let config = load(Some(&file), &[("zookeeper.connect", "z:2181")]).expect("starts");
+
         let notices = config.notices().join("\n");
         assert!(
             notices.contains("sasl.login.retry.backoff.ms=7"),
             "{notices}"
         );
         assert!(!notices.contains("num.io.threads"), "{notices}");
+
         let remark = config
             .ignored_settings_note()
             .expect("a line on what only Kafka has");
@@ -936,10 +1049,12 @@ mod tests {
             !remark.contains("num.network.threads"),
             "the default needs no notice: {remark}"
         );
+
         assert!(
             notices.contains(&format!("{SECRET}=[hidden]")) && !notices.contains("hush"),
             "{notices}"
         );
+
         let unknown = config.notices().last().expect("a line on unknown keys");
         assert!(
             unknown.contains("foo.bar")
@@ -967,11 +1082,13 @@ mod tests {
             };
             BrokerConfig::load_with(&source, &container)
         };
+
         let lone = load(&[], None).expect("starts");
         assert_eq!(
             (lone.log_dirs, lone.node_id),
             (vec![PathBuf::from("/data")], 1)
         );
+
         let message = load(&[("KAFKA_NUM_PARTITIONS", "num.partitions", "none")], None)
             .expect_err("a refusal");
         let message = message.to_string();
@@ -979,10 +1096,12 @@ mod tests {
             message.contains("KAFKA_NUM_PARTITIONS: num.partitions: Invalid value none"),
             "{message}"
         );
+
         let changed =
             load(&[("KAFKA_NUM_PARTITIONS", "num.partitions", "3")], None).expect("starts");
         assert_eq!((changed.get(keys::NUM_PARTITIONS), changed.node_id), (3, 1));
         assert_eq!(changed.rack.as_deref(), Some("single"));
+
         let message = load(&[("KAFKA_NODE_ID", "node.id", "2")], None).expect_err("a refusal");
         assert!(
             message
@@ -990,6 +1109,7 @@ mod tests {
                 .contains("required settings are missing: "),
             "as with a file: {message}"
         );
+
         let file =
             std::env::temp_dir().join(format!("ottla-container-{}.properties", std::process::id()));
         std::fs::write(
@@ -1003,6 +1123,7 @@ mod tests {
         );
         std::fs::remove_file(&file).expect("removed");
         let config = config.expect("starts");
+
         assert_eq!((config.get(keys::NUM_PARTITIONS), config.node_id), (3, 7));
         assert_eq!(config.log_dirs, [PathBuf::from("/there")]);
         assert_eq!(config.rack, None);
@@ -1032,6 +1153,7 @@ mod tests {
             overrides: &[],
             environment: &no_environment,
         };
+
         let config = BrokerConfig::load_with(&source, &container).expect("starts");
         assert_eq!(config.log_dirs, [PathBuf::from("/mounted")]);
         assert_eq!(config.rack.as_deref(), Some(r"r\1"));
@@ -1042,13 +1164,10 @@ mod tests {
         let message =
             load(Some("broker.id=1\nzookeeper.connect=z:2181\n"), &[]).expect_err("a refusal");
         let message = message.to_string();
-        assert!(
-        message.contains(
-            "server.properties:2: zookeeper.connect: this is the configuration of a broker that \
-             uses ZooKeeper"
-        ),
-        "{message}"
-    );
+
+        let expected = "server.properties:2: zookeeper.connect: this is the configuration of a \
+                        broker that uses ZooKeeper";
+        assert!(message.contains(expected), "{message}");
     }
 
     #[test]
@@ -1069,6 +1188,7 @@ mod tests {
             overrides: &overrides,
             environment: &environment,
         };
+
         assert_eq!(
             BrokerConfig::load(&source)
                 .expect("starts")
@@ -1077,25 +1197,30 @@ mod tests {
         );
     }
 
-    const SASL: &str = "listeners=SASL_PLAINTEXT://:9092,CONTROLLER://:9093\nsecurity.inter.broker.protocol=SASL_PLAINTEXT\n\
-    listener.security.protocol.map=SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
-    sasl.mechanism.inter.broker.protocol=PLAIN\n";
-    const USERS: &str = "listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.\
-    PlainLoginModule required user_alice=\"secret\";\n";
+    const SASL: &str = "\
+        listeners=SASL_PLAINTEXT://:9092,CONTROLLER://:9093\n\
+        security.inter.broker.protocol=SASL_PLAINTEXT\n\
+        listener.security.protocol.map=SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+        sasl.mechanism.inter.broker.protocol=PLAIN\n";
+    const USERS: &str = "\
+        listener.name.sasl_plaintext.plain.sasl.jaas.config=\
+        org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"secret\";\n";
 
     #[test]
     fn listeners_have_their_own_mechanisms() {
         let file = format!(
-            "{COMBINED}{SASL}{USERS}sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN,DIGEST-MD5\nconnections.max.reauth.ms=1000\n\
-         listener.name.sasl_plaintext.plain.connections.max.reauth.ms=2000\nsasl.server.max.receive.size=77\n"
+            "{COMBINED}{SASL}{USERS}sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN,DIGEST-MD5\n\
+             connections.max.reauth.ms=1000\n\
+             listener.name.sasl_plaintext.plain.connections.max.reauth.ms=2000\n\
+             sasl.server.max.receive.size=77\n"
         );
         let config = load(Some(&file), &[]).expect("starts");
-        let sasl = config.sasl(
-            config
-                .listeners
-                .by_name("SASL_PLAINTEXT")
-                .expect("a listener"),
-        );
+        let listener = config
+            .listeners
+            .by_name("SASL_PLAINTEXT")
+            .expect("a listener");
+        let sasl = config.sasl(listener);
+
         let offers: Vec<_> = sasl
             .mechanisms
             .iter()
@@ -1107,6 +1232,7 @@ mod tests {
             [("alice".to_owned(), "secret".to_owned())]
         );
         assert_eq!(sasl.message_bytes_max, 77);
+
         let notices = config.notices().join("\n");
         assert!(
             notices.contains("does not offer DIGEST-MD5")
@@ -1161,7 +1287,8 @@ mod tests {
     fn settings_of_groups_that_contradict_each_other_stop_the_start() {
         for (extra, why) in [
             (
-                "group.share.heartbeat.interval.ms=50000\ngroup.share.max.heartbeat.interval.ms=50000",
+                "group.share.heartbeat.interval.ms=50000\n\
+                 group.share.max.heartbeat.interval.ms=50000",
                 "group.share.heartbeat.interval.ms must be less than \
                  group.share.session.timeout.ms",
             ),
@@ -1193,7 +1320,8 @@ mod tests {
                 "must not contain duplicate tag keys",
             ),
             (
-                "group.consumer.assignors=range,org.apache.kafka.coordinator.group.assignor.RangeAssignor",
+                "group.consumer.assignors=range,\
+                 org.apache.kafka.coordinator.group.assignor.RangeAssignor",
                 "the assignor range is listed twice",
             ),
         ] {

@@ -18,8 +18,8 @@ use super::value::{parse_value, split_list};
 /// Validates the startup configuration as a whole. Individual values are already validated.
 pub(super) fn rules(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = value_rules(config);
-    node_ids(config, &mut problems);
-    quorum(config, &mut problems);
+    problems.extend(node_id_problem(config));
+    check_quorum(config, &mut problems);
     problems.extend(cordoned(config, config));
     problems.extend(group_rules::problems(config));
     problems.extend(group_rules::tags_problem(config));
@@ -29,92 +29,98 @@ pub(super) fn rules(config: &BrokerConfig) -> Vec<SettingError> {
 /// The rules that also apply to dynamic changes.
 pub(super) fn value_rules(config: &impl Settings) -> Vec<SettingError> {
     let mut problems = Vec::new();
-    numbers(config, &mut problems);
-    connections(config, &mut problems);
+    check_log(config, &mut problems);
+    check_replica_fetch(config, &mut problems);
+    check_compaction_lag(config, &mut problems);
+    check_rebalance_protocols(config, &mut problems);
+    check_connections(config, &mut problems);
     problems
 }
 
-fn require(holds: bool, key: &'static str, why: &str, problems: &mut Vec<SettingError>) {
-    if !holds {
-        problems.push(SettingError::new(key, why));
+fn node_id_problem(config: &BrokerConfig) -> Option<SettingError> {
+    if config.get(keys::BROKER_ID) == config.node_id {
+        return None;
     }
+
+    let why = "`node.id` and `broker.id` must be set to the same value. `broker.id` is deprecated, \
+               please use `node.id` instead.";
+    Some(SettingError::new("broker.id", why))
 }
 
-fn node_ids(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
-    let same = config.get(keys::BROKER_ID) == config.node_id;
-    require(
-        same,
-        "broker.id",
-        "`node.id` and `broker.id` must be set to the same value. `broker.id` is deprecated, \
-         please use `node.id` instead.",
-        problems,
-    );
-}
+fn check_log(config: &impl Settings, problems: &mut Vec<SettingError>) {
+    const UNLIMITED: i64 = -1;
+    const MIB: i64 = 1024 * 1024;
 
-fn numbers(config: &impl Settings, problems: &mut Vec<SettingError>) {
+    if log_roll_ms(config) < 1 {
+        let why = "log.roll.ms must be greater than or equal to 1";
+        problems.push(SettingError::new("log.roll.ms", why));
+    }
+
+    if log_roll_jitter_ms(config) < 0 {
+        let why = "log.roll.jitter.ms must be greater than or equal to 0";
+        problems.push(SettingError::new("log.roll.jitter.ms", why));
+    }
+
     let retention_ms = log_retention_ms(config);
-    let threads = i64::from(config.get(keys::LOG_CLEANER_THREADS).max(1));
-    let fetch_wait_ms = i64::from(config.get(keys::REPLICA_FETCH_WAIT_MAX_MS));
-    let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
-    let lag_fits = config.get(keys::LOG_CLEANER_MIN_COMPACTION_LAG_MS)
-        <= config.get(keys::LOG_CLEANER_MAX_COMPACTION_LAG_MS);
-    let rules = [
-        (
-            log_roll_ms(config) >= 1,
-            "log.roll.ms",
-            "log.roll.ms must be greater than or equal to 1",
-        ),
-        (
-            log_roll_jitter_ms(config) >= 0,
-            "log.roll.jitter.ms",
-            "log.roll.jitter.ms must be greater than or equal to 0",
-        ),
-        (
-            retention_ms >= 1 || retention_ms == -1,
-            "log.retention.ms",
-            "log.retention.ms must be unlimited (-1) or, greater than or equal to 1",
-        ),
-        (
-            config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE) / threads > 1024 * 1024,
-            "log.cleaner.dedupe.buffer.size",
-            "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.",
-        ),
-        (
-            fetch_wait_ms <= i64::from(config.get(keys::REPLICA_SOCKET_TIMEOUT_MS)),
-            "replica.socket.timeout.ms",
-            "replica.socket.timeout.ms should always be at least replica.fetch.wait.max.ms",
-        ),
-        (
-            fetch_wait_ms <= config.get(keys::REPLICA_LAG_TIME_MAX_MS),
-            "replica.fetch.wait.max.ms",
-            "replica.fetch.wait.max.ms should always be less than or equal to \
-             replica.lag.time.max.ms",
-        ),
-        (
-            lag_fits,
-            "log.cleaner.min.compaction.lag.ms",
-            "log.cleaner.min.compaction.lag.ms must not be more than \
-             log.cleaner.max.compaction.lag.ms",
-        ),
-        (
-            protocols.iter().any(|protocol| protocol == "classic"),
-            "group.coordinator.rebalance.protocols",
-            "Disabling the 'CLASSIC' protocol is not supported.",
-        ),
-    ];
-    for (holds, key, why) in rules {
-        require(holds, key, why, problems);
+    if retention_ms < 1 && retention_ms != UNLIMITED {
+        let why = "log.retention.ms must be unlimited (-1) or, greater than or equal to 1";
+        problems.push(SettingError::new("log.retention.ms", why));
+    }
+
+    let cleaner_threads = i64::from(config.get(keys::LOG_CLEANER_THREADS).max(1));
+    if config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE) / cleaner_threads <= MIB {
+        let why = "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.";
+        problems.push(SettingError::new("log.cleaner.dedupe.buffer.size", why));
     }
 }
 
-fn quorum(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
+/// A follower's fetch that waits for records must not run into the socket timeout, or make the
+/// follower drop out of the ISR.
+fn check_replica_fetch(config: &impl Settings, problems: &mut Vec<SettingError>) {
+    let fetch_wait_ms = i64::from(config.get(keys::REPLICA_FETCH_WAIT_MAX_MS));
+
+    if fetch_wait_ms > i64::from(config.get(keys::REPLICA_SOCKET_TIMEOUT_MS)) {
+        let why = "replica.socket.timeout.ms should always be at least replica.fetch.wait.max.ms";
+        problems.push(SettingError::new("replica.socket.timeout.ms", why));
+    }
+
+    if fetch_wait_ms > config.get(keys::REPLICA_LAG_TIME_MAX_MS) {
+        let why = "replica.fetch.wait.max.ms should always be less than or equal to \
+                   replica.lag.time.max.ms";
+        problems.push(SettingError::new("replica.fetch.wait.max.ms", why));
+    }
+}
+
+fn check_compaction_lag(config: &impl Settings, problems: &mut Vec<SettingError>) {
+    let lag_min_ms = config.get(keys::LOG_CLEANER_MIN_COMPACTION_LAG_MS);
+    let lag_max_ms = config.get(keys::LOG_CLEANER_MAX_COMPACTION_LAG_MS);
+    if lag_min_ms > lag_max_ms {
+        let why = "log.cleaner.min.compaction.lag.ms must not be more than \
+                   log.cleaner.max.compaction.lag.ms";
+        problems.push(SettingError::new("log.cleaner.min.compaction.lag.ms", why));
+    }
+}
+
+fn check_rebalance_protocols(config: &impl Settings, problems: &mut Vec<SettingError>) {
+    const KEY: Key<Vec<String>> = keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
+
+    if !config.get(KEY).iter().any(|protocol| protocol == "classic") {
+        let why = "Disabling the 'CLASSIC' protocol is not supported.";
+        problems.push(SettingError::new(KEY, why));
+    }
+}
+
+/// Checks that the node can find the controller quorum, and that its role matches the voters.
+fn check_quorum(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
     const VOTERS: &str = "controller.quorum.voters";
+
     if config.voters.is_empty() && config.bootstrap_controllers.is_empty() {
         let why = "either controller.quorum.bootstrap.servers must contain the set of bootstrap \
                    controllers or controller.quorum.voters must contain a parseable set of \
                    controllers";
         problems.push(SettingError::new(VOTERS, why));
     }
+
     let is_voter = config.voters.iter().any(|voter| voter.id == config.node_id);
     if config.is_controller && !config.voters.is_empty() && !is_voter {
         let why = format!(
@@ -130,73 +136,78 @@ fn quorum(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
         );
         problems.push(SettingError::new(VOTERS, why));
     }
-    let joins = config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE) && !config.is_controller;
-    let why = "is only supported when process.roles contains the 'controller' role";
-    require(!joins, "controller.quorum.auto.join.enable", why, problems);
+
+    if config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE) && !config.is_controller {
+        let why = "is only supported when process.roles contains the 'controller' role";
+        problems.push(SettingError::new("controller.quorum.auto.join.enable", why));
+    }
 }
 
 /// Validates `cordoned.log.dirs`, which can be changed dynamically, against the node's log
 /// directories, which cannot.
 pub(super) fn cordoned(node: &BrokerConfig, config: &impl Settings) -> Option<SettingError> {
     const KEY: Key<Vec<String>> = keys::CORDONED_LOG_DIRS;
+
     let cordoned = config.get(KEY);
-    let is_listed = |dir: &String| {
-        node.log_dirs
-            .iter()
-            .any(|log_dir| log_dir.as_os_str() == dir.as_str())
-    };
     if cordoned.iter().any(|dir| dir == "*") {
         let why = format!("When {KEY} is set to *, it must not contain other values");
         return (cordoned.len() > 1).then(|| SettingError::new(KEY, why));
     }
-    let dir = cordoned.iter().find(|dir| !is_listed(dir))?;
-    Some(SettingError::new(
-        KEY,
-        format!(
-            "All entries in {KEY} must be present in log.dirs or log.dir. Missing entry: {dir}"
-        ),
-    ))
+
+    let is_log_dir = |dir: &String| {
+        node.log_dirs
+            .iter()
+            .any(|log_dir| log_dir.as_os_str() == dir.as_str())
+    };
+    let dir = cordoned.iter().find(|dir| !is_log_dir(dir))?;
+    let why = format!(
+        "All entries in {KEY} must be present in log.dirs or log.dir. Missing entry: {dir}"
+    );
+    Some(SettingError::new(KEY, why))
 }
 
-fn connections(config: &impl Settings, problems: &mut Vec<SettingError>) {
+fn check_connections(config: &impl Settings, problems: &mut Vec<SettingError>) {
     const OVERRIDES: Key<String> = keys::MAX_CONNECTIONS_PER_IP_OVERRIDES;
+    const DELAY: Key<i32> = keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS;
+
     let overrides = split_list(&config.get(OVERRIDES));
-    let fits = |entry: &&String| {
-        entry
-            .rsplit_once(':')
-            .is_some_and(|(_, count)| count.trim().parse::<i32>().is_ok())
-    };
-    if let Some(entry) = overrides.iter().find(|entry| !fits(entry)) {
-        problems.push(SettingError::new(
-            OVERRIDES,
-            format!("'{entry}' is not of the form address:count"),
-        ));
+    if let Some(entry) = overrides.iter().find(|entry| !is_address_and_count(entry)) {
+        let why = format!("'{entry}' is not of the form address:count");
+        problems.push(SettingError::new(OVERRIDES, why));
     }
-    let none_allowed = config.get(keys::MAX_CONNECTIONS_PER_IP) == 0 && overrides.is_empty();
-    let why = "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides \
-               property is set.";
-    require(!none_allowed, "max.connections.per.ip", why, problems);
+
+    if config.get(keys::MAX_CONNECTIONS_PER_IP) == 0 && overrides.is_empty() {
+        let why = "max.connections.per.ip can be set to zero only if \
+                   max.connections.per.ip.overrides property is set.";
+        problems.push(SettingError::new("max.connections.per.ip", why));
+    }
+
     let queued_bytes = config.get(keys::QUEUED_MAX_REQUEST_BYTES);
-    let queue_fits =
-        queued_bytes <= 0 || queued_bytes >= i64::from(config.get(keys::SOCKET_REQUEST_MAX_BYTES));
-    let why = "queued.max.request.bytes must be larger or equal to socket.request.max.bytes";
-    require(queue_fits, "queued.max.request.bytes", why, problems);
+    let is_queue_limited = queued_bytes > 0;
+    if is_queue_limited && queued_bytes < i64::from(config.get(keys::SOCKET_REQUEST_MAX_BYTES)) {
+        let why = "queued.max.request.bytes must be larger or equal to socket.request.max.bytes";
+        problems.push(SettingError::new("queued.max.request.bytes", why));
+    }
+
     let idle_ms = config.get(keys::CONNECTIONS_MAX_IDLE_MS);
-    let delay_fits = idle_ms < 0
-        || i64::from(config.get(keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS)) < idle_ms;
-    let why = "should always be less than connections.max.idle.ms";
-    require(
-        delay_fits,
-        "connection.failed.authentication.delay.ms",
-        why,
-        problems,
-    );
+    let has_idle_timeout = idle_ms >= 0;
+    if has_idle_timeout && i64::from(config.get(DELAY)) >= idle_ms {
+        let why = "should always be less than connections.max.idle.ms";
+        problems.push(SettingError::new(DELAY, why));
+    }
+}
+
+fn is_address_and_count(entry: &str) -> bool {
+    entry
+        .rsplit_once(':')
+        .is_some_and(|(_, count)| count.trim().parse::<i32>().is_ok())
 }
 
 /// Validates the authorizer settings. Only Kafka's StandardAuthorizer is supported; other classes
 /// are rejected. As in Kafka, a super user without a principal type is an error.
-fn authorizer(config: &BrokerConfig) -> Option<SettingError> {
+fn authorizer_problem(config: &BrokerConfig) -> Option<SettingError> {
     const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
     let class = config.get(keys::AUTHORIZER_CLASS_NAME);
     if class.is_empty() {
         return None;
@@ -208,51 +219,66 @@ fn authorizer(config: &BrokerConfig) -> Option<SettingError> {
             STANDARD,
         ));
     }
+
     let user = authorizer::super_users(config).find(|user| !user.contains(':'))?;
     let why = format!("expected type:name, as in User:admin, but got {user}");
     Some(SettingError::new(authorizer::SUPER_USERS, why))
 }
 
-fn migration(config: &BrokerConfig) -> Option<SettingError> {
+/// Rejects a controller that takes part in a migration from ZooKeeper (KIP-866).
+fn migration_problem(config: &BrokerConfig) -> Option<SettingError> {
     const KEY: &str = "zookeeper.metadata.migration.enable";
+
+    let is_migrating = config.raw_value(KEY)?.trim().eq_ignore_ascii_case("true");
+    if !config.is_controller || !is_migrating {
+        return None;
+    }
+
     let why = "Ottla cannot copy changes to ZooKeeper. Keep the controllers on Apache Kafka until \
                the migration is finalized";
-    (config.is_controller && config.raw_value(KEY)?.trim().eq_ignore_ascii_case("true"))
-        .then(|| SettingError::new(KEY, why))
+    Some(SettingError::new(KEY, why))
 }
 
 /// Validates the values of listeners with a dot in their name, whose keys cannot be recognized
 /// without that name.
-fn values_of_dotted_listeners(config: &BrokerConfig) -> Vec<SettingError> {
+fn dotted_listener_problems(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = Vec::new();
-    for listener in config
-        .listeners
-        .all
-        .iter()
-        .filter(|listener| listener.name.contains('.'))
-    {
+    for listener in &config.listeners.all {
+        if !listener.name.contains('.') {
+            continue;
+        }
+
         let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
-        problems.extend(config.raw_values().filter_map(|(key, value)| {
-            let def = definition(&format!("listener.name.any.{}", key.strip_prefix(&prefix)?))?;
-            Some(SettingError::new(key, parse_value(def, value).err()?))
-        }));
+        for (key, value) in config.raw_values() {
+            // The definition is found under a listener name without a dot.
+            if let Some(base) = key.strip_prefix(&prefix)
+                && let Some(def) = definition(&format!("listener.name.any.{base}"))
+                && let Err(error) = parse_value(def, value)
+            {
+                problems.push(SettingError::new(key, error));
+            }
+        }
     }
+
     problems
 }
 
-fn token_secret(config: &BrokerConfig) -> Option<SettingError> {
+/// Rejects a delegation token secret that is an unresolved reference to a config provider.
+fn token_secret_problem(config: &BrokerConfig) -> Option<SettingError> {
     const KEY: Key<Option<String>> = keys::DELEGATION_TOKEN_SECRET_KEY;
-    check_resolved(config, KEY.name(), &config.get(KEY)?).err()
+
+    let secret = config.get(KEY)?;
+    check_resolved(config, KEY.name(), &secret).err()
 }
 
 /// Rejects settings that would be dangerous to accept and ignore.
 pub(super) fn refusals(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = classes::problems(config);
-    problems.extend(values_of_dotted_listeners(config));
+    problems.extend(dotted_listener_problems(config));
     problems.extend(java_restrictions::problems(config));
-    problems.extend(token_secret(config));
-    problems.extend(authorizer(config));
-    problems.extend(migration(config));
+    problems.extend(token_secret_problem(config));
+    problems.extend(authorizer_problem(config));
+    problems.extend(migration_problem(config));
     problems.extend(config.vendor_refusals());
     problems.extend(group_rules::assignor_problems(config));
     problems.extend(TieredSettings::of(config).err());

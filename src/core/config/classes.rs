@@ -40,28 +40,46 @@ pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
             "the quotas of kafka-configs.sh",
         ),
     ];
-    let plugins = plugins.into_iter().filter_map(|(key, replacement)| {
-        let class = config.get(key).filter(|class| !class.is_empty())?;
-        Some(unsupported(key, &class, replacement))
-    });
 
-    let in_use = config.listeners.all.iter().filter_map(|listener| {
+    let mut problems = Vec::new();
+    for (key, replacement) in plugins {
+        if let Some(class) = config.get(key)
+            && !class.is_empty()
+        {
+            problems.push(unsupported(key, &class, replacement));
+        }
+    }
+
+    for (key, class) in principal_builders_in_use(config) {
+        let class = java_trim(class);
+        if class != DEFAULT_PRINCIPAL_BUILDER && class != STRIMZI_PRINCIPAL_BUILDER {
+            let replacement =
+                "ssl.principal.mapping.rules or sasl.kerberos.principal.to.local.rules";
+            problems.push(unsupported(key, class, replacement));
+        }
+    }
+
+    problems
+}
+
+/// Returns the key and the class of each configured principal builder that applies to a listener.
+fn principal_builders_in_use(config: &BrokerConfig) -> BTreeSet<(String, &str)> {
+    let mut builders = BTreeSet::new();
+    for listener in &config.listeners.all {
         let config = config.for_listener(listener);
-        let own = format!(
+        let listener_key = format!(
             "listener.name.{}.{PRINCIPAL_BUILDER}",
             listener.name.to_lowercase()
         );
-        let mut names = [own, PRINCIPAL_BUILDER.to_owned()].into_iter();
-        names.find_map(|key| config.raw_value(&key).map(|class| (key, class)))
-    });
-    let in_use: BTreeSet<_> = in_use.collect();
-    let builders = in_use.into_iter().filter_map(|(key, class)| {
-        let class = java_trim(class);
-        let is_custom = ![DEFAULT_PRINCIPAL_BUILDER, STRIMZI_PRINCIPAL_BUILDER].contains(&class);
-        let replacement = "ssl.principal.mapping.rules or sasl.kerberos.principal.to.local.rules";
-        is_custom.then(|| unsupported(key, class, replacement))
-    });
-    plugins.chain(builders).collect()
+
+        if let Some(class) = config.raw_value(&listener_key) {
+            builders.insert((listener_key, class));
+        } else if let Some(class) = config.raw_value(PRINCIPAL_BUILDER) {
+            builders.insert((PRINCIPAL_BUILDER.to_owned(), class));
+        }
+    }
+
+    builders
 }
 
 #[cfg(test)]
@@ -147,6 +165,7 @@ mod tests {
         let refusal =
             test_config::load(LISTENERS, &[(OAUTH_MODULE, module)], None).expect_err("a refusal");
         assert!(refusal.contains("oauth.jwks.endpoint.uri"), "{refusal}");
+
         let unsigned = test_config::load(LISTENERS, &[], None).expect("a configuration");
         assert!(
             unsigned

@@ -4,37 +4,41 @@
 //! and are read by the same code: the client acts as a node that connects to a listener named
 //! [`LISTENER`].
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::broker::{self, BrokerConfig, OriginalValue, StartError, ValueLocation};
+use super::broker::{self, BrokerConfig, Originals, StartError, ValueLocation};
 use super::client_keys;
 use super::error::SettingError;
 use super::java_options::JavaOptions;
 use super::keys::{self, Key};
-use super::listeners::{Listener, SecurityProtocol};
+use super::listeners::{SecurityProtocol, unbound_listener};
 use super::peer_connections::PeerConnectionSettings;
 use super::providers::Environment;
 use super::tls::client::TlsClientSettings;
 
+/// Name of the listener that the client pretends to connect to.
 const LISTENER: &str = "CLIENT";
-const PREFIX: &str = "listener.name.client.";
+const LISTENER_PREFIX: &str = "listener.name.client.";
+/// The key of a node that corresponds to [`MECHANISM`].
+const NODE_MECHANISM: Key<String> = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL;
+
+// Settings of the Java clients.
 const PROTOCOL: &str = "security.protocol";
 const MECHANISM: &str = "sasl.mechanism";
 const JAAS: &str = "sasl.jaas.config";
-/// Settings of librdkafka and kcat.
+const TRUSTSTORE: &str = "ssl.truststore.";
+
+// Settings of librdkafka and kcat.
 const MECHANISMS: &str = "sasl.mechanisms";
 const USERNAME: &str = "sasl.username";
 const PASSWORD: &str = "sasl.password";
 const CA_LOCATION: &str = "ssl.ca.location";
-const TRUSTSTORE: &str = "ssl.truststore.";
-const NODE_MECHANISM: Key<String> = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL;
 
 /// Values of a `client.properties` file and of the command line. References to config providers are
 /// resolved.
 #[derive(Clone, Debug, Default)]
 pub struct ClientConfig {
-    originals: BTreeMap<String, OriginalValue>,
+    originals: Originals,
     pub(super) java: JavaOptions,
 }
 
@@ -49,19 +53,24 @@ impl ClientConfig {
         if let Some(mechanism) = originals.remove(MECHANISMS) {
             originals.entry(MECHANISM.to_owned()).or_insert(mechanism);
         }
+
+        // An override also replaces the settings of the file that would take precedence over it.
         if overrides.iter().any(|(key, _)| key == JAAS) {
             originals.retain(|key, _| key != USERNAME && key != PASSWORD);
         }
         if overrides.iter().any(|(key, _)| key == CA_LOCATION) {
             originals.retain(|key, _| !key.starts_with(TRUSTSTORE));
         }
+
         for (key, value) in overrides {
             let key = if key == MECHANISMS { MECHANISM } else { key };
             // The location of server options, `--override`, would be wrong.
             broker::insert(&mut originals, key, value, ValueLocation::BuiltIn);
         }
+
         broker::resolve_references(&mut originals, environment)?;
         let java = JavaOptions::of(environment);
+
         Ok(Self { originals, java })
     }
 
@@ -72,7 +81,9 @@ impl ClientConfig {
 
     /// Returns the text of a value, or `None` if it is not set.
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.originals.get(key).map(|given| given.value.as_str())
+        self.originals
+            .get(key)
+            .map(|original| original.value.as_str())
     }
 
     /// Returns a value that is a number, or `default` if it is not set.
@@ -80,13 +91,11 @@ impl ClientConfig {
         let Some(text) = self.get(key) else {
             return Ok(default);
         };
-        let invalid = |_| {
-            self.locate(SettingError::new(
-                key,
-                format!("{text} is not a valid number"),
-            ))
-        };
-        text.trim().parse().map_err(invalid)
+
+        text.trim().parse().map_err(|_| {
+            let why = format!("{text} is not a valid number");
+            self.locate(SettingError::new(key, why))
+        })
     }
 
     /// Returns a value that is `true` or `false`, or `default` if it is not set.
@@ -94,13 +103,11 @@ impl ClientConfig {
         let Some(text) = self.get(key) else {
             return Ok(default);
         };
-        let invalid = |_| {
-            self.locate(SettingError::new(
-                key,
-                format!("{text} is neither true nor false"),
-            ))
-        };
-        text.trim().to_lowercase().parse().map_err(invalid)
+
+        text.trim().to_lowercase().parse().map_err(|_| {
+            let why = format!("{text} is neither true nor false");
+            self.locate(SettingError::new(key, why))
+        })
     }
 
     /// Returns whether the JAAS file has this section.
@@ -110,12 +117,18 @@ impl ClientConfig {
 
     /// Returns the settings that no client has, such as misspelled ones.
     pub fn unknown_settings(&self) -> Vec<SettingError> {
-        let unknown = self.originals.iter().filter_map(|(key, entry)| {
-            let error = self.locate(SettingError::new(key, client_keys::problem(key)?));
-            let key = super::secrets::shown_key(key, &entry.value).to_owned();
-            Some(SettingError { key, ..error })
-        });
-        unknown.collect()
+        let mut errors = Vec::new();
+        for (key, original) in &self.originals {
+            let Some(problem) = client_keys::problem(key) else {
+                continue;
+            };
+
+            let mut error = self.locate(SettingError::new(key, problem));
+            error.key = super::secrets::shown_key(key, &original.value).to_owned();
+            errors.push(error);
+        }
+
+        errors
     }
 
     /// Adds the file and line that set the value.
@@ -128,42 +141,29 @@ impl ClientConfig {
         let protocol = self
             .protocol()
             .map_err(|error| StartError::new(self.locate(error)))?;
-        let mut given = self.node_settings();
+
+        let mut originals = self.node_settings();
         if protocol.has_sasl()
             && let Some(module) = self.login_module().map_err(|error| self.locate(error))?
         {
-            let key = format!("{PREFIX}{}.{JAAS}", self.mechanism());
-            broker::insert(&mut given, &key, &module, ValueLocation::BuiltIn);
+            let key = format!("{LISTENER_PREFIX}{}.{JAAS}", self.mechanism());
+            broker::insert(&mut originals, &key, &module, ValueLocation::BuiltIn);
         }
-        let problems = broker::check_values(&given, None);
+
+        let problems: Vec<_> = broker::check_values(&originals, None)
+            .into_iter()
+            .map(|problem| problem.replace(LISTENER_PREFIX, ""))
+            .collect();
         if !problems.is_empty() {
-            let problems = problems
-                .into_iter()
-                .map(|problem| problem.replace(PREFIX, ""));
-            return Err(StartError {
-                problems: problems.collect(),
-            });
+            return Err(StartError { problems });
         }
-        let listener = Listener {
-            name: LISTENER.to_owned(),
-            protocol,
-            host: String::new(),
-            port: 0,
-            advertised: None,
-            is_controller: false,
-        };
-        let node = BrokerConfig::assemble(given, self.java.clone())?;
+
+        let listener = unbound_listener(LISTENER.to_owned(), protocol);
+        let node = BrokerConfig::assemble(originals, self.java.clone())?;
+
         node.client_link(listener, NODE_MECHANISM).map_err(|error| {
-            let key = match error.key.strip_prefix(PREFIX) {
-                // Some keys have the mechanism as another prefix.
-                Some(rest) => rest
-                    .find("sasl.")
-                    .and_then(|start| rest.get(start..))
-                    .unwrap_or(rest),
-                None if error.key == NODE_MECHANISM.name() => MECHANISM,
-                None => &error.key,
-            };
-            StartError::new(self.locate(SettingError::new(key, client_problem(&error.problem))))
+            let error = SettingError::new(client_key(&error.key), client_problem(&error.problem));
+            StartError::new(self.locate(error))
         })
     }
 
@@ -175,9 +175,8 @@ impl ClientConfig {
             ..Self::default()
         };
         for (key, entry) in &self.originals {
-            if let Some(key) = key
-                .strip_prefix(prefix)
-                .filter(|key| key.starts_with("ssl."))
+            if let Some(key) = key.strip_prefix(prefix)
+                && key.starts_with("ssl.")
             {
                 config.originals.insert(key.to_owned(), entry.clone());
             }
@@ -185,30 +184,24 @@ impl ClientConfig {
         if config.originals.is_empty() {
             return Ok(None);
         }
-        broker::insert(
-            &mut config.originals,
-            PROTOCOL,
-            "SSL",
-            ValueLocation::BuiltIn,
-        );
-        let connection = config.connection().map_err(|error| StartError {
-            problems: error
-                .problems
-                .into_iter()
-                .map(|problem| problem.replacen("ssl.", &format!("{prefix}ssl."), 1))
-                .collect(),
-        });
-        Ok(connection?.tls)
+
+        config.set(PROTOCOL, "SSL");
+        let connection = config.connection().map_err(|mut error| {
+            for problem in &mut error.problems {
+                *problem = problem.replacen("ssl.", &format!("{prefix}ssl."), 1);
+            }
+            error
+        })?;
+
+        Ok(connection.tls)
     }
 
     fn protocol(&self) -> Result<SecurityProtocol, SettingError> {
         let name = self.get(PROTOCOL).unwrap_or("PLAINTEXT");
         SecurityProtocol::from_name(&name.trim().to_uppercase()).ok_or_else(|| {
             let supported = "PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL";
-            SettingError::new(
-                PROTOCOL,
-                format!("unknown protocol {name}; supported are {supported}"),
-            )
+            let why = format!("unknown protocol {name}; supported are {supported}");
+            SettingError::new(PROTOCOL, why)
         })
     }
 
@@ -232,6 +225,7 @@ impl ClientConfig {
             }
             (None, None) => return Ok(None),
         };
+
         let module = match self.mechanism().as_str() {
             "plain" => "plain.PlainLoginModule",
             "scram-sha-256" | "scram-sha-512" => "scram.ScramLoginModule",
@@ -240,10 +234,9 @@ impl ClientConfig {
                 return Err(SettingError::new(USERNAME, problem));
             }
         };
-        let [user, password] = [user, password].map(|text| {
-            let text = text.replace('\\', "\\\\").replace('"', "\\\"");
-            text.replace('\n', "\\n").replace('\r', "\\r")
-        });
+
+        let user = escape_jaas_value(user);
+        let password = escape_jaas_value(password);
         Ok(Some(format!(
             "org.apache.kafka.common.security.{module} required username=\"{user}\" \
              password=\"{password}\";"
@@ -252,11 +245,13 @@ impl ClientConfig {
 
     /// Returns the settings for encryption and authentication with the keys that a node has for
     /// them.
-    fn node_settings(&self) -> BTreeMap<String, OriginalValue> {
-        let mut given = BTreeMap::new();
+    fn node_settings(&self) -> Originals {
+        // The defaults of a single node provide the keys that every node requires.
+        let mut settings = Originals::new();
         for (key, value) in broker::NO_FILE {
-            broker::insert(&mut given, key, value, ValueLocation::BuiltIn);
+            broker::insert(&mut settings, key, value, ValueLocation::BuiltIn);
         }
+
         let mechanism = self.mechanism();
         for (key, entry) in &self.originals {
             let key = match key.as_str() {
@@ -264,25 +259,52 @@ impl ClientConfig {
                 USERNAME | PASSWORD | CA_LOCATION => continue,
                 // Nodes read these keys only with the listener and the mechanism.
                 JAAS | "sasl.login.callback.handler.class" => {
-                    format!("{PREFIX}{mechanism}.{key}")
+                    format!("{LISTENER_PREFIX}{mechanism}.{key}")
                 }
                 key if key.starts_with("ssl.") || key.starts_with("sasl.") => {
-                    format!("{PREFIX}{key}")
+                    format!("{LISTENER_PREFIX}{key}")
                 }
                 _ => continue,
             };
-            given.insert(key, entry.clone());
+            settings.insert(key, entry.clone());
         }
+
+        // The CA file of librdkafka is equivalent to a trust store in PEM format.
         let has_truststore = ["location", "certificates"]
             .iter()
             .any(|key| self.get(&format!("{TRUSTSTORE}{key}")).is_some());
-        if let Some(file) = self.originals.get(CA_LOCATION).filter(|_| !has_truststore) {
-            given.insert(format!("{PREFIX}{TRUSTSTORE}location"), file.clone());
-            let key = format!("{PREFIX}{TRUSTSTORE}type");
-            broker::insert(&mut given, &key, "PEM", ValueLocation::BuiltIn);
+        if !has_truststore && let Some(file) = self.originals.get(CA_LOCATION) {
+            let location_key = format!("{LISTENER_PREFIX}{TRUSTSTORE}location");
+            let type_key = format!("{LISTENER_PREFIX}{TRUSTSTORE}type");
+            settings.insert(location_key, file.clone());
+            broker::insert(&mut settings, &type_key, "PEM", ValueLocation::BuiltIn);
         }
-        given
+
+        settings
     }
+}
+
+/// Escapes text for use between double quotes in a JAAS configuration.
+fn escape_jaas_value(text: &str) -> String {
+    text.replace('\\', "\\\\")
+        .replace('"', "\\\"")
+        .replace('\n', "\\n")
+        .replace('\r', "\\r")
+}
+
+/// Converts the key of a node back to the key of a client. See [`ClientConfig::node_settings`].
+fn client_key(node_key: &str) -> &str {
+    if node_key == NODE_MECHANISM.name() {
+        return MECHANISM;
+    }
+    let Some(key) = node_key.strip_prefix(LISTENER_PREFIX) else {
+        return node_key;
+    };
+
+    // Some keys have the mechanism as another prefix.
+    key.find("sasl.")
+        .and_then(|start| key.get(start..))
+        .unwrap_or(key)
 }
 
 /// Rewords a problem with the settings of a node for a client, which has no listener.
@@ -332,16 +354,19 @@ mod tests {
             ("ssl.truststore.location", "/trust.jks"),
         ]);
         let settings = settings.connection().expect("settings");
+
         let Some(Credentials::Password { user, password }) =
             settings.login.map(|login| login.credentials)
         else {
             panic!("no password");
         };
         assert_eq!((user.as_str(), password.as_str()), ("a", "b c"));
+
         let trust = settings.tls.map(|tls| (tls.truststore, tls.checks_names));
-        assert!(
-            matches!(trust, Some((Some(StoreLocation::Java { path, .. }), true)) if path == Path::new("/trust.jks"))
-        );
+        assert!(matches!(
+        trust,
+        Some((Some(StoreLocation::Java { path, .. }), true)) if path == Path::new("/trust.jks")
+        ));
     }
 
     #[test]
@@ -406,6 +431,7 @@ mod tests {
                 "ssl.protocol: ",
             ),
         ];
+
         for (given, part) in cases {
             let error = load(given)
                 .connection()
@@ -431,15 +457,17 @@ mod tests {
                 (PASSWORD, secret),
             ]);
             assert!(config.unknown_settings().is_empty());
+
             let login = config
                 .connection()
                 .expect("settings")
                 .login
                 .expect("a login");
             assert_eq!(login.mechanism.name(), mechanism);
-            assert!(
-                matches!(login.credentials, Credentials::Password { user, password } if user == "alice" && password == secret)
-            );
+            assert!(matches!(
+                login.credentials,
+                Credentials::Password { user, password } if user == "alice" && password == secret
+            ));
         }
     }
 }

@@ -155,8 +155,8 @@ const KEYS: &[&str] = &[
 /// Settings of librdkafka and kcat that Ottla reads.
 const KCAT_KEYS: &[&str] = &["sasl.password", "sasl.username", "ssl.ca.location"];
 
-/// Settings that end with a name of the user, and those of Confluent's clients for a schema
-/// registry.
+/// Prefixes of settings that end with a name chosen by the user, and of the schema registry
+/// settings of Confluent's clients.
 const PREFIXES: &[&str] = &[
     "basic.auth.",
     "bearer.auth.",
@@ -165,27 +165,27 @@ const PREFIXES: &[&str] = &[
     "schema.registry.",
 ];
 
-/// Returns why a setting has no effect, or `None` if it is one of Kafka's clients. They have
-/// settings that Ottla does not need, and a file can be shared with them.
+/// Returns the warning for an unknown setting, or `None` if one of Kafka's clients has the setting.
+/// Ottla does not use all of those, but it can share a file with these clients.
 pub(super) fn problem(key: &str) -> Option<String> {
-    if KEYS.contains(&key)
+    let is_known = KEYS.contains(&key)
         || KCAT_KEYS.contains(&key)
-        || PREFIXES.iter().any(|prefix| key.starts_with(prefix))
-    {
+        || PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+    if is_known {
         return None;
     }
+
     if key == "partitioner" {
         return Some(
             "unknown setting, which is ignored; use ottla produce --partitioner".to_owned(),
         );
     }
 
-    Some(
-        match nearest_key(key, KEYS.iter().chain(KCAT_KEYS).copied()) {
-            Some(similar) => format!("unknown setting, which is ignored; did you mean {similar}?"),
-            None => "unknown setting, which is ignored".to_owned(),
-        },
-    )
+    let problem = match nearest_key(key, KEYS.iter().chain(KCAT_KEYS).copied()) {
+        Some(similar) => format!("unknown setting, which is ignored; did you mean {similar}?"),
+        None => "unknown setting, which is ignored".to_owned(),
+    };
+    Some(problem)
 }
 
 #[cfg(test)]
@@ -205,6 +205,7 @@ mod tests {
                 "{problem}"
             );
         }
+
         assert!(problem("my.own.setting").is_some());
         for key in [
             "key.serializer",

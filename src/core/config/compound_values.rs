@@ -12,6 +12,7 @@ pub struct Voter {
     pub port: u16,
 }
 
+/// Parses `id@host:port`.
 pub fn parse_voter(text: &str) -> Option<Voter> {
     let (id, address) = text.split_once('@')?;
     let (host, port) = split_host_port(address)?;
@@ -68,14 +69,13 @@ pub enum ShareOffsetReset {
 impl ShareOffsetReset {
     /// Parses `earliest`, `latest`, or `by_duration:` followed by a duration.
     pub fn parse(text: &str) -> Option<Self> {
-        let lower = text.to_ascii_lowercase();
-        match lower.strip_prefix("by_duration:") {
-            Some(duration) => java_duration_ms(duration)
-                .filter(|duration_ms| *duration_ms >= 0)
-                .map(|duration_ms| Self::ByDuration { duration_ms }),
-            None if lower == "earliest" => Some(Self::Earliest),
-            None if lower == "latest" => Some(Self::Latest),
-            None => None,
+        match text.to_ascii_lowercase().as_str() {
+            "earliest" => Some(Self::Earliest),
+            "latest" => Some(Self::Latest),
+            other => {
+                let duration_ms = java_duration_ms(other.strip_prefix("by_duration:")?)?;
+                (duration_ms >= 0).then_some(Self::ByDuration { duration_ms })
+            }
         }
     }
 }
@@ -93,19 +93,23 @@ pub fn java_duration_ms(text: &str) -> Option<i64> {
     if text.is_empty() || text.ends_with('T') {
         return None;
     }
-    let (mut days, mut time) = text.split_once('T').unwrap_or((text, ""));
-    let seconds = take_count(&mut days, 'D')? * 86_400
-        + take_count(&mut time, 'H')? * 3600
-        + take_count(&mut time, 'M')? * 60;
-    let nanos = seconds * 1_000_000_000
-        + if time.is_empty() {
-            0
-        } else {
-            seconds_to_nanos(time.strip_suffix('S')?)?
-        };
-    i64::try_from(sign * nanos / 1_000_000)
-        .ok()
-        .filter(|_| days.is_empty())
+
+    let (mut date, mut time) = text.split_once('T').unwrap_or((text, ""));
+    let days = take_count(&mut date, 'D')?;
+    if !date.is_empty() {
+        return None;
+    }
+
+    let hours = take_count(&mut time, 'H')?;
+    let minutes = take_count(&mut time, 'M')?;
+    let seconds_as_nanos = match time {
+        "" => 0,
+        seconds => seconds_to_nanos(seconds.strip_suffix('S')?)?,
+    };
+
+    let whole_seconds = days * 86_400 + hours * 3600 + minutes * 60;
+    let nanos = whole_seconds * 1_000_000_000 + seconds_as_nanos;
+    i64::try_from(sign * nanos / 1_000_000).ok()
 }
 
 /// Removes a number and its unit from the start of the text. Returns 0 if the text does not have
@@ -122,6 +126,8 @@ fn seconds_to_nanos(text: &str) -> Option<i128> {
     if seconds.parse::<i64>().is_err() || fraction.len() > 9 {
         return None;
     }
+
+    // With the fraction padded to nine digits, the digits together are the number of nanoseconds.
     format!("{seconds}{fraction:0<9}").parse().ok()
 }
 
@@ -161,6 +167,7 @@ mod tests {
         ] {
             assert_eq!(java_duration_ms(text), Some(expected), "{text}");
         }
+
         let invalid = "1h P PT P1DT P1H P1W P1M P1Y PT1.5H PT1M1H PT.5S PT1.-5S PT0.1234567890S \
                        PTinfS P106751991167DT24H";
         for text in invalid.split(' ') {

@@ -11,11 +11,11 @@ use ottla_base::address::AddressRange;
 use ottla_pattern::{JavaPattern, Limits};
 
 use super::authorizer::ANONYMOUS;
-use super::broker::{BrokerConfig, OriginalValue, ValueLocation, insert};
+use super::broker::{BrokerConfig, Originals, ValueLocation, insert, is_built_in};
 use super::def::ConfigDef;
 use super::error::SettingError;
 use super::keys::{self, Key};
-use super::listeners::{Address, Listener, SecurityProtocol};
+use super::listeners::{Address, Listener, SecurityProtocol, unbound_listener};
 use super::sasl::Findings;
 use super::sasl::oauth::{SignedRules, TokenRules, WebLocation};
 use super::settings::{Settings, value_or_default};
@@ -23,9 +23,10 @@ use super::tls;
 use super::value::Value;
 
 const CONNECT_PREFIX: &str = "ottla.console.connect.";
-/// Stands for the name of a Kafka Connect cluster in the definitions of its keys.
+/// Placeholder for the name of a Kafka Connect cluster in the definitions of its keys.
 const NAME: &str = "NAME";
 
+/// The parsed `ottla.console.*` and `ottla.metrics.*` settings.
 #[derive(Clone, Debug, Default)]
 pub struct ConsoleSettings {
     /// Empty if the console is disabled.
@@ -33,12 +34,14 @@ pub struct ConsoleSettings {
     /// Addresses that serve only the metrics.
     pub metrics_listeners: Vec<Address>,
     pub metrics_allowlist: MetricsAllowlist,
+
     pub allowed_hosts: Vec<String>,
     /// URL of the page, without a trailing slash.
     pub url: Option<String>,
     /// The listener whose TLS settings apply. `None` if the console serves HTTP.
     pub tls_listener: Option<Listener>,
     pub trusted_proxies: Vec<AddressRange>,
+
     /// Principal of requests without a login. If `None`, a login is required.
     pub principal: Option<String>,
     /// Whether `principal` is set in the configuration. Otherwise, it is the anonymous principal of
@@ -47,13 +50,16 @@ pub struct ConsoleSettings {
     /// Names of the listeners whose passwords are accepted.
     pub login_listeners: Vec<String>,
     pub oidc: Option<OidcSettings>,
+
     pub is_read_only: bool,
     /// Whether the anonymous principal of an open cluster can make changes from other machines.
     pub allows_anonymous_changes: bool,
     /// Budget for all requests in progress.
     pub memory_bytes: usize,
+
     pub shows_records: bool,
     pub allows_export: bool,
+
     pub schema_registry: Option<WebService>,
     /// Path of a Protobuf descriptor set.
     pub descriptor_set: Option<String>,
@@ -61,6 +67,7 @@ pub struct ConsoleSettings {
     /// `*` is a prefix.
     pub protobuf_key_types: Vec<(String, String)>,
     pub protobuf_value_types: Vec<(String, String)>,
+
     /// Kafka Connect clusters by name.
     pub connect: BTreeMap<String, ConnectCluster>,
 }
@@ -98,28 +105,38 @@ pub struct OidcSettings {
 
 /// `ottla.metrics.allowlist`, with the semantics of the Strimzi Metrics Reporter.
 #[derive(Clone, Debug, Default)]
-pub struct MetricsAllowlist(Vec<JavaPattern>);
+pub struct MetricsAllowlist {
+    patterns: Vec<JavaPattern>,
+}
 
 impl MetricsAllowlist {
+    /// Returns whether the metric is exported. The list applies only to the metrics of Kafka, and
+    /// an empty list allows all of them.
     pub fn allows(&self, name: &str) -> bool {
+        if self.patterns.is_empty() || !name.starts_with("kafka_") {
+            return true;
+        }
+
         let stem = name.trim_end_matches("_total").trim_end_matches("_info");
-        let matches = |pattern: &JavaPattern| {
-            [name, stem]
-                .iter()
-                .any(|name| pattern.is_match(name) == Ok(true))
-        };
-        self.0.is_empty() || !name.starts_with("kafka_") || self.0.iter().any(matches)
+        self.patterns
+            .iter()
+            .any(|pattern| pattern.is_match(name) == Ok(true) || pattern.is_match(stem) == Ok(true))
     }
 }
 
 impl BrokerConfig {
+    /// Returns the addresses in `ottla.probe.listeners`.
     pub fn probe_listeners(&self) -> Vec<Address> {
-        let entries = self.get(keys::OTTLA_PROBE_LISTENERS);
-        entries
-            .iter()
-            .filter_map(|entry| entry.parse().ok())
-            .collect()
+        addresses(self, keys::OTTLA_PROBE_LISTENERS)
     }
+}
+
+fn addresses(config: &BrokerConfig, key: Key<Vec<String>>) -> Vec<Address> {
+    config
+        .get(key)
+        .iter()
+        .filter_map(|entry| entry.parse().ok())
+        .collect()
 }
 
 impl ConsoleSettings {
@@ -129,44 +146,56 @@ impl ConsoleSettings {
     }
 }
 
+/// Parses the settings only to collect their problems.
 pub(super) fn check(config: &BrokerConfig) -> Findings {
     let mut reader = Reader::new(config);
     reader.settings();
     reader.findings
 }
 
-/// Gives a built-in console on all addresses the host of the first listener, so that it is no more
-/// exposed than the node.
-pub(super) fn restrict_default_listener(originals: &mut BTreeMap<String, OriginalValue>) {
+/// Binds the console to the host of the first listener if its built-in default is to listen on all
+/// addresses. The console is then no more exposed than the node.
+pub(super) fn restrict_default_listener(originals: &mut Originals) {
     const KEY: &str = "ottla.console.listeners";
-    let built_in = originals
-        .get(KEY)
-        .filter(|console| console.location == ValueLocation::BuiltIn);
-    let port = built_in.and_then(|console| console.value.strip_prefix(':'));
-    let host = originals.get("listeners").and_then(|listeners| {
-        let mut entries = listeners.value.split(',').map(str::trim);
-        let (_, address) = entries
-            .find(|entry| !entry.starts_with("CONTROLLER:"))?
-            .split_once("://")?;
-        Some(address.rsplit_once(':')?.0)
-    });
-    if let Some(address) = host.zip(port).map(|(host, port)| format!("{host}:{port}")) {
+
+    if is_built_in(originals, KEY)
+        && let Some(console) = originals.get(KEY)
+        && let Some(port) = console.value.strip_prefix(':')
+        && let Some(host) = first_listener_host(originals)
+    {
+        let address = format!("{host}:{port}");
         insert(originals, KEY, &address, ValueLocation::BuiltIn);
     }
+}
+
+/// Returns the host of the first entry of `listeners` that is not the controller listener.
+fn first_listener_host(originals: &Originals) -> Option<&str> {
+    let listeners = originals.get("listeners")?;
+    let entry = listeners
+        .value
+        .split(',')
+        .map(str::trim)
+        .find(|entry| !entry.starts_with("CONTROLLER:"))?;
+
+    let (_name, address) = entry.split_once("://")?;
+    let (host, _port) = address.rsplit_once(':')?;
+    Some(host)
 }
 
 /// Returns the name under which a key with a variable part is defined: a key of a Kafka Connect
 /// cluster, or a TLS key of a service.
 pub(super) fn defined_name(key: &str) -> Option<String> {
-    let of_connect = connect_key(key).map(|(_, rest)| rest);
-    let rest = of_connect
-        .or_else(|| key.strip_prefix("ottla.console.schema.registry."))
-        .or_else(|| key.strip_prefix("ottla.console.oidc."))?;
-    if rest.starts_with("ssl.") {
-        Some(rest.to_owned())
-    } else {
-        of_connect.map(|rest| format!("{CONNECT_PREFIX}{NAME}.{rest}"))
+    if let Some((_cluster, rest)) = connect_key(key) {
+        if rest.starts_with("ssl.") {
+            return Some(rest.to_owned());
+        }
+        return Some(format!("{CONNECT_PREFIX}{NAME}.{rest}"));
     }
+
+    let rest = key
+        .strip_prefix("ottla.console.schema.registry.")
+        .or_else(|| key.strip_prefix("ottla.console.oidc."))?;
+    rest.starts_with("ssl.").then(|| rest.to_owned())
 }
 
 /// Splits a key of a Kafka Connect cluster into the name of the cluster and the rest.
@@ -182,13 +211,13 @@ struct ConnectValues<'a> {
 
 impl Settings for ConnectValues<'_> {
     fn value(&self, def: &ConfigDef) -> Option<Value> {
-        value_or_default(
-            def,
-            self.config.raw_value(&def.name.replace(NAME, self.name)),
-        )
+        let key = def.name.replace(NAME, self.name);
+        value_or_default(def, self.config.raw_value(&key))
     }
 }
 
+/// Parses the settings. It continues after an invalid value, so that all problems are reported at
+/// once.
 struct Reader<'a> {
     config: &'a BrokerConfig,
     findings: Findings,
@@ -202,6 +231,7 @@ impl<'a> Reader<'a> {
 
     fn metrics_allowlist(&mut self) -> MetricsAllowlist {
         const KEY: Key<Vec<String>> = keys::OTTLA_METRICS_ALLOWLIST;
+
         let mut patterns = Vec::new();
         for text in self.config.get(KEY) {
             match JavaPattern::whole(&text, Limits::NAMES) {
@@ -209,53 +239,65 @@ impl<'a> Reader<'a> {
                 Err(why) => self.reject(KEY, format!("{text}: {why}")),
             }
         }
-        MetricsAllowlist(patterns)
+
+        MetricsAllowlist { patterns }
     }
 
     fn settings(&mut self) -> ConsoleSettings {
         let config = self.config;
-        let addresses = |key: Key<Vec<String>>| -> Vec<Address> {
-            let entries = config.get(key);
-            entries
-                .iter()
-                .filter_map(|entry| entry.parse().ok())
-                .collect()
+
+        let configured_principal = self.principal();
+        let is_principal_configured = configured_principal.is_some();
+        let principal = match configured_principal {
+            None if is_open(config) => Some(ANONYMOUS.to_owned()),
+            configured => configured,
         };
-        let principal = self.principal();
+
         let url = self.url(
             keys::OTTLA_CONSOLE_URL.name(),
             config.get(keys::OTTLA_CONSOLE_URL),
         );
         let login_listeners = self.login_listeners();
+        let metrics_allowlist = self.metrics_allowlist();
+        let tls_listener = self.tls_listener();
+        let trusted_proxies = self.trusted_proxies();
+        let oidc = self.oidc(&login_listeners);
+
+        let schema_registry = self.service(
+            "ottla.console.schema.registry.",
+            keys::OTTLA_CONSOLE_SCHEMA_REGISTRY_URL.name(),
+            config.get(keys::OTTLA_CONSOLE_SCHEMA_REGISTRY_USERNAME),
+            config.get(keys::OTTLA_CONSOLE_SCHEMA_REGISTRY_PASSWORD),
+        );
+        let protobuf_key_types = self.protobuf_types(keys::OTTLA_CONSOLE_PROTOBUF_KEY_TYPES);
+        let protobuf_value_types = self.protobuf_types(keys::OTTLA_CONSOLE_PROTOBUF_VALUE_TYPES);
+        let connect = self.connect_clusters();
+
+        let memory_bytes = config.get(keys::OTTLA_CONSOLE_MEMORY_BYTES);
         let shows_records = config.get(keys::OTTLA_CONSOLE_RECORDS_ENABLE);
+
         ConsoleSettings {
-            listeners: addresses(keys::OTTLA_CONSOLE_LISTENERS),
-            metrics_listeners: addresses(keys::OTTLA_METRICS_LISTENERS),
-            metrics_allowlist: self.metrics_allowlist(),
+            listeners: addresses(config, keys::OTTLA_CONSOLE_LISTENERS),
+            metrics_listeners: addresses(config, keys::OTTLA_METRICS_LISTENERS),
+            metrics_allowlist,
             allowed_hosts: config.get(keys::OTTLA_CONSOLE_ALLOWED_HOSTS),
             url: url.map(|url| url.trim_end_matches('/').to_owned()),
-            tls_listener: self.tls_listener(),
-            trusted_proxies: self.trusted_proxies(),
-            is_principal_configured: principal.is_some(),
-            principal: principal.or_else(|| is_open(config).then(|| ANONYMOUS.to_owned())),
-            oidc: self.oidc(&login_listeners),
+            tls_listener,
+            trusted_proxies,
+            is_principal_configured,
+            principal,
+            oidc,
             login_listeners: self.password_listeners(login_listeners),
             is_read_only: config.get(keys::OTTLA_CONSOLE_READ_ONLY),
             allows_anonymous_changes: config.get(keys::OTTLA_CONSOLE_ANONYMOUS_CHANGES_ENABLE),
-            memory_bytes: usize::try_from(config.get(keys::OTTLA_CONSOLE_MEMORY_BYTES))
-                .unwrap_or(usize::MAX),
+            memory_bytes: usize::try_from(memory_bytes).unwrap_or(usize::MAX),
             shows_records,
             allows_export: shows_records && config.get(keys::OTTLA_CONSOLE_EXPORT_ENABLE),
-            schema_registry: self.service(
-                "ottla.console.schema.registry.",
-                keys::OTTLA_CONSOLE_SCHEMA_REGISTRY_URL.name(),
-                config.get(keys::OTTLA_CONSOLE_SCHEMA_REGISTRY_USERNAME),
-                config.get(keys::OTTLA_CONSOLE_SCHEMA_REGISTRY_PASSWORD),
-            ),
+            schema_registry,
             descriptor_set: not_empty(config.get(keys::OTTLA_CONSOLE_PROTOBUF_DESCRIPTOR_SET)),
-            protobuf_key_types: self.protobuf_types(keys::OTTLA_CONSOLE_PROTOBUF_KEY_TYPES),
-            protobuf_value_types: self.protobuf_types(keys::OTTLA_CONSOLE_PROTOBUF_VALUE_TYPES),
-            connect: self.connect_clusters(),
+            protobuf_key_types,
+            protobuf_value_types,
+            connect,
         }
     }
 
@@ -274,17 +316,20 @@ impl<'a> Reader<'a> {
 
     fn tls_listener(&mut self) -> Option<Listener> {
         let name = not_empty(self.config.get(keys::OTTLA_CONSOLE_TLS_LISTENER))?;
-        let listener = self.config.listeners.by_name(&name.to_uppercase());
-        let listener = listener
-            .filter(|listener| listener.protocol.has_tls())
-            .cloned();
-        if listener.is_none() {
-            let why = format!("this node has no SSL or SASL_SSL listener with the name {name}");
-            self.reject(keys::OTTLA_CONSOLE_TLS_LISTENER, why);
+
+        if let Some(listener) = self.config.listeners.by_name(&name.to_uppercase())
+            && listener.protocol.has_tls()
+        {
+            return Some(listener.clone());
         }
-        listener
+
+        let why = format!("this node has no SSL or SASL_SSL listener with the name {name}");
+        self.reject(keys::OTTLA_CONSOLE_TLS_LISTENER, why);
+        None
     }
 
+    /// Returns the names of the configured login listeners, or by default those of all broker
+    /// listeners.
     fn login_listeners(&mut self) -> Vec<String> {
         let config = self.config;
         let names = config.get(keys::OTTLA_CONSOLE_LOGIN_LISTENERS);
@@ -295,67 +340,74 @@ impl<'a> Reader<'a> {
                 .map(|listener| listener.name.clone())
                 .collect();
         }
+
         let names: Vec<String> = names.iter().map(|name| name.to_uppercase()).collect();
-        for name in names
-            .iter()
-            .filter(|name| config.listeners.by_name(name).is_none())
-        {
-            let why = format!("this node has no listener with the name {name}");
-            self.reject(keys::OTTLA_CONSOLE_LOGIN_LISTENERS, why);
-        }
-        names
-    }
-
-    /// By default, leaves out the listeners on which a password is not sufficient.
-    fn password_listeners(&self, mut names: Vec<String>) -> Vec<String> {
-        let config = self.config;
-        if config.get(keys::OTTLA_CONSOLE_LOGIN_LISTENERS).is_empty() {
-            let needs_certificate = |listener| tls::requires_certificates(config, listener);
-            names.retain(|name| {
-                !config
-                    .listeners
-                    .by_name(name)
-                    .is_some_and(needs_certificate)
-            });
-        }
-        names
-    }
-
-    fn trusted_proxies(&mut self) -> Vec<AddressRange> {
-        let mut ranges = Vec::new();
-        for entry in self.config.get(keys::OTTLA_CONSOLE_TRUSTED_PROXIES) {
-            let single = entry.parse::<IpAddr>().map(AddressRange::single);
-            match single.or_else(|_| entry.parse::<AddressRange>()) {
-                Ok(range) => ranges.push(range),
-                Err(error) => self.reject(
-                    keys::OTTLA_CONSOLE_TRUSTED_PROXIES,
-                    format!("{entry}: {error}"),
-                ),
+        for name in &names {
+            if config.listeners.by_name(name).is_none() {
+                let why = format!("this node has no listener with the name {name}");
+                self.reject(keys::OTTLA_CONSOLE_LOGIN_LISTENERS, why);
             }
         }
+
+        names
+    }
+
+    /// Removes the listeners that also require a client certificate, unless the login listeners are
+    /// configured explicitly.
+    fn password_listeners(&self, mut names: Vec<String>) -> Vec<String> {
+        let config = self.config;
+        if !config.get(keys::OTTLA_CONSOLE_LOGIN_LISTENERS).is_empty() {
+            return names;
+        }
+
+        names.retain(|name| match config.listeners.by_name(name) {
+            Some(listener) => !tls::requires_certificates(config, listener),
+            None => true,
+        });
+        names
+    }
+
+    /// Parses the trusted proxies. Each entry is an IP address or a range of addresses.
+    fn trusted_proxies(&mut self) -> Vec<AddressRange> {
+        const KEY: Key<Vec<String>> = keys::OTTLA_CONSOLE_TRUSTED_PROXIES;
+
+        let mut ranges = Vec::new();
+        for entry in self.config.get(KEY) {
+            let range = match entry.parse::<IpAddr>() {
+                Ok(address) => Ok(AddressRange::single(address)),
+                Err(_) => entry.parse::<AddressRange>(),
+            };
+            match range {
+                Ok(range) => ranges.push(range),
+                Err(error) => self.reject(KEY, format!("{entry}: {error}")),
+            }
+        }
+
         ranges
     }
 
+    /// Parses a list of `topic:message` entries.
     fn protobuf_types(&mut self, key: Key<Vec<String>>) -> Vec<(String, String)> {
-        let (name, file_key) = (key.name(), keys::OTTLA_CONSOLE_PROTOBUF_DESCRIPTOR_SET);
         let mut types = Vec::new();
         for entry in self.config.get(key) {
-            match entry.split_once(':') {
-                Some((topic, message)) => {
-                    types.push((topic.trim().to_owned(), message.trim().to_owned()))
-                }
-                None => self.reject(
-                    name,
-                    format!("expected topic:message, as in orders:shop.Order, but got {entry}"),
-                ),
-            }
+            let Some((topic, message)) = entry.split_once(':') else {
+                let why =
+                    format!("expected topic:message, as in orders:shop.Order, but got {entry}");
+                self.reject(key, why);
+                continue;
+            };
+            types.push((topic.trim().to_owned(), message.trim().to_owned()));
         }
+
+        let file_key = keys::OTTLA_CONSOLE_PROTOBUF_DESCRIPTOR_SET;
         if !types.is_empty() && not_empty(self.config.get(file_key)).is_none() {
-            self.reject(file_key, format!("required with {name}"));
+            self.reject(file_key, format!("required with {key}"));
         }
+
         types
     }
 
+    /// Returns the settings of the login with OpenID Connect, if it has an issuer and a client id.
     fn oidc(&mut self, login_listeners: &[String]) -> Option<OidcSettings> {
         let config = self.config;
         let provider = self.service(
@@ -364,21 +416,25 @@ impl<'a> Reader<'a> {
             config.get(keys::OTTLA_CONSOLE_OIDC_CLIENT_ID),
             config.get(keys::OTTLA_CONSOLE_OIDC_CLIENT_SECRET),
         )?;
+
         for key in [keys::OTTLA_CONSOLE_OIDC_CLIENT_ID, keys::OTTLA_CONSOLE_URL] {
             if not_empty(config.get(key)).is_none() {
-                self.reject(
-                    key,
-                    format!("required with {}", keys::OTTLA_CONSOLE_OIDC_ISSUER_URL),
-                );
+                let why = format!("required with {}", keys::OTTLA_CONSOLE_OIDC_ISSUER_URL);
+                self.reject(key, why);
             }
         }
+
+        // The audience of an ID token is the client id.
+        let client_id = provider.username.clone()?;
+        let subject_claim = self.subject_claim(login_listeners);
         let rules = SignedRules {
-            audiences: Some(vec![provider.username.clone()?]),
+            audiences: Some(vec![client_id]),
             issuer: Some(provider.location.url.clone()),
             clock_skew_s: config.get(keys::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS).into(),
             scope_claim: config.get(keys::SASL_OAUTHBEARER_SCOPE_CLAIM_NAME),
-            subject_claim: self.subject_claim(login_listeners),
+            subject_claim,
         };
+
         Some(OidcSettings {
             provider,
             scopes: config.get(keys::OTTLA_CONSOLE_OIDC_SCOPES),
@@ -386,14 +442,16 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Returns the claim with the user name. A listener can have its own.
+    /// Returns the claim that contains the user name: that of the first login listener with signed
+    /// tokens, otherwise the general setting.
     fn subject_claim(&mut self, login_listeners: &[String]) -> String {
-        const KEY: Key<String> = keys::SASL_OAUTHBEARER_SUB_CLAIM_NAME;
         let config = self.config;
-        let listeners = login_listeners
+        let token_rules = login_listeners
             .iter()
-            .filter_map(|name| config.listeners.by_name(name));
-        for tokens in listeners.filter_map(|listener| config.sasl(listener).tokens) {
+            .filter_map(|name| config.listeners.by_name(name))
+            .filter_map(|listener| config.sasl(listener).tokens);
+
+        for tokens in token_rules {
             match tokens {
                 TokenRules::Signed(rules, _) => return rules.subject_claim,
                 TokenRules::Strimzi(rules, _) => match rules.usernames.first() {
@@ -408,43 +466,50 @@ impl<'a> Reader<'a> {
                 TokenRules::Unsigned(_) => {}
             }
         }
-        config.get(KEY)
+
+        config.get(keys::SASL_OAUTHBEARER_SUB_CLAIM_NAME)
     }
 
     fn connect_clusters(&mut self) -> BTreeMap<String, ConnectCluster> {
-        let config = self.config;
-        let split = config.raw_values().filter_map(|(key, _)| connect_key(key));
-        let names: BTreeSet<&str> = split.map(|(name, _)| name).collect();
+        let names: BTreeSet<&str> = self
+            .config
+            .raw_values()
+            .filter_map(|(key, _)| connect_key(key))
+            .map(|(name, _)| name)
+            .collect();
+
         let mut clusters = BTreeMap::new();
         for name in names {
-            let values = ConnectValues { config, name };
-            let url_key = keys::OTTLA_CONSOLE_CONNECT_NAME_URL
-                .name()
-                .replace(NAME, name);
-            if config.raw_value(&url_key).is_none() {
-                self.reject(
-                    &url_key,
-                    "required, because other keys of this Kafka Connect cluster are set",
-                );
-            }
-            let service = self.service(
-                &format!("{CONNECT_PREFIX}{name}."),
-                &url_key,
-                values.get(keys::OTTLA_CONSOLE_CONNECT_NAME_USERNAME),
-                values.get(keys::OTTLA_CONSOLE_CONNECT_NAME_PASSWORD),
-            );
-            if let Some(service) = service {
-                let allows_editing = values.get(keys::OTTLA_CONSOLE_CONNECT_NAME_EDIT);
-                clusters.insert(
-                    name.to_owned(),
-                    ConnectCluster {
-                        service,
-                        allows_editing,
-                    },
-                );
+            if let Some(cluster) = self.connect_cluster(name) {
+                clusters.insert(name.to_owned(), cluster);
             }
         }
+
         clusters
+    }
+
+    fn connect_cluster(&mut self, name: &str) -> Option<ConnectCluster> {
+        let config = self.config;
+        let values = ConnectValues { config, name };
+
+        let url_key = keys::OTTLA_CONSOLE_CONNECT_NAME_URL
+            .name()
+            .replace(NAME, name);
+        if config.raw_value(&url_key).is_none() {
+            let why = "required, because other keys of this Kafka Connect cluster are set";
+            self.reject(&url_key, why);
+        }
+
+        let service = self.service(
+            &format!("{CONNECT_PREFIX}{name}."),
+            &url_key,
+            values.get(keys::OTTLA_CONSOLE_CONNECT_NAME_USERNAME),
+            values.get(keys::OTTLA_CONSOLE_CONNECT_NAME_PASSWORD),
+        )?;
+        Some(ConnectCluster {
+            service,
+            allows_editing: values.get(keys::OTTLA_CONSOLE_CONNECT_NAME_EDIT),
+        })
     }
 
     /// Returns `None` if the URL is not set or invalid. `prefix` precedes the TLS keys of the
@@ -457,20 +522,12 @@ impl<'a> Reader<'a> {
         password: Option<String>,
     ) -> Option<WebService> {
         let config = self.config;
-        let url = self.url(
-            url_key,
-            config.raw_value(url_key).map(|url| url.trim().to_owned()),
-        )?;
+        let url = config.raw_value(url_key).map(|url| url.trim().to_owned());
+        let url = self.url(url_key, url)?;
+
         let lookup = |key: &str| config.raw_value(&format!("{prefix}{key}"));
         // Only the keys with the prefix apply, so the listener is a placeholder.
-        let listener = Listener {
-            name: "CONSOLE".to_owned(),
-            protocol: SecurityProtocol::Ssl,
-            host: String::new(),
-            port: 0,
-            advertised: None,
-            is_controller: false,
-        };
+        let listener = unbound_listener("CONSOLE".to_owned(), SecurityProtocol::Ssl);
         let tls = match tls::client::settings(&lookup, &listener) {
             Ok(tls) => tls,
             Err(error) => {
@@ -478,6 +535,7 @@ impl<'a> Reader<'a> {
                 return None;
             }
         };
+
         Some(WebService {
             location: WebLocation {
                 url,
@@ -494,18 +552,24 @@ impl<'a> Reader<'a> {
     /// show it.
     fn url(&mut self, key: &str, url: Option<String>) -> Option<String> {
         let url = not_empty(url)?;
-        let rest = url.strip_prefix("https://").or(url.strip_prefix("http://"));
-        let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"@?#;".contains(&byte);
-        if rest.is_some_and(|rest| !rest.is_empty() && rest.bytes().all(is_plain)) {
-            Some(url)
-        } else {
-            self.reject(
-                key,
-                "expected an http or https URL without a user name, a query or a fragment",
-            );
-            None
+        if !is_plain_http_url(&url) {
+            let why = "expected an http or https URL without a user name, a query or a fragment";
+            self.reject(key, why);
+            return None;
         }
+
+        Some(url)
     }
+}
+
+/// Returns whether the URL has only a scheme, a host, a port and a path.
+fn is_plain_http_url(url: &str) -> bool {
+    let Some(rest) = url.strip_prefix("https://").or(url.strip_prefix("http://")) else {
+        return false;
+    };
+
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"@?#;".contains(&byte);
+    !rest.is_empty() && rest.bytes().all(is_plain)
 }
 
 fn not_empty(text: Option<String>) -> Option<String> {
@@ -515,8 +579,12 @@ fn not_empty(text: Option<String>) -> Option<String> {
 /// Returns whether unauthenticated clients are allowed all operations.
 fn is_open(config: &BrokerConfig) -> bool {
     let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).is_empty();
-    let mut listeners = config.listeners.all.iter();
-    !has_authorizer && listeners.all(|listener| listener.protocol == SecurityProtocol::Plaintext)
+    let is_plaintext = config
+        .listeners
+        .all
+        .iter()
+        .all(|listener| listener.protocol == SecurityProtocol::Plaintext);
+    !has_authorizer && is_plaintext
 }
 
 #[cfg(test)]
@@ -548,6 +616,7 @@ mod tests {
         };
         assert_eq!(listener.to_string(), "localhost:9644");
         assert_eq!(settings.principal.as_deref(), Some(ANONYMOUS));
+
         let off = load(&[("ottla.console.listeners", "")]).expect("no console");
         assert!(off.listeners.is_empty());
     }
@@ -572,6 +641,7 @@ mod tests {
         ];
         let named = ("ottla.console.principal", "User:console");
         let principal = |settings: &[(&str, &str)]| load(settings).expect("a good file").principal;
+
         assert_eq!(principal(&[AUTHORIZER]), None);
         assert_eq!(principal(&scram), None);
         assert_eq!(
@@ -594,12 +664,15 @@ mod tests {
             ("ottla.console.connect.b.edit", "true"),
         ]);
         let settings = settings.expect("two clusters");
-        let (a, b) = (&settings.connect["a"], &settings.connect["b"]);
+        let a = &settings.connect["a"];
+        let b = &settings.connect["b"];
+
         assert!(!a.allows_editing && b.allows_editing);
         assert_eq!(
             (a.service.password.as_deref(), b.service.password.as_deref()),
             (Some("hush"), None)
         );
+
         let has_truststore = |cluster: &ConnectCluster| {
             let tls = cluster.service.location.tls.as_ref();
             tls.is_some_and(|tls| tls.truststore.is_some())
@@ -645,6 +718,7 @@ mod tests {
             principal.contains("ottla.console.principal: expected type:name"),
             "{principal}"
         );
+
         let listener = load(&[("ottla.console.listeners", "9644")]).expect_err("no host");
         assert!(listener.contains("ottla.console.listeners"), "{listener}");
     }

@@ -120,6 +120,7 @@ impl fmt::Display for Valid {
     }
 }
 
+/// Importance of a key, as in Kafka's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Importance {
     High,
@@ -188,6 +189,7 @@ impl ConfigDef {
         matches!(self.update_mode, UpdateMode::ReadOnly)
     }
 
+    /// Marks the key as internal.
     pub const fn internal(self) -> Self {
         Self {
             internal: true,
@@ -197,9 +199,16 @@ impl ConfigDef {
 }
 
 /// Declares a table of keys for a resource type, and a module `keys` with a typed constant for each
-/// key. Each entry has the form `CONSTANT "name" Kind = default, valid, Importance UpdateMode
-/// Support, "doc";`. The default is a string, `null` or `required`. `internal` can follow the
-/// support level.
+/// key. Each entry has this form:
+///
+/// ```text
+/// CONSTANT
+///     "name" Kind = default,
+///     valid, Importance UpdateMode Support,
+///     "doc";
+/// ```
+///
+/// The default is a string, `null` or `required`. `internal` can follow the support level.
 macro_rules! config_defs {
     ($table:ident for $resource:ident:
      $($constant:ident $name:literal $kind:ident = $default:tt, $valid:expr,
@@ -229,9 +238,13 @@ macro_rules! config_defs {
             };)*
         }
     };
+
+    // The default of a key.
     (@default null) => { $crate::def::Default::Null };
     (@default required) => { $crate::def::Default::Required };
     (@default $text:literal) => { $crate::def::Default::Value($text) };
+
+    // The Rust type of a value. A list without a default is empty rather than `None`.
     (@type List $default:tt) => { Vec<String> };
     (@type $kind:ident null) => { Option<config_defs!(@type $kind required)> };
     (@type Boolean $default:tt) => { bool };

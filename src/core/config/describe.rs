@@ -26,6 +26,7 @@ pub struct Entry {
     pub doc: Option<&'static str>,
 }
 
+/// A value that a key has at one level of precedence, possibly under another name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
     pub name: String,
@@ -34,34 +35,38 @@ pub struct Synonym {
 }
 
 /// Describes a topic with these overrides.
-pub fn topic(effective: &EffectiveConfig, own: &BTreeMap<&str, &str>) -> Vec<Entry> {
+pub fn topic(effective: &EffectiveConfig, overrides: &BTreeMap<&str, &str>) -> Vec<Entry> {
     let default = |def: &ConfigDef| topic_default(effective, def);
     let inherited = |def: &ConfigDef| match synonyms::topic_default(def.name) {
         Some(broker_key) => broker_synonyms(effective, broker_key, def.is_sensitive()),
         None => Vec::new(),
     };
-    resource(Scope::Topic, Origin::Topic, own, default, inherited)
+
+    resource(Scope::Topic, Origin::Topic, overrides, default, inherited)
 }
 
 /// Describes a group with these overrides. A group without configuration has the defaults.
-pub fn group(effective: &EffectiveConfig, own: &BTreeMap<&str, &str>) -> Vec<Entry> {
+pub fn group(effective: &EffectiveConfig, overrides: &BTreeMap<&str, &str>) -> Vec<Entry> {
     let default = |def: &ConfigDef| group_default(effective, def);
     let inherited = |def: &ConfigDef| match synonyms::group_default(def.name) {
         Some(broker_key) => broker_synonyms(effective, &broker_key, def.is_sensitive()),
-        None => own_default(def),
+        None => default_synonyms(def),
     };
-    resource(Scope::Group, Origin::Group, own, default, inherited)
+
+    resource(Scope::Group, Origin::Group, overrides, default, inherited)
 }
 
 /// Describes a client-metrics subscription with these values.
-pub fn client_metrics(own: &BTreeMap<&str, &str>) -> Vec<Entry> {
+pub fn client_metrics(values: &BTreeMap<&str, &str>) -> Vec<Entry> {
     let default = |def: &ConfigDef| value_or_default(def, None);
+    let inherited = |_: &ConfigDef| Vec::new();
+
     resource(
         Scope::ClientMetrics,
         Origin::ClientMetrics,
-        own,
+        values,
         default,
-        |_| Vec::new(),
+        inherited,
     )
 }
 
@@ -71,94 +76,107 @@ pub fn broker(effective: &EffectiveConfig) -> Vec<Entry> {
         let value = effective.value(def).map(|value| value.to_text());
         broker_entry(effective, def.name, value)
     });
+
     let is_shown = |name: &str| defs::broker().any(|def| def.name == name && !def.internal);
     let others = effective
         .merged()
         .iter()
-        .filter(|(name, _)| !is_shown(name) && !balancer::is_key(name));
-    let others = others.map(|(name, value)| broker_entry(effective, name, Some(value.clone())));
+        .filter(|(name, _)| !is_shown(name) && !balancer::is_key(name))
+        .map(|(name, value)| broker_entry(effective, name, Some(value.clone())));
+
     defined.chain(others).collect()
 }
 
 /// Describes the cluster-wide default: only the dynamic values that apply to all brokers.
 pub fn cluster_default(effective: &EffectiveConfig) -> Vec<Entry> {
-    let entry = |(name, value): (&String, &String)| {
+    let mut entries = Vec::new();
+    for (name, value) in effective.cluster() {
         let mut entry = broker_entry(effective, name, Some(value.clone()));
         entry
             .synonyms
             .retain(|synonym| synonym.origin == Origin::DynamicDefaultBroker);
-        entry.origin = entry
-            .synonyms
-            .first()
-            .map_or(Origin::Default, |synonym| synonym.origin);
-        entry
-    };
-    effective.cluster().iter().map(entry).collect()
+        entry.origin = first_origin(&entry.synonyms);
+        entries.push(entry);
+    }
+
+    entries
 }
 
 /// Describes the keys of the balancer among the dynamic values of one broker and of the
 /// cluster-wide default. Unlike other keys that Apache Kafka does not define, they have visible
 /// values.
 pub fn balancer_keys(broker: &BTreeMap<&str, &str>, cluster: &BTreeMap<&str, &str>) -> Vec<Entry> {
+    let of_broker = broker
+        .iter()
+        .filter(|(name, _)| balancer::is_key(name))
+        .map(|(name, value)| balancer_entry(name, value, Origin::DynamicBroker));
     let inherited = cluster
         .iter()
-        .filter(|(name, _)| !broker.contains_key(*name));
-    let inherited = inherited.map(|pair| (pair, Origin::DynamicDefaultBroker));
-    let own = broker.iter().map(|pair| (pair, Origin::DynamicBroker));
-    let keys = own
-        .chain(inherited)
-        .filter(|((name, _), _)| balancer::is_key(name));
-    let entries = keys.map(|((name, value), origin)| {
-        let (name, value) = ((*name).to_owned(), Some((*value).to_owned()));
-        Entry {
-            name: name.clone(),
-            value: value.clone(),
-            origin,
-            is_sensitive: false,
-            is_read_only: false,
-            synonyms: vec![Synonym {
-                name,
-                value,
-                origin,
-            }],
-            kind: Some(Kind::String),
-            doc: None,
-        }
-    });
-    entries.collect()
+        .filter(|(name, _)| balancer::is_key(name) && !broker.contains_key(*name))
+        .map(|(name, value)| balancer_entry(name, value, Origin::DynamicDefaultBroker));
+
+    of_broker.chain(inherited).collect()
+}
+
+fn balancer_entry(name: &str, value: &str, origin: Origin) -> Entry {
+    let synonym = Synonym {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+        origin,
+    };
+
+    Entry {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+        origin,
+        is_sensitive: false,
+        is_read_only: false,
+        synonyms: vec![synonym],
+        kind: Some(Kind::String),
+        doc: None,
+    }
 }
 
 /// Describes a topic, group or subscription: first the known keys, then unknown keys that have a
 /// value. Internal keys are included only if the resource or the broker sets them.
+///
+/// `default` returns the value of a key that the resource does not override, and `inherited`
+/// returns the synonyms below the override.
 fn resource(
     scope: Scope,
-    own_origin: Origin,
-    own: &BTreeMap<&str, &str>,
+    override_origin: Origin,
+    overrides: &BTreeMap<&str, &str>,
     default: impl Fn(&ConfigDef) -> Option<Value>,
     inherited: impl Fn(&ConfigDef) -> Vec<Synonym>,
 ) -> Vec<Entry> {
-    let defined = defs::all(scope).filter_map(|def| {
-        let own_value = own.get(def.name).map(|text| parse_value(def, text));
-        let value = match &own_value {
-            Some(Ok(value)) => Some(value.clone()),
-            _ => default(def),
-        };
-        let value = value
-            .map(|value| value.to_text())
-            .filter(|_| !def.is_sensitive());
+    let mut entries = Vec::new();
+    for def in defs::all(scope) {
+        // An invalid override has no effect, so it is not shown.
+        let valid_override = overrides
+            .get(def.name)
+            .and_then(|text| parse_value(def, text).ok());
+        let is_overridden = valid_override.is_some();
+        let value = valid_override
+            .or_else(|| default(def))
+            .map(|value| value.to_text());
+        let value = if def.is_sensitive() { None } else { value };
+
         let mut synonyms = inherited(def);
-        if matches!(own_value, Some(Ok(_))) {
-            synonyms.insert(
-                0,
-                Synonym {
-                    name: def.name.to_owned(),
-                    value: value.clone(),
-                    origin: own_origin,
-                },
-            );
+        if is_overridden {
+            let synonym = Synonym {
+                name: def.name.to_owned(),
+                value: value.clone(),
+                origin: override_origin,
+            };
+            synonyms.insert(0, synonym);
         }
+
         let origin = first_origin(&synonyms);
-        (!def.internal || origin != Origin::Default).then(|| Entry {
+        if def.internal && origin == Origin::Default {
+            continue;
+        }
+
+        entries.push(Entry {
             name: def.name.to_owned(),
             value,
             origin,
@@ -167,38 +185,49 @@ fn resource(
             synonyms,
             kind: Some(def.kind),
             doc: Some(def.doc),
-        })
-    });
-    let is_unknown = |name: &str| defs::find(scope, name).is_none();
-    let unknown = own
-        .keys()
-        .filter(|name| is_unknown(name))
-        .map(|name| Entry {
-            name: (*name).to_owned(),
-            value: None,
-            origin: own_origin,
-            is_sensitive: true,
-            is_read_only: false,
-            synonyms: vec![Synonym {
-                name: (*name).to_owned(),
-                value: None,
-                origin: own_origin,
-            }],
-            kind: None,
-            doc: None,
         });
-    defined.chain(unknown).collect()
+    }
+
+    for name in overrides.keys() {
+        if defs::find(scope, name).is_none() {
+            entries.push(unknown_entry(name, override_origin));
+        }
+    }
+
+    entries
+}
+
+/// Describes an unknown key of a resource. Its value is hidden, because it may be a secret.
+fn unknown_entry(name: &str, origin: Origin) -> Entry {
+    let synonym = Synonym {
+        name: name.to_owned(),
+        value: None,
+        origin,
+    };
+
+    Entry {
+        name: name.to_owned(),
+        value: None,
+        origin,
+        is_sensitive: true,
+        is_read_only: false,
+        synonyms: vec![synonym],
+        kind: None,
+        doc: None,
+    }
 }
 
 fn broker_entry(effective: &EffectiveConfig, name: &str, value: Option<String>) -> Entry {
     let def = defs::find(Scope::Broker, name);
     let kind = kind_of(name);
+
     // Unknown keys are treated as sensitive, because they may contain secrets.
     let is_sensitive = kind.is_none_or(|kind| kind == Kind::Password);
     let synonyms = broker_synonyms(effective, name, is_sensitive);
+
     Entry {
         name: name.to_owned(),
-        value: value.filter(|_| !is_sensitive),
+        value: if is_sensitive { None } else { value },
         origin: first_origin(&synonyms),
         is_sensitive,
         is_read_only: def.is_none_or(ConfigDef::is_read_only),
@@ -208,36 +237,42 @@ fn broker_entry(effective: &EffectiveConfig, name: &str, value: Option<String>) 
     }
 }
 
+/// Returns the type of a broker key. A listener-specific key has the type of its general key.
 fn kind_of(name: &str) -> Option<Kind> {
-    let kind = |name: &str| defs::find(Scope::Broker, name).map(|def| def.kind);
-    kind(name).or_else(|| {
-        listener_base(name)?;
-        synonyms::broker_synonyms(name)
+    let defined_kind = |name: &str| defs::find(Scope::Broker, name).map(|def| def.kind);
+
+    match defined_kind(name) {
+        None if listener_base(name).is_some() => synonyms::broker_synonyms(name)
             .iter()
-            .find_map(|synonym| kind(synonym))
-    })
+            .find_map(|synonym| defined_kind(synonym)),
+        kind => kind,
+    }
 }
 
 fn broker_synonyms(effective: &EffectiveConfig, name: &str, is_sensitive: bool) -> Vec<Synonym> {
-    let synonyms = effective.synonyms(name).into_iter();
+    let mut synonyms = effective.synonyms(name);
+    if is_sensitive {
+        for synonym in &mut synonyms {
+            synonym.value = None;
+        }
+    }
     synonyms
-        .map(|(origin, name, value)| Synonym {
-            name,
-            value: Some(value).filter(|_| !is_sensitive),
-            origin,
-        })
-        .collect()
 }
 
-fn own_default(def: &ConfigDef) -> Vec<Synonym> {
-    let synonym = |value: &str| Synonym {
-        name: def.name.to_owned(),
-        value: Some(value.to_owned()).filter(|_| !def.is_sensitive()),
-        origin: Origin::Default,
+/// Returns the synonyms of a key that inherits from no broker key: only its default, if it has one.
+fn default_synonyms(def: &ConfigDef) -> Vec<Synonym> {
+    let Some(default) = def.default.value() else {
+        return Vec::new();
     };
-    def.default.value().map(synonym).into_iter().collect()
+
+    vec![Synonym {
+        name: def.name.to_owned(),
+        value: (!def.is_sensitive()).then(|| default.to_owned()),
+        origin: Origin::Default,
+    }]
 }
 
+/// Returns the source of the value that is in effect.
 fn first_origin(synonyms: &[Synonym]) -> Origin {
     synonyms
         .first()
@@ -292,6 +327,7 @@ mod tests {
             &[("log.retention.ms", "3000")],
         );
         let own = BTreeMap::from([("retention.ms", "1000")]);
+
         let entry = find(topic(&effective, &own), "retention.ms");
         assert_eq!(
             (entry.value.as_deref(), entry.origin),
@@ -332,6 +368,7 @@ mod tests {
             ("internal.metadata.delete.delay.millis", "5"),
         ];
         let entries = broker(&effective(&properties, &[], &[]));
+
         let unknown = find(entries.clone(), "super.users");
         assert_eq!(
             (
@@ -342,6 +379,7 @@ mod tests {
             ),
             (None, None, true, true)
         );
+
         assert!(
             !entries
                 .iter()
@@ -381,6 +419,7 @@ mod tests {
             &[("message.max.bytes", "2")],
             &[("message.max.bytes", "3")],
         );
+
         let entries = cluster_default(&effective);
         assert_eq!(entries.len(), 1);
         let entry = find(entries, "message.max.bytes");
@@ -392,6 +431,7 @@ mod tests {
             chain(&entry),
             [(Origin::DynamicDefaultBroker, "message.max.bytes", Some("2"))]
         );
+
         assert_eq!(
             find(broker(&effective), "message.max.bytes")
                 .value
@@ -404,6 +444,7 @@ mod tests {
     fn groups_and_subscriptions() {
         let effective = effective(&[], &[], &[]);
         let own = BTreeMap::from([("consumer.session.timeout.ms", "50000")]);
+
         let entry = find(group(&effective, &own), "consumer.session.timeout.ms");
         assert_eq!(
             chain(&entry),
@@ -416,11 +457,13 @@ mod tests {
                 ),
             ]
         );
+
         let reset = find(group(&effective, &own), "share.auto.offset.reset");
         assert_eq!(
             chain(&reset),
             [(Origin::Default, "share.auto.offset.reset", Some("latest"))]
         );
+
         let metrics = find(
             client_metrics(&BTreeMap::from([("interval.ms", "1000")])),
             "interval.ms",

@@ -16,17 +16,16 @@ const FILE: &str = include_str!("testdata/kafka-describe.properties");
 const KAFKA: &str = include_str!("testdata/kafka-describe.txt");
 
 fn effective() -> EffectiveConfig {
-    let properties = properties::parse(FILE)
+    let text: String = properties::parse(FILE)
         .expect("a file")
         .into_iter()
-        .map(|entry| (entry.key, entry.value));
+        .map(|entry| format!("{}={}\n", entry.key, entry.value))
+        .collect();
+
     // Load the values from a file, because a node without a file has additional defaults that Kafka
     // would describe differently.
     let path =
         std::env::temp_dir().join(format!("ottla-describe-{}.properties", std::process::id()));
-    let text: String = properties
-        .map(|(key, value)| format!("{key}={value}\n"))
-        .collect();
     std::fs::write(&path, text).expect("written");
     let source = Source {
         file: Some(&path),
@@ -35,6 +34,7 @@ fn effective() -> EffectiveConfig {
     };
     let node = Arc::new(BrokerConfig::load(&source).expect("a good file"));
     std::fs::remove_file(&path).expect("removed");
+
     let cluster = [
         ("message.max.bytes", "2000000"),
         ("log.retention.ms", "2000"),
@@ -49,9 +49,11 @@ fn effective() -> EffectiveConfig {
         ("log.roll.jitter.ms", "5"),
         ("leader.replication.throttled.rate", "1000"),
     ];
+
     EffectiveConfig::new(node, cluster, broker)
 }
 
+/// Returns Ottla's description of each resource in the recording.
 fn ours() -> Vec<(&'static str, Vec<Entry>)> {
     let effective = effective();
     let topic = BTreeMap::from([
@@ -65,6 +67,7 @@ fn ours() -> Vec<(&'static str, Vec<Entry>)> {
         ("streams.task.offset.interval.ms", "20000"),
     ]);
     let metrics = BTreeMap::from([("interval.ms", "1000"), ("match", "client_id=a")]);
+
     vec![
         ("TOPIC:t", describe::topic(&effective, &topic)),
         ("TOPIC:internal", describe::topic(&effective, &internal)),
@@ -81,6 +84,7 @@ fn row(resource: &str, entry: &Entry) -> String {
         let value = synonym.value.as_deref().unwrap_or("~");
         format!("{}:{}={value}", source(synonym.origin), synonym.name)
     });
+
     [
         resource,
         &entry.name,
@@ -114,6 +118,7 @@ fn every_key_is_shown_as_kafka_shows_it() {
         .flat_map(|(resource, entries)| entries.iter().map(|entry| row(resource, entry)))
         .collect();
     let ours: BTreeSet<&str> = rows.iter().map(String::as_str).collect();
+
     let differences: Vec<String> = kafka
         .difference(&ours)
         .map(|row| format!("kafka {row}"))

@@ -54,6 +54,7 @@ The first value that exists applies: topic or group, dynamic broker setting, dyn
 
 fn page() -> String {
     let mut page = HEAD.to_owned();
+
     page.push_str(
         "\n## Defaults without a file\n\nWithout a `server.properties`, Ottla starts with these \
          settings:\n\n",
@@ -66,6 +67,7 @@ fn page() -> String {
         "```\n\n<!-- test: run ottla format --config server.properties --cluster-id=\"$(ottla \
          random-uuid)\" --standalone; start server.properties; clients localhost:9092 -->\n",
     );
+
     for (title, defs) in [
         ("Topics", defs::all(Scope::Topic).collect::<Vec<_>>()),
         ("Brokers", defs::all(Scope::Broker).collect()),
@@ -80,6 +82,7 @@ fn page() -> String {
         section(&mut page, title, defs);
     }
     balancer_section(&mut page);
+
     page
 }
 
@@ -120,16 +123,37 @@ fn balancer_section(page: &mut String) {
     let auto: Vec<_> = auto.into_iter().map(Automation::name).collect();
     let kinds = Automation::ALL.map(Automation::name).join("`, `");
     let kinds = format!("Work that starts without a command: any of `{kinds}`.");
-    #[rustfmt::skip]
+
     let rows = [
         ("auto", auto.join(","), kinds.as_str()),
-        ("cooldown.ms", cooldown_ms.to_string(), "Minimum time before the automation copies a partition again for an even load."),
-        ("disk.max.percent", disk_max_percent.to_string(), "Usage at which replicas move off a log directory, from 20 to 90."),
-        ("exclude.topics", exclude_topics, "Regular expression for topics that move only for repairs, full disks and drains."),
+        (
+            "cooldown.ms",
+            cooldown_ms.to_string(),
+            "Minimum time before the automation copies a partition again for an even load.",
+        ),
+        (
+            "disk.max.percent",
+            disk_max_percent.to_string(),
+            "Usage at which replicas move off a log directory, from 20 to 90.",
+        ),
+        (
+            "exclude.topics",
+            exclude_topics,
+            "Regular expression for topics that move only for repairs, full disks and drains.",
+        ),
         ("rate", rate.to_string(), "Rate of moves."),
-        ("repair.delay.ms", repair_delay_ms.to_string(), "Time that a broker or log directory is offline before its replicas are replaced."),
-        ("tolerance.percent", tolerance_percent.to_string(), "Deviation from the mean at which balancing stops, from 1 to 100."),
+        (
+            "repair.delay.ms",
+            repair_delay_ms.to_string(),
+            "Time that a broker or log directory is offline before its replicas are replaced.",
+        ),
+        (
+            "tolerance.percent",
+            tolerance_percent.to_string(),
+            "Deviation from the mean at which balancing stops, from 1 to 100.",
+        ),
     ];
+
     page.push_str(BALANCER);
     for (name, default, meaning) in rows {
         let name = format!("{PREFIX}{name}");
@@ -144,22 +168,19 @@ fn balancer_section(page: &mut String) {
 
 fn section(page: &mut String, title: &str, mut defs: Vec<&'static ConfigDef>) {
     defs.sort_by_key(|def| def.name);
-    let used = defs
-        .iter()
-        .filter(|def| def.support == Support::Used)
-        .count();
-    let not_applicable = defs
-        .iter()
-        .filter(|def| def.support == Support::NotApplicable)
-        .count();
-    let not_applicable = match not_applicable {
+
+    let count = |support| defs.iter().filter(|def| def.support == support).count();
+    let used = count(Support::Used);
+    let not_applicable = match count(Support::NotApplicable) {
         0 => String::new(),
-        _ => format!(", {not_applicable} not applicable"),
+        not_applicable => format!(", {not_applicable} not applicable"),
     };
+
     page.push_str(&format!(
         "\n## {title}\n\n{used} of {} supported{not_applicable}.\n\n",
         defs.len()
     ));
+
     page.push_str(
         "| key | type | default | allowed | change | Ottla | meaning |\n|-|-|-|-|-|-|-|\n",
     );
@@ -175,9 +196,9 @@ fn row(def: &ConfigDef) -> String {
         Default::Value("") => "(empty)".to_owned(),
         Default::Value(text) => format!("`{text}`"),
     };
-    let allowed = match (def.valid, def.kind) {
-        (Valid::Any, _) => String::new(),
-        (valid, _) => format!("`{valid}`"),
+    let allowed = match def.valid {
+        Valid::Any => String::new(),
+        valid => format!("`{valid}`"),
     };
     let change = match def.update_mode {
         UpdateMode::ReadOnly => "restart",
@@ -194,6 +215,7 @@ fn row(def: &ConfigDef) -> String {
     } else {
         &def.kind.name().to_lowercase()
     };
+
     let mark = if def.internal { "*" } else { "" };
     let name = def.name;
     format!(
@@ -209,6 +231,7 @@ fn configuration_page_matches_the_definitions() {
     if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
         std::fs::write(&path, &expected).expect("docs/operating/configs.md is writable");
     }
+
     let found = std::fs::read_to_string(&path).expect("docs/operating/configs.md exists");
     assert!(
         found == expected,
@@ -217,66 +240,72 @@ fn configuration_page_matches_the_definitions() {
     );
 }
 
-/// Collects the source files that may read configuration values: all modules, and the files of this
-/// module that are used at startup.
-fn readers(folder: &Path, into: &mut String) {
+/// The files of this crate that apply settings. The others only validate or describe them.
+const APPLYING_FILES: &[&str] = &[
+    "authorizer.rs",
+    "broker.rs",
+    "client.rs",
+    "console.rs",
+    "group_rules.rs",
+    "kerberos.rs",
+    "peer_connections.rs",
+    "listeners.rs",
+    "oauth.rs",
+    "client_tokens.rs",
+    "sasl.rs",
+    "settings.rs",
+    "tiered.rs",
+    "tls.rs",
+];
+
+/// Appends the text of the source files that may apply settings: all files of other crates, and
+/// [`APPLYING_FILES`].
+fn collect_sources(folder: &Path, sources: &mut String) {
     let entries = std::fs::read_dir(folder).expect("a folder of sources");
     for path in entries.map(|entry| entry.expect("an entry").path()) {
-        let is_own = path.starts_with(env!("CARGO_MANIFEST_DIR"));
+        if path.is_dir() {
+            collect_sources(&path, sources);
+            continue;
+        }
+
+        let is_in_this_crate = path.starts_with(env!("CARGO_MANIFEST_DIR"));
         let name = path
             .file_name()
             .and_then(|name| name.to_str())
             .unwrap_or_default();
-        if path.is_dir() {
-            readers(&path, into);
-        } else if name.ends_with(".rs")
-            && (!is_own
-                || [
-                    "authorizer.rs",
-                    "broker.rs",
-                    "client.rs",
-                    "console.rs",
-                    "group_rules.rs",
-                    "kerberos.rs",
-                    "peer_connections.rs",
-                    "listeners.rs",
-                    "oauth.rs",
-                    "client_tokens.rs",
-                    "sasl.rs",
-                    "settings.rs",
-                    "tiered.rs",
-                    "tls.rs",
-                ]
-                .contains(&name))
-        {
-            into.push_str(&std::fs::read_to_string(&path).expect("a source"));
+        let may_apply_settings = !is_in_this_crate || APPLYING_FILES.contains(&name);
+        if name.ends_with(".rs") && may_apply_settings {
+            sources.push_str(&std::fs::read_to_string(&path).expect("a source"));
         }
     }
 }
 
+/// Returns the path of the constant of a key, such as `keys::topic::RETENTION_MS`.
+fn constant_path(scope: Scope, name: &str) -> String {
+    let module = match scope {
+        Scope::Broker => "keys",
+        Scope::Topic => "keys::topic",
+        Scope::Group => "keys::group",
+        Scope::ClientMetrics => "keys::client_metrics",
+    };
+    format!("{module}::{}", name.to_uppercase().replace('.', "_"))
+}
+
 #[test]
 fn supported_keys_are_read() {
+    let src = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("the crate is in src/core");
     let mut sources = String::new();
-    readers(
-        Path::new(env!("CARGO_MANIFEST_DIR"))
-            .ancestors()
-            .nth(2)
-            .expect("the crate is in src/core"),
-        &mut sources,
-    );
+    collect_sources(src, &mut sources);
     let words: HashSet<&str> = sources
         .split(|c: char| !c.is_ascii_alphanumeric() && !"_:".contains(c))
         .collect();
-    let is_read = |scope: Scope, name: &str| {
-        let module = match scope {
-            Scope::Broker => "keys",
-            Scope::Topic => "keys::topic",
-            Scope::Group => "keys::group",
-            Scope::ClientMetrics => "keys::client_metrics",
-        };
-        words.contains(format!("{module}::{}", name.to_uppercase().replace('.', "_")).as_str())
-    };
-    let gives_default = |key: &str| {
+
+    let is_read = |scope: Scope, name: &str| words.contains(constant_path(scope, name).as_str());
+    // A broker key is also in use if a topic or group key that inherits from it is read.
+    let is_inherited = |key: &str| {
         let mut topics =
             defs::all(Scope::Topic).filter(|def| synonyms::topic_default(def.name) == Some(key));
         let mut groups = defs::all(Scope::Group)
@@ -284,24 +313,26 @@ fn supported_keys_are_read() {
         topics.any(|def| is_read(Scope::Topic, def.name))
             || groups.any(|def| is_read(Scope::Group, def.name))
     };
-    let others = defs::DYNAMIC_ONLY.iter().chain(defs::OTTLA);
-    let idle: Vec<_> = [
+
+    let scopes = [
         Scope::Topic,
         Scope::Broker,
         Scope::Group,
         Scope::ClientMetrics,
-    ]
-    .into_iter()
-    .flat_map(|scope| defs::all(scope).map(move |def| (scope, def)))
-    .chain(others.map(|def| (Scope::Broker, def)))
-    .filter(|(_, def)| def.support == Support::Used)
-    .map(|(scope, def)| (scope, def.name))
-    .filter(|&(scope, name)| {
-        !(is_read(scope, name) || scope == Scope::Broker && gives_default(name))
-    })
-    .collect();
+    ];
+    let others = defs::DYNAMIC_ONLY.iter().chain(defs::OTTLA);
+    let unread: Vec<_> = scopes
+        .into_iter()
+        .flat_map(|scope| defs::all(scope).map(move |def| (scope, def)))
+        .chain(others.map(|def| (Scope::Broker, def)))
+        .filter(|(_, def)| def.support == Support::Used)
+        .map(|(scope, def)| (scope, def.name))
+        .filter(|&(scope, name)| !is_read(scope, name))
+        .filter(|&(scope, name)| scope != Scope::Broker || !is_inherited(name))
+        .collect();
+
     assert!(
-        idle.is_empty(),
-        "documented as supported, but never read: {idle:?}"
+        unread.is_empty(),
+        "documented as supported, but never read: {unread:?}"
     );
 }

@@ -13,6 +13,7 @@ use super::broker::BrokerConfig;
 use super::check::value_rules;
 use super::def::{ConfigDef, UpdateMode};
 use super::defs::{self, Scope};
+use super::describe::Synonym;
 use super::group_rules;
 use super::keys::{self, Key};
 use super::settings::{FromValue, Settings, group_default, topic_default, value_or_default};
@@ -31,6 +32,13 @@ pub struct EffectiveConfig {
     merged: BTreeMap<String, String>,
     /// Dynamic keys that are ignored because they fail validation.
     ignored: Vec<String>,
+}
+
+/// The two layers of dynamic values.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layer {
+    Cluster,
+    Broker,
 }
 
 /// Omits the values, because some are passwords.
@@ -54,62 +62,71 @@ impl EffectiveConfig {
         cluster: impl IntoIterator<Item = (&'a str, &'a str)>,
         broker: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Self {
-        let all = Self::unchecked(node, cluster, broker);
-        if all.cluster.is_empty() && all.broker.is_empty() || all.is_valid() {
-            all
+        let config = Self::unchecked(node, cluster, broker);
+
+        // The file on its own was validated at startup.
+        let is_file_only = config.cluster.is_empty() && config.broker.is_empty();
+        if is_file_only || config.is_valid() {
+            config
         } else {
-            all.valid_part()
+            config.without_invalid_values()
         }
     }
 
     /// Returns whether the values pass cross-key validation, and no dynamic connection limit is 0.
     fn is_valid(&self) -> bool {
-        let closes_listener = |(key, value): (&str, &str)| {
-            let key = listener_base(key).unwrap_or(key);
-            matches!(key, "max.connections" | "max.connection.creation.rate")
-                && value.trim().parse() == Ok(0)
-        };
+        let mut dynamic_values = self.cluster_pairs().chain(self.broker_pairs());
+
         value_rules(self).is_empty()
             && group_rules::problems(self).is_empty()
-            && !self
-                .cluster_pairs()
-                .chain(self.broker_pairs())
-                .any(closes_listener)
+            && !dynamic_values.any(|(key, value)| closes_listener(key, value))
     }
 
     /// Applies the dynamic values one at a time, and skips those that fail validation. Unlike
     /// Kafka, it keeps the valid ones: falling back to the configuration file could shorten the
     /// retention and delete data.
-    fn valid_part(&self) -> Self {
+    fn without_invalid_values(&self) -> Self {
+        let cluster = self.cluster_pairs().map(|pair| (Layer::Cluster, pair));
+        let broker = self.broker_pairs().map(|pair| (Layer::Broker, pair));
+        let mut pending: Vec<_> = cluster.chain(broker).collect();
+
+        // A value may become valid only after a later one was added, so repeat until a pass adds
+        // nothing.
         let mut valid = Self::of_file(self.node.clone());
-        let cluster = self.cluster_pairs().map(|pair| (Some(pair), None));
-        let mut pending: Vec<_> = cluster
-            .chain(self.broker_pairs().map(|pair| (None, Some(pair))))
-            .collect();
-        // A value may become valid only after a later one was added.
         loop {
-            let count = pending.len();
-            pending.retain(|(cluster, broker)| {
-                let (cluster, broker) = (
-                    valid.cluster_pairs().chain(*cluster),
-                    valid.broker_pairs().chain(*broker),
-                );
-                let next = Self::unchecked(self.node.clone(), cluster, broker);
-                let is_valid = next.is_valid();
-                if is_valid {
-                    valid = next;
+            let mut rejected = Vec::new();
+            for &(layer, pair) in &pending {
+                let candidate = valid.with_value(layer, pair);
+                if candidate.is_valid() {
+                    valid = candidate;
+                } else {
+                    rejected.push((layer, pair));
                 }
-                !is_valid
-            });
-            if pending.len() == count {
+            }
+
+            if rejected.len() == pending.len() {
                 break;
             }
+            pending = rejected;
         }
-        let ignored = pending
+
+        valid.ignored = pending
             .into_iter()
-            .filter_map(|(cluster, broker)| cluster.or(broker));
-        valid.ignored = ignored.map(|(key, _)| key.to_owned()).collect();
+            .map(|(_, (key, _))| key.to_owned())
+            .collect();
         valid
+    }
+
+    /// Returns a copy with one more dynamic key and value, without cross-key validation.
+    fn with_value(&self, layer: Layer, pair: (&str, &str)) -> Self {
+        let node = self.node.clone();
+        let cluster = self.cluster_pairs();
+        let broker = self.broker_pairs();
+
+        match layer {
+            Layer::Cluster => Self::unchecked(node, cluster.chain([pair]), broker),
+            Layer::Broker => Self::unchecked(node, cluster, broker.chain([pair])),
+        }
     }
 
     /// Returns the dynamic keys that are ignored because they fail validation.
@@ -123,19 +140,16 @@ impl EffectiveConfig {
         cluster: impl IntoIterator<Item = (&'a str, &'a str)>,
         broker: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Self {
-        let layer = |is_per_broker: bool| {
-            move |(key, value): (&'a str, &'a str)| {
-                may_count(key, value, is_per_broker).then(|| (key.to_owned(), value.to_owned()))
-            }
-        };
-        let cluster: BTreeMap<_, _> = cluster.into_iter().filter_map(layer(false)).collect();
-        let broker: BTreeMap<_, _> = broker.into_iter().filter_map(layer(true)).collect();
+        let cluster = applicable_values(Layer::Cluster, cluster);
+        let broker = applicable_values(Layer::Broker, broker);
+
         let mut merged = node
             .raw_values()
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
         apply_layer(&mut merged, &cluster);
         apply_layer(&mut merged, &broker);
+
         Self {
             node,
             broker,
@@ -153,31 +167,34 @@ impl EffectiveConfig {
     /// Returns the effective settings of a topic with these overrides.
     pub fn topic<'a>(
         &'a self,
-        own: impl IntoIterator<Item = (&'a str, &'a str)>,
+        overrides: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> TopicSettings<'a> {
         TopicSettings {
             broker: self,
-            own: own.into_iter().collect(),
+            overrides: overrides.into_iter().collect(),
         }
     }
 
     /// Returns the effective settings of a group with these overrides.
     pub fn group<'a>(
         &'a self,
-        own: impl IntoIterator<Item = (&'a str, &'a str)>,
+        overrides: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> GroupSettings<'a> {
         GroupSettings {
             broker: self,
-            own: own.into_iter().collect(),
+            overrides: overrides.into_iter().collect(),
         }
     }
 
     /// Returns the value of a key for a listener: the listener-specific value if it is set,
     /// otherwise the general one.
     pub fn of_listener<T: FromValue>(&self, listener: &str, key: Key<T>) -> T {
-        let own = self.text(&format!("listener.name.{}.{key}", listener.to_lowercase()));
-        let own = own.and_then(|text| parse_value(key.def, text).ok());
-        T::from_value(own.or_else(|| self.value(key.def)))
+        let listener_key = format!("listener.name.{}.{key}", listener.to_lowercase());
+        let value = self
+            .text(&listener_key)
+            .and_then(|text| parse_value(key.def, text).ok())
+            .or_else(|| self.value(key.def));
+        T::from_value(value)
     }
 
     pub(super) fn cluster_pairs(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -207,8 +224,9 @@ impl EffectiveConfig {
     }
 
     /// Returns all values of a broker key and its synonyms, in order of precedence.
-    pub(super) fn synonyms(&self, name: &str) -> Vec<(Origin, String, String)> {
+    pub(super) fn synonyms(&self, name: &str) -> Vec<Synonym> {
         let names = broker_synonyms(name);
+
         let mut synonyms = Vec::new();
         for origin in [
             Origin::DynamicBroker,
@@ -223,14 +241,21 @@ impl EffectiveConfig {
                     Origin::StaticBroker => self.node.raw_value(name),
                     _ => file_default(name),
                 };
-                synonyms.extend(value.map(|value| (origin, name.clone(), value.to_owned())));
+                if let Some(value) = value {
+                    synonyms.push(Synonym {
+                        name: name.clone(),
+                        value: Some(value.to_owned()),
+                        origin,
+                    });
+                }
             }
         }
+
         // Skip synonyms with a higher precedence than the key itself. For example, a
         // listener-specific key does not apply to the general key.
         synonyms
             .into_iter()
-            .skip_while(|(_, synonym, _)| synonym != name)
+            .skip_while(|synonym| synonym.name != name)
             .collect()
     }
 }
@@ -257,16 +282,15 @@ pub enum Origin {
 /// broker.
 pub struct TopicSettings<'a> {
     broker: &'a EffectiveConfig,
-    own: BTreeMap<&'a str, &'a str>,
+    overrides: BTreeMap<&'a str, &'a str>,
 }
 
 impl Settings<keys::Topic> for TopicSettings<'_> {
     fn value(&self, def: &ConfigDef) -> Option<Value> {
-        let own = self
-            .own
+        self.overrides
             .get(def.name)
-            .and_then(|text| parse_value(def, text).ok());
-        own.or_else(|| topic_default(self.broker, def))
+            .and_then(|text| parse_value(def, text).ok())
+            .or_else(|| topic_default(self.broker, def))
     }
 }
 
@@ -274,35 +298,34 @@ impl Settings<keys::Topic> for TopicSettings<'_> {
 /// broker.
 pub struct GroupSettings<'a> {
     broker: &'a EffectiveConfig,
-    own: BTreeMap<&'a str, &'a str>,
+    overrides: BTreeMap<&'a str, &'a str>,
 }
 
 impl Settings<keys::Group> for GroupSettings<'_> {
     fn value(&self, def: &ConfigDef) -> Option<Value> {
-        let own = self
-            .own
+        self.overrides
             .get(def.name)
-            .and_then(|text| parse_value(def, text).ok());
-        own.or_else(|| group_default(self.broker, def))
+            .and_then(|text| parse_value(def, text).ok())
+            .or_else(|| group_default(self.broker, def))
     }
 }
 
 /// Effective settings of a client-metrics subscription.
 pub struct ClientMetricsSettings<'a> {
-    own: BTreeMap<&'a str, &'a str>,
+    values: BTreeMap<&'a str, &'a str>,
 }
 
 impl<'a> ClientMetricsSettings<'a> {
-    pub fn new(own: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+    pub fn new(values: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         Self {
-            own: own.into_iter().collect(),
+            values: values.into_iter().collect(),
         }
     }
 }
 
 impl Settings<keys::ClientMetrics> for ClientMetricsSettings<'_> {
     fn value(&self, def: &ConfigDef) -> Option<Value> {
-        value_or_default(def, self.own.get(def.name).copied())
+        value_or_default(def, self.values.get(def.name).copied())
     }
 }
 
@@ -310,10 +333,19 @@ impl Settings<keys::ClientMetrics> for ClientMetricsSettings<'_> {
 /// for keys that can only be set dynamically.
 fn file_default(name: &str) -> Option<&'static str> {
     let is_dynamic_only = defs::DYNAMIC_ONLY.iter().any(|def| def.name == name);
-    defs::find(Scope::Broker, name)
-        .filter(|_| !is_dynamic_only)?
-        .default
-        .value()
+    if is_dynamic_only {
+        return None;
+    }
+
+    defs::find(Scope::Broker, name)?.default.value()
+}
+
+/// Returns whether the value is a connection limit of 0, with which a listener accepts no
+/// connections.
+fn closes_listener(key: &str, value: &str) -> bool {
+    let key = listener_base(key).unwrap_or(key);
+    let is_limit = matches!(key, "max.connections" | "max.connection.creation.rate");
+    is_limit && value.trim().parse() == Ok(0)
 }
 
 /// Applies a layer of dynamic values. Each value replaces all synonyms of its key in the lower
@@ -328,10 +360,24 @@ fn apply_layer(merged: &mut BTreeMap<String, String>, layer: &BTreeMap<String, S
     }
 }
 
-fn may_count(key: &str, value: &str, is_per_broker: bool) -> bool {
+fn applicable_values<'a>(
+    layer: Layer,
+    pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> BTreeMap<String, String> {
+    pairs
+        .into_iter()
+        .filter(|(key, value)| is_applicable(layer, key, value))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
+}
+
+/// Returns whether a dynamic value is valid on its own and can be set in this layer. Unknown keys
+/// are kept, so that DescribeConfigs lists them.
+fn is_applicable(layer: Layer, key: &str, value: &str) -> bool {
     if super::balancer::is_key(key) {
         return false;
     }
+
     let base = listener_base(key);
     let Some(def) = defs::find(Scope::Broker, base.unwrap_or(key)) else {
         return true;
@@ -339,6 +385,8 @@ fn may_count(key: &str, value: &str, is_per_broker: bool) -> bool {
     if parse_value(def, value).is_err() {
         return false;
     }
+
+    let is_per_broker = layer == Layer::Broker;
     match (base, def.update_mode) {
         (Some(base), _) => is_per_broker || super::alter::is_cluster_listener_key(base),
         (None, UpdateMode::ReadOnly) => false,
@@ -372,6 +420,7 @@ mod tests {
         let node = node(&[("log.retention.ms", "1000"), ("message.max.bytes", "5000")]);
         let file = EffectiveConfig::of_file(node.clone());
         assert_eq!(file.topic([]).get(keys::topic::RETENTION_MS), 1000);
+
         let both = EffectiveConfig::new(
             node,
             [("log.retention.ms", "2000"), ("message.max.bytes", "6000")],
@@ -394,6 +443,7 @@ mod tests {
             ("max.connections.per.ip.overrides", "127.0.0.1:5"),
         ];
         let effective = EffectiveConfig::new(node(&[]), [("log.retention.ms", "-1")], broker);
+
         assert_eq!(effective.ignored_keys(), ["log.retention.ms"]);
         assert_eq!(log_retention_ms(&effective), -1);
         assert_eq!(effective.get(keys::MAX_CONNECTIONS_PER_IP), 0);
@@ -434,6 +484,7 @@ mod tests {
             ],
             [("ssl.keystore.location", "/k"), ("node.id", "4")],
         );
+
         assert_eq!(effective.get(keys::NUM_PARTITIONS), 1);
         assert_eq!(log_retention_ms(&effective), 7 * 24 * 3_600_000);
         assert!(effective.cluster.is_empty() && effective.broker.is_empty());
@@ -444,14 +495,19 @@ mod tests {
         let own = "listener.name.plaintext.max.connections";
         let node = node(&[("max.connections", "100"), (own, "10")]);
         let file = EffectiveConfig::of_file(node.clone());
-        let of = |config: &EffectiveConfig, listener| {
+        let limit = |config: &EffectiveConfig, listener| {
             config.of_listener(listener, keys::MAX_CONNECTIONS)
         };
-        assert_eq!((of(&file, "PLAINTEXT"), of(&file, "CONTROLLER")), (10, 100));
+
+        assert_eq!(
+            (limit(&file, "PLAINTEXT"), limit(&file, "CONTROLLER")),
+            (10, 100)
+        );
+
         let dynamic =
             EffectiveConfig::new(node, [("max.connections", "50"), (own, "5")], [(own, "6")]);
         assert_eq!(
-            (of(&dynamic, "PLAINTEXT"), of(&dynamic, "CONTROLLER")),
+            (limit(&dynamic, "PLAINTEXT"), limit(&dynamic, "CONTROLLER")),
             (6, 50)
         );
     }

@@ -1,5 +1,7 @@
 //! Errors of configuration values and changes.
 
+use std::fmt;
+
 use ottla_base::ErrorCode;
 
 use super::broker::ValueLocation;
@@ -39,7 +41,6 @@ impl ConfigError {
 
 /// A setting with which this node cannot run, or that has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}{key}: {problem}", .location.as_ref().map_or(String::new(), |location| format!("{location}: ")))]
 pub struct SettingError {
     pub key: String,
     pub problem: String,
@@ -49,6 +50,7 @@ pub struct SettingError {
 }
 
 impl SettingError {
+    /// Creates an error without a location. Secrets in the text of the problem are hidden.
     pub fn new(key: impl Into<String>, problem: impl ToString) -> Self {
         Self {
             key: key.into(),
@@ -58,11 +60,25 @@ impl SettingError {
     }
 }
 
+impl fmt::Display for SettingError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(location) = &self.location {
+            write!(f, "{location}: ")?;
+        }
+        write!(f, "{}: {}", self.key, self.problem)
+    }
+}
+
 /// All errors that prevent the node from starting, one sentence each, with the source of the value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", problems.join("\n"))]
 pub struct StartError {
     pub problems: Vec<String>,
+}
+
+impl fmt::Display for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.problems.join("\n"))
+    }
 }
 
 impl From<SettingError> for StartError {

@@ -59,25 +59,45 @@ const RANGES: &[[Key<i32>; 3]] = &[
     ],
 ];
 
-/// Name and Java class of one of Kafka's built-in assignors. Kafka also accepts custom classes,
-/// which Ottla cannot load.
-type Assignor = (&'static str, &'static str);
-
-const CONSUMER_ASSIGNORS: &[Assignor] = &[
+/// The heartbeat interval and the session timeout of each type of group.
+const HEARTBEATS: &[(Key<i32>, Key<i32>)] = &[
     (
-        "uniform",
-        "org.apache.kafka.coordinator.group.assignor.UniformAssignor",
+        keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
     ),
     (
-        "range",
-        "org.apache.kafka.coordinator.group.assignor.RangeAssignor",
+        keys::GROUP_SHARE_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_SHARE_SESSION_TIMEOUT_MS,
+    ),
+    (
+        keys::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS,
+        keys::GROUP_STREAMS_SESSION_TIMEOUT_MS,
     ),
 ];
-const STREAMS_ASSIGNORS: &[Assignor] = &[(
-    "sticky",
-    "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor",
-)];
 
+/// One of Kafka's built-in assignors. Kafka also accepts custom classes, which Ottla cannot load.
+struct Assignor {
+    name: &'static str,
+    class: &'static str,
+}
+
+const CONSUMER_ASSIGNORS: &[Assignor] = &[
+    Assignor {
+        name: "uniform",
+        class: "org.apache.kafka.coordinator.group.assignor.UniformAssignor",
+    },
+    Assignor {
+        name: "range",
+        class: "org.apache.kafka.coordinator.group.assignor.RangeAssignor",
+    },
+];
+const STREAMS_ASSIGNORS: &[Assignor] = &[Assignor {
+    name: "sticky",
+    class: "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor",
+}];
+
+/// Checks that values are within their configured bounds, and that each heartbeat interval is
+/// shorter than its session timeout.
 pub(super) fn problems(config: &impl Settings) -> Vec<SettingError> {
     let mut problems = Vec::new();
     let mut at_least = |key: Key<i32>, least: Key<i32>| {
@@ -86,6 +106,7 @@ pub(super) fn problems(config: &impl Settings) -> Vec<SettingError> {
             problems.push(SettingError::new(key, why));
         }
     };
+
     for &[key, min, max] in RANGES {
         at_least(max, min);
         at_least(key, min);
@@ -103,32 +124,22 @@ pub(super) fn problems(config: &impl Settings) -> Vec<SettingError> {
         keys::GROUP_STREAMS_TASK_OFFSET_INTERVAL_MS,
         keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS,
     );
-    for (heartbeat, session) in [
-        (
-            keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS,
-            keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS,
-        ),
-        (
-            keys::GROUP_SHARE_HEARTBEAT_INTERVAL_MS,
-            keys::GROUP_SHARE_SESSION_TIMEOUT_MS,
-        ),
-        (
-            keys::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS,
-            keys::GROUP_STREAMS_SESSION_TIMEOUT_MS,
-        ),
-    ] {
+
+    for &(heartbeat, session) in HEARTBEATS {
         if config.get(heartbeat) >= config.get(session) {
             let why = format!("{heartbeat} must be less than {session}");
             problems.push(SettingError::new(heartbeat, why));
         }
     }
+
     problems
 }
 
 /// Rejects duplicates in the broker's list of required client tags.
 pub(super) fn tags_problem(config: &BrokerConfig) -> Option<SettingError> {
     let key = "group.streams.rack.aware.assignment.tags";
-    duplicate_tags(key, config.raw_value(key)?).map(|why| SettingError::new(key, why))
+    let why = duplicate_tags(key, config.raw_value(key)?)?;
+    Some(SettingError::new(key, why))
 }
 
 /// Returns an error message if a list of client tags has duplicates. Takes the unparsed value,
@@ -143,19 +154,19 @@ pub(super) fn duplicate_tags(key: &str, text: &str) -> Option<String> {
 /// class.
 pub(super) fn assignor_problems(config: &impl Settings) -> Vec<SettingError> {
     let mut problems = Vec::new();
-    for (key, known) in [
+    for (key, assignors) in [
         (keys::GROUP_CONSUMER_ASSIGNORS, CONSUMER_ASSIGNORS),
         (keys::GROUP_STREAMS_ASSIGNORS, STREAMS_ASSIGNORS),
     ] {
         let mut seen = HashSet::new();
         for entry in config.get(key) {
-            let why = match assignor_name(known, &entry) {
+            let why = match assignor_name(assignors, &entry) {
                 Some(name) if seen.insert(name) => continue,
                 Some(name) => {
                     format!("the assignor {name} is listed twice; remove one of the entries")
                 }
                 None => {
-                    let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
+                    let names: Vec<&str> = assignors.iter().map(|assignor| assignor.name).collect();
                     format!(
                         "unsupported assignor {entry}; Ottla supports {}",
                         names.join(" and ")
@@ -165,33 +176,38 @@ pub(super) fn assignor_problems(config: &impl Settings) -> Vec<SettingError> {
             problems.push(SettingError::new(key, why));
         }
     }
+
     problems
 }
 
 /// Returns an error message if the values of a group select a task assignor that the broker does
 /// not list.
 pub(super) fn unknown_streams_assignor(
-    own: &BTreeMap<&str, &str>,
+    overrides: &BTreeMap<&str, &str>,
     broker: &impl Settings,
 ) -> Option<String> {
     let key = keys::group::STREAMS_ASSIGNOR_NAME.name();
-    let name = own.get(key)?.trim();
+    let name = overrides.get(key)?.trim();
+
     let entries = broker.get(keys::GROUP_STREAMS_ASSIGNORS);
     let names: Vec<&str> = entries
         .iter()
         .filter_map(|entry| assignor_name(STREAMS_ASSIGNORS, entry))
         .collect();
-    (!names.contains(&name)).then(|| {
-        let names = names.join(", ");
-        format!(
-            "{key} '{name}' is not a registered task assignor. Registered assignors are: [{names}]."
-        )
-    })
+    if names.contains(&name) {
+        return None;
+    }
+
+    let names = names.join(", ");
+    Some(format!(
+        "{key} '{name}' is not a registered task assignor. Registered assignors are: [{names}]."
+    ))
 }
 
-fn assignor_name(known: &[Assignor], entry: &str) -> Option<&'static str> {
-    let found = known
+/// Returns the name of the assignor that an entry selects by its name or by its class.
+fn assignor_name(assignors: &[Assignor], entry: &str) -> Option<&'static str> {
+    assignors
         .iter()
-        .find(|(name, class)| entry == *name || entry == *class);
-    found.map(|(name, _)| *name)
+        .find(|assignor| entry == assignor.name || entry == assignor.class)
+        .map(|assignor| assignor.name)
 }

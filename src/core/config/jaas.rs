@@ -3,9 +3,12 @@
 //! Kerberos module are supported; classes are never loaded by name.
 //!
 //! `sasl.jaas.config` contains one module ([`parse`]). A file that
-//! `java.security.auth.login.config` names contains sections of modules ([`Sections`]):
+//! `java.security.auth.login.config` names contains sections of modules ([`Sections`]). A module
+//! consists of a class, a control flag and options:
+//!
 //! ```text
-//! org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" user_admin="secret" user_bob='x';
+//! org.apache.kafka.common.security.plain.PlainLoginModule required
+//!     username="admin" user_admin="secret" user_bob='x';
 //! ```
 
 use std::collections::BTreeMap;
@@ -36,12 +39,23 @@ impl LoginModule {
         }
     }
 
+    /// Returns the module with this class, if it is one of the [`MODULES`].
+    fn from_class(class: &str) -> Option<Self> {
+        MODULES
+            .iter()
+            .find(|(name, _)| *name == class)
+            .map(|(_, module)| *module)
+    }
+
     pub fn class(self) -> &'static str {
-        let known = MODULES.iter().find(|(_, module)| *module == self);
-        known.map_or(DIGEST_MODULE, |(class, _)| class)
+        match MODULES.iter().find(|(_, module)| *module == self) {
+            Some((class, _)) => class,
+            None => DIGEST_MODULE,
+        }
     }
 }
 
+/// The modules of the SASL mechanisms, with their classes.
 const MODULES: [(&str, LoginModule); 4] = [
     (
         "org.apache.kafka.common.security.plain.PlainLoginModule",
@@ -61,6 +75,8 @@ const MODULES: [(&str, LoginModule); 4] = [
     ),
 ];
 const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
+
+/// The control flags of JAAS. The flag of a module is validated, but has no effect.
 const FLAGS: &[&str] = &["required", "requisite", "sufficient", "optional"];
 
 /// Options by name. The type does not implement `Debug`, because options contain passwords.
@@ -86,18 +102,18 @@ impl Options {
     /// Returns the options whose names start with `prefix`. The returned names do not include the
     /// prefix.
     pub fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let behind = move |(key, value): (&'a String, &'a String)| {
-            Some((key.strip_prefix(prefix)?, value.as_str()))
-        };
-        self.0.iter().filter_map(behind)
+        self.0.iter().filter_map(move |(key, value)| {
+            let name = key.strip_prefix(prefix)?;
+            Some((name, value.as_str()))
+        })
     }
 
     /// Returns the PLAIN users and their passwords.
     pub fn users(self) -> impl Iterator<Item = (String, String)> {
-        let user = |(key, password): (String, String)| {
-            Some((key.strip_prefix("user_")?.to_owned(), password))
-        };
-        self.0.into_iter().filter_map(user)
+        self.0.into_iter().filter_map(|(key, password)| {
+            let user = key.strip_prefix("user_")?;
+            Some((user.to_owned(), password))
+        })
     }
 
     /// Replaces the references to system properties, as Java does for the options in a file.
@@ -111,12 +127,15 @@ impl Options {
                 return Err(JaasError::Empty(option.clone()));
             }
         }
+
         Ok(self)
     }
 
     /// User name and password with which this node logs in to other nodes.
     pub fn client_credentials(mut self) -> Option<(String, String)> {
-        Some((self.0.remove("username")?, self.0.remove("password")?))
+        let user = self.0.remove("username")?;
+        let password = self.0.remove("password")?;
+        Some((user, password))
     }
 }
 
@@ -127,19 +146,23 @@ fn expand<'a>(text: &'a str, properties: &BTreeMap<String, String>) -> Result<St
     let mut rest = text;
 
     while let Some((before, reference)) = rest.split_once("${") {
+        // `${{...}}` is not a reference, and stays as it is.
         let is_literal = reference.starts_with('{');
-        let Some((name, after)) = reference.split_once(if is_literal { "}}" } else { "}" }) else {
+        let end = if is_literal { "}}" } else { "}" };
+        let Some((name, after)) = reference.split_once(end) else {
             break;
         };
 
         expanded.push_str(before);
         match name {
             _ if is_literal => expanded.extend(["${", name, "}}"]),
+            // `${/}` is short for the file separator.
             "/" => expanded.push('/'),
             _ => expanded.push_str(properties.get(name).ok_or(name)?),
         }
         rest = after;
     }
+
     Ok(expanded + rest)
 }
 
@@ -151,7 +174,7 @@ pub(super) enum JaasError {
     File(io::Error),
     #[error("expected {0}")]
     Syntax(String),
-    #[error("unsupported login module {0}; Ottla supports {known}", known = MODULES.map(|(name, _)| name).join(", "))]
+    #[error("unsupported login module {0}; Ottla supports {known}", known = supported_classes())]
     Module(String),
     #[error(
         "{option} refers to an undefined system property; add -D{property}=VALUE to KAFKA_OPTS"
@@ -167,21 +190,21 @@ pub(super) enum JaasError {
     },
 }
 
+fn supported_classes() -> String {
+    MODULES.map(|(class, _)| class).join(", ")
+}
+
 /// Parses one login module.
 pub(super) fn parse(text: &str) -> Result<(LoginModule, Options), JaasError> {
-    let mut tokens = Tokens(text.chars().peekable());
+    let mut tokens = Tokens::new(text);
     let class = tokens.word("the class name of a login module")?;
     let options = tokens.options()?;
     if tokens.next().is_some() {
         return Err(JaasError::Syntax("only one login module".to_owned()));
     }
-    let module = known(&class).ok_or(JaasError::Module(class))?;
-    Ok((module, options))
-}
 
-fn known(class: &str) -> Option<LoginModule> {
-    let module = MODULES.iter().find(|(name, _)| *name == class);
-    module.map(|(_, module)| *module)
+    let module = LoginModule::from_class(&class).ok_or(JaasError::Module(class))?;
+    Ok((module, options))
 }
 
 /// Sections of a JAAS file, such as `KafkaServer { ... };`. Contains the supported login modules by
@@ -192,32 +215,52 @@ pub(super) struct Sections(BTreeMap<String, Vec<(LoginModule, Options)>>);
 impl Sections {
     /// Parses a file. Its options can refer to these system properties.
     pub fn parse(text: &str, properties: &BTreeMap<String, String>) -> Result<Self, JaasError> {
-        let mut tokens = Tokens(text.chars().peekable());
+        let mut tokens = Tokens::new(text);
         let mut sections = BTreeMap::new();
+
         while let Some(token) = tokens.next() {
             let Token::Word(name) = token else {
                 return Err(JaasError::Syntax("the name of a section".to_owned()));
             };
+
             tokens.sign('{', &format!("after {name}"))?;
-            let mut modules = Vec::new();
-            while let Some(class) = tokens.word_or('}')? {
-                let options = tokens
-                    .options()
-                    .and_then(|options| options.expand(properties));
-                let options = options.map_err(|source| JaasError::Section {
-                    name: name.clone(),
-                    source: Box::new(source),
-                })?;
-                // Skip unsupported modules. The file can contain modules for other services.
-                let digest = (class == DIGEST_MODULE).then_some(LoginModule::Digest);
-                modules.extend(known(&class).or(digest).map(|module| (module, options)));
-            }
+            let modules = Self::parse_modules(&mut tokens, &name, properties)?;
             tokens.sign(';', &format!("after section {name}"))?;
-            if sections.insert(name.clone(), modules).is_some() {
+
+            if sections.contains_key(&name) {
                 return Err(JaasError::Syntax(format!("section {name} only once")));
             }
+            sections.insert(name, modules);
         }
+
         Ok(Self(sections))
+    }
+
+    /// Parses the modules of a section, up to its closing brace.
+    fn parse_modules(
+        tokens: &mut Tokens<'_>,
+        section: &str,
+        properties: &BTreeMap<String, String>,
+    ) -> Result<Vec<(LoginModule, Options)>, JaasError> {
+        let in_section = |source| JaasError::Section {
+            name: section.to_owned(),
+            source: Box::new(source),
+        };
+
+        let mut modules = Vec::new();
+        while let Some(class) = tokens.word_or('}')? {
+            let options = tokens.options().map_err(in_section)?;
+            let options = options.expand(properties).map_err(in_section)?;
+
+            // Skip unsupported modules. The file can contain modules for other services.
+            if let Some(module) = LoginModule::from_class(&class) {
+                modules.push((module, options));
+            } else if class == DIGEST_MODULE {
+                modules.push((LoginModule::Digest, options));
+            }
+        }
+
+        Ok(modules)
     }
 
     pub fn first(&self, section: &str) -> Option<&(LoginModule, Options)> {
@@ -227,11 +270,17 @@ impl Sections {
     /// Returns the options of a module for a listener. The listener's own section takes precedence
     /// over `KafkaServer`.
     pub fn options(&self, listener: &str, login_module: LoginModule) -> Option<&Options> {
-        const ALL: &str = "KafkaServer";
-        let own = format!("{}.{ALL}", listener.to_lowercase());
-        let modules = self.0.get(&own).or_else(|| self.0.get(ALL))?;
-        let module = modules.iter().find(|(module, _)| *module == login_module);
-        module.map(|(_, options)| options)
+        const GENERAL_SECTION: &str = "KafkaServer";
+
+        let listener_section = format!("{}.{GENERAL_SECTION}", listener.to_lowercase());
+        let modules = self
+            .0
+            .get(&listener_section)
+            .or_else(|| self.0.get(GENERAL_SECTION))?;
+        modules
+            .iter()
+            .find(|(module, _)| *module == login_module)
+            .map(|(_, options)| options)
     }
 }
 
@@ -239,27 +288,32 @@ impl Sections {
 enum Token {
     /// A quoted or unquoted word.
     Word(String),
+    /// Any other character, such as `=` or `;`.
     Sign(char),
 }
 
-struct Tokens<'a>(Peekable<Chars<'a>>);
+/// Tokenizer that skips white space and comments.
+struct Tokens<'a> {
+    chars: Peekable<Chars<'a>>,
+}
 
 impl Iterator for Tokens<'_> {
     type Item = Token;
 
     fn next(&mut self) -> Option<Token> {
         loop {
-            let first = self.0.next()?;
+            let first = self.chars.next()?;
             match first {
                 '/' => self.skip_comment(),
                 '"' | '\'' => return Some(Token::Word(self.quoted(first))),
                 c if starts_word(c) => {
                     let mut word = String::from(c);
-                    while let Some(c) = self.0.next_if(|c| continues_word(*c)) {
+                    while let Some(c) = self.chars.next_if(|c| continues_word(*c)) {
                         word.push(c);
                     }
                     return Some(Token::Word(word));
                 }
+                // Java treats all control characters as white space.
                 c if c <= ' ' => {}
                 c => return Some(Token::Sign(c)),
             }
@@ -267,11 +321,18 @@ impl Iterator for Tokens<'_> {
     }
 }
 
-impl Tokens<'_> {
-    fn word(&mut self, what: &str) -> Result<String, JaasError> {
+impl<'a> Tokens<'a> {
+    fn new(text: &'a str) -> Self {
+        Self {
+            chars: text.chars().peekable(),
+        }
+    }
+
+    /// Reads a word. `expected` describes it for the error message.
+    fn word(&mut self, expected: &str) -> Result<String, JaasError> {
         match self.next() {
             Some(Token::Word(word)) => Ok(word),
-            _ => Err(JaasError::Syntax(what.to_owned())),
+            _ => Err(JaasError::Syntax(expected.to_owned())),
         }
     }
 
@@ -293,11 +354,12 @@ impl Tokens<'_> {
 
     /// Parses the control flag and the options of a login module, up to the semicolon.
     fn options(&mut self) -> Result<Options, JaasError> {
-        let flag = format!("one of {} after the login module", FLAGS.join(", "));
-        let word = self.word(&flag)?;
-        if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&word)) {
-            return Err(JaasError::Syntax(flag));
+        let expected = format!("one of {} after the login module", FLAGS.join(", "));
+        let word = self.word(&expected)?;
+        if !FLAGS.iter().any(|flag| flag.eq_ignore_ascii_case(&word)) {
+            return Err(JaasError::Syntax(expected));
         }
+
         let mut options = BTreeMap::new();
         loop {
             let key = match self.next() {
@@ -312,6 +374,7 @@ impl Tokens<'_> {
                     return Err(JaasError::Syntax(what.to_owned()));
                 }
             };
+
             // Another word without a value may be a part of a password that lacks its quotes.
             let is_known = key.starts_with("user") || key == "password";
             let shown = if is_known {
@@ -320,6 +383,7 @@ impl Tokens<'_> {
                 "names; quote values with spaces"
             };
             self.sign('=', &format!("after option {shown}"))?;
+
             let value = self.word(&format!(
                 "a value of {key} (in quotes unless it begins with a letter)"
             ))?;
@@ -330,23 +394,30 @@ impl Tokens<'_> {
     /// Skips a comment after its first slash: `/*` up to `*/`, anything else up to the end of the
     /// line.
     fn skip_comment(&mut self) {
-        if self.0.next_if_eq(&'*').is_none() {
-            while self.0.next_if(|c| !matches!(c, '\n' | '\r')).is_some() {}
+        let is_block_comment = self.chars.next_if_eq(&'*').is_some();
+        if !is_block_comment {
+            while self.next_in_line().is_some() {}
             return;
         }
-        let mut before = ' ';
-        for c in self.0.by_ref() {
-            if (before, c) == ('*', '/') {
+
+        let mut previous = ' ';
+        for c in self.chars.by_ref() {
+            if previous == '*' && c == '/' {
                 return;
             }
-            before = c;
+            previous = c;
         }
+    }
+
+    /// Returns the next character, or `None` at the end of the line.
+    fn next_in_line(&mut self) -> Option<char> {
+        self.chars.next_if(|c| !matches!(c, '\n' | '\r'))
     }
 
     /// Reads a quoted string. It ends at the closing quote or at the end of the line.
     fn quoted(&mut self, quote: char) -> String {
         let mut text = String::new();
-        while let Some(c) = self.0.next_if(|c| !matches!(c, '\n' | '\r')) {
+        while let Some(c) = self.next_in_line() {
             match c {
                 c if c == quote => break,
                 '\\' => text.extend(self.escaped()),
@@ -356,8 +427,9 @@ impl Tokens<'_> {
         text
     }
 
+    /// Reads an escape sequence after its backslash.
     fn escaped(&mut self) -> Option<char> {
-        Some(match self.0.next()? {
+        Some(match self.chars.next()? {
             'a' => '\u{7}',
             'b' => '\u{8}',
             'f' => '\u{c}',
@@ -365,19 +437,24 @@ impl Tokens<'_> {
             'r' => '\r',
             't' => '\t',
             'v' => '\u{b}',
-            digit @ '0'..='7' => {
-                let mut code = digit.to_digit(8)?;
-                let digits = if digit <= '3' { 2 } else { 1 };
-                for _ in 0..digits {
-                    let Some(digit) = self.0.next_if(|c| c.is_digit(8)) else {
-                        break;
-                    };
-                    code = code * 8 + digit.to_digit(8)?;
-                }
-                char::from_u32(code)?
-            }
+            digit @ '0'..='7' => self.octal_escape(digit)?,
             c => c,
         })
+    }
+
+    /// Reads the rest of an octal escape. Its value is at most `\377`.
+    fn octal_escape(&mut self, first_digit: char) -> Option<char> {
+        let more_digits_max = if first_digit <= '3' { 2 } else { 1 };
+
+        let mut code = first_digit.to_digit(8)?;
+        for _ in 0..more_digits_max {
+            let Some(digit) = self.chars.next_if(|c| c.is_digit(8)) else {
+                break;
+            };
+            code = code * 8 + digit.to_digit(8)?;
+        }
+
+        char::from_u32(code)
     }
 }
 
@@ -412,7 +489,8 @@ mod tests {
             let _ = parse(&text);
             let _ = parse(&format!("{PLAIN} required {text}"));
             let _ = Sections::parse(&text, &BTreeMap::new());
-            let _ = Sections::parse(&format!("KafkaServer {{ {PLAIN} required {text}"), &BTreeMap::new());
+            let section = format!("KafkaServer {{ {PLAIN} required {text}");
+            let _ = Sections::parse(&section, &BTreeMap::new());
         }
     }
 
@@ -423,12 +501,14 @@ mod tests {
             users("username=\"admin\" password=x1 user_admin=\"a b=c;\" user_b-o.b='\"q\"' ;"),
             [pair("admin", "a b=c;"), pair("b-o.b", "\"q\"")]
         );
+
         let comments =
             "/* of old: user_a=b; */ user_alice // her\n = /x\n \"s\\\"e\\\\c\\tr\\1011\\e\\477\";";
         assert_eq!(
             users(comments),
             [pair("alice", "s\"e\\c\tr\u{41}1e\u{27}7")]
         );
+
         assert_eq!(users("'user_with space'=\"\";"), [pair("with space", "")]);
         assert_eq!(users(";"), []);
     }
@@ -466,6 +546,7 @@ mod tests {
             assert!(why.contains(part) && !why.contains("hush"), "{text}: {why}");
         }
     }
+
     #[test]
     fn a_file_has_sections_and_a_listener_its_own() {
         let text = format!(
@@ -474,14 +555,17 @@ mod tests {
              {PLAIN} required user_b=\"y\"; }};\nClient {{ }};"
         );
         let sections = Sections::parse(&text, &BTreeMap::new()).unwrap();
+
         let users = |listener: &str| {
             let options = sections.options(listener, LoginModule::Plain).cloned();
             options.map(|options| options.users().collect::<Vec<_>>())
         };
         let pair = |user: &str, password: &str| (user.to_owned(), password.to_owned());
+
         assert_eq!(users("OTHER"), Some(vec![pair("a", "x")]));
         assert_eq!(users("SAFE"), Some(vec![pair("b", "y")]));
         assert!(sections.options("SAFE", LoginModule::Scram).is_none());
+
         for (text, part) in [
             ("KafkaServer".to_owned(), "'{' after KafkaServer"),
             ("{ }".to_owned(), "name of a section"),

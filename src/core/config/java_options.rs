@@ -30,6 +30,8 @@ pub const JVM_VARIABLES: [&str; 10] = [
     "EXTRA_ARGS",
     "_JAVA_OPTIONS",
 ];
+
+/// The system property with the path of the JAAS file.
 pub(super) const LOGIN_FILE: &str = "java.security.auth.login.config";
 
 /// An option of the JVM. The type does not implement `Debug`, because options can contain
@@ -43,13 +45,18 @@ pub(super) struct JavaOption {
 impl JavaOption {
     /// Returns the options of all variables, in the order in which the JVM receives them.
     pub fn all(environment: Environment<'_>) -> Vec<Self> {
-        let of_variable = |variable: &'static str| {
-            // Kafka's scripts do not interpret quotes.
+        let mut options = Vec::new();
+        for variable in JVM_VARIABLES {
+            let value = environment(variable).unwrap_or_default();
+            // The JVM interprets quotes in the variables that it reads itself, but Kafka's scripts
+            // do not.
             let has_quotes = variable.contains("JAVA");
-            let texts = words(&environment(variable).unwrap_or_default(), has_quotes);
-            texts.into_iter().map(move |text| Self { variable, text })
-        };
-        JVM_VARIABLES.into_iter().flat_map(of_variable).collect()
+            for text in words(&value, has_quotes) {
+                options.push(Self { variable, text });
+            }
+        }
+
+        options
     }
 
     /// Returns the name and the value of `-Dname=value`. The value of `-Dname` is empty.
@@ -59,7 +66,8 @@ impl JavaOption {
     }
 }
 
-/// Splits a variable at ASCII white space.
+/// Splits a variable at ASCII white space. With `has_quotes`, quoted white space is part of a word,
+/// and the quotes are removed.
 fn words(text: &str, has_quotes: bool) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = String::new();
@@ -81,15 +89,17 @@ fn words(text: &str, has_quotes: bool) -> Vec<String> {
 
 /// Returns whether an option of the JVM names a JAAS file.
 pub fn names_jaas_file(environment: Environment<'_>) -> bool {
-    let options = JavaOption::all(environment);
-    let mut properties = options.iter().filter_map(JavaOption::property);
-    properties.any(|(name, _)| name == LOGIN_FILE)
+    JavaOption::all(environment)
+        .iter()
+        .filter_map(JavaOption::property)
+        .any(|(name, _)| name == LOGIN_FILE)
 }
 
+/// The options of the JVM and the settings that follow from them.
 #[derive(Clone, Default)]
 pub(super) struct JavaOptions {
     options: Vec<JavaOption>,
-    /// `-Dname=value`
+    /// The system properties, from `-Dname=value`. The last definition applies.
     properties: BTreeMap<String, String>,
     login_file: Option<Arc<LoginFile>>,
     /// Environment variables of Strimzi's OAuth library, by the name of the option.
@@ -113,24 +123,29 @@ impl fmt::Debug for JavaOptions {
 impl JavaOptions {
     pub fn of(environment: Environment<'_>) -> Self {
         let options = JavaOption::all(environment);
-        let properties = options.iter().filter_map(JavaOption::property);
-        let properties: BTreeMap<_, _> = properties
+        let properties: BTreeMap<_, _> = options
+            .iter()
+            .filter_map(JavaOption::property)
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect();
 
         let login_file = properties
             .get(LOGIN_FILE)
             .map(|path| Arc::new(LoginFile::read(path, &properties)));
-        let variable = |name: &'static str| {
-            let value = environment(&name.to_uppercase().replace('.', "_"));
-            Some((name, value.or_else(|| environment(name))?))
-        };
+
+        let mut oauth_variables = BTreeMap::new();
+        for name in strimzi::option_names() {
+            let upper_case_name = name.to_uppercase().replace('.', "_");
+            if let Some(value) = environment(&upper_case_name).or_else(|| environment(name)) {
+                oauth_variables.insert(name, value);
+            }
+        }
 
         Self {
             options,
             properties,
             login_file,
-            oauth_variables: strimzi::option_names().filter_map(variable).collect(),
+            oauth_variables,
         }
     }
 
@@ -156,6 +171,7 @@ impl JavaOptions {
         let Some(file) = &self.login_file else {
             return Ok(None);
         };
+
         let sections = file
             .sections
             .as_ref()
@@ -165,11 +181,11 @@ impl JavaOptions {
 
     /// Returns the trust store of the JVM, which applies where the settings name none.
     pub fn truststore(&self) -> Option<StoreLocation> {
+        let path = self.property("javax.net.ssl.trustStore")?;
+        let password = self.property("javax.net.ssl.trustStorePassword");
         Some(StoreLocation::Java {
-            path: self.property("javax.net.ssl.trustStore")?.into(),
-            password: self
-                .property("javax.net.ssl.trustStorePassword")
-                .map(str::to_owned),
+            path: path.into(),
+            password: password.map(str::to_owned),
         })
     }
 }
@@ -180,12 +196,21 @@ impl LoginFile {
         // login files. It can also be a file URL.
         let path = path.trim_start_matches('=');
         let path = path.strip_prefix("file:").unwrap_or(path);
+
         let text = fs::read_to_string(path).map_err(JaasError::File);
         Self {
             path: path.to_owned(),
             sections: text.and_then(|text| Sections::parse(&text, properties)),
         }
     }
+}
+
+/// Returns the key of `sasl.jaas.config` for a listener and a mechanism. As in Kafka, a node reads
+/// this setting only with both prefixes.
+pub(super) fn jaas_key(listener: &Listener, mechanism: SaslMechanism) -> String {
+    let listener = listener.name.to_lowercase();
+    let mechanism = mechanism.name().to_lowercase();
+    format!("listener.name.{listener}.{mechanism}.sasl.jaas.config")
 }
 
 impl BrokerConfig {
@@ -196,22 +221,19 @@ impl BrokerConfig {
         listener: &Listener,
         mechanism: SaslMechanism,
     ) -> Result<Option<Options>, SettingError> {
-        let (own, kind) = (
-            listener.name.to_lowercase(),
-            mechanism.name().to_lowercase(),
-        );
-        let key = format!("listener.name.{own}.{kind}.sasl.jaas.config");
+        let key = jaas_key(listener, mechanism);
         let expected = LoginModule::of(mechanism);
+
         if let Some(text) = self.raw_value(&key) {
-            return match jaas::parse(text) {
-                Ok((module, options)) if module == expected => Ok(Some(options)),
-                Ok(_) => Err(SettingError::new(
-                    key,
-                    format!("this is not the login module of {}", mechanism.name()),
-                )),
-                Err(why) => Err(SettingError::new(key, why)),
-            };
+            let (module, options) =
+                jaas::parse(text).map_err(|why| SettingError::new(&key, why))?;
+            if module != expected {
+                let why = format!("this is not the login module of {}", mechanism.name());
+                return Err(SettingError::new(key, why));
+            }
+            return Ok(Some(options));
         }
+
         let Some(file) = &self.java.login_file else {
             return Ok(None);
         };

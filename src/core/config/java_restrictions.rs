@@ -13,11 +13,11 @@ use super::files::read_bounded;
 use super::jaas::LoginModule;
 use super::java_options::JavaOption;
 use super::listeners::SecurityProtocol;
-use super::sasl::SaslMechanism;
 use super::tls::TlsVersion;
 use super::value::split_list;
 use super::{keys, properties, tls};
 
+/// Prefixes of the properties that count as restrictions.
 const FAMILIES: [&str; 9] = [
     "com.redhat.fips",
     "java.security.manager",
@@ -29,8 +29,10 @@ const FAMILIES: [&str; 9] = [
     "jdk.tls.",
     "ocsp.",
 ];
+
 /// The families that concern only TLS and its certificates.
 const TLS_FAMILIES: [&str; 4] = ["jdk.certpath.", "jdk.disabled.", "jdk.tls.", "ocsp."];
+
 /// Prefixes of the properties that Java 17 and 25 read only with `Security.getProperty`. Their `-D`
 /// form has no effect.
 const ONLY_IN_FILE: [&str; 12] = [
@@ -47,11 +49,16 @@ const ONLY_IN_FILE: [&str; 12] = [
     "jdk.tls.server.defaultDHEParameters",
     "ocsp.",
 ];
+
+/// Properties that enable checks for revoked certificates.
 const REVOCATION: [&str; 2] = [
     "com.sun.net.ssl.checkRevocation",
     "com.sun.security.enableCRLDP",
 ];
+
+/// The property with the path of a file of security properties.
 const SECURITY_FILE: &str = "java.security.properties";
+
 /// Prefixes of the security properties that do not concern clients.
 const HARMLESS_IN_FILE: [&str; 4] = [
     "keystore.",
@@ -59,8 +66,10 @@ const HARMLESS_IN_FILE: [&str; 4] = [
     "securerandom.",
     "policy.url.",
 ];
+
 /// Options with which the JVM reads further options from a file.
 const OPTION_FILES: [&str; 3] = ["@", "-XX:VMOptionsFile=", "-XX:Flags="];
+
 const ALLOWED_MODULES: &str = "org.apache.kafka.allowed.login.modules";
 const DISALLOWED_MODULES: &str = "org.apache.kafka.disallowed.login.modules";
 
@@ -75,55 +84,60 @@ pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
         return Vec::new();
     }
 
-    let problem = |option: &JavaOption| {
-        let why = match option.property() {
-            // Of several definitions, only the last one applies.
-            Some((name, value)) if config.java.property(name) == Some(value) => {
-                property_problem(config, name, value)?
-            }
-            None if OPTION_FILES
-                .iter()
-                .any(|start| option.text.starts_with(start)) =>
-            {
-                "Ottla does not read files of options, which may restrict access. Put their -D \
-                 options into KAFKA_OPTS instead"
-                    .to_owned()
-            }
-            _ => return None,
-        };
-        let name = option.text.split('=').next().unwrap_or_default();
-        Some(SettingError::new(
-            format!("{}: {name}", option.variable),
-            why,
-        ))
+    config
+        .java
+        .options()
+        .iter()
+        .filter_map(|option| option_problem(config, option))
+        .collect()
+}
+
+fn option_problem(config: &BrokerConfig, option: &JavaOption) -> Option<SettingError> {
+    let why = match option.property() {
+        // Of several definitions, only the last one applies.
+        Some((name, value)) if config.java.property(name) == Some(value) => {
+            property_problem(config, name, value)?
+        }
+        None if starts_with_any(&option.text, &OPTION_FILES) => {
+            "Ottla does not read files of options, which may restrict access. Put their -D \
+             options into KAFKA_OPTS instead"
+                .to_owned()
+        }
+        _ => return None,
     };
-    config.java.options().iter().filter_map(problem).collect()
+
+    let name = option.text.split('=').next().unwrap_or_default();
+    let key = format!("{}: {name}", option.variable);
+    Some(SettingError::new(key, why))
+}
+
+fn starts_with_any(text: &str, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|prefix| text.starts_with(prefix))
 }
 
 /// Returns the protocols of the listeners and of the connections to controllers.
 fn protocols(config: &BrokerConfig) -> impl Iterator<Item = SecurityProtocol> {
-    let of_listeners = config
+    config
         .listeners
         .all
         .iter()
-        .map(|listener| listener.protocol);
-    of_listeners.chain(config.listeners.controller_protocol)
+        .map(|listener| listener.protocol)
+        .chain(config.listeners.controller_protocol)
 }
 
+/// Returns why Ottla cannot run with a system property.
 fn property_problem(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
     match name {
         SECURITY_FILE => security_file_problem(config, value),
-        ALLOWED_MODULES => module_problem(config, value, true),
+        ALLOWED_MODULES => module_problem(config, value, ModuleList::Allowed),
         DISALLOWED_MODULES if config.java.property(ALLOWED_MODULES).is_none() => {
-            module_problem(config, value, false)
+            module_problem(config, value, ModuleList::Disallowed)
         }
         _ if REVOCATION.contains(&name) && !value.eq_ignore_ascii_case("false") => {
             revocation_problem(config)
         }
-        _ if ONLY_IN_FILE.iter().any(|start| name.starts_with(start)) => None,
-        _ if FAMILIES.iter().any(|family| name.starts_with(family))
-            && !holds(config, name, value) =>
-        {
+        _ if starts_with_any(name, &ONLY_IN_FILE) => None,
+        _ if starts_with_any(name, &FAMILIES) && !holds(config, name, value) => {
             Some(NOT_APPLIED.to_owned())
         }
         _ => None,
@@ -133,7 +147,7 @@ fn property_problem(config: &BrokerConfig, name: &str, value: &str) -> Option<St
 /// Returns whether Ottla admits no client that this property excludes.
 fn holds(config: &BrokerConfig, name: &str, value: &str) -> bool {
     let has_tls = protocols(config).any(|protocol| protocol.has_tls());
-    if !has_tls && TLS_FAMILIES.iter().any(|family| name.starts_with(family)) {
+    if !has_tls && starts_with_any(name, &TLS_FAMILIES) {
         return true;
     }
 
@@ -156,8 +170,9 @@ fn holds(config: &BrokerConfig, name: &str, value: &str) -> bool {
         "java.security.manager" => matches!(value, "allow" | "disallow"),
         "jdk.tls.client.protocols" => has_version("TLSv1.2"),
         "jdk.tls.server.protocols" => {
-            (has_version("TLSv1.2") || !tls::offers(config, TlsVersion::Tls12))
-                && (has_version("TLSv1.3") || !tls::offers(config, TlsVersion::Tls13))
+            let excludes_tls12 = !has_version("TLSv1.2") && tls::offers(config, TlsVersion::Tls12);
+            let excludes_tls13 = !has_version("TLSv1.3") && tls::offers(config, TlsVersion::Tls13);
+            !excludes_tls12 && !excludes_tls13
         }
         // The defaults of Java.
         "jdk.tls.maxCertificateChainLength" => is_at_least(10),
@@ -166,7 +181,8 @@ fn holds(config: &BrokerConfig, name: &str, value: &str) -> bool {
     }
 }
 
-/// The option may stay for a return to Apache Kafka, once Ottla has the revocation lists.
+/// Rejects revocation checks unless Ottla has revocation lists. With the lists, the option can
+/// remain set for a rollback to Apache Kafka.
 fn revocation_problem(config: &BrokerConfig) -> Option<String> {
     let listener = tls::listener_without_revocation(config)?;
     Some(format!(
@@ -176,9 +192,11 @@ fn revocation_problem(config: &BrokerConfig) -> Option<String> {
     ))
 }
 
+/// Returns the first entry of a security properties file that Ottla cannot apply.
 fn security_file_problem(config: &BrokerConfig, location: &str) -> Option<String> {
     let path = location.trim_start_matches('=');
     let path = path.strip_prefix("file:").unwrap_or(path);
+
     let entries = read_bounded(Path::new(path)).and_then(|bytes| {
         properties::parse(&properties::latin1(&bytes)).map_err(std::io::Error::other)
     });
@@ -193,9 +211,7 @@ fn security_file_problem(config: &BrokerConfig, location: &str) -> Option<String
     };
 
     let entry = entries.iter().find(|entry| {
-        let is_harmless = HARMLESS_IN_FILE
-            .iter()
-            .any(|start| entry.key.starts_with(start));
+        let is_harmless = starts_with_any(&entry.key, &HARMLESS_IN_FILE);
         !is_harmless && !holds(config, &entry.key, &entry.value)
     })?;
     Some(format!(
@@ -204,22 +220,36 @@ fn security_file_problem(config: &BrokerConfig, location: &str) -> Option<String
     ))
 }
 
-fn module_problem(config: &BrokerConfig, list: &str, lists_allowed: bool) -> Option<String> {
-    let classes = split_list(list);
-    let listeners = config.listeners.all.iter();
-    let mut mechanisms = listeners.flat_map(|listener| config.sasl(listener).mechanisms);
-    let class = |mechanism: SaslMechanism| LoginModule::of(mechanism).class();
+/// The meaning of a list of login modules.
+#[derive(Clone, Copy)]
+enum ModuleList {
+    Allowed,
+    Disallowed,
+}
 
-    let refused = mechanisms.find(|offer| {
-        classes
-            .iter()
-            .any(|listed| listed == class(offer.mechanism))
-            != lists_allowed
-    })?;
+/// Rejects the first enabled SASL mechanism whose login module the list excludes.
+fn module_problem(config: &BrokerConfig, list: &str, meaning: ModuleList) -> Option<String> {
+    let classes = split_list(list);
+    let is_excluded = |module: LoginModule| {
+        let is_listed = classes.iter().any(|class| class == module.class());
+        match meaning {
+            ModuleList::Allowed => !is_listed,
+            ModuleList::Disallowed => is_listed,
+        }
+    };
+
+    let mechanism = config
+        .listeners
+        .all
+        .iter()
+        .flat_map(|listener| config.sasl(listener).mechanisms)
+        .map(|offer| offer.mechanism)
+        .find(|mechanism| is_excluded(LoginModule::of(*mechanism)))?;
+
     Some(format!(
         "{} is not allowed, but a listener enables {}. Allow the module, or remove the mechanism \
          from sasl.enabled.mechanisms",
-        class(refused.mechanism),
-        refused.mechanism.name()
+        LoginModule::of(mechanism).class(),
+        mechanism.name()
     ))
 }

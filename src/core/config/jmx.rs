@@ -1,9 +1,7 @@
 //! JMX options in the environment of Apache Kafka. The `-javaagent` of Prometheus' JMX exporter
 //! configures the metrics (decision 47).
 
-use std::collections::BTreeMap;
-
-use super::broker::{OriginalValue, ValueLocation, insert};
+use super::broker::{Originals, ValueLocation, insert};
 use super::java_options::JavaOption;
 use super::keys;
 use super::providers::Environment;
@@ -21,21 +19,29 @@ impl<'a> Exporter<'a> {
         let (jar, arguments) = agent.split_once('=')?;
         let (address, file) = arguments.rsplit_once(':')?;
         let (host, port) = address.rsplit_once(':').unwrap_or(("", address));
-        let address = format!("{host}:{}", port.parse::<u16>().ok()?);
-        (!host.contains(['=', '/', ','])).then_some(Self { jar, address, file })
+        let port: u16 = port.parse().ok()?;
+
+        // With these characters, the arguments belong to another agent, as in
+        // `url=http://host:80:x`.
+        if host.contains(['=', '/', ',']) {
+            return None;
+        }
+
+        let address = format!("{host}:{port}");
+        Some(Self { jar, address, file })
     }
 
     /// Returns whether the version is before 1.0, according to the file names in the jar, or else
     /// to the name of the jar.
     fn is_version_0(&self) -> bool {
         const PACKAGE_OF_VERSION_1: &str = "io/prometheus/metrics/";
+
         match std::fs::read(self.jar) {
             Ok(jar) => !String::from_utf8_lossy(&jar).contains(PACKAGE_OF_VERSION_1),
-            Err(_) => self
-                .jar
-                .rsplit('/')
-                .next()
-                .is_some_and(|name| name.contains("-0.")),
+            Err(_) => {
+                let file_name = self.jar.rsplit('/').next().unwrap_or_default();
+                file_name.contains("-0.")
+            }
         }
     }
 }
@@ -53,23 +59,22 @@ fn agents(environment: Environment<'_>) -> Vec<(&'static str, String)> {
 }
 
 /// Adds the address, the file and the version of the exporter, unless these keys are set.
-pub(super) fn add_defaults(
-    originals: &mut BTreeMap<String, OriginalValue>,
-    environment: Environment<'_>,
-) {
+pub(super) fn add_defaults(originals: &mut Originals, environment: Environment<'_>) {
     let agents = agents(environment);
     let Some(exporter) = agents.iter().find_map(|(_, agent)| Exporter::parse(agent)) else {
         return;
     };
+
     let version = if exporter.is_version_0() { "0" } else { "1" };
-    for (key, value) in [
+    let defaults = [
         (
             keys::OTTLA_METRICS_LISTENERS.name(),
             exporter.address.as_str(),
         ),
         (keys::OTTLA_METRICS_EXPORTER_FILE.name(), exporter.file),
         (keys::OTTLA_METRICS_EXPORTER_VERSION.name(), version),
-    ] {
+    ];
+    for (key, value) in defaults {
         if !originals.contains_key(key) {
             insert(originals, key, value, ValueLocation::BuiltIn);
         }
@@ -78,23 +83,24 @@ pub(super) fn add_defaults(
 
 /// Returns a warning for each JMX port, and for each agent other than the exporter.
 pub(super) fn warnings(environment: Environment<'_>) -> Vec<String> {
-    let others = agents(environment)
-        .into_iter()
-        .filter(|(_, agent)| Exporter::parse(agent).is_none());
-    // The arguments of an agent may contain a password.
-    let others = others.map(|(variable, agent)| {
-        format!(
-            "{variable}: -javaagent:{}",
-            agent.split('=').next().unwrap_or_default()
-        )
-    });
-    let ports = ["JMX_PORT", "KAFKA_JMX_PORT"]
-        .into_iter()
-        .filter(|name| environment(name).is_some_and(|port| !port.is_empty()));
+    let mut ignored = Vec::new();
+    for variable in ["JMX_PORT", "KAFKA_JMX_PORT"] {
+        if environment(variable).is_some_and(|port| !port.is_empty()) {
+            ignored.push(variable.to_owned());
+        }
+    }
+
+    for (variable, agent) in agents(environment) {
+        if Exporter::parse(&agent).is_none() {
+            // The arguments of an agent may contain a password.
+            let jar = agent.split('=').next().unwrap_or_default();
+            ignored.push(format!("{variable}: -javaagent:{jar}"));
+        }
+    }
+
     let listeners = keys::OTTLA_METRICS_LISTENERS;
-    ports
-        .map(str::to_owned)
-        .chain(others)
+    ignored
+        .iter()
         .map(|option| {
             format!(
                 "{option} has no effect without a JVM; {listeners}=host:port serves metrics for \
@@ -126,8 +132,9 @@ mod tests {
         ] {
             let environment =
                 |name: &str| (name == "EXTRA_ARGS").then(|| format!("-Xmx1g -javaagent:{agents}"));
-            let mut originals = BTreeMap::new();
+            let mut originals = Originals::new();
             add_defaults(&mut originals, &environment);
+
             let values: Vec<_> = originals
                 .into_values()
                 .map(|original| original.value)

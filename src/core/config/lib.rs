@@ -1,18 +1,23 @@
 //! Configuration: all keys of Apache Kafka 4.4.0, the sources of their values, and the rules for
 //! changing them.
 //!
-//! Reading order: [`def`] (definition of a key), `defs` (the tables), [`keys`] (their typed
-//! constants), `value` (parsing and formatting), `synonyms`, [`properties`] and `providers` (the
-//! file), `java_options` and `java_restrictions` (JVM settings), [`broker`] (validated startup
-//! configuration), `startup_warnings`, `listeners`, [`tls`], [`sasl`], `peer_connections`
-//! (connections to other nodes), `authorizer`, `console`, `check` (rules that involve several
-//! keys), [`effective`] (the file with dynamic values), [`describe`] (DescribeConfigs), [`alter`]
-//! (validation of changes), `client` (the configuration of clients), [`tiered`], [`balancer`]
-//! (settings and state of the balancer), [`releases`] and [`zookeeper`] (older releases),
-//! [`vendors`] (other distributions).
-//!
 //! Precedence, highest first: the topic's or group's own value, the dynamic value of this broker,
 //! the dynamic cluster-wide default, the file, the default.
+//!
+//! # Reading order
+//!
+//! 1. Keys: [`def`] is the definition of a key, `defs` has the tables, and [`keys`] has their typed
+//!    constants. `value` parses and formats values, and `synonyms` relates keys to each other.
+//! 2. Sources: [`properties`] and [`providers`] read the file. `java_options` and
+//!    `java_restrictions` read the JVM settings.
+//! 3. Startup: [`broker`] loads the configuration of a node. `check` has the rules that involve
+//!    several keys, and `startup_warnings` reports settings that have no effect.
+//! 4. Components: `listeners`, [`tls`], [`sasl`], `peer_connections` (connections to other nodes),
+//!    `authorizer`, `console`, [`tiered`] and [`balancer`] each parse their own settings.
+//! 5. Dynamic values: [`effective`] combines them with the file, [`describe`] serves
+//!    DescribeConfigs, and [`alter`] validates changes.
+//! 6. Other configurations: `client` reads that of a client, [`releases`] and [`zookeeper`] cover
+//!    older releases of Kafka, and [`vendors`] covers other distributions.
 
 pub mod alter;
 mod authorizer;

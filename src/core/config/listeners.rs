@@ -39,135 +39,170 @@ impl Listeners {
     }
 }
 
+/// Creates a listener that this node does not bind. It only selects the settings of outgoing
+/// connections.
+pub(super) fn unbound_listener(name: String, protocol: SecurityProtocol) -> Listener {
+    Listener {
+        name,
+        protocol,
+        host: String::new(),
+        port: 0,
+        advertised: None,
+        is_controller: false,
+    }
+}
+
 /// Unparsed values of the keys that define the listeners.
 pub(super) struct ListenerSettings {
     pub listeners: Vec<String>,
     pub advertised: Option<Vec<String>>,
     pub controller_names: Vec<String>,
+
     /// `listener.security.protocol.map`. `protocol_map_given` is false if this is the default
     /// value.
     pub protocol_map: String,
     pub protocol_map_given: bool,
+
     pub inter_broker_name: Option<String>,
     pub inter_broker_protocol: String,
     pub inter_broker_protocol_given: bool,
+
     pub is_broker: bool,
     pub is_controller: bool,
 }
 
+/// One entry of `listeners` or `advertised.listeners`.
+struct Endpoint {
+    /// Name of the listener in upper case.
+    name: String,
+    protocol: SecurityProtocol,
+    address: Address,
+}
+
+/// Security protocols by listener name in upper case.
+type Protocols = BTreeMap<String, SecurityProtocol>;
+
+const MAP: &str = "listener.security.protocol.map";
+const CONTROLLER: &str = "controller.listener.names";
+
+/// Parses and validates the listeners. Stops at the first error.
 pub(super) fn parse(settings: &ListenerSettings) -> Result<Listeners, SettingError> {
     let controller_names: Vec<String> = settings
         .controller_names
         .iter()
         .map(|name| name.to_uppercase())
         .collect();
-    let protocols = protocol_map(settings, &controller_names)?;
+    let mut protocols = parse_protocol_map(&settings.protocol_map)?;
+    add_controller_protocols(&mut protocols, settings, &controller_names);
+
     let bound = endpoints("listeners", &settings.listeners, &protocols)?;
     check_ports(&bound, &settings.listeners)?;
+
     let advertised = match &settings.advertised {
         Some(entries) => endpoints("advertised.listeners", entries, &protocols)?,
         None => Vec::new(),
     };
     check_advertised(&advertised, &bound, &controller_names, settings.is_broker)?;
-    let all: Vec<Listener> = bound
-        .into_iter()
-        .map(|(name, protocol, bind)| Listener {
-            advertised: advertised
-                .iter()
-                .find(|(other, ..)| *other == name)
-                .map(|(_, _, address)| address.clone()),
+
+    let mut all = Vec::new();
+    for Endpoint {
+        name,
+        protocol,
+        address,
+    } in bound
+    {
+        let advertised = advertised.iter().find(|endpoint| endpoint.name == name);
+        all.push(Listener {
+            advertised: advertised.map(|endpoint| endpoint.address.clone()),
             is_controller: controller_names.contains(&name),
             name,
             protocol,
-            host: bind.host,
-            port: bind.port,
-        })
-        .collect();
+            host: address.host,
+            port: address.port,
+        });
+    }
+
     let inter_broker = inter_broker_name(settings, &protocols)?;
     let controller_protocol = controller_names
         .first()
-        .and_then(|name| protocols.get(name));
+        .and_then(|name| protocols.get(name))
+        .copied();
     let listeners = Listeners {
         all,
-        controller_protocol: controller_protocol.copied(),
         controller_names,
+        controller_protocol,
         inter_broker,
     };
+
     check_roles(settings, &listeners, &protocols)?;
     Ok(listeners)
 }
 
-type Endpoint = (String, SecurityProtocol, Address);
-type Protocols = BTreeMap<String, SecurityProtocol>;
-
-const MAP: &str = "listener.security.protocol.map";
-
-fn protocol_map(
-    settings: &ListenerSettings,
-    controller_names: &[String],
-) -> Result<Protocols, SettingError> {
-    let mut protocols = Protocols::new();
-    let mut spellings = BTreeMap::new();
-    for entry in settings
-        .protocol_map
+/// Parses a list of `NAME:PROTOCOL` entries.
+fn parse_protocol_map(text: &str) -> Result<Protocols, SettingError> {
+    let entries = text
         .split(',')
         .map(java_trim)
-        .filter(|entry| !entry.is_empty())
-    {
-        let Some((name, protocol)) = entry.rsplit_once(':') else {
-            return Err(SettingError::new(
-                MAP,
-                format!("'{entry}' is not of the form NAME:PROTOCOL"),
-            ));
-        };
-        let Some(protocol) = SecurityProtocol::from_name(java_trim(protocol)) else {
-            return Err(SettingError::new(
-                MAP,
-                format!(
-                    "Invalid security protocol `{}` defined in {MAP}",
-                    java_trim(protocol)
-                ),
-            ));
-        };
-        spellings.insert(java_trim(name), protocol);
-    }
+        .filter(|entry| !entry.is_empty());
 
     // In Apache Kafka, the last entry wins only among names with the same spelling.
-    for (name, protocol) in spellings {
+    let mut by_spelling = BTreeMap::new();
+    for entry in entries {
+        let Some((name, protocol_name)) = entry.rsplit_once(':') else {
+            let why = format!("'{entry}' is not of the form NAME:PROTOCOL");
+            return Err(SettingError::new(MAP, why));
+        };
+        let protocol_name = java_trim(protocol_name);
+        let Some(protocol) = SecurityProtocol::from_name(protocol_name) else {
+            let why = format!("Invalid security protocol `{protocol_name}` defined in {MAP}");
+            return Err(SettingError::new(MAP, why));
+        };
+        by_spelling.insert(java_trim(name), protocol);
+    }
+
+    let mut protocols = Protocols::new();
+    for (name, protocol) in by_spelling {
         let name = name.to_uppercase();
-        if protocols
-            .insert(name.clone(), protocol)
-            .is_some_and(|other| other != protocol)
-        {
+        let previous = protocols.insert(name.clone(), protocol);
+        if previous.is_some_and(|previous| previous != protocol) {
             let why = format!("listener {name} has two security protocols; remove one");
             return Err(SettingError::new(MAP, why));
         }
     }
 
+    Ok(protocols)
+}
+
+/// Extends the default protocol map, so that a controller listener with a custom name uses
+/// PLAINTEXT. If any listener uses another protocol, the user must map the controller listener
+/// explicitly.
+fn add_controller_protocols(
+    protocols: &mut Protocols,
+    settings: &ListenerSettings,
+    controller_names: &[String],
+) {
     let is_secure = |name: &str| {
         SecurityProtocol::from_name(name)
             .is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
     };
-    let names = settings
+    let has_secure_listener = settings
         .listeners
         .iter()
-        .map(|entry| entry.split(':').next().unwrap_or_default().to_uppercase());
-    // With the default protocol map, a controller listener with a custom name uses PLAINTEXT. If
-    // any listener uses another protocol, the user must map the controller listener explicitly.
-    if !settings.protocol_map_given
-        && !names
-            .chain(controller_names.iter().cloned())
-            .any(|name| is_secure(&name))
-    {
-        for name in controller_names {
-            protocols
-                .entry(name.clone())
-                .or_insert(SecurityProtocol::Plaintext);
-        }
+        .map(|entry| entry.split(':').next().unwrap_or_default().to_uppercase())
+        .chain(controller_names.iter().cloned())
+        .any(|name| is_secure(&name));
+    if settings.protocol_map_given || has_secure_listener {
+        return;
     }
-    Ok(protocols)
+
+    for name in controller_names {
+        protocols
+            .entry(name.clone())
+            .or_insert(SecurityProtocol::Plaintext);
+    }
 }
 
+/// Parses the entries of `key`. Each one needs a security protocol and a unique name.
 fn endpoints(
     key: &'static str,
     entries: &[String],
@@ -175,31 +210,34 @@ fn endpoints(
 ) -> Result<Vec<Endpoint>, SettingError> {
     let mut endpoints: Vec<Endpoint> = Vec::with_capacity(entries.len());
     for entry in entries {
-        let Some((name, bind)) = split_endpoint(entry) else {
+        let Some((name, address)) = split_endpoint(entry) else {
             let why =
                 format!("Unable to parse {entry} to a broker endpoint (allowed: NAME://host:port)");
             return Err(SettingError::new(key, why));
         };
-        let Some(protocol) = protocols.get(&name) else {
-            return Err(SettingError::new(
-                key,
-                format!("No security protocol defined for listener {name} in {MAP}"),
-            ));
+        let Some(&protocol) = protocols.get(&name) else {
+            let why = format!("No security protocol defined for listener {name} in {MAP}");
+            return Err(SettingError::new(key, why));
         };
-        if endpoints.iter().any(|(other, ..)| *other == name) {
-            return Err(SettingError::new(
-                key,
-                format!(
-                    "Each listener must have a different name, listeners: {}",
-                    entries.join(",")
-                ),
-            ));
+        if endpoints.iter().any(|endpoint| endpoint.name == name) {
+            let why = format!(
+                "Each listener must have a different name, listeners: {}",
+                entries.join(",")
+            );
+            return Err(SettingError::new(key, why));
         }
-        endpoints.push((name, *protocol, bind));
+
+        endpoints.push(Endpoint {
+            name,
+            protocol,
+            address,
+        });
     }
+
     Ok(endpoints)
 }
 
+/// Splits `NAME://host:port` into the name in upper case and the address.
 fn split_endpoint(entry: &str) -> Option<(String, Address)> {
     let (name, address) = entry.rsplit_once("://")?;
     let (host, port) = address.rsplit_once(':')?;
@@ -208,40 +246,42 @@ fn split_endpoint(entry: &str) -> Option<(String, Address)> {
     if !is_host(host) {
         return None;
     }
-    Some((
-        name.to_uppercase(),
-        Address {
-            host: host.to_owned(),
-            port: port.parse().ok()?,
-        },
-    ))
+
+    let address = Address {
+        host: host.to_owned(),
+        port: port.parse().ok()?,
+    };
+    Some((name.to_uppercase(), address))
+}
+
+fn check_ports(bound: &[Endpoint], entries: &[String]) -> Result<(), SettingError> {
+    for (index, endpoint) in bound.iter().enumerate() {
+        let mut later = bound.iter().skip(index + 1);
+        if later.any(|other| ports_conflict(&endpoint.address, &other.address)) {
+            let why = format!(
+                "Each listener must have a different port unless exactly one listener has an IPv4 \
+                 address and the other IPv6 address, listeners: {}, port: {}",
+                entries.join(","),
+                endpoint.address.port
+            );
+            return Err(SettingError::new("listeners", why));
+        }
+    }
+
+    Ok(())
 }
 
 /// Two listeners can only share a port if one has an IPv4 address and the other an IPv6 address.
-fn check_ports(bound: &[Endpoint], entries: &[String]) -> Result<(), SettingError> {
-    for (i, (_, _, one)) in bound.iter().enumerate() {
-        for (_, _, other) in bound
-            .iter()
-            .skip(i + 1)
-            .filter(|(_, _, other)| other.port == one.port && one.port != 0)
-        {
-            let family = |address: &Address| address.host.parse::<IpAddr>().ok();
-            let differ = match (family(one), family(other)) {
-                (Some(one), Some(other)) => one.is_ipv4() != other.is_ipv4(),
-                _ => false,
-            };
-            if !differ {
-                let why = format!(
-                    "Each listener must have a different port unless exactly one listener has an \
-                     IPv4 address and the other IPv6 address, listeners: {}, port: {}",
-                    entries.join(","),
-                    one.port
-                );
-                return Err(SettingError::new("listeners", why));
-            }
-        }
+/// Port 0 never conflicts, because the operating system chooses a free port.
+fn ports_conflict(one: &Address, other: &Address) -> bool {
+    if one.port != other.port || one.port == 0 {
+        return false;
     }
-    Ok(())
+
+    match (one.host.parse::<IpAddr>(), other.host.parse::<IpAddr>()) {
+        (Ok(one), Ok(other)) => one.is_ipv4() == other.is_ipv4(),
+        _ => true,
+    }
 }
 
 fn check_advertised(
@@ -251,16 +291,21 @@ fn check_advertised(
     is_broker: bool,
 ) -> Result<(), SettingError> {
     const KEY: &str = "advertised.listeners";
-    for (name, _, address) in advertised {
+
+    for Endpoint { name, address, .. } in advertised {
         if address.host == "0.0.0.0" {
             let why = format!(
                 "{KEY} cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address."
             );
             return Err(SettingError::new(KEY, why));
         }
-        let is_bound = bound.iter().any(|(other, ..)| other == name);
+
+        let is_bound = bound.iter().any(|endpoint| endpoint.name == *name);
         if is_broker && !is_bound && !controller_names.contains(name) {
-            let names: Vec<&str> = bound.iter().map(|(name, ..)| name.as_str()).collect();
+            let names: Vec<&str> = bound
+                .iter()
+                .map(|endpoint| endpoint.name.as_str())
+                .collect();
             let why = format!(
                 "{KEY} listener names must be equal to or a subset of the ones defined in \
                  listeners. Found {name}. The valid options based on the current configuration \
@@ -270,86 +315,111 @@ fn check_advertised(
             return Err(SettingError::new(KEY, why));
         }
     }
+
     Ok(())
 }
 
+/// Returns the name of the inter-broker listener. By default, it is the name of the inter-broker
+/// protocol.
 fn inter_broker_name(
     settings: &ListenerSettings,
     protocols: &Protocols,
 ) -> Result<String, SettingError> {
     const KEY: &str = "inter.broker.listener.name";
-    match &settings.inter_broker_name {
-        Some(_) if settings.inter_broker_protocol_given => Err(SettingError::new(
-            KEY,
-            format!("Only one of {KEY} and security.inter.broker.protocol should be set."),
-        )),
-        Some(name) if protocols.contains_key(&name.to_uppercase()) => Ok(name.to_uppercase()),
-        Some(name) => Err(SettingError::new(
-            KEY,
-            format!("Listener with name {name} defined in {KEY} not found in {MAP}."),
-        )),
-        None => Ok(settings.inter_broker_protocol.to_uppercase()),
+
+    let Some(name) = &settings.inter_broker_name else {
+        return Ok(settings.inter_broker_protocol.to_uppercase());
+    };
+
+    if settings.inter_broker_protocol_given {
+        let why = format!("Only one of {KEY} and security.inter.broker.protocol should be set.");
+        return Err(SettingError::new(KEY, why));
     }
+    if !protocols.contains_key(&name.to_uppercase()) {
+        let why = format!("Listener with name {name} defined in {KEY} not found in {MAP}.");
+        return Err(SettingError::new(KEY, why));
+    }
+
+    Ok(name.to_uppercase())
 }
 
+/// Checks that the listeners match `process.roles`.
 fn check_roles(
     settings: &ListenerSettings,
     listeners: &Listeners,
     protocols: &Protocols,
 ) -> Result<(), SettingError> {
-    const CONTROLLER: &str = "controller.listener.names";
     if settings.is_controller {
-        if listeners.controller_names.is_empty() {
-            return Err(SettingError::new(
-                CONTROLLER,
-                format!("{CONTROLLER} must contain at least one of the listeners on a controller"),
-            ));
-        }
-        if let Some(name) = listeners
-            .controller_names
-            .iter()
-            .find(|name| listeners.by_name(name).is_none())
-        {
+        check_controller_listeners(settings, listeners)?;
+    } else {
+        check_remote_controller_listeners(listeners, protocols)?;
+    }
+
+    if settings.is_broker {
+        check_broker_listeners(settings, listeners)?;
+    }
+
+    Ok(())
+}
+
+/// A controller must bind all controller listeners, and no others unless it is also a broker.
+fn check_controller_listeners(
+    settings: &ListenerSettings,
+    listeners: &Listeners,
+) -> Result<(), SettingError> {
+    if listeners.controller_names.is_empty() {
+        let why =
+            format!("{CONTROLLER} must contain at least one of the listeners on a controller");
+        return Err(SettingError::new(CONTROLLER, why));
+    }
+
+    for name in &listeners.controller_names {
+        if listeners.by_name(name).is_none() {
             let why = format!(
                 "{CONTROLLER} must only contain values appearing in listeners; {name} does not"
             );
             return Err(SettingError::new(CONTROLLER, why));
         }
-        if !settings.is_broker && listeners.broker().next().is_some() {
-            let why = format!(
-                "listeners must only contain listeners of {CONTROLLER} when \
-                 process.roles=controller"
-            );
-            return Err(SettingError::new("listeners", why));
-        }
-    } else {
-        if listeners.controller().next().is_some() {
-            let why = format!(
-                "{CONTROLLER} must not contain a value of listeners when process.roles=broker"
-            );
-            return Err(SettingError::new(CONTROLLER, why));
-        }
-        if let Some(name) = listeners
-            .controller_names
-            .iter()
-            .find(|name| !protocols.contains_key(*name))
-        {
-            return Err(SettingError::new(
-                CONTROLLER,
-                format!("Controller listener with name {name} not found in {MAP}"),
-            ));
-        }
     }
-    if settings.is_broker {
-        check_broker_listeners(settings, listeners)?;
+
+    if !settings.is_broker && listeners.broker().next().is_some() {
+        let why = format!(
+            "listeners must only contain listeners of {CONTROLLER} when process.roles=controller"
+        );
+        return Err(SettingError::new("listeners", why));
     }
+
     Ok(())
 }
 
+/// A node without the controller role binds no controller listener, but needs their security
+/// protocols to connect to them.
+fn check_remote_controller_listeners(
+    listeners: &Listeners,
+    protocols: &Protocols,
+) -> Result<(), SettingError> {
+    if listeners.controller().next().is_some() {
+        let why =
+            format!("{CONTROLLER} must not contain a value of listeners when process.roles=broker");
+        return Err(SettingError::new(CONTROLLER, why));
+    }
+
+    for name in &listeners.controller_names {
+        if !protocols.contains_key(name) {
+            let why = format!("Controller listener with name {name} not found in {MAP}");
+            return Err(SettingError::new(CONTROLLER, why));
+        }
+    }
+
+    Ok(())
+}
+
+/// A broker must advertise the inter-broker listener.
 fn check_broker_listeners(
     settings: &ListenerSettings,
     listeners: &Listeners,
 ) -> Result<(), SettingError> {
+    // Without `advertised.listeners`, all listeners are advertised.
     let is_offered =
         |listener: &&Listener| settings.advertised.is_none() || listener.advertised.is_some();
     let offered: Vec<&str> = listeners
@@ -357,11 +427,13 @@ fn check_broker_listeners(
         .filter(is_offered)
         .map(|listener| listener.name.as_str())
         .collect();
+
     if offered.is_empty() {
         let why = "There must be at least one broker advertised listener. Perhaps all listeners \
                    appear in controller.listener.names?";
         return Err(SettingError::new("listeners", why));
     }
+
     if !offered.contains(&listeners.inter_broker.as_str()) {
         let why = format!(
             "inter.broker.listener.name must be a listener name defined in advertised.listeners; \
@@ -371,6 +443,7 @@ fn check_broker_listeners(
         );
         return Err(SettingError::new("inter.broker.listener.name", why));
     }
+
     Ok(())
 }
 
@@ -404,6 +477,7 @@ mod tests {
             Some("plaintext://broker.example:19092"),
         ))
         .expect("good listeners");
+
         let client = found.by_name("PLAINTEXT").expect("the client listener");
         assert_eq!((client.host.as_str(), client.port), ("", 9092));
         assert_eq!(
@@ -414,11 +488,13 @@ mod tests {
                 .as_deref(),
             Some("broker.example:19092")
         );
+
         let controller = found
             .by_name("CONTROLLER")
             .expect("the controller listener");
         assert!(controller.is_controller && controller.protocol == SecurityProtocol::Plaintext);
         assert_eq!((controller.host.as_str(), controller.port), ("::1", 9093));
+
         assert_eq!(found.inter_broker, "PLAINTEXT");
         assert_eq!(found.broker().count(), 1);
     }
@@ -429,6 +505,7 @@ mod tests {
             parse(&settings(listeners, advertised)).expect_err("refusal")
         };
         let good = "PLAINTEXT://:9092,CONTROLLER://:9093";
+
         assert_eq!(
             refuse("PLAINTEXT:9092,CONTROLLER://:9093", None).key,
             "listeners"
@@ -462,6 +539,7 @@ mod tests {
             refuse(good, Some("SSL://h:9092")).key,
             "advertised.listeners"
         );
+
         let mut both = settings(good, None);
         both.inter_broker_name = Some("PLAINTEXT".to_owned());
         both.inter_broker_protocol_given = true;
@@ -469,6 +547,7 @@ mod tests {
             parse(&both).expect_err("refusal").key,
             "inter.broker.listener.name"
         );
+
         let mut secure = settings("SSL://:9092,CONTROLLER://:9093", None);
         secure.inter_broker_protocol = "SSL".to_owned();
         assert_eq!(
@@ -488,6 +567,7 @@ mod tests {
         // The default protocol map does not apply to the controller listener if another listener
         // uses SSL.
         assert_eq!(found.expect_err("refusal").key, "listeners");
+
         let mut mapped = settings("A://127.0.0.1:9092,B://[::1]:9092,CONTROLLER://:9093", None);
         mapped.protocol_map = "A:PLAINTEXT,B:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned();
         mapped.protocol_map_given = true;

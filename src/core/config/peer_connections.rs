@@ -8,8 +8,9 @@
 use super::broker::BrokerConfig;
 use super::effective::EffectiveConfig;
 use super::error::SettingError;
+use super::java_options::jaas_key;
 use super::keys::{self, Key};
-use super::listeners::{Address, Listener, SecurityProtocol};
+use super::listeners::{Address, Listener, SecurityProtocol, unbound_listener};
 use super::sasl::SaslMechanism;
 use super::sasl::kerberos::{KerberosClientSettings, client_settings};
 use super::sasl::oauth::client_tokens::{self, OauthClientSettings};
@@ -33,27 +34,28 @@ pub struct LoginSettings {
     pub credentials: Credentials,
 }
 
+/// The secret with which a node or a client logs in.
 #[derive(Clone, PartialEq)]
 pub enum Credentials {
-    Password {
-        user: String,
-        password: String,
-    },
+    /// For PLAIN and SCRAM.
+    Password { user: String, password: String },
     /// Delegation token, for SCRAM.
-    DelegationToken {
-        id: String,
-        hmac: String,
-    },
+    DelegationToken { id: String, hmac: String },
+    /// For OAUTHBEARER.
     Token(OauthClientSettings),
+    /// For GSSAPI.
     Ticket(KerberosClientSettings),
 }
 
 /// Returns the problems with the settings for connections to controllers and to brokers. Empty on
 /// nodes with the controller role.
-pub(super) fn problems(config: &BrokerConfig) -> impl Iterator<Item = SettingError> {
-    let links = || [config.controller_link(), config.broker_link()];
-    let links = (!config.is_controller).then(links);
-    links.into_iter().flatten().filter_map(Result::err)
+pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
+    if config.is_controller {
+        return Vec::new();
+    }
+
+    let links = [config.controller_link(), config.broker_link()];
+    links.into_iter().filter_map(Result::err).collect()
 }
 
 impl BrokerConfig {
@@ -73,12 +75,17 @@ impl BrokerConfig {
     /// `advertised.listeners`. For the first controller listener without a host, the default is
     /// this node's entry in `controller.quorum.voters` (KAFKA-20380).
     pub fn advertised_address(&self, listener: &Listener) -> Option<Address> {
-        let is_for_voters = self.listeners.controller_names.first() == Some(&listener.name)
-            && listener.is_wildcard();
-        let of_voter = self
-            .static_voter_address(self.node_id)
-            .filter(|_| is_for_voters);
-        listener.advertised.clone().or(of_voter)
+        if let Some(address) = &listener.advertised {
+            return Some(address.clone());
+        }
+
+        let is_first_controller_listener =
+            self.listeners.controller_names.first() == Some(&listener.name);
+        if is_first_controller_listener && listener.is_wildcard() {
+            self.static_voter_address(self.node_id)
+        } else {
+            None
+        }
     }
 
     /// Returns the address of a node in `controller.quorum.voters`.
@@ -92,30 +99,31 @@ impl BrokerConfig {
 
     /// Settings for connections to controllers.
     pub fn controller_link(&self) -> Result<PeerConnectionSettings, SettingError> {
-        let names = &self.listeners.controller_names;
+        let listeners = &self.listeners;
+        let name = listeners
+            .controller_names
+            .first()
+            .cloned()
+            .unwrap_or_default();
+        let protocol = listeners
+            .controller_protocol
+            .unwrap_or(SecurityProtocol::Plaintext);
         let listener = Listener {
-            name: names.first().cloned().unwrap_or_default(),
-            protocol: self
-                .listeners
-                .controller_protocol
-                .unwrap_or(SecurityProtocol::Plaintext),
-            host: String::new(),
-            port: 0,
-            advertised: None,
             is_controller: true,
+            ..unbound_listener(name, protocol)
         };
+
         self.client_link(listener, keys::SASL_MECHANISM_CONTROLLER_PROTOCOL)
     }
 
     /// Settings for connections to other brokers.
     pub fn broker_link(&self) -> Result<PeerConnectionSettings, SettingError> {
         let name = &self.listeners.inter_broker;
-        let listener = self.listeners.by_name(name).ok_or_else(|| {
-            SettingError::new(
-                "inter.broker.listener.name",
-                format!("unknown listener {name}"),
-            )
-        })?;
+        let Some(listener) = self.listeners.by_name(name) else {
+            let why = format!("unknown listener {name}");
+            return Err(SettingError::new("inter.broker.listener.name", why));
+        };
+
         self.client_link(listener.clone(), keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL)
     }
 
@@ -125,23 +133,31 @@ impl BrokerConfig {
         listener: Listener,
         mechanism_key: Key<String>,
     ) -> Result<PeerConnectionSettings, SettingError> {
-        let lookup = |key: &str| self.raw_value(key);
-        let tls = listener.protocol.has_tls();
-        let mut tls = tls
-            .then(|| client::settings(&lookup, &listener))
-            .transpose()?;
-        if let Some(tls) = tls.as_mut().filter(|tls| tls.truststore.is_none()) {
-            tls.truststore = self.java.truststore();
-        }
-        let login = listener.protocol.has_sasl();
-        let login = login
-            .then(|| self.login(&listener, mechanism_key))
-            .transpose()?;
+        let tls = if listener.protocol.has_tls() {
+            Some(self.client_tls(&listener)?)
+        } else {
+            None
+        };
+        let login = if listener.protocol.has_sasl() {
+            Some(self.login(&listener, mechanism_key)?)
+        } else {
+            None
+        };
+
         Ok(PeerConnectionSettings {
             listener,
             tls,
             login,
         })
+    }
+
+    fn client_tls(&self, listener: &Listener) -> Result<TlsClientSettings, SettingError> {
+        let lookup = |key: &str| self.raw_value(key);
+        let mut tls = client::settings(&lookup, listener)?;
+        if tls.truststore.is_none() {
+            tls.truststore = self.java.truststore();
+        }
+        Ok(tls)
     }
 
     fn login(
@@ -150,15 +166,16 @@ impl BrokerConfig {
         mechanism_key: Key<String>,
     ) -> Result<LoginSettings, SettingError> {
         let name = self.get(mechanism_key);
-        let mechanism = SaslMechanism::from_name(&name).ok_or_else(|| {
-            let ours = SaslMechanism::ALL.map(SaslMechanism::name).join(", ");
+        let Some(mechanism) = SaslMechanism::from_name(&name) else {
+            let supported = SaslMechanism::ALL.map(SaslMechanism::name).join(", ");
             let why = format!(
                 "unsupported mechanism {name} for connections to other nodes (listener {}); Ottla \
-                 supports {ours}",
+                 supports {supported}",
                 listener.name
             );
-            SettingError::new(mechanism_key, why)
-        })?;
+            return Err(SettingError::new(mechanism_key, why));
+        };
+
         let credentials = match mechanism {
             SaslMechanism::OAuthBearer => {
                 Credentials::Token(client_tokens::own_tokens(self, listener)?)
@@ -166,23 +183,21 @@ impl BrokerConfig {
             SaslMechanism::Gssapi => Credentials::Ticket(client_settings(self, listener)?),
             _ => self.password(listener, mechanism)?,
         };
+
         Ok(LoginSettings {
             mechanism,
             credentials,
         })
     }
 
+    /// Reads the credentials for PLAIN or SCRAM from the login module of the listener.
     fn password(
         &self,
         listener: &Listener,
         mechanism: SaslMechanism,
     ) -> Result<Credentials, SettingError> {
-        // As in Kafka, `sasl.jaas.config` is only read with a listener and mechanism prefix.
-        let (own, name) = (listener.name.to_lowercase(), mechanism.name());
-        let key = format!(
-            "listener.name.{own}.{}.sasl.jaas.config",
-            name.to_lowercase()
-        );
+        let key = jaas_key(listener, mechanism);
+        let name = mechanism.name();
         let Some(options) = self.login_module(listener, mechanism)? else {
             let why = format!(
                 "connections to listener {} with {name} require a user name and a password",
@@ -190,23 +205,27 @@ impl BrokerConfig {
             );
             return Err(SettingError::new(key, why));
         };
+
+        // With `tokenauth=true`, the SCRAM user name and password are those of a delegation token
+        // (KIP-48).
         let is_token = mechanism != SaslMechanism::Plain
             && options
                 .get("tokenauth")
                 .is_some_and(|value| value.eq_ignore_ascii_case("true"));
-        let (user, password) = options.client_credentials().ok_or_else(|| {
+        let Some((user, password)) = options.client_credentials() else {
             let why =
                 "connections to other nodes require username=\"...\" and password=\"...\" here";
-            SettingError::new(key, why)
-        })?;
-        Ok(if is_token {
-            Credentials::DelegationToken {
+            return Err(SettingError::new(key, why));
+        };
+
+        if is_token {
+            Ok(Credentials::DelegationToken {
                 id: user,
                 hmac: password,
-            }
+            })
         } else {
-            Credentials::Password { user, password }
-        })
+            Ok(Credentials::Password { user, password })
+        }
     }
 }
 
@@ -248,10 +267,8 @@ mod tests {
 
     #[test]
     fn each_way_out_has_the_settings_of_its_listener() {
-        let (plain, scram) = (
-            format!("{PLAIN} username=\"ottla\" password=\"a b\" user_x=\"y\";"),
-            format!("{SCRAM} username=broker password=\"c\";"),
-        );
+        let plain = format!("{PLAIN} username=\"ottla\" password=\"a b\" user_x=\"y\";");
+        let scram = format!("{SCRAM} username=broker password=\"c\";");
         let properties = [
             (
                 "listener.name.controller.plain.sasl.jaas.config",
@@ -270,6 +287,7 @@ mod tests {
         ];
         let config = load("SASL_SSL", &properties).expect("a good file");
         let [controllers, brokers] = links(&config);
+
         let login = |link: &PeerConnectionSettings| match link.login.clone().expect("a login") {
             LoginSettings {
                 mechanism,
@@ -288,6 +306,7 @@ mod tests {
             login(&brokers),
             of(SaslMechanism::ScramSha512, "broker", "c")
         );
+
         let trust = |link: &PeerConnectionSettings| {
             let tls = link.tls.clone().expect("TLS");
             assert!(tls.keystore.is_some(), "the general key store is shown");
@@ -333,6 +352,7 @@ mod tests {
                 "not the login module of PLAIN",
             ),
         ];
+
         for (protocol, properties, part) in cases {
             let refusal = load(protocol, properties).err().unwrap_or_default();
             assert!(
@@ -351,18 +371,10 @@ mod tests {
                 "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093",
             ),
         ];
-        assert_eq!(
-            load(
-                "SASL_SSL",
-                &[
-                    &properties[..],
-                    &[("sasl.mechanism.controller.protocol", "SCRAM-SHA-512")]
-                ]
-                .concat()
-            )
-            .err(),
-            None
-        );
+        let mechanism = [("sasl.mechanism.controller.protocol", "SCRAM-SHA-512")];
+
+        let loaded = load("SASL_SSL", &[&properties[..], &mechanism].concat());
+        assert_eq!(loaded.err(), None);
     }
 
     #[test]
@@ -370,6 +382,7 @@ mod tests {
         let file = load("SSL", &[("ssl.truststore.location", "/old.jks")]).expect("a good file");
         let changed = [("listener.name.safe.ssl.truststore.location", "/new.jks")];
         let dynamic = EffectiveConfig::new(file.clone().into(), [], changed);
+
         let paths = links(&file.with_dynamic_tls(&dynamic).expect("no providers")).map(|link| {
             let store = link
                 .tls
@@ -407,14 +420,19 @@ mod tests {
                 ("controller.quorum.voters", "2@two:2,1@one:1"),
             ];
             let config = test_config::load(&own, more, None).expect("a good file");
-            let addresses = config
+            config
                 .listeners
                 .all
                 .iter()
-                .map(|l| config.advertised_address(l));
-            let addresses = addresses.map(|address| address.map(|address| address.to_string()));
-            addresses.map(Option::unwrap_or_default).collect::<Vec<_>>()
+                .map(|listener| config.advertised_address(listener))
+                .map(|address| {
+                    address
+                        .map(|address| address.to_string())
+                        .unwrap_or_default()
+                })
+                .collect::<Vec<_>>()
         };
+
         assert_eq!(advertised("A://:9093,B://:9094", &[]), ["one:1", ""]);
         assert_eq!(advertised("A://0.0.0.0:9093,B://:9094", &[]), ["one:1", ""]);
         assert_eq!(advertised("A://host:9093,B://:9094", &[]), ["", ""]);
@@ -430,8 +448,9 @@ mod tests {
         ];
         let [controllers, _] = links(&load("SSL", &properties).expect("a good file"));
         let truststore = controllers.tls.and_then(|tls| tls.truststore);
-        assert!(
-            matches!(truststore, Some(StoreLocation::Text { certificates, .. }) if certificates == "c")
-        );
+        assert!(matches!(
+            truststore,
+            Some(StoreLocation::Text { certificates, .. }) if certificates == "c"
+        ));
     }
 }

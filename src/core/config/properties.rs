@@ -44,23 +44,30 @@ pub fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {
 /// line with its number.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
-    let mut open: Option<(usize, String)> = None;
+    // A logical line whose last part ended with a backslash.
+    let mut unfinished: Option<(usize, String)> = None;
+
     for (index, natural) in natural_lines(text).enumerate() {
         let content = natural.trim_start_matches(is_space);
-        if open.is_none() && (content.is_empty() || content.starts_with(['#', '!'])) {
+        let is_blank_or_comment = content.is_empty() || content.starts_with(['#', '!']);
+        if is_blank_or_comment && unfinished.is_none() {
             continue;
         }
-        let (start, mut joined) = open.take().unwrap_or((index + 1, String::new()));
+
+        let (line_number, mut joined) = unfinished.take().unwrap_or((index + 1, String::new()));
+
+        // Two backslashes are an escaped backslash, so only an odd number continues the line.
         let backslashes = content.bytes().rev().take_while(|b| *b == b'\\').count();
         if backslashes % 2 == 1 {
             joined.push_str(content.strip_suffix('\\').unwrap_or(content));
-            open = Some((start, joined));
+            unfinished = Some((line_number, joined));
         } else {
             joined.push_str(content);
-            lines.push((start, joined));
+            lines.push((line_number, joined));
         }
     }
-    lines.extend(open);
+
+    lines.extend(unfinished);
     lines
 }
 
@@ -73,6 +80,7 @@ fn natural_lines(text: &str) -> impl Iterator<Item = &str> {
             rest = None;
             return Some(current);
         };
+
         let (line, after) = current.split_at(end);
         let after = after
             .strip_prefix("\r\n")
@@ -89,16 +97,26 @@ fn is_space(c: char) -> bool {
 
 /// Splits a logical line into key and value, both still escaped.
 fn split_entry(line: &str) -> (&str, &str) {
-    let mut escaped = false;
-    let key_end = line.char_indices().find(|(_, c)| {
-        let ends = !escaped && (is_space(*c) || matches!(c, '=' | ':'));
-        escaped = *c == '\\' && !escaped;
-        ends
-    });
-    let (key, rest) = line.split_at(key_end.map_or(line.len(), |(at, _)| at));
+    let (key, rest) = line.split_at(key_end(line));
+
+    // White space can surround the separator, or replace it.
     let rest = rest.trim_start_matches(is_space);
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
     (key, rest.trim_start_matches(is_space))
+}
+
+/// Returns the position of the first separator that is not escaped, or the length of the line.
+fn key_end(line: &str) -> usize {
+    let mut is_escaped = false;
+    for (position, c) in line.char_indices() {
+        let is_separator = is_space(c) || matches!(c, '=' | ':');
+        if is_separator && !is_escaped {
+            return position;
+        }
+        is_escaped = c == '\\' && !is_escaped;
+    }
+
+    line.len()
 }
 
 /// Resolves escapes. Returns `None` if `\u` is not followed by four hexadecimal digits.
@@ -106,10 +124,12 @@ fn unescape(text: &str) -> Option<String> {
     if !text.contains('\\') {
         return Some(text.to_owned());
     }
+
     // Java strings are UTF-16, so two `\u` escapes can form a surrogate pair.
     let mut units: Vec<u16> = Vec::with_capacity(text.len());
     let mut chars = text.chars();
     let mut buffer = [0u16; 2];
+
     while let Some(c) = chars.next() {
         let c = match c {
             '\\' => match chars.next() {
@@ -118,12 +138,7 @@ fn unescape(text: &str) -> Option<String> {
                 Some('r') => '\r',
                 Some('f') => '\x0c',
                 Some('u') => {
-                    let mut unit = 0u16;
-                    for _ in 0..4 {
-                        let digit = chars.next()?.to_digit(16)?;
-                        unit = (unit << 4) | u16::try_from(digit).ok()?;
-                    }
-                    units.push(unit);
+                    units.push(take_utf16_unit(&mut chars)?);
                     continue;
                 }
                 Some(other) => other,
@@ -133,7 +148,18 @@ fn unescape(text: &str) -> Option<String> {
         };
         units.extend_from_slice(c.encode_utf16(&mut buffer));
     }
+
     Some(String::from_utf16_lossy(&units))
+}
+
+/// Reads the four hexadecimal digits of a `\u` escape.
+fn take_utf16_unit(chars: &mut std::str::Chars<'_>) -> Option<u16> {
+    let mut unit = 0u16;
+    for _ in 0..4 {
+        let digit = chars.next()?.to_digit(16)?;
+        unit = (unit << 4) | u16::try_from(digit).ok()?;
+    }
+    Some(unit)
 }
 
 #[cfg(test)]
@@ -206,9 +232,12 @@ mod tests {
         }
 
         #[test]
-        fn simple_pairs_round_trip(pairs in proptest::collection::vec(("[a-z.]{1,20}", "[a-zA-Z0-9/:,.-]{0,20}"), 0..10)) {
+        fn simple_pairs_round_trip(
+            pairs in proptest::collection::vec(("[a-z.]{1,20}", "[a-zA-Z0-9/:,.-]{0,20}"), 0..10)
+        ) {
             let text: String = pairs.iter().map(|(k, v)| format!("{k}={v}\n")).collect();
-            let read: Vec<_> = parse(&text).expect("readable").into_iter().map(|p| (p.key, p.value)).collect();
+            let entries = parse(&text).expect("readable");
+            let read: Vec<_> = entries.into_iter().map(|p| (p.key, p.value)).collect();
             prop_assert_eq!(read, pairs);
         }
     }

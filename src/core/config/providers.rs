@@ -44,14 +44,17 @@ pub fn set_kubernetes_reader(reader: KubernetesReader) {
     KUBERNETES.get_or_init(|| reader);
 }
 
+/// The providers that `config.providers` names.
 pub(super) struct Providers<'a> {
     by_name: BTreeMap<String, Provider>,
     environment: Environment<'a>,
     read: ReadFile,
 }
 
+/// Reads a file. The size is limited if a client can choose the path.
 type ReadFile = fn(&Path) -> io::Result<Vec<u8>>;
 
+/// A config provider. If `allowed` is set, it limits the variables or the paths that can be read.
 enum Provider {
     Environment { allowed: Option<JavaPattern> },
     File { allowed: Option<Vec<PathBuf>> },
@@ -64,9 +67,9 @@ enum Provider {
 pub(super) enum ReferenceError {
     #[error("Path is not supported for EnvVarConfigProvider, invalid value '{0}'")]
     Path(String),
-    #[error("Could not read properties from file {}: {source}", .path.display())]
+    #[error("Could not read properties from file {}: {source}", path.display())]
     Properties { path: PathBuf, source: io::Error },
-    #[error("Could not read file {}: {source}", .path.display())]
+    #[error("Could not read file {}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
     #[error("the resolved value is larger than {} MiB", FILE_BYTES_MAX >> 20)]
     TooLarge,
@@ -89,15 +92,18 @@ impl<'a> Providers<'a> {
             .get("config.providers")
             .map(|text| split_list(text))
             .unwrap_or_default();
+
         let mut by_name = BTreeMap::new();
-        // As in Kafka, a provider without a class is ignored, and references to it are not
-        // replaced.
-        let has_class =
-            |name: &String| settings.contains_key(&format!("config.providers.{name}.class"));
-        for name in names.into_iter().filter(has_class) {
-            let provider = Provider::new(&name, settings)?;
+        for name in names {
+            // As in Kafka, a provider without a class is ignored, and references to it are not
+            // replaced.
+            let Some(class) = settings.get(&format!("config.providers.{name}.class")) else {
+                continue;
+            };
+            let provider = Provider::new(&name, class, settings)?;
             by_name.insert(name, provider);
         }
+
         Ok(Self {
             by_name,
             environment,
@@ -110,6 +116,7 @@ impl<'a> Providers<'a> {
     pub fn resolve(&self, value: &str) -> Result<String, ReferenceError> {
         let mut out = String::with_capacity(value.len());
         let mut rest = value;
+
         while let Some((before, reference, after)) = next_reference(rest) {
             out.push_str(before);
             match self.look_up(reference)? {
@@ -121,10 +128,12 @@ impl<'a> Providers<'a> {
             }
             rest = after;
         }
+
         out.push_str(rest);
         Ok(out)
     }
 
+    /// Returns the value of `provider:[path:]key`, or `None` if it has none.
     fn look_up(&self, reference: &str) -> Result<Option<String>, ReferenceError> {
         let Some((name, target)) = reference.split_once(':') else {
             return Ok(None);
@@ -133,32 +142,36 @@ impl<'a> Providers<'a> {
             return Ok(None);
         };
         let (path, key) = target.split_once(':').unwrap_or(("", target));
+
         match provider {
             Provider::Environment { .. } if !path.is_empty() => {
                 Err(ReferenceError::Path(path.to_owned()))
             }
             Provider::Environment { allowed } => {
-                let may_read = allowed
+                let is_allowed = allowed
                     .as_ref()
                     .is_none_or(|pattern| pattern.is_match(key) == Ok(true));
-                Ok(may_read.then(|| (self.environment)(key)).flatten())
+                if is_allowed {
+                    Ok((self.environment)(key))
+                } else {
+                    Ok(None)
+                }
             }
-            Provider::Kubernetes(kind) => {
-                entry_of(*kind, path, key)
-                    .map(Some)
-                    .map_err(|why| ReferenceError::Kubernetes {
-                        kind: *kind,
-                        path: path.to_owned(),
-                        key: key.to_owned(),
-                        why,
-                    })
-            }
+            Provider::Kubernetes(kind) => match read_kubernetes_entry(*kind, path, key) {
+                Ok(value) => Ok(Some(value)),
+                Err(why) => Err(ReferenceError::Kubernetes {
+                    kind: *kind,
+                    path: path.to_owned(),
+                    key: key.to_owned(),
+                    why,
+                }),
+            },
             Provider::File { allowed } => match permitted(path, allowed.as_deref()) {
-                Some(path) => property_of(&path, key, self.read),
+                Some(path) => read_property(&path, key, self.read),
                 None => Ok(None),
             },
             Provider::Directory { allowed } => match permitted(path, allowed.as_deref()) {
-                Some(path) => content_of(&path, key, self.read),
+                Some(path) => read_directory_entry(&path, key, self.read),
                 None => Ok(None),
             },
         }
@@ -166,26 +179,28 @@ impl<'a> Providers<'a> {
 }
 
 impl Provider {
-    fn new(name: &str, settings: &BTreeMap<String, String>) -> Result<Self, SettingError> {
+    /// Creates a provider from its settings. The package of the class is ignored.
+    fn new(
+        name: &str,
+        class: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Result<Self, SettingError> {
         let key = |key: &str| format!("config.providers.{name}.{key}");
         let paths = || {
             let key = key("param.allowed.paths");
             let text = settings.get(&key);
             text.map(|text| allowed_paths(&key, text)).transpose()
         };
-        let class = settings.get(&key("class")).map_or("", String::as_str);
+
         match class.rsplit('.').next().unwrap_or_default() {
             "EnvVarConfigProvider" => {
                 let key = key("param.allowlist.pattern");
-                let pattern = settings
+                let allowed = settings
                     .get(&key)
-                    .map(|text| JavaPattern::whole(text, Limits::NAMES));
-                let allowed = pattern.transpose();
-                Ok(Self::Environment {
-                    allowed: allowed.map_err(|error| {
-                        SettingError::new(key, format!("invalid pattern: {error}"))
-                    })?,
-                })
+                    .map(|text| JavaPattern::whole(text, Limits::NAMES))
+                    .transpose()
+                    .map_err(|error| SettingError::new(key, format!("invalid pattern: {error}")))?;
+                Ok(Self::Environment { allowed })
             }
             "FileConfigProvider" => Ok(Self::File { allowed: paths()? }),
             "DirectoryConfigProvider" => Ok(Self::Directory { allowed: paths()? }),
@@ -213,24 +228,27 @@ pub(super) fn resolve_tls_secret(
     value: &str,
 ) -> Result<String, SettingError> {
     let def = store_key(key).and_then(|base| defs::find(Scope::Broker, base));
-    if !def.is_some_and(|def| def.is_sensitive()) || next_reference(value).is_none() {
+    let is_secret = def.is_some_and(|def| def.is_sensitive());
+    if !is_secret || next_reference(value).is_none() {
         return Ok(value.to_owned());
     }
+
     let settings = config
         .raw_values()
-        .map(|(key, value)| (key.to_owned(), value.to_owned()));
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect();
     let environment = |name: &str| std::env::var(name).ok();
-    let providers = Providers {
-        read: read_bounded,
-        ..Providers::from_settings(&settings.collect(), &environment)?
-    };
+    let mut providers = Providers::from_settings(&settings, &environment)?;
+    // The reference comes from a client, which could name a huge file or a named pipe.
+    providers.read = read_bounded;
+
     providers
         .resolve(value)
         .map_err(|error| SettingError::new(key, error))
 }
 
-/// Rejects a secret with which clients are verified if a provider has not resolved a reference in
-/// it. The text of the reference would be the secret.
+/// Rejects a secret that authenticates clients if it contains an unresolved reference. Otherwise,
+/// the text of the reference would be accepted as the secret.
 pub(super) fn check_resolved(
     config: &BrokerConfig,
     key: &str,
@@ -249,6 +267,7 @@ pub(super) fn check_resolved(
         }
         rest = after;
     }
+
     Ok(())
 }
 
@@ -259,30 +278,37 @@ fn next_reference(text: &str) -> Option<(&str, &str, &str)> {
     Some((before, inside, after))
 }
 
+/// Parses `allowed.paths`. Each path must be absolute and exist.
 fn allowed_paths(key: &str, text: &str) -> Result<Vec<PathBuf>, SettingError> {
     let fail =
         |path: &Path, why: &str| SettingError::new(key, format!("Path {} {why}", path.display()));
-    let read = |item: &str| {
+
+    let mut paths = Vec::new();
+    for item in text.split(',').filter(|item| !item.is_empty()) {
         let path = normalized(Path::new(item));
-        match (path.is_absolute(), path.exists()) {
-            (false, _) => Err(fail(&path, "is not absolute")),
-            (true, false) => Err(fail(&path, "does not exist")),
-            (true, true) => Ok(path),
+        if !path.is_absolute() {
+            return Err(fail(&path, "is not absolute"));
         }
-    };
-    text.split(',')
-        .filter(|item| !item.is_empty())
-        .map(read)
-        .collect()
+        if !path.exists() {
+            return Err(fail(&path, "does not exist"));
+        }
+        paths.push(path);
+    }
+
+    Ok(paths)
 }
 
+/// Returns the path of a reference if it is within the allowed paths.
 fn permitted(path: &str, allowed: Option<&[PathBuf]>) -> Option<PathBuf> {
     if path.is_empty() {
         return None;
     }
+
     let Some(allowed) = allowed else {
         return Some(PathBuf::from(path));
     };
+
+    // Normalize first, so that `..` cannot lead out of an allowed path.
     let path = normalized(Path::new(path));
     allowed
         .iter()
@@ -305,27 +331,26 @@ fn normalized(path: &Path) -> PathBuf {
     out
 }
 
-fn text_of(path: &Path, read: ReadFile) -> io::Result<String> {
+fn read_text(path: &Path, read: ReadFile) -> io::Result<String> {
     String::from_utf8(read(path)?).map_err(|_| io::Error::other("the file is not in UTF-8"))
 }
 
-fn property_of(path: &Path, key: &str, read: ReadFile) -> Result<Option<String>, ReferenceError> {
-    let text = text_of(path, read);
+/// Returns the value of a key in a properties file. If the key is repeated, the last value applies.
+fn read_property(path: &Path, key: &str, read: ReadFile) -> Result<Option<String>, ReferenceError> {
+    let text = read_text(path, read);
     let entries = text.and_then(|text| properties::parse(&text).map_err(io::Error::other));
     let entries = entries.map_err(|source| ReferenceError::Properties {
         path: path.to_owned(),
         source,
     })?;
-    Ok(entries
-        .into_iter()
-        .rev()
-        .find(|entry| entry.key == key)
-        .map(|entry| entry.value))
+
+    let entry = entries.into_iter().rfind(|entry| entry.key == key);
+    Ok(entry.map(|entry| entry.value))
 }
 
 /// Returns an entry of an object. A key with `*`, such as `*.crt`, selects all matching entries,
 /// one after the other.
-fn entry_of(kind: KubernetesObject, path: &str, key: &str) -> Result<String, String> {
+fn read_kubernetes_entry(kind: KubernetesObject, path: &str, key: &str) -> Result<String, String> {
     let read = KUBERNETES
         .get()
         .ok_or("this program cannot access Kubernetes")?;
@@ -335,16 +360,21 @@ fn entry_of(kind: KubernetesObject, path: &str, key: &str) -> Result<String, Str
             .is_some_and(|rest| rest.ends_with(end)),
         None => name == key,
     };
-    let entries = read(kind, path)?
+
+    let values: Vec<String> = read(kind, path)?
         .into_iter()
-        .filter(|(name, _)| is_selected(name));
-    let joined = entries
+        .filter(|(name, _)| is_selected(name))
         .map(|(_, value)| value)
-        .reduce(|all, value| all + "\n" + &value);
-    joined.ok_or_else(|| "it has no such entry".to_owned())
+        .collect();
+    if values.is_empty() {
+        return Err("it has no such entry".to_owned());
+    }
+
+    Ok(values.join("\n"))
 }
 
-fn content_of(
+/// Returns the content of the file with the name `key`, or `None` if there is no such file.
+fn read_directory_entry(
     directory: &Path,
     key: &str,
     read: ReadFile,
@@ -354,9 +384,11 @@ fn content_of(
     if file.parent() != Some(directory) || !file.is_file() {
         return Ok(None);
     }
-    let text = text_of(&file, read);
-    text.map(Some)
-        .map_err(|source| ReferenceError::File { path: file, source })
+
+    match read_text(&file, read) {
+        Ok(text) => Ok(Some(text)),
+        Err(source) => Err(ReferenceError::File { path: file, source }),
+    }
 }
 
 #[cfg(test)]
@@ -385,6 +417,7 @@ mod tests {
         ]);
         let providers = Providers::from_settings(&known, &environment).expect("providers");
         let resolve = |text: &str| providers.resolve(text).expect("resolved");
+
         assert_eq!(
             resolve("PLAINTEXT://:${env:OTTLA_PORT}!"),
             "PLAINTEXT://:9192!"
@@ -404,11 +437,13 @@ mod tests {
 
     #[test]
     fn dynamic_values_are_resolved_only_if_they_are_secrets() {
-        let (reference, secret) = ("${env:PATH}", std::env::var("PATH").expect("a path"));
+        let reference = "${env:PATH}";
+        let secret = std::env::var("PATH").expect("a path");
         let providers = [
             ("config.providers", "env"),
             ("config.providers.env.class", "EnvVarConfigProvider"),
         ];
+
         for (file, key, expected) in [
             (
                 &providers[..],
@@ -450,6 +485,7 @@ mod tests {
         std::fs::create_dir_all(&dir).expect("a directory");
         std::fs::write(dir.join("secrets"), "password = hidden\n").expect("a file");
         let here = dir.to_str().expect("utf-8");
+
         let known = settings(&[
             ("config.providers", "file, dir"),
             ("config.providers.file.class", "FileConfigProvider"),
@@ -458,6 +494,7 @@ mod tests {
         ]);
         let providers = Providers::from_settings(&known, &environment).expect("providers");
         let resolve = |text: &str| providers.resolve(text).expect("resolved");
+
         assert_eq!(
             resolve(&format!("${{file:{here}/secrets:password}}")),
             "hidden"
@@ -468,6 +505,7 @@ mod tests {
         );
         let escape = format!("${{file:{here}/../../etc/passwd:root}}");
         assert_eq!(resolve(&escape), escape);
+
         assert_eq!(
             resolve(&format!("${{dir:{here}:secrets}}")),
             "password = hidden\n"
@@ -476,6 +514,7 @@ mod tests {
             resolve(&format!("${{dir:{here}:../x}}")),
             format!("${{dir:{here}:../x}}")
         );
+
         std::fs::remove_dir_all(&dir).expect("removed");
     }
 

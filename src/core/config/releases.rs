@@ -12,47 +12,33 @@ pub struct OldDefault {
     pub effect: &'static str,
 }
 
-const fn old(
-    key: &'static str,
-    value: &'static str,
-    until: &'static str,
-    effect: &'static str,
-) -> OldDefault {
-    OldDefault {
-        key,
-        value,
-        until,
-        effect,
-    }
-}
-
 /// The changes since release 3.3. Thread pools, lingering and features in early access are left
 /// out.
 pub const OLD_DEFAULTS: &[OldDefault] = &[
-    old(
-        "log.message.timestamp.after.max.ms",
-        "9223372036854775807",
-        "3.9",
-        "records more than an hour in the future are rejected",
-    ),
-    old(
-        "metadata.max.retention.bytes",
-        "-1",
-        "3.3",
-        "the metadata log is limited to 100 MiB",
-    ),
-    old(
-        "num.recovery.threads.per.data.dir",
-        "1",
-        "3.9",
-        "two threads recover each log directory",
-    ),
-    old(
-        "producer.id.expiration.ms",
-        "604800000",
-        "3.3",
-        "idle producers are forgotten after one day",
-    ),
+    OldDefault {
+        key: "log.message.timestamp.after.max.ms",
+        value: "9223372036854775807",
+        until: "3.9",
+        effect: "records more than an hour in the future are rejected",
+    },
+    OldDefault {
+        key: "metadata.max.retention.bytes",
+        value: "-1",
+        until: "3.3",
+        effect: "the metadata log is limited to 100 MiB",
+    },
+    OldDefault {
+        key: "num.recovery.threads.per.data.dir",
+        value: "1",
+        until: "3.9",
+        effect: "two threads recover each log directory",
+    },
+    OldDefault {
+        key: "producer.id.expiration.ms",
+        value: "604800000",
+        until: "3.3",
+        effect: "idle producers are forgotten after one day",
+    },
 ];
 
 /// The settings of topics that release 4.0 has removed.
@@ -78,7 +64,7 @@ pub fn first_release_of_topic_key(key: &str) -> Option<&'static str> {
     }
 }
 
-/// What takes the place of a removed setting.
+/// The replacement of a removed setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replacement {
     /// These settings take the same value.
@@ -95,6 +81,7 @@ impl Replacement {
         let is_old_format = ["0.8", "0.9", "0.10"]
             .iter()
             .any(|release| value.trim().starts_with(release));
+
         Some(match key {
             "log.message.timestamp.difference.max.ms" => Self::Keys(&[
                 "log.message.timestamp.before.max.ms",
@@ -105,6 +92,7 @@ impl Replacement {
                 "message.timestamp.after.max.ms",
             ]),
             "delegation.token.master.key" => Self::Keys(&["delegation.token.secret.key"]),
+
             "port" | "host.name" => Self::Advice("Only listeners applies"),
             "advertised.port" | "advertised.host.name" => {
                 Self::Advice("Only advertised.listeners applies")
@@ -125,6 +113,7 @@ impl Replacement {
             "log.message.format.version" | "message.format.version" if is_old_format => {
                 Self::Advice("New records have format v2, and are not converted for old consumers")
             }
+
             "auto.include.jmx.reporter"
             | "broker.id.generation.enable"
             | "controlled.shutdown.max.retries"
@@ -151,21 +140,25 @@ pub fn removal_warning(key: &str, value: &str, is_set: impl Fn(&str) -> bool) ->
     match Replacement::of(key, value)? {
         Replacement::Keys(keys) => {
             let value = if key.ends_with(".key") {
+                // The value is a secret.
                 "<the same value>".to_owned()
             } else {
                 without_secrets(value.trim())
             };
-            let lines: Vec<_> = keys
+
+            let missing: Vec<_> = keys
                 .iter()
                 .filter(|key| !is_set(key))
                 .map(|key| format!("{key}={value}"))
                 .collect();
-            (!lines.is_empty()).then(|| {
-                format!(
-                    "{key} no longer exists. To keep its effect, set {}",
-                    lines.join(" and ")
-                )
-            })
+            if missing.is_empty() {
+                return None;
+            }
+
+            Some(format!(
+                "{key} no longer exists. To keep its effect, set {}",
+                missing.join(" and ")
+            ))
         }
         Replacement::Advice(advice) => Some(format!("{key} no longer exists. {advice}")),
         Replacement::Nothing => None,

@@ -9,6 +9,7 @@ use crate::defs::{self, Scope};
 use crate::synonyms::listener_base;
 
 const HIDDEN: &str = "[hidden]";
+
 /// Ends of the names of secret settings and JAAS options, in lower case.
 const SECRET_NAMES: [&str; 8] = [
     "password",
@@ -20,6 +21,7 @@ const SECRET_NAMES: [&str; 8] = [
     "connection.string",
     "credentials.json",
 ];
+
 /// Ends of the names that also count before a colon or white space. The shorter ones occur in
 /// sentences and file names, as in `server.key: not found`.
 const SECRET_SETTINGS: [&str; 12] = [
@@ -36,43 +38,54 @@ const SECRET_SETTINGS: [&str; 12] = [
     "secret.access.key",
     "gcs.credentials.json",
 ];
+
 /// Words that follow the name of a setting in a sentence, as in `ssl.key.password is not given`.
 const SENTENCE_WORDS: [&str; 7] = ["is", "has", "does", "must", "for", "of", "or"];
+
 /// A Kerberos option that is no secret.
 const STORE_KEY: &str = "storekey=true";
+
 /// The parser of JSON quotes a misplaced string after this text, such as credentials that were
 /// encoded twice.
 const QUOTED_JSON: &str = "invalid type: string ";
+
 /// Starts of the examples with which advice follows such a name.
 const PLACEHOLDERS: [&str; 3] = ["...", "\"...", "<"];
 
 /// Returns the message without the credentials and queries of URLs, and without the text after the
 /// name of a secret.
 pub fn without_secrets(message: &str) -> String {
+    // A secret can contain any character, so its end is unknown.
+    let message = match before_first_secret(message) {
+        Some(before) => format!("{before}{HIDDEN}"),
+        None => message.to_owned(),
+    };
+
+    let words: Vec<_> = message.split(' ').map(without_credentials).collect();
+    words.join(" ")
+}
+
+/// Returns the part of a message before the first value that may be a secret.
+fn before_first_secret(message: &str) -> Option<&str> {
     // The replacement has the same length, so the positions also apply to the message.
     let lower_case = message
         .to_ascii_lowercase()
         .replace(STORE_KEY, &"-".repeat(STORE_KEY.len()));
-    let quoted = lower_case
-        .match_indices(QUOTED_JSON)
-        .map(|(start, text)| start + text.len());
-    let starts = value_starts(&lower_case, &SECRET_NAMES, '=')
-        .into_iter()
-        .chain(value_starts(&lower_case, &SECRET_SETTINGS, ':'))
-        .chain(value_starts_after_space(&lower_case))
-        .chain(quoted);
-    let parts = starts.filter_map(|start| message.split_at_checked(start));
-    let is_example = |value: &str| PLACEHOLDERS.iter().any(|start| value.starts_with(start));
 
-    // A secret can contain any character, so its end is unknown.
-    let before_secret = parts
+    let mut starts = value_starts(&lower_case, &SECRET_NAMES, '=');
+    starts.extend(value_starts(&lower_case, &SECRET_SETTINGS, ':'));
+    starts.extend(value_starts_after_space(&lower_case));
+    for (position, text) in lower_case.match_indices(QUOTED_JSON) {
+        starts.push(position + text.len());
+    }
+
+    let is_example = |value: &str| PLACEHOLDERS.iter().any(|start| value.starts_with(start));
+    starts
+        .into_iter()
+        .filter_map(|start| message.split_at_checked(start))
         .filter(|(_, value)| !is_example(value))
-        .map(|(before, _)| before);
-    let message = match before_secret.min_by_key(|before| before.len()) {
-        Some(before) => format!("{before}{HIDDEN}"),
-        None => message.to_owned(),
-    };
-    Vec::from_iter(message.split(' ').map(without_credentials)).join(" ")
+        .map(|(before, _)| before)
+        .min_by_key(|before| before.len())
 }
 
 /// Returns whether the name of a setting suggests a secret. Plugins define settings whose types are
@@ -88,6 +101,7 @@ pub fn shown_broker_value(key: &str, value: &str) -> String {
     if balancer::is_key(key) {
         return value.to_owned();
     }
+
     match defs::find(Scope::Broker, listener_base(key).unwrap_or(key)) {
         Some(def) if !def.is_sensitive() => without_secrets(value),
         _ => HIDDEN.to_owned(),
@@ -102,8 +116,8 @@ fn value_starts(text: &str, names: &[&str], separator: char) -> Vec<usize> {
         names.iter().any(|name| before.ends_with(name))
     };
 
-    let positions = text.match_indices(separator).map(|(position, _)| position);
-    positions
+    text.match_indices(separator)
+        .map(|(position, _)| position)
         .filter(follows_name)
         .map(|position| position + separator.len_utf8())
         .collect()
@@ -115,17 +129,22 @@ fn value_starts_after_space(text: &str) -> Vec<usize> {
     let value_start = |(position, _): (usize, &str)| {
         let (before, after) = text.split_at_checked(position)?;
         let follows_name = SECRET_SETTINGS.iter().any(|name| before.ends_with(name));
-        let value = follows_name.then(|| after.trim_start())?;
+        if !follows_name {
+            return None;
+        }
 
+        let value = after.trim_start();
         let word = value.split_whitespace().next()?;
         let is_value = !word.starts_with(['=', ':']) && !SENTENCE_WORDS.contains(&word);
         is_value.then_some(text.len() - value.len())
     };
+
     text.match_indices([' ', '\t', '\x0c'])
         .filter_map(value_start)
         .collect()
 }
 
+/// Hides the user information and the query if the word is a URL.
 fn without_credentials(word: &str) -> String {
     let Some((scheme, rest)) = word.split_once("://") else {
         return word.to_owned();

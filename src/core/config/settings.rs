@@ -71,13 +71,16 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// Retention time of segments, from the three `log.retention.*` keys with different units. −1 means
 /// unlimited.
 pub(super) fn log_retention_ms(broker: &impl Settings) -> i64 {
-    let minutes = || Some(i64::from(broker.get(keys::LOG_RETENTION_MINUTES)?) * MINUTE_MS);
-    let hours = || i64::from(broker.get(keys::LOG_RETENTION_HOURS)) * HOUR_MS;
-    let ms = broker
-        .get(keys::LOG_RETENTION_MS)
-        .or_else(minutes)
-        .unwrap_or_else(hours);
-    if ms < 0 { -1 } else { ms }
+    let retention_ms = if let Some(ms) = broker.get(keys::LOG_RETENTION_MS) {
+        ms
+    } else if let Some(minutes) = broker.get(keys::LOG_RETENTION_MINUTES) {
+        i64::from(minutes) * MINUTE_MS
+    } else {
+        i64::from(broker.get(keys::LOG_RETENTION_HOURS)) * HOUR_MS
+    };
+
+    // All negative values mean unlimited.
+    retention_ms.max(-1)
 }
 
 /// Age at which the active segment is rolled, from `log.roll.ms` or `log.roll.hours`.
@@ -86,11 +89,13 @@ pub(super) fn log_roll_ms(broker: &impl Settings) -> i64 {
     broker.get(keys::LOG_ROLL_MS).unwrap_or_else(hours)
 }
 
+/// Maximum jitter of the roll time, from `log.roll.jitter.ms` or `log.roll.jitter.hours`.
 pub(super) fn log_roll_jitter_ms(broker: &impl Settings) -> i64 {
     let hours = || i64::from(broker.get(keys::LOG_ROLL_JITTER_HOURS)) * HOUR_MS;
     broker.get(keys::LOG_ROLL_JITTER_MS).unwrap_or_else(hours)
 }
 
+/// Maximum time between flushes. The default is the interval of the flush scheduler.
 fn log_flush_interval_ms(broker: &impl Settings) -> i64 {
     let scheduler = || broker.get(keys::LOG_FLUSH_SCHEDULER_INTERVAL_MS);
     broker
@@ -109,6 +114,7 @@ pub(super) fn value_or_default(def: &ConfigDef, text: Option<&str>) -> Option<Va
 /// Returns the value of a topic key that the topic does not override.
 pub(super) fn topic_default(broker: &impl Settings, def: &ConfigDef) -> Option<Value> {
     match def.name {
+        // Each of these defaults can come from several broker keys.
         "retention.ms" => Some(Value::Long(log_retention_ms(broker))),
         "segment.ms" => Some(Value::Long(log_roll_ms(broker))),
         "segment.jitter.ms" => Some(Value::Long(log_roll_jitter_ms(broker))),
@@ -141,6 +147,7 @@ mod tests {
         let broker = test_config::load(&[], &[], None).expect("the defaults");
         let topics = defs::all(Scope::Topic).map(|def| (def, topic_default(&broker, def)));
         let groups = defs::all(Scope::Group).map(|def| (def, group_default(&broker, def)));
+
         for (def, inherited) in topics.chain(groups) {
             if let Some(own) = value_or_default(def, None) {
                 let inherited = inherited.as_ref().map(discriminant);

@@ -1,9 +1,7 @@
 //! Startup warnings for settings that have no effect or are deprecated.
 
-use std::collections::BTreeMap;
-
 use super::balancer;
-use super::broker::{OriginalValue, ValueLocation, definition};
+use super::broker::{OriginalValue, Originals, ValueLocation, definition};
 use super::def::{ConfigDef, Support};
 use super::keys::{self, Key};
 use super::releases::removal_warning;
@@ -16,6 +14,7 @@ const CONSOLE: Key<Vec<String>> = keys::OTTLA_CONSOLE_LISTENERS;
 const METRICS: Key<Vec<String>> = keys::OTTLA_METRICS_LISTENERS;
 const REPORTERS: [&str; 2] = ["metric.reporters", "kafka.metrics.reporters"];
 
+/// The messages about its settings that a node logs at startup.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StartupWarnings {
     /// Settings whose missing effect can matter to the operator, one line each.
@@ -24,6 +23,7 @@ pub(super) struct StartupWarnings {
     pub remark: Option<String>,
     /// The `warnings` about authentication and encryption.
     pub security: Vec<String>,
+    /// The unknown settings, each with its location. The `warnings` list them in one line.
     pub unknown: Vec<String>,
 }
 
@@ -34,49 +34,51 @@ impl StartupWarnings {
     }
 }
 
-pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings {
+/// Collects the warnings about all settings that the user has set.
+pub(super) fn of(originals: &Originals) -> StartupWarnings {
     let mut warnings = Vec::new();
-    let (mut unknown, mut not_applicable) = (Vec::new(), Vec::new());
-    let is_served = [CONSOLE, METRICS].iter().any(|key| {
-        originals
-            .get(key.name())
-            .is_some_and(|entry| !entry.value.is_empty())
-    });
-    for (key, entry) in originals
-        .iter()
-        .filter(|(_, entry)| entry.location != ValueLocation::BuiltIn)
-    {
-        let name = || format!("{} ({})", shown_key(key, &entry.value), entry.location);
-        if let Some(warning) = about_balancing(key, &entry.value) {
-            warnings.push(format!("{}: {warning}", entry.location));
-            if !REPORTERS.contains(&key.as_str()) {
+    let mut unknown = Vec::new();
+    let mut not_applicable = Vec::new();
+
+    for (key, entry) in originals {
+        let OriginalValue { value, location } = entry;
+        if *location == ValueLocation::BuiltIn {
+            continue;
+        }
+
+        let is_reporter = REPORTERS.contains(&key.as_str());
+        if let Some(warning) = balancer_warning(key, value) {
+            warnings.push(format!("{location}: {warning}"));
+            // A list of reporters can also need the general warning below.
+            if !is_reporter {
                 continue;
             }
         }
-        if let Some(warning) = removal_warning(key, &entry.value, |key| originals.contains_key(key))
-        {
-            warnings.push(format!("{}: {warning}", entry.location));
+        if let Some(warning) = removal_warning(key, value, |key| originals.contains_key(key)) {
+            warnings.push(format!("{location}: {warning}"));
             continue;
         }
-        match definition(key) {
-            Some(def) if def.support == Support::Used || !differs(def, &entry.value) => {}
-            Some(def) if def.support == Support::NotApplicable => not_applicable.push(name()),
-            // No warning is needed if the metrics are already served or no reporter is configured.
-            Some(_)
-                if REPORTERS.contains(&key.as_str()) && (is_served || entry.value.is_empty()) => {}
-            Some(_) if REPORTERS.contains(&key.as_str()) => warnings.push(format!(
-                "{}: {key} has no effect without a JVM; {METRICS}=host:port serves metrics for \
-                 Prometheus",
-                entry.location
-            )),
-            Some(def) => warnings.push(without_effect(def, key, entry)),
-            None if is_undefined_but_read(key, originals) => {}
-            None => unknown.push(match suggestions::similar_key(key) {
-                Some(similar) => format!("{key} ({}; did you mean {similar}?)", entry.location),
-                None => name(),
-            }),
+
+        let Some(def) = definition(key) else {
+            if !is_undefined_but_read(key, originals) {
+                unknown.push(describe_unknown(key, entry));
+            }
+            continue;
+        };
+        if is_default(def, value) {
+            continue;
+        }
+
+        match def.support {
+            Support::Used => {}
+            Support::NotApplicable => not_applicable.push(describe(key, entry)),
+            Support::Accepted if is_reporter => {
+                warnings.extend(reporter_warning(key, entry, originals))
+            }
+            Support::Accepted => warnings.push(without_effect(def, key, entry)),
         }
     }
+
     if !unknown.is_empty() {
         warnings.push(format!(
             "unknown settings are ignored: {}",
@@ -89,6 +91,7 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
             not_applicable.join(", ")
         )
     });
+
     StartupWarnings {
         warnings,
         remark,
@@ -97,10 +100,41 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
     }
 }
 
+/// Formats a key with its location.
+fn describe(key: &str, entry: &OriginalValue) -> String {
+    format!("{} ({})", shown_key(key, &entry.value), entry.location)
+}
+
+/// Like [`describe`], with a similar key if there is one.
+fn describe_unknown(key: &str, entry: &OriginalValue) -> String {
+    match suggestions::similar_key(key) {
+        Some(similar) => format!("{key} ({}; did you mean {similar}?)", entry.location),
+        None => describe(key, entry),
+    }
+}
+
+/// Warns about a list of metrics reporters, unless it is empty or the metrics are already served.
+fn reporter_warning(key: &str, entry: &OriginalValue, originals: &Originals) -> Option<String> {
+    let serves_metrics = [CONSOLE, METRICS].iter().any(|key| {
+        originals
+            .get(key.name())
+            .is_some_and(|entry| !entry.value.is_empty())
+    });
+    if serves_metrics || entry.value.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "{}: {key} has no effect without a JVM; {METRICS}=host:port serves metrics for Prometheus",
+        entry.location
+    ))
+}
+
 /// Warns about the settings of other balancers, and about those of Ottla's balancer, which are only
 /// dynamic.
-fn about_balancing(key: &str, value: &str) -> Option<String> {
+fn balancer_warning(key: &str, value: &str) -> Option<String> {
     const REPLACEMENT: &str = "Ottla has its own balancer: see 'ottla balance --help'";
+
     let value = value.trim().to_lowercase();
     match key {
         "metric.reporters" if value.contains("cruisecontrol") => Some(format!(
@@ -120,7 +154,7 @@ fn about_balancing(key: &str, value: &str) -> Option<String> {
 
 /// Warns if `broker.id` is set (KIP-1232). `originals` must not yet contain the value that is
 /// copied from `node.id`.
-pub(super) fn of_broker_id(originals: &BTreeMap<String, OriginalValue>) -> Option<String> {
+pub(super) fn of_broker_id(originals: &Originals) -> Option<String> {
     let location = &originals.get("broker.id")?.location;
     Some(format!(
         "{location}: broker.id is deprecated; use node.id instead"
@@ -139,31 +173,30 @@ fn without_effect(def: &ConfigDef, key: &str, entry: &OriginalValue) -> String {
     )
 }
 
-fn differs(def: &ConfigDef, text: &str) -> bool {
+fn is_default(def: &ConfigDef, text: &str) -> bool {
     let default = def
         .default
         .value()
         .and_then(|default| parse_value(def, default).ok());
-    parse_value(def, text).ok() != default
+    parse_value(def, text).ok() == default
 }
 
 /// Returns whether Kafka reads the key although it does not define it.
-pub(super) fn is_undefined_but_read(
-    key: &str,
-    originals: &BTreeMap<String, OriginalValue>,
-) -> bool {
+pub(super) fn is_undefined_but_read(key: &str, originals: &Originals) -> bool {
     let without_prefix = |prefix_key: Key<String>, default: &str| {
         let prefix = originals.get(prefix_key.name());
         key.strip_prefix(prefix.map_or(default, |entry| entry.value.trim()))
     };
+    let metadata_manager_key = without_prefix(
+        keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX,
+        "rlmm.config.",
+    );
+    let storage_manager_key =
+        without_prefix(keys::REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX, "rsm.config.");
+
     key.starts_with("config.providers.")
-        || without_prefix(
-            keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX,
-            "rlmm.config.",
-        )
-        .is_some()
-        || without_prefix(keys::REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX, "rsm.config.")
-            .is_some_and(tiered::is_plugin_key)
+        || metadata_manager_key.is_some()
+        || storage_manager_key.is_some_and(tiered::is_plugin_key)
         || matches!(key, "super.users" | "allow.everyone.if.no.acl.found")
 }
 
@@ -191,6 +224,7 @@ mod tests {
                 None,
             )
             .unwrap();
+
             let about_key = |notice: &&String| notice.contains(key) || notice.contains("Cruise");
             let notices: Vec<_> = config.notices().iter().filter(about_key).collect();
             assert!(

@@ -14,6 +14,7 @@ pub(super) fn similar_key(unknown: &str) -> Option<&'static str> {
     if let Some(def) = defs::broker().find(|def| def.name == of_topic) {
         return Some(def.name);
     }
+
     nearest_key(unknown, defs::broker().map(|def| def.name))
 }
 
@@ -27,6 +28,7 @@ pub fn nearest_key<'a>(unknown: &str, known: impl Iterator<Item = &'a str>) -> O
     if unknown.chars().count() < KEY_CHARS_MIN {
         return None;
     }
+
     known
         .map(|name| (edits(unknown, name), name))
         .filter(|(edits, _)| *edits <= EDITS_MAX)
@@ -36,19 +38,26 @@ pub fn nearest_key<'a>(unknown: &str, known: impl Iterator<Item = &'a str>) -> O
 
 /// Levenshtein distance.
 fn edits(from: &str, to: &str) -> usize {
+    // `row[n]` is the distance between the characters of `from` seen so far and the first `n`
+    // characters of `to`.
     let mut row: Vec<usize> = (0..=to.chars().count()).collect();
-    for (line, from) in from.chars().enumerate() {
-        let mut next = vec![line + 1];
-        for ((replaced, removed), to) in row.iter().zip(row.iter().skip(1)).zip(to.chars()) {
-            let inserted = next.last().map_or(usize::MAX, |last| last + 1);
-            next.push(
-                inserted
-                    .min(removed + 1)
-                    .min(replaced + usize::from(from != to)),
-            );
+
+    for (index, from_char) in from.chars().enumerate() {
+        let mut distance = index + 1;
+        let mut next_row = vec![distance];
+
+        let previous_cells = row.iter().zip(row.iter().skip(1));
+        for ((diagonal, above), to_char) in previous_cells.zip(to.chars()) {
+            let by_insertion = distance + 1;
+            let by_deletion = above + 1;
+            let by_substitution = diagonal + usize::from(from_char != to_char);
+
+            distance = by_insertion.min(by_deletion).min(by_substitution);
+            next_row.push(distance);
         }
-        row = next;
+        row = next_row;
     }
+
     row.last().copied().unwrap_or(0)
 }
 

@@ -6,12 +6,10 @@ use super::alter::is_security_key;
 /// Returns the broker keys for the same setting, in order of precedence. A listener-specific key
 /// (`listener.name.<listener>.<key>`) is followed by the general key.
 pub fn broker_synonyms(name: &str) -> Vec<String> {
-    if let Some(family) = FAMILIES
-        .iter()
-        .find(|family| family.lookup_names().contains(&name))
-    {
+    if let Some(family) = Family::of(name) {
         return family.keys.iter().map(|key| (*key).to_owned()).collect();
     }
+
     match listener_base(name) {
         Some(base) => vec![
             name.to_owned(),
@@ -24,10 +22,7 @@ pub fn broker_synonyms(name: &str) -> Vec<String> {
 /// Like [`broker_synonyms`], but without the general key of a listener-specific one, because a
 /// dynamic change of the listener-specific key must not hide the general key.
 pub fn broker_synonyms_without_listeners(name: &str) -> Vec<&str> {
-    match FAMILIES
-        .iter()
-        .find(|family| family.lookup_names().contains(&name))
-    {
+    match Family::of(name) {
         Some(family) => family.keys.to_vec(),
         None => vec![name],
     }
@@ -79,12 +74,15 @@ struct Family {
 }
 
 impl Family {
-    fn lookup_names(&self) -> &'static [&'static str] {
-        if self.one_way {
-            self.keys.get(..1).unwrap_or_default()
-        } else {
-            self.keys
-        }
+    /// Returns the family whose keys are the synonyms of `name`.
+    fn of(name: &str) -> Option<&'static Self> {
+        FAMILIES.iter().find(|family| {
+            if family.one_way {
+                family.keys.first() == Some(&name)
+            } else {
+                family.keys.contains(&name)
+            }
+        })
     }
 }
 
@@ -128,6 +126,7 @@ pub(super) fn mechanism_key(base: &str) -> Option<&'static str> {
         .find(|key| base.ends_with(key))
 }
 
+/// Topic keys and the broker keys that contain their defaults.
 const TOPIC: &[(&str, &str)] = &[
     ("cleanup.policy", "log.cleanup.policy"),
     ("compression.gzip.level", "compression.gzip.level"),
@@ -191,10 +190,12 @@ mod tests {
                 .lines()
                 .filter_map(move |line| line.strip_prefix(prefix)?.split_once('|'))
         };
+
         for (topic, broker) in rows("topic-synonym|") {
             assert_eq!(topic_default(topic), Some(broker));
         }
         assert_eq!(rows("topic-synonym|").count(), TOPIC.len());
+
         for (group, broker) in rows("group-synonym|") {
             assert_eq!(group_default(group).as_deref().unwrap_or("-"), broker);
         }

@@ -2,17 +2,19 @@
 
 use super::broker::{BrokerConfig, Source};
 
-/// Loads a configuration from `own` and `properties` without a file. Values in `properties` take
+/// Loads a configuration from `base` and `properties` without a file. Values in `properties` take
 /// precedence. `java` is the value of `KAFKA_OPTS`.
 pub fn load(
-    own: &[(&str, &str)],
+    base: &[(&str, &str)],
     properties: &[(&str, &str)],
     java: Option<&str>,
 ) -> Result<BrokerConfig, String> {
-    let pairs = own.iter().chain(properties);
-    let overrides: Vec<_> = pairs
+    let overrides: Vec<_> = base
+        .iter()
+        .chain(properties)
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
         .collect();
+
     let loaded = BrokerConfig::load(&Source {
         file: None,
         overrides: &overrides,

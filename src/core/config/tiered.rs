@@ -4,13 +4,14 @@
 //! topic-based metadata manager (prefix `rlmm.config.`). `ottla.tiered.url` replaces the keys that
 //! select the plugin, the backend and the bucket.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use crate::broker::BrokerConfig;
 use crate::error::SettingError;
-use crate::keys::{self, Key, Topic};
+use crate::keys::{self, Topic};
 use crate::settings::Settings;
 use crate::value::split_list;
 
@@ -18,9 +19,13 @@ const PLUGIN: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
 const BACKEND_PACKAGE: &str = "io.aiven.kafka.tieredstorage.storage.";
 const DEFAULT_CREDENTIALS_PROVIDER: &str =
     "software.amazon.awssdk.auth.credentials.DefaultCredentialsProvider";
+
 /// A read downloads whole chunks if they are compressed or encrypted.
 const DEFAULT_CHUNK_BYTES: i64 = 1 << 20;
 const CHUNK_BYTES_MAX: i64 = (1 << 30) - 1;
+
+const UPLOAD_BYTES_PER_SECOND_MIN: i64 = 1 << 20;
+
 /// Value of `local.retention.ms` and `local.retention.bytes` that refers to the total retention.
 pub(crate) const SAME_AS_TOTAL_RETENTION: i64 = -2;
 
@@ -28,33 +33,65 @@ pub(crate) const SAME_AS_TOTAL_RETENTION: i64 = -2;
 /// `ottla tier restore`. It is not stored.
 pub const INITIAL_LEADER_EPOCH: &str = "ottla.initial.leader.epoch";
 
-/// The keys of the plugin, without their prefix. A final dot stands for all keys that start with
-/// it.
-const PLUGIN_KEYS: &str = "\
-    chunk.size compression.enabled compression.heuristic.enabled custom.metadata.fields.include \
-     encryption.enabled encryption.key.pair.id encryption.key.pairs encryption.key.pairs. fetch. \
-     key.prefix key.prefix.mask metrics. segment.format upload.rate.limit.bytes.per.second \
-     storage.backend.class storage.overwrite.enabled storage.root storage.aws.access.key.id \
-     storage.aws.certificate.check.enabled storage.aws.checksum.check.enabled \
-     storage.aws.credentials.file storage.aws.credentials.provider.class \
-     storage.aws.secret.access.key storage.aws.session.token storage.s3.api.call.attempt.timeout \
-     storage.s3.api.call.timeout storage.s3.bucket.name storage.s3.endpoint.url \
-     storage.s3.legacy.md5.plugin.enabled storage.s3.multipart.upload.part.size \
-     storage.s3.path.style.access.enabled storage.s3.region storage.s3.storage.class \
-     storage.gcs.bucket.name storage.gcs.credentials.default storage.gcs.credentials.json \
-     storage.gcs.credentials.path storage.gcs.endpoint.url \
-     storage.gcs.resumable.upload.chunk.size storage.azure.account.key storage.azure.account.name \
-     storage.azure.connection.string storage.azure.container.name storage.azure.endpoint.url \
-     storage.azure.sas.token storage.azure.upload.block.size";
+/// The keys of the plugin, without their prefix. An entry that ends with a dot matches all keys
+/// that start with it.
+const PLUGIN_KEYS: &[&str] = &[
+    "chunk.size",
+    "compression.enabled",
+    "compression.heuristic.enabled",
+    "custom.metadata.fields.include",
+    "encryption.enabled",
+    "encryption.key.pair.id",
+    "encryption.key.pairs",
+    "encryption.key.pairs.",
+    "fetch.",
+    "key.prefix",
+    "key.prefix.mask",
+    "metrics.",
+    "segment.format",
+    "upload.rate.limit.bytes.per.second",
+    "storage.backend.class",
+    "storage.overwrite.enabled",
+    "storage.root",
+    "storage.aws.access.key.id",
+    "storage.aws.certificate.check.enabled",
+    "storage.aws.checksum.check.enabled",
+    "storage.aws.credentials.file",
+    "storage.aws.credentials.provider.class",
+    "storage.aws.secret.access.key",
+    "storage.aws.session.token",
+    "storage.s3.api.call.attempt.timeout",
+    "storage.s3.api.call.timeout",
+    "storage.s3.bucket.name",
+    "storage.s3.endpoint.url",
+    "storage.s3.legacy.md5.plugin.enabled",
+    "storage.s3.multipart.upload.part.size",
+    "storage.s3.path.style.access.enabled",
+    "storage.s3.region",
+    "storage.s3.storage.class",
+    "storage.gcs.bucket.name",
+    "storage.gcs.credentials.default",
+    "storage.gcs.credentials.json",
+    "storage.gcs.credentials.path",
+    "storage.gcs.endpoint.url",
+    "storage.gcs.resumable.upload.chunk.size",
+    "storage.azure.account.key",
+    "storage.azure.account.name",
+    "storage.azure.connection.string",
+    "storage.azure.container.name",
+    "storage.azure.endpoint.url",
+    "storage.azure.sas.token",
+    "storage.azure.upload.block.size",
+];
 
 /// Returns whether the plugin defines the key, which has no prefix.
 pub(crate) fn is_plugin_key(key: &str) -> bool {
     PLUGIN_KEYS
-        .split(' ')
-        .any(|known| key == known || (known.ends_with('.') && key.starts_with(known)))
+        .iter()
+        .any(|&defined| key == defined || (defined.ends_with('.') && key.starts_with(defined)))
 }
 
-/// The place of the remote segments.
+/// The object store that holds the remote segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backend {
     S3 { bucket: String },
@@ -95,13 +132,16 @@ pub struct TieredSettings {
     pub backend: Backend,
     /// The start of all object keys. No separator is added to it.
     pub key_prefix: String,
+
     pub chunk_bytes: u32,
     pub compresses: bool,
     /// Whether segments are compressed only if their first batch is not.
     pub uses_compression_heuristic: bool,
+
     /// The key pair for new segments. The other ones are only used for reading.
     pub encryption_key_id: Option<String>,
     pub key_pairs: Vec<KeyPairFiles>,
+
     pub custom_fields: Vec<CustomField>,
     pub upload_bytes_per_second: i64,
     pub metadata_topic: MetadataTopicSettings,
@@ -140,6 +180,7 @@ impl<'a> PluginSettings<'a> {
         Self { config, prefix }
     }
 
+    /// Returns the trimmed value, or `None` if it is missing or blank.
     pub fn get(&self, key: &str) -> Option<&'a str> {
         let value = self.config.raw_value(&format!("{}{key}", self.prefix));
         value.map(str::trim).filter(|value| !value.is_empty())
@@ -151,24 +192,35 @@ impl<'a> PluginSettings<'a> {
             .locate(SettingError::new(format!("{}{key}", self.prefix), why))
     }
 
+    /// Returns a value that is `true` or `false`, or `None` if it is not set.
     pub fn flag(&self, key: &str) -> Result<Option<bool>, SettingError> {
-        let parsed = self.get(key).map(|text| text.to_ascii_lowercase().parse());
-        parsed
-            .transpose()
-            .map_err(|_| self.error(key, "must be true or false"))
+        let Some(text) = self.get(key) else {
+            return Ok(None);
+        };
+
+        match text.to_ascii_lowercase().parse() {
+            Ok(flag) => Ok(Some(flag)),
+            Err(_) => Err(self.error(key, "must be true or false")),
+        }
     }
 
+    /// Returns a number in the given range, or `None` if it is not set.
     pub fn number(
         &self,
         key: &str,
         range: RangeInclusive<i64>,
     ) -> Result<Option<i64>, SettingError> {
-        let why = || format!("must be a number from {} to {}", range.start(), range.end());
-        let parse = |text: &str| text.parse().ok().filter(|number| range.contains(number));
-        let parsed = self
-            .get(key)
-            .map(|text| parse(text).ok_or_else(|| self.error(key, why())));
-        parsed.transpose()
+        let Some(text) = self.get(key) else {
+            return Ok(None);
+        };
+
+        match text.parse() {
+            Ok(number) if range.contains(&number) => Ok(Some(number)),
+            _ => {
+                let why = format!("must be a number from {} to {}", range.start(), range.end());
+                Err(self.error(key, why))
+            }
+        }
     }
 
     fn required(&self, key: &str) -> Result<&'a str, SettingError> {
@@ -187,25 +239,35 @@ impl TieredSettings {
         if !config.is_broker || !config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
             return Ok(None);
         }
+
         let storage = PluginSettings::of_storage(config);
         check_supported(config, &storage)?;
+
         let (backend, url_prefix) = match config.get(keys::OTTLA_TIERED_URL) {
             Some(url) => backend_of_url(&url, &storage)?,
             None => (backend_of_plugin(&storage)?, String::new()),
         };
-        let key_pairs = storage.list("encryption.key.pairs").into_iter();
-        let key_pairs = key_pairs.map(|id| key_pair(id, &storage));
-        let key_pairs = key_pairs.collect::<Result<Vec<_>, _>>()?;
+        let key_prefix = url_prefix + storage.get("key.prefix").unwrap_or_default();
+
+        let key_pairs: Vec<_> = storage
+            .list("encryption.key.pairs")
+            .into_iter()
+            .map(|id| key_pair(id, &storage))
+            .collect::<Result<_, _>>()?;
         let chunk_bytes = storage.number("chunk.size", 1..=CHUNK_BYTES_MAX)?;
-        let upload_rate =
-            storage.number("upload.rate.limit.bytes.per.second", 1 << 20..=i64::MAX)?;
+        let upload_rate = storage.number(
+            "upload.rate.limit.bytes.per.second",
+            UPLOAD_BYTES_PER_SECOND_MIN..=i64::MAX,
+        )?;
+        let compresses = storage.flag("compression.enabled")?;
+        let uses_compression_heuristic = storage.flag("compression.heuristic.enabled")?;
+
         Ok(Some(Self {
             backend,
-            key_prefix: url_prefix + storage.get("key.prefix").unwrap_or_default(),
+            key_prefix,
             chunk_bytes: chunk_bytes.unwrap_or(DEFAULT_CHUNK_BYTES) as u32,
-            compresses: storage.flag("compression.enabled")? == Some(true),
-            uses_compression_heuristic: storage.flag("compression.heuristic.enabled")?
-                == Some(true),
+            compresses: compresses.unwrap_or(false),
+            uses_compression_heuristic: uses_compression_heuristic.unwrap_or(false),
             encryption_key_id: encryption_key_id(&storage, &key_pairs)?,
             key_pairs,
             custom_fields: custom_fields(&storage)?,
@@ -227,10 +289,8 @@ fn check_supported(
         );
         Err(SettingError::new(key, why))
     };
-    let (storage_key, metadata_key) = (
-        keys::REMOTE_LOG_STORAGE_MANAGER_CLASS_NAME,
-        keys::REMOTE_LOG_METADATA_MANAGER_CLASS_NAME,
-    );
+
+    let storage_key = keys::REMOTE_LOG_STORAGE_MANAGER_CLASS_NAME;
     match config.get(storage_key) {
         Some(class) if class != PLUGIN => return other_class(storage_key.name(), &class, PLUGIN),
         None if config.get(keys::OTTLA_TIERED_URL).is_none() => {
@@ -240,10 +300,16 @@ fn check_supported(
         }
         _ => {}
     }
-    let (class, default) = (config.get(metadata_key), metadata_key.def.default.value());
-    if let Some(default) = default.filter(|default| *default != class) {
+
+    // The default is Kafka's topic-based metadata manager.
+    let metadata_key = keys::REMOTE_LOG_METADATA_MANAGER_CLASS_NAME;
+    let class = config.get(metadata_key);
+    if let Some(default) = metadata_key.def.default.value()
+        && class != default
+    {
         return other_class(metadata_key.name(), &class, default);
     }
+
     for (key, supported) in [
         ("segment.format", "kafka"),
         (
@@ -251,13 +317,13 @@ fn check_supported(
             DEFAULT_CREDENTIALS_PROVIDER,
         ),
     ] {
-        if storage
-            .get(key)
-            .is_some_and(|value| !value.eq_ignore_ascii_case(supported))
+        if let Some(value) = storage.get(key)
+            && !value.eq_ignore_ascii_case(supported)
         {
             return Err(storage.error(key, format!("Ottla supports only {supported}")));
         }
     }
+
     Ok(())
 }
 
@@ -267,18 +333,21 @@ fn backend_of_url(
     storage: &PluginSettings<'_>,
 ) -> Result<(Backend, String), SettingError> {
     let invalid = |why: &str| SettingError::new(keys::OTTLA_TIERED_URL.name(), why);
+
     if storage.get("storage.backend.class").is_some() {
-        return Err(storage.error(
-            "storage.backend.class",
-            "cannot be combined with ottla.tiered.url",
-        ));
+        let why = "cannot be combined with ottla.tiered.url";
+        return Err(storage.error("storage.backend.class", why));
     }
+
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let (name, path) = (name.to_owned(), path.trim_end_matches('/'));
+    let name = name.to_owned();
+    let path = path.trim_end_matches('/');
 
-    // They would become a part of the bucket name or of each object key, which messages contain.
-    if scheme != "file" && (name.contains(['@', ':']) || rest.contains('?')) {
+    // Credentials or a query would become part of the bucket name or of each object key, and these
+    // appear in messages.
+    let has_credentials_or_query = name.contains(['@', ':']) || rest.contains('?');
+    if scheme != "file" && has_credentials_or_query {
         return Err(invalid(
             "must be a URL without credentials or a query. Put them into the rsm.config.storage \
              settings",
@@ -287,8 +356,11 @@ fn backend_of_url(
 
     let backend = match (scheme, name.is_empty()) {
         ("file", true) if !path.is_empty() => {
-            let (root, creates_root) = (PathBuf::from(rest), true);
-            return Ok((Backend::FileSystem { root, creates_root }, String::new()));
+            let backend = Backend::FileSystem {
+                root: PathBuf::from(rest),
+                creates_root: true,
+            };
+            return Ok((backend, String::new()));
         }
         ("s3", false) => Backend::S3 { bucket: name },
         ("gs", false) => Backend::Gcs { bucket: name },
@@ -300,12 +372,15 @@ fn backend_of_url(
             ));
         }
     };
+
     let separator = if path.is_empty() { "" } else { "/" };
     Ok((backend, format!("{path}{separator}")))
 }
 
+/// Returns the backend that the settings of Aiven's plugin select.
 fn backend_of_plugin(storage: &PluginSettings<'_>) -> Result<Backend, SettingError> {
     const KEY: &str = "storage.backend.class";
+
     let required = |key| storage.required(key).map(str::to_owned);
     Ok(match storage.required(KEY)?.strip_prefix(BACKEND_PACKAGE) {
         Some("s3.S3Storage") => Backend::S3 {
@@ -331,13 +406,14 @@ fn backend_of_plugin(storage: &PluginSettings<'_>) -> Result<Backend, SettingErr
 }
 
 fn key_pair(id: String, storage: &PluginSettings<'_>) -> Result<KeyPairFiles, SettingError> {
-    let file = |kind| {
+    let file = |kind| -> Result<_, SettingError> {
         let key = format!("encryption.key.pairs.{id}.{kind}.key.file");
-        storage
-            .required(&key)
-            .map(|path| (key.clone(), path.into()))
+        let path = PathBuf::from(storage.required(&key)?);
+        Ok((key, path))
     };
-    let (public, private) = (file("public")?, file("private")?);
+
+    let public = file("public")?;
+    let private = file("private")?;
     Ok(KeyPairFiles {
         id,
         public,
@@ -345,60 +421,75 @@ fn key_pair(id: String, storage: &PluginSettings<'_>) -> Result<KeyPairFiles, Se
     })
 }
 
+/// Returns the id of the key pair for new segments, or `None` if encryption is disabled.
 fn encryption_key_id(
     storage: &PluginSettings<'_>,
     pairs: &[KeyPairFiles],
 ) -> Result<Option<String>, SettingError> {
     const KEY: &str = "encryption.key.pair.id";
+
     if storage.flag("encryption.enabled")? != Some(true) {
         return Ok(None);
     }
+
     let id = storage.required(KEY)?;
     if id.contains(':') || pairs.iter().all(|pair| pair.id != id) {
-        return Err(storage.error(
-            KEY,
-            "must be one of encryption.key.pairs, and must not contain a colon",
-        ));
+        let why = "must be one of encryption.key.pairs, and must not contain a colon";
+        return Err(storage.error(KEY, why));
     }
+
     Ok(Some(id.to_owned()))
 }
 
+/// Returns the selected fields in the order of their tags, without duplicates.
 fn custom_fields(storage: &PluginSettings<'_>) -> Result<Vec<CustomField>, SettingError> {
     const KEY: &str = "custom.metadata.fields.include";
-    let fields = storage
-        .list(KEY)
-        .into_iter()
-        .map(|name| match name.as_str() {
-            "REMOTE_SIZE" => Ok(CustomField::RemoteSize),
-            "OBJECT_PREFIX" => Ok(CustomField::ObjectPrefix),
-            "OBJECT_KEY" => Ok(CustomField::ObjectKey),
-            _ => Err(storage.error(
-                KEY,
-                "must be a list of REMOTE_SIZE, OBJECT_PREFIX and OBJECT_KEY",
-            )),
-        });
-    let fields: std::collections::BTreeSet<_> = fields.collect::<Result<_, _>>()?;
+
+    let mut fields = BTreeSet::new();
+    for name in storage.list(KEY) {
+        let field = match name.as_str() {
+            "REMOTE_SIZE" => CustomField::RemoteSize,
+            "OBJECT_PREFIX" => CustomField::ObjectPrefix,
+            "OBJECT_KEY" => CustomField::ObjectKey,
+            _ => {
+                let why = "must be a list of REMOTE_SIZE, OBJECT_PREFIX and OBJECT_KEY";
+                return Err(storage.error(KEY, why));
+            }
+        };
+        fields.insert(field);
+    }
+
     Ok(fields.into_iter().collect())
 }
 
 fn metadata_topic(config: &BrokerConfig) -> Result<MetadataTopicSettings, SettingError> {
+    // The defaults of Kafka's topic-based metadata manager.
+    const DEFAULT_PARTITIONS: i64 = 50;
+    const DEFAULT_REPLICATION_FACTOR: i16 = 3;
+    const DEFAULT_MIN_ISR: i16 = 2;
+    const UNLIMITED: i64 = -1;
+
     let metadata = PluginSettings::of_metadata(config);
-    // A cluster that is set up with one line may have fewer than three brokers.
-    let default_replicas = match config.get(keys::OTTLA_TIERED_URL) {
-        Some(_) => config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR),
-        None => 3,
-    };
     let positive = |key, max: i32| metadata.number(key, 1..=max.into());
-    let replicas = positive("topic.replication.factor", i16::MAX.into())?;
-    let replication_factor = replicas.map_or(default_replicas, |replicas| replicas as i16);
+    let replication_factor = positive("topic.replication.factor", i16::MAX.into())?;
+    let partitions = positive("topic.num.partitions", 100_000)?;
+    let min_isr = positive("topic.min.isr", i32::MAX)?;
+    let retention_ms = metadata.number("topic.retention.ms", UNLIMITED..=i64::MAX)?;
+
+    let replication_factor = match replication_factor {
+        Some(factor) => factor as i16,
+        // A cluster that is set up with only the URL may have fewer than three brokers.
+        None if config.get(keys::OTTLA_TIERED_URL).is_some() => {
+            config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR)
+        }
+        None => DEFAULT_REPLICATION_FACTOR,
+    };
+
     Ok(MetadataTopicSettings {
-        partitions: positive("topic.num.partitions", 100_000)?.unwrap_or(50) as i32,
+        partitions: partitions.unwrap_or(DEFAULT_PARTITIONS) as i32,
         replication_factor,
-        min_insync_replicas: positive("topic.min.isr", i32::MAX)?
-            .unwrap_or(replication_factor.min(2).into()),
-        retention_ms: metadata
-            .number("topic.retention.ms", -1..=i64::MAX)?
-            .unwrap_or(-1),
+        min_insync_replicas: min_isr.unwrap_or(replication_factor.min(DEFAULT_MIN_ISR).into()),
+        retention_ms: retention_ms.unwrap_or(UNLIMITED),
     })
 }
 
@@ -413,29 +504,23 @@ pub struct TierLimits {
 
 impl TierLimits {
     pub fn of_time(topic: &impl Settings<Topic>) -> Self {
-        Self::of(
-            topic,
-            [
-                keys::topic::RETENTION_MS,
-                keys::topic::LOCAL_RETENTION_MS,
-                keys::topic::REMOTE_COPY_LAG_MS,
-            ],
+        Self::resolve(
+            topic.get(keys::topic::RETENTION_MS),
+            topic.get(keys::topic::LOCAL_RETENTION_MS),
+            topic.get(keys::topic::REMOTE_COPY_LAG_MS),
         )
     }
 
     pub fn of_size(topic: &impl Settings<Topic>) -> Self {
-        Self::of(
-            topic,
-            [
-                keys::topic::RETENTION_BYTES,
-                keys::topic::LOCAL_RETENTION_BYTES,
-                keys::topic::REMOTE_COPY_LAG_BYTES,
-            ],
+        Self::resolve(
+            topic.get(keys::topic::RETENTION_BYTES),
+            topic.get(keys::topic::LOCAL_RETENTION_BYTES),
+            topic.get(keys::topic::REMOTE_COPY_LAG_BYTES),
         )
     }
 
-    fn of(topic: &impl Settings<Topic>, keys: [Key<i64, Topic>; 3]) -> Self {
-        let [retention, local, lag] = keys.map(|key| topic.get(key));
+    /// Replaces the special values that refer to another limit.
+    fn resolve(retention: i64, local: i64, lag: i64) -> Self {
         let retention = retention.max(-1);
         let local_retention = if local == SAME_AS_TOTAL_RETENTION {
             retention
@@ -443,6 +528,7 @@ impl TierLimits {
             local
         };
         let copy_lag = if lag < 0 { local_retention } else { lag };
+
         Self {
             retention,
             local_retention,
@@ -467,6 +553,7 @@ mod tests {
             settings(&[("ottla.tiered.url", url)]).map(|found| (found.backend, found.key_prefix))
         };
         let bucket = || "b".to_owned();
+
         assert_eq!(
             of_url("s3://b/x/y/"),
             Ok((Backend::S3 { bucket: bucket() }, "x/y/".into()))
@@ -475,11 +562,15 @@ mod tests {
             of_url("gs://b"),
             Ok((Backend::Gcs { bucket: bucket() }, String::new()))
         );
-        let (root, creates_root) = ("/tmp/x".into(), true);
+
         assert_eq!(
             of_url("file:///tmp/x").unwrap().0,
-            Backend::FileSystem { root, creates_root }
+            Backend::FileSystem {
+                root: "/tmp/x".into(),
+                creates_root: true
+            }
         );
+
         for url in [
             "b",
             "s3://",

@@ -49,16 +49,18 @@ impl Value {
 /// Parses and validates a value.
 pub fn parse_value(def: &ConfigDef, text: &str) -> Result<Value, ConfigError> {
     let mut value = parse_kind(def.name, def.kind, text)?;
-    if let (Value::List(items), true) = (&mut value, is_set(def.valid)) {
+    if removes_duplicates(def.valid)
+        && let Value::List(items) = &mut value
+    {
         let mut seen = HashSet::new();
         items.retain(|item| seen.insert(item.clone()));
     }
+
     check(def, &value)?;
     Ok(value)
 }
 
-/// Returns whether duplicates are removed from the list.
-const fn is_set(valid: Valid) -> bool {
+const fn removes_duplicates(valid: Valid) -> bool {
     matches!(
         valid,
         Valid::Distinct | Valid::DistinctSome | Valid::ListOf(_) | Valid::SomeOf(_)
@@ -71,7 +73,11 @@ pub(super) fn unit(def: &ConfigDef) -> Option<&'static str> {
         def.kind,
         Kind::Int | Kind::Short | Kind::Long | Kind::Double
     );
-    let (_, last) = def.name.rsplit_once('.').filter(|_| is_number)?;
+    if !is_number {
+        return None;
+    }
+
+    let (_, last) = def.name.rsplit_once('.')?;
     match last {
         "ms" => Some("milliseconds"),
         "seconds" => Some("seconds"),
@@ -88,16 +94,20 @@ pub fn split_list(text: &str) -> Vec<String> {
     if text.is_empty() {
         return Vec::new();
     }
+
     // The class `\s` of Java's patterns.
     let is_space = |c: char| matches!(c, ' ' | '\t'..='\r');
-    let items = text.split(',').map(|item| item.trim_matches(is_space));
-    items.map(str::to_owned).collect()
+    text.split(',')
+        .map(|item| item.trim_matches(is_space).to_owned())
+        .collect()
 }
 
+/// Parses a value according to its type, without checking the constraint of its key.
 fn parse_kind(name: &str, kind: Kind, text: &str) -> Result<Value, ConfigError> {
     let trimmed = java_trim(text);
     let not_a_number =
         || ConfigError::invalid_value(name, text, &format!("Not a number of type {}", kind.name()));
+
     Ok(match kind {
         Kind::Boolean if trimmed.eq_ignore_ascii_case("true") => Value::Boolean(true),
         Kind::Boolean if trimmed.eq_ignore_ascii_case("false") => Value::Boolean(false),
@@ -114,6 +124,7 @@ fn parse_kind(name: &str, kind: Kind, text: &str) -> Result<Value, ConfigError> 
     })
 }
 
+/// Checks the constraint of a key.
 fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
     let fail = |why: &str| {
         Err(ConfigError::invalid_value(
@@ -122,9 +133,10 @@ fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
             why,
         ))
     };
+
     match (def.valid, value) {
-        (Valid::AtLeast(low), _) => check_range(def, value, Some(low), None),
-        (Valid::Between(low, high), _) => check_range(def, value, Some(low), Some(high)),
+        (Valid::AtLeast(low), _) => check_range(def, value, low, i64::MAX),
+        (Valid::Between(low, high), _) => check_range(def, value, low, high),
         (Valid::BetweenDouble(low, high), Value::Double(number)) => {
             if *number < low {
                 return fail(&format!("Value must be at least {low}"));
@@ -134,6 +146,7 @@ fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
             }
             Ok(())
         }
+
         (Valid::OneOf(names), Value::Text(text)) if !names.contains(&text.as_str()) => {
             fail(&format!("String must be one of: {}", names.join(", ")))
         }
@@ -146,10 +159,12 @@ fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
                 names.join(", ")
             ))
         }
+
         (Valid::Distinct, Value::List(items)) => check_list(def.name, items, &[], true),
         (Valid::DistinctSome, Value::List(items)) => check_list(def.name, items, &[], false),
         (Valid::ListOf(names), Value::List(items)) => check_list(def.name, items, names, true),
         (Valid::SomeOf(names), Value::List(items)) => check_list(def.name, items, names, false),
+
         (Valid::NonEmpty, Value::Text(text)) if text.is_empty() => fail("String must be non-empty"),
         (Valid::GzipLevel, Value::Int(level)) if *level != -1 && !(1..=9).contains(level) => {
             fail("Value must be between 1 and 9 or equal to -1")
@@ -180,32 +195,29 @@ fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
     }
 }
 
-fn check_range(
-    def: &ConfigDef,
-    value: &Value,
-    low: Option<i64>,
-    high: Option<i64>,
-) -> Result<(), ConfigError> {
+fn check_range(def: &ConfigDef, value: &Value, low: i64, high: i64) -> Result<(), ConfigError> {
     let number = match value {
         Value::Int(number) => i64::from(*number),
         Value::Short(number) => i64::from(*number),
         Value::Long(number) => *number,
         _ => return Ok(()),
     };
-    let fail = |why: String| {
-        Err(ConfigError::invalid_value(
-            def.name,
-            &value.for_message(),
-            &why,
-        ))
+
+    let why = if number < low {
+        format!("Value must be at least {low}")
+    } else if number > high {
+        format!("Value must be no more than {high}")
+    } else {
+        return Ok(());
     };
-    match (low, high) {
-        (Some(low), _) if number < low => fail(format!("Value must be at least {low}")),
-        (_, Some(high)) if number > high => fail(format!("Value must be no more than {high}")),
-        _ => Ok(()),
-    }
+    Err(ConfigError::invalid_value(
+        def.name,
+        &value.for_message(),
+        &why,
+    ))
 }
 
+/// Checks the items of a list. If `allowed` is empty, all non-empty items are allowed.
 fn check_list(
     name: &str,
     items: &[String],
@@ -222,6 +234,7 @@ fn check_list(
             "Configuration '{name}' must not be empty. Valid values include: {valid}"
         )));
     }
+
     for item in items {
         if item.is_empty() {
             return Err(ConfigError::invalid(format!(
@@ -233,6 +246,7 @@ fn check_list(
             return Err(ConfigError::invalid_value(name, item, &why));
         }
     }
+
     Ok(())
 }
 
@@ -248,36 +262,47 @@ fn parse_integer<T: FromStr>(text: &str) -> Option<T> {
         '\u{ff10}'..='\u{ff19}' => char::from_digit(c as u32 - 0xff10, 10).unwrap_or(c),
         other => other,
     };
-    let parsed = text.parse().ok();
-    parsed.or_else(|| text.chars().map(ascii).collect::<String>().parse().ok())
+
+    text.parse()
+        .ok()
+        .or_else(|| text.chars().map(ascii).collect::<String>().parse().ok())
 }
 
 /// Java's `Double.parseDouble`, without hexadecimal numbers. Unlike in Rust, the number can have
 /// the suffix `f` or `d`, and `NaN` and `Infinity` are only accepted in this spelling.
 fn parse_double(text: &str) -> Option<f64> {
     let unsigned = text.trim_start_matches(['+', '-']);
-    if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
-        return text
-            .parse()
-            .ok()
-            .filter(|_| matches!(unsigned, "NaN" | "Infinity"));
+    if matches!(unsigned, "NaN" | "Infinity") {
+        return text.parse().ok();
     }
-    let digits = text.strip_suffix(['f', 'F', 'd', 'D']);
-    digits.unwrap_or(text).parse().ok()
+    if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
+        return None;
+    }
+
+    let digits = text.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(text);
+    digits.parse().ok()
 }
 
 /// Java's `Double.toString`: at least one decimal place, and an exponent for values below 1e-3 and
 /// from 1e7.
 fn java_double(value: f64) -> String {
-    let size = value.abs();
-    if value == 0.0 || (1e-3..1e7).contains(&size) || !value.is_finite() {
-        return match (value.is_finite(), value.fract() == 0.0) {
-            (true, true) => format!("{value:.1}"),
-            (true, false) => value.to_string(),
-            (false, _) if value.is_nan() => "NaN".to_owned(),
-            (false, _) => format!("{}Infinity", if value < 0.0 { "-" } else { "" }),
+    if value.is_nan() {
+        return "NaN".to_owned();
+    }
+    if value.is_infinite() {
+        let sign = if value < 0.0 { "-" } else { "" };
+        return format!("{sign}Infinity");
+    }
+
+    let needs_no_exponent = value == 0.0 || (1e-3..1e7).contains(&value.abs());
+    if needs_no_exponent {
+        return if value.fract() == 0.0 {
+            format!("{value:.1}")
+        } else {
+            value.to_string()
         };
     }
+
     let text = format!("{value:e}");
     match text.split_once('e') {
         Some((digits, exponent)) if digits.contains('.') => format!("{digits}E{exponent}"),
@@ -303,6 +328,7 @@ mod tests {
     fn refusals_are_worded_as_kafkas() {
         let broker = |name, text| message(&defs::broker().copied().collect::<Vec<_>>(), name, text);
         let topic = |name, text| message(defs::TOPIC, name, text);
+
         assert_eq!(
             topic("retention.ms", "soon"),
             "Invalid value soon for configuration retention.ms: Not a number of type LONG"
@@ -361,6 +387,7 @@ mod tests {
             let def = defs::find(defs::Scope::Topic, name).expect("a known key");
             parse_value(def, text).ok().map(|value| value.to_text())
         };
+
         for (text, expected) in [
             ("１2", Some("12")),
             ("+5", Some("5")),
@@ -369,6 +396,7 @@ mod tests {
         ] {
             assert_eq!(read("retention.ms", text).as_deref(), expected, "{text}");
         }
+
         for (text, expected) in [
             ("1f", Some("1.0")),
             (".5D", Some("0.5")),

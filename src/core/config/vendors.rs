@@ -22,51 +22,70 @@ enum Active {
 
 const IF_SET: Active = Active::Unless(&[]);
 
-const RULES: &[(&str, Active, &str)] = &[
+impl Active {
+    fn matches(self, value: &str) -> bool {
+        match self {
+            Self::IfTrue => value.eq_ignore_ascii_case("true"),
+            Self::Unless(ends) => !value.is_empty() && !ends.iter().any(|end| value.ends_with(end)),
+        }
+    }
+}
+
+/// Refuses the settings whose key contains `words` between dots, if their value is `active`.
+struct Rule {
+    words: &'static str,
+    active: Active,
+    reason: &'static str,
+}
+
+const fn holds_data(words: &'static str, active: Active) -> Rule {
+    Rule {
+        words,
+        active,
+        reason: HOLDS_DATA,
+    }
+}
+
+const fn enforces_rule(words: &'static str, active: Active) -> Rule {
+    Rule {
+        words,
+        active,
+        reason: ENFORCES_RULE,
+    }
+}
+
+const RULES: &[Rule] = &[
     // Confluent Server
-    ("tier", Active::IfTrue, HOLDS_DATA),
-    ("schema.validation", Active::IfTrue, ENFORCES_RULE),
-    (
-        "placement.constraints",
-        Active::Unless(&["{}"]),
-        ENFORCES_RULE,
-    ),
-    (
+    holds_data("tier", Active::IfTrue),
+    enforces_rule("schema.validation", Active::IfTrue),
+    enforces_rule("placement.constraints", Active::Unless(&["{}"])),
+    enforces_rule(
         "broker.interceptor.class",
         Active::Unless(&[".DefaultBrokerInterceptor"]),
-        ENFORCES_RULE,
     ),
-    ("record.interceptor.classes", IF_SET, ENFORCES_RULE),
-    ("multitenant.listener.names", IF_SET, ENFORCES_RULE),
-    ("revoked.certificate.ids", IF_SET, ENFORCES_RULE),
-    ("encryption.key.manager.class", IF_SET, HOLDS_DATA),
-    ("fips", Active::IfTrue, ENFORCES_RULE),
+    enforces_rule("record.interceptor.classes", IF_SET),
+    enforces_rule("multitenant.listener.names", IF_SET),
+    enforces_rule("revoked.certificate.ids", IF_SET),
+    holds_data("encryption.key.manager.class", IF_SET),
+    enforces_rule("fips", Active::IfTrue),
     // AutoMQ
-    ("elasticstream", Active::IfTrue, HOLDS_DATA),
-    ("table.topic", Active::IfTrue, HOLDS_DATA),
-    ("s3.data.buckets", IF_SET, HOLDS_DATA),
-    ("s3.wal.path", IF_SET, HOLDS_DATA),
+    holds_data("elasticstream", Active::IfTrue),
+    holds_data("table.topic", Active::IfTrue),
+    holds_data("s3.data.buckets", IF_SET),
+    holds_data("s3.wal.path", IF_SET),
     // Aiven
-    ("diskless", Active::IfTrue, HOLDS_DATA),
-    ("inkless", Active::IfTrue, HOLDS_DATA),
-    ("inkless.storage.backend.class", IF_SET, HOLDS_DATA),
+    holds_data("diskless", Active::IfTrue),
+    holds_data("inkless", Active::IfTrue),
+    holds_data("inkless.storage.backend.class", IF_SET),
     // Amazon MSK
-    ("remote.log.msk", IF_SET, HOLDS_DATA),
+    holds_data("remote.log.msk", IF_SET),
     // LinkedIn
-    (
-        "observer.class.name",
-        Active::Unless(&[".NoOpObserver"]),
-        ENFORCES_RULE,
-    ),
-    ("maintenance.broker.list", IF_SET, ENFORCES_RULE),
+    enforces_rule("observer.class.name", Active::Unless(&[".NoOpObserver"])),
+    enforces_rule("maintenance.broker.list", IF_SET),
     // Any distribution
-    ("tiered", Active::IfTrue, HOLDS_DATA),
-    ("encryption", Active::IfTrue, HOLDS_DATA),
-    (
-        "compaction.strategy",
-        Active::Unless(&["offset"]),
-        ENFORCES_RULE,
-    ),
+    holds_data("tiered", Active::IfTrue),
+    holds_data("encryption", Active::IfTrue),
+    enforces_rule("compaction.strategy", Active::Unless(&["offset"])),
 ];
 
 /// Prefixes of the settings that Apache Kafka passes to plugins. The class of the plugin decides
@@ -75,11 +94,8 @@ const PLUGIN_PREFIXES: [&str; 3] = ["rsm.config.", "rlmm.config.", "config.provi
 
 /// Returns why Ottla cannot run with this setting of a broker or a topic.
 pub fn refusal(key: &str, value: &str) -> Option<String> {
-    let value = value.trim();
-    let (.., why) = rules_of(key).find(|(_, active, _)| match active {
-        Active::IfTrue => value.eq_ignore_ascii_case("true"),
-        Active::Unless(ends) => !value.is_empty() && !ends.iter().any(|end| value.ends_with(end)),
-    })?;
+    let rule = rules_of(key).find(|rule| rule.active.matches(value.trim()))?;
+    let why = rule.reason;
     Some(format!(
         "this setting belongs to another distribution of Apache Kafka. {why}"
     ))
@@ -90,10 +106,10 @@ pub fn is_key(key: &str) -> bool {
     rules_of(key).next().is_some()
 }
 
-fn rules_of(key: &str) -> impl Iterator<Item = &'static (&'static str, Active, &'static str)> {
-    let is_known = [Scope::Broker, Scope::Topic]
-        .into_iter()
-        .any(|scope| defs::find(scope, key).is_some())
+/// Returns the rules that match a key. A key of Apache Kafka, of a plugin or of Ottla has none.
+fn rules_of(key: &str) -> impl Iterator<Item = &'static Rule> {
+    let is_known = defs::find(Scope::Broker, key).is_some()
+        || defs::find(Scope::Topic, key).is_some()
         || key.starts_with("ottla.")
         || PLUGIN_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
 
@@ -102,7 +118,7 @@ fn rules_of(key: &str) -> impl Iterator<Item = &'static (&'static str, Active, &
     let words = format!(".{base}.");
     RULES
         .iter()
-        .filter(move |(part, ..)| !is_known && words.contains(&format!(".{part}.")))
+        .filter(move |rule| !is_known && words.contains(&format!(".{}.", rule.words)))
 }
 
 #[cfg(test)]

@@ -10,63 +10,70 @@ const CONNECT: &str = "zookeeper.connect";
 const AUTHORIZER_URL: &str = "authorizer.zookeeper.url";
 const DEFAULT_PORT: u16 = 2181;
 
+/// The servers of a ZooKeeper ensemble, and how to connect to them.
 pub struct ZooKeeperSettings {
     pub servers: Vec<Address>,
     /// Empty, or a path with a leading and without a trailing slash.
     pub chroot: String,
-    /// A password is for DIGEST-MD5.
+    /// TLS and login. Credentials with a password are used with DIGEST-MD5.
     pub connection: PeerConnectionSettings,
 }
 
 impl ZooKeeperSettings {
-    /// `broker` has the settings of the broker.
+    /// Reads the settings from the `server.properties` of a broker.
     pub fn of(broker: &ClientConfig) -> Result<Self, StartError> {
         let invalid = |why: &str| broker.locate(SettingError::new(CONNECT, why));
-        let connect = broker
-            .get(CONNECT)
-            .ok_or_else(|| {
-                invalid("not set; use the configuration of a broker that uses ZooKeeper")
-            })?
-            .trim();
-        if broker
-            .get(AUTHORIZER_URL)
-            .is_some_and(|url| url.trim() != connect)
+        let Some(connect) = broker.get(CONNECT).map(str::trim) else {
+            let why = "not set; use the configuration of a broker that uses ZooKeeper";
+            return Err(invalid(why).into());
+        };
+
+        if let Some(url) = broker.get(AUTHORIZER_URL)
+            && url.trim() != connect
         {
             let why = "the ACLs are in another ZooKeeper. Add them to that of zookeeper.connect \
                        with kafka-acls.sh, and remove this setting";
             return Err(broker.locate(SettingError::new(AUTHORIZER_URL, why)).into());
         }
-        let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
-        let servers = servers
-            .split(',')
-            .map(str::trim)
-            .filter(|server| !server.is_empty())
-            .map(|server| {
-                let (host, port) = split_host_port(server).unwrap_or((server, DEFAULT_PORT));
-                Address {
-                    host: host.to_owned(),
-                    port,
-                }
-            });
-        let servers: Vec<_> = servers.collect();
+
+        let chroot_start = connect.find('/').unwrap_or(connect.len());
+        let (servers, chroot) = connect.split_at(chroot_start);
+        let servers = parse_servers(servers);
         if servers.is_empty() {
             return Err(invalid("expected HOST:PORT").into());
         }
+
         let mut client = ClientConfig::default();
         client.java = broker.java.clone();
-        let protocol = match (set_login(&mut client)?, set_tls(broker, &mut client)?) {
+        let has_login = set_login(&mut client)?;
+        let has_tls = set_tls(broker, &mut client)?;
+        let protocol = match (has_login, has_tls) {
             (true, true) => "SASL_SSL",
             (true, false) => "SASL_PLAINTEXT",
             (false, true) => "SSL",
             (false, false) => "PLAINTEXT",
         };
         client.set("security.protocol", protocol);
+
         Ok(Self {
             servers,
             chroot: chroot.trim_end_matches('/').to_owned(),
             connection: client.connection()?,
         })
     }
+}
+
+/// Parses a list of `HOST[:PORT]` entries.
+fn parse_servers(list: &str) -> Vec<Address> {
+    list.split(',')
+        .map(str::trim)
+        .filter(|server| !server.is_empty())
+        .map(|server| split_host_port(server).unwrap_or((server, DEFAULT_PORT)))
+        .map(|(host, port)| Address {
+            host: host.to_owned(),
+            port,
+        })
+        .collect()
 }
 
 /// Translates the TLS settings (KIP-515), or else the system properties of ZooKeeper's client.
@@ -77,27 +84,27 @@ fn set_tls(broker: &ClientConfig, client: &mut ClientConfig) -> Result<bool, Set
         for part in ["location", "password", "type"] {
             let key = format!("ssl.{store}store.{part}");
             let property = java.property(&format!("zookeeper.ssl.{store}Store.{part}"));
-            if let Some(value) = broker.get(&format!("zookeeper.{key}")).or(property) {
-                client.set(&key, value);
-                // Without a type, ZooKeeper's client uses the extension.
-                if part == "location" && value.trim().ends_with(".pem") {
-                    client.set(&format!("ssl.{store}store.type"), "PEM");
-                }
+            let Some(value) = broker.get(&format!("zookeeper.{key}")).or(property) else {
+                continue;
+            };
+
+            client.set(&key, value);
+            // Without a type, ZooKeeper's client uses the extension.
+            if part == "location" && value.trim().ends_with(".pem") {
+                client.set(&format!("ssl.{store}store.type"), "PEM");
             }
         }
     }
-    let disabled =
-        (java.property("zookeeper.ssl.hostnameVerification") == Some("false")).then_some("");
-    if let Some(value) = broker
-        .get("zookeeper.ssl.endpoint.identification.algorithm")
-        .or(disabled)
-    {
-        client.set("ssl.endpoint.identification.algorithm", value);
+
+    if let Some(algorithm) = broker.get("zookeeper.ssl.endpoint.identification.algorithm") {
+        client.set("ssl.endpoint.identification.algorithm", algorithm);
+    } else if java.property("zookeeper.ssl.hostnameVerification") == Some("false") {
+        // An empty algorithm disables the verification.
+        client.set("ssl.endpoint.identification.algorithm", "");
     }
-    broker.flag(
-        "zookeeper.ssl.client.enable",
-        java.property("zookeeper.client.secure") == Some("true"),
-    )
+
+    let is_secure = java.property("zookeeper.client.secure") == Some("true");
+    broker.flag("zookeeper.ssl.client.enable", is_secure)
 }
 
 /// Translates the section `Client` of the JAAS file. Returns whether there is one.
@@ -106,37 +113,37 @@ fn set_login(client: &mut ClientConfig) -> Result<bool, SettingError> {
     if java.property("zookeeper.sasl.client") == Some("false") {
         return Ok(false);
     }
-    match java.first_login_module(
-        java.property("zookeeper.sasl.clientconfig")
-            .unwrap_or("Client"),
-    )? {
-        None => return Ok(false),
-        Some((LoginModule::Kerberos, options)) => {
-            let options: String = options
-                .with_prefix("")
-                .map(|(name, value)| format!(" {name}={value:?}"))
-                .filter(|option| !option.starts_with(" serviceName="))
-                .collect();
-            client.set(
-                "sasl.jaas.config",
-                &format!("com.sun.security.auth.module.Krb5LoginModule required{options};"),
-            );
-            client.set(
-                "sasl.kerberos.service.name",
-                java.property("zookeeper.sasl.client.username")
-                    .unwrap_or("zookeeper"),
-            );
-        }
-        Some((_, options)) => {
-            client.set("sasl.mechanism", "PLAIN");
-            for name in ["username", "password"] {
-                client.set(
-                    &format!("sasl.{name}"),
-                    options.exact(name).unwrap_or_default(),
-                );
-            }
+
+    let section = java
+        .property("zookeeper.sasl.clientconfig")
+        .unwrap_or("Client");
+    let Some((module, options)) = java.first_login_module(section)? else {
+        return Ok(false);
+    };
+
+    if *module == LoginModule::Kerberos {
+        // The service name is that of ZooKeeper, not the one in the login module.
+        let options: String = options
+            .with_prefix("")
+            .map(|(name, value)| format!(" {name}={value:?}"))
+            .filter(|option| !option.starts_with(" serviceName="))
+            .collect();
+        let jaas_config =
+            format!("com.sun.security.auth.module.Krb5LoginModule required{options};");
+        let service_name = java
+            .property("zookeeper.sasl.client.username")
+            .unwrap_or("zookeeper");
+        client.set("sasl.jaas.config", &jaas_config);
+        client.set("sasl.kerberos.service.name", service_name);
+    } else {
+        // PLAIN only carries the credentials, which the caller uses with DIGEST-MD5.
+        client.set("sasl.mechanism", "PLAIN");
+        for name in ["username", "password"] {
+            let value = options.exact(name).unwrap_or_default();
+            client.set(&format!("sasl.{name}"), value);
         }
     }
+
     Ok(true)
 }
 

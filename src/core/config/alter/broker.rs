@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{Change, Op};
 use crate::check;
-use crate::def::{Default, Kind, UpdateMode};
+use crate::def::{Kind, UpdateMode};
 use crate::defs::{self, Scope};
 use crate::effective::EffectiveConfig;
 use crate::error::ConfigError;
@@ -24,6 +24,7 @@ use crate::vendors;
 /// classes are rejected.
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 const INVALID: &str = "Invalid dynamic configuration";
+
 /// Checks that the operation is allowed for the key.
 pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
     let verb = match change.op {
@@ -33,6 +34,7 @@ pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
         Op::Append => "append",
         Op::Subtract => "subtract",
     };
+
     match defs::broker().find(|def| def.name == change.key) {
         None => Err(ConfigError::invalid(format!(
             "Unknown config name: {}",
@@ -47,66 +49,82 @@ pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
 }
 
 fn check_vendor(key: &str, value: &str) -> Result<(), ConfigError> {
-    vendors::refusal(key, value).map_or(Ok(()), |why| {
-        Err(ConfigError::bad_request(format!("{key}: {why}")))
-    })
+    match vendors::refusal(key, value) {
+        Some(why) => Err(ConfigError::bad_request(format!("{key}: {why}"))),
+        None => Ok(()),
+    }
 }
 
 /// Validates each dynamic value on its own. Unlike [`validate_broker`], this does not depend on the
 /// configuration file.
 pub fn validate_broker_values(
-    own: &BTreeMap<&str, &str>,
+    values: &BTreeMap<&str, &str>,
     is_per_broker: bool,
 ) -> Result<(), ConfigError> {
-    refuse(own, is_read_only, "Cannot update these configs dynamically")?;
-    refuse(
-        own,
+    reject_keys(
+        values,
+        is_read_only,
+        "Cannot update these configs dynamically",
+    )?;
+    reject_keys(
+        values,
         is_security_key,
         "These security configs can be dynamically updated only per-listener using the listener \
          prefix",
     )?;
-    for (name, text) in own {
-        let def = defs::find(Scope::Broker, listener_base(name).unwrap_or(name));
-        if let Some(def) = def.filter(|def| !def.is_read_only()) {
-            parse_value(def, text).map_err(|error| ConfigError::bad_request(error.message))?;
-            if def.name == PRINCIPAL_BUILDER
-                && !matches!(def.default, Default::Value(default) if default == *text)
-            {
-                let why = format!("Class {text} could not be found.");
-                let refusal = ConfigError::invalid_value(name, text, &why);
-                return Err(ConfigError::bad_request(refusal.message));
-            }
-        }
+
+    for (name, text) in values {
+        validate_value(name, text).map_err(|error| ConfigError::bad_request(error.message))?;
     }
+
     if !is_per_broker {
         let why =
             "Cannot update these configs at default cluster level, broker id must be specified";
-        refuse(own, is_per_broker_key, why)?;
+        reject_keys(values, is_per_broker_key, why)?;
     }
+
+    Ok(())
+}
+
+/// Validates one value. Unknown keys, and read-only keys with a listener prefix, can have any
+/// value.
+fn validate_value(name: &str, text: &str) -> Result<(), ConfigError> {
+    let def = defs::find(Scope::Broker, listener_base(name).unwrap_or(name));
+    let Some(def) = def.filter(|def| !def.is_read_only()) else {
+        return Ok(());
+    };
+
+    parse_value(def, text)?;
+    if def.name == PRINCIPAL_BUILDER && def.default.value() != Some(text) {
+        let why = format!("Class {text} could not be found.");
+        return Err(ConfigError::invalid_value(name, text, &why));
+    }
+
     Ok(())
 }
 
 /// Validates the complete set of dynamic values of one broker, or of the cluster-wide default, and
-/// returns the resulting effective configuration. `layers` is the current effective configuration.
+/// returns the resulting effective configuration. `before` is the current effective configuration.
 pub fn validate_broker(
-    own: &BTreeMap<&str, &str>,
+    values: &BTreeMap<&str, &str>,
     is_per_broker: bool,
-    layers: &EffectiveConfig,
+    before: &EffectiveConfig,
 ) -> Result<EffectiveConfig, ConfigError> {
-    validate_broker_values(own, is_per_broker)?;
-    let pairs = || own.iter().map(|(name, text)| (*name, *text));
-    let file = Arc::clone(layers.node());
+    validate_broker_values(values, is_per_broker)?;
+
+    let pairs = values.iter().map(|(name, text)| (*name, *text));
+    let file = Arc::clone(before.node());
     let after = if is_per_broker {
-        EffectiveConfig::unchecked(file, layers.cluster_pairs(), pairs())
+        EffectiveConfig::unchecked(file, before.cluster_pairs(), pairs)
     } else {
-        EffectiveConfig::unchecked(file, pairs(), layers.broker_pairs())
+        EffectiveConfig::unchecked(file, pairs, before.broker_pairs())
     };
-    let broken = check::value_rules(&after)
-        .into_iter()
-        .chain(check::cordoned(layers.node(), &after))
-        .next();
-    if let Some(error) = broken {
-        let why = error.problem;
+
+    // The rules that also apply at startup.
+    let mut startup_problems = check::value_rules(&after);
+    startup_problems.extend(check::cordoned(before.node(), &after));
+    if let Some(error) = startup_problems.first() {
+        let why = &error.problem;
         return Err(ConfigError::bad_request(format!(
             "requirement failed: {why}"
         )));
@@ -114,12 +132,14 @@ pub fn validate_broker(
     if let Some(error) = group_rules::problems(&after).into_iter().next() {
         return Err(ConfigError::bad_request(error.problem));
     }
-    let by_kafka = check_threads(layers, &after)
+
+    // Kafka's rules for dynamic changes.
+    let kafka_problem = check_threads(before, &after)
         .or_else(|| check_local_retention(&after))
         .or_else(|| check_remote_copy_lag(&after))
-        .or_else(|| check_connections(layers, &after))
-        .or_else(|| check_reporters(layers, &after));
-    if let Some(why) = by_kafka {
+        .or_else(|| check_connections(before, &after))
+        .or_else(|| check_reporters(before, &after));
+    if let Some(why) = kafka_problem {
         // Kafka's message contains the name of a Java exception. Ottla returns the same text,
         // because scripts may search for it.
         return Err(ConfigError::bad_request(format!(
@@ -127,26 +147,33 @@ pub fn validate_broker(
              configuration {INVALID}"
         )));
     }
-    match check_listeners(layers, &after).or_else(|| check_logins(layers, &after)) {
-        None => Ok(after),
-        Some(why) => Err(ConfigError::bad_request(format!("{INVALID}: {why}"))),
+
+    // Ottla's own rules.
+    let ottla_problem = check_listeners(before, &after).or_else(|| check_logins(before, &after));
+    if let Some(why) = ottla_problem {
+        return Err(ConfigError::bad_request(format!("{INVALID}: {why}")));
     }
+
+    Ok(after)
 }
 
-fn refuse(
-    own: &BTreeMap<&str, &str>,
-    is_bad: fn(&str) -> bool,
+/// Returns an error that lists all forbidden keys, if there are any.
+fn reject_keys(
+    values: &BTreeMap<&str, &str>,
+    is_forbidden: fn(&str) -> bool,
     why: &str,
 ) -> Result<(), ConfigError> {
-    let names: Vec<&str> = own.keys().copied().filter(|name| is_bad(name)).collect();
+    let names: Vec<&str> = values
+        .keys()
+        .copied()
+        .filter(|name| is_forbidden(name))
+        .collect();
     if names.is_empty() {
-        Ok(())
-    } else {
-        Err(ConfigError::bad_request(format!(
-            "{why}: [{}]",
-            names.join(", ")
-        )))
+        return Ok(());
     }
+
+    let message = format!("{why}: [{}]", names.join(", "));
+    Err(ConfigError::bad_request(message))
 }
 
 fn is_read_only(name: &str) -> bool {
@@ -201,42 +228,50 @@ fn check_threads(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<St
         keys::REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE,
         keys::REMOTE_LOG_MANAGER_FOLLOWER_THREAD_POOL_SIZE,
     ];
-    let pools = pools.map(|key| (key, before.get(key), after.get(key)));
-    let listeners = after.node().listeners.all.iter().map(|listener| {
-        let of = |config: &EffectiveConfig| config.of_listener(&listener.name, NETWORK);
-        (NETWORK, of(before), of(after))
-    });
-    pools
-        .into_iter()
-        .chain(listeners)
-        .find_map(|(key, old, new)| {
-            let (cleaner, other) = match new {
-                _ if new == old => return None,
-                _ if new < 1 => ("should be at least 1", "should be at least 1"),
-                _ if new < old / 2 => (
-                    "cannot be reduced to less than half the current value",
-                    "should be at least half the current value",
-                ),
-                _ if new > old.saturating_mul(2) => (
-                    "cannot be increased to more than double the current value",
-                    "should not be greater than double the current value",
-                ),
-                _ => return None,
-            };
-            let current = if new < 1 {
-                String::new()
-            } else {
-                format!(" {old}")
-            };
-            Some(if key.name() == keys::LOG_CLEANER_THREADS.name() {
-                format!("Log cleaner threads {cleaner}{current}")
-            } else {
-                format!(
-                    "Dynamic thread count update validation failed for {key}={new}, value \
-                     {other}{current}"
-                )
-            })
-        })
+
+    for key in pools {
+        if let Some(why) = check_thread_count(key, before.get(key), after.get(key)) {
+            return Some(why);
+        }
+    }
+
+    // Each listener has its own pool of network threads.
+    after.node().listeners.all.iter().find_map(|listener| {
+        let old = before.of_listener(&listener.name, NETWORK);
+        let new = after.of_listener(&listener.name, NETWORK);
+        check_thread_count(NETWORK, old, new)
+    })
+}
+
+fn check_thread_count(key: Key<i32>, old: i32, new: i32) -> Option<String> {
+    if new == old {
+        return None;
+    }
+
+    // Kafka words the errors of the log cleaner differently.
+    let is_cleaner = key.name() == keys::LOG_CLEANER_THREADS.name();
+    let is_less_than_half = new < old / 2;
+    let is_more_than_double = new > old.saturating_mul(2);
+
+    let rule = if new < 1 {
+        "should be at least 1".to_owned()
+    } else if is_less_than_half && is_cleaner {
+        format!("cannot be reduced to less than half the current value {old}")
+    } else if is_less_than_half {
+        format!("should be at least half the current value {old}")
+    } else if is_more_than_double && is_cleaner {
+        format!("cannot be increased to more than double the current value {old}")
+    } else if is_more_than_double {
+        format!("should not be greater than double the current value {old}")
+    } else {
+        return None;
+    };
+
+    Some(if is_cleaner {
+        format!("Log cleaner threads {rule}")
+    } else {
+        format!("Dynamic thread count update validation failed for {key}={new}, value {rule}")
+    })
 }
 
 /// Local retention must not exceed total retention.
@@ -253,18 +288,27 @@ fn check_local_retention(after: &EffectiveConfig) -> Option<String> {
             after.get(keys::LOG_RETENTION_BYTES),
         ),
     ];
-    limits.into_iter().find_map(|(key, of, most)| {
+
+    for (key, total_key, total) in limits {
         let local = after.get(key);
-        let why = match local {
-            _ if most < 0 || local == SAME_AS_TOTAL_RETENTION => return None,
-            -1 => format!("Value must not be -1 as {of} value is set as {most}."),
-            _ if local > most => format!("Value must not be more than {of} property value: {most}"),
-            _ => return None,
+        let is_total_unlimited = total < 0;
+        if is_total_unlimited || local == SAME_AS_TOTAL_RETENTION {
+            continue;
+        }
+
+        let why = if local == -1 {
+            format!("Value must not be -1 as {total_key} value is set as {total}.")
+        } else if local > total {
+            format!("Value must not be more than {total_key} property value: {total}")
+        } else {
+            continue;
         };
-        Some(format!(
+        return Some(format!(
             "Invalid value {local} for configuration {key}: {why}"
-        ))
-    })
+        ));
+    }
+
+    None
 }
 
 /// Segments must be copied to remote storage before the local retention ends (KIP-1241).
@@ -281,29 +325,35 @@ fn check_remote_copy_lag(after: &EffectiveConfig) -> Option<String> {
             after.get(keys::LOG_RETENTION_BYTES),
         ),
     ];
-    retentions.into_iter().find_map(|(key, local_key, total)| {
+
+    for (key, local_key, total) in retentions {
+        let lag = after.get(key);
         let local = match after.get(local_key) {
             SAME_AS_TOTAL_RETENTION => total,
             local => local,
         };
-        let lag = after.get(key);
-        (0..lag).contains(&local).then(|| {
-            format!(
+
+        let is_local_limited = local >= 0;
+        if is_local_limited && lag > local {
+            return Some(format!(
                 "Invalid value {lag} for configuration {key}: Value must not exceed {local_key} \
                  (effective value: {local})"
-            )
-        })
-    })
+            ));
+        }
+    }
+
+    None
 }
 
 /// Rejects connection limits of 0, because no client could connect to revert the change.
 fn check_connections(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
     let is_closed_by = |key: Key<i32>| {
         after.node().listeners.all.iter().any(|listener| {
-            let of = |config: &EffectiveConfig| config.of_listener(&listener.name, key);
-            of(after) == 0 && of(before) != 0
+            let limit = |config: &EffectiveConfig| config.of_listener(&listener.name, key);
+            limit(after) == 0 && limit(before) != 0
         })
     };
+
     let keys = [keys::MAX_CONNECTIONS, keys::MAX_CONNECTION_CREATION_RATE];
     let key = keys.into_iter().find(|key| is_closed_by(*key))?;
     Some(format!("Invalid {key} 0"))
@@ -313,10 +363,13 @@ fn check_connections(before: &EffectiveConfig, after: &EffectiveConfig) -> Optio
 /// cannot be found.
 fn check_reporters(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
     const KEY: Key<Vec<String>> = keys::METRIC_REPORTERS;
-    let (old, new) = (before.get(KEY), after.get(KEY));
+
+    let old = before.get(KEY);
+    let new = after.get(KEY);
     let is_unknown = |name: &String| {
         name != "org.apache.kafka.common.metrics.JmxReporter" && !old.contains(name)
     };
+
     new.iter().any(is_unknown).then(|| {
         format!(
             "Validation of dynamic config update of Set({KEY}) failed with class class \
@@ -325,6 +378,7 @@ fn check_reporters(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<
     })
 }
 
+/// Rejects changes of the listeners, which Ottla applies only at startup.
 fn check_listeners(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
     let keys = [
         keys::LISTENERS.def,
@@ -340,16 +394,20 @@ fn check_listeners(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<
 /// Rejects SASL settings that prevent all logins. They take effect at the next restart, after which
 /// no client could log in to revert the change.
 fn check_logins(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    before.of_logins().ok()?;
+    // A change is not rejected for a problem that already exists.
+    if before.of_logins().is_err() {
+        return None;
+    }
+    if let Err(error) = after.of_logins() {
+        return Some(error.to_string());
+    }
 
-    let was_usable = before.ignored_inter_broker_mechanism().is_none();
-    let newly_ignored = || {
-        after
-            .ignored_inter_broker_mechanism()
-            .filter(|_| was_usable)
-    };
-    let refused = after.of_logins().err().or_else(newly_ignored);
-    refused.map(|error| error.to_string())
+    if before.ignored_inter_broker_mechanism().is_some() {
+        return None;
+    }
+    after
+        .ignored_inter_broker_mechanism()
+        .map(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -388,6 +446,7 @@ pub(super) mod tests {
             ("my.own.key", "x"),
         ]);
         validate_broker(&own, false, &effective(&[])).expect("good");
+
         let own = BTreeMap::from([
             ("cordoned.log.dirs", "*"),
             ("listener.name.plaintext.ssl.keystore.location", "/k"),
@@ -489,6 +548,7 @@ pub(super) mod tests {
             let message = refusal(&[(key, value)], false);
             assert!(message.contains(expected), "{message}");
         }
+
         let jmx = BTreeMap::from([(
             "metric.reporters",
             "org.apache.kafka.common.metrics.JmxReporter",
@@ -503,11 +563,13 @@ pub(super) mod tests {
             too_late
                 .contains("must not exceed log.local.retention.ms (effective value: 604800000)")
         );
+
         let lag = ("log.remote.copy.lag.bytes", "10");
         let too_large = refusal(&[lag, ("log.local.retention.bytes", "9")], false);
         assert!(
             too_large.contains("must not exceed log.local.retention.bytes (effective value: 9)")
         );
+
         for retention in ["-2", "-1", "10"] {
             let own = BTreeMap::from([lag, ("log.local.retention.bytes", retention)]);
             validate_broker(&own, false, &effective(&[])).expect(retention);
@@ -527,6 +589,7 @@ pub(super) mod tests {
             .into_iter()
             .chain([("log.retention.ms", "${env:PATH}")])
             .collect();
+
         let error = validate_broker(&own, true, &effective(&provider)).expect_err("not a number");
         assert!(
             error
@@ -544,6 +607,7 @@ pub(super) mod tests {
                 value: None,
             })
         };
+
         op("log.cleanup.policy").expect("a list");
         assert_eq!(
             op("nothing").expect_err("unknown").message,

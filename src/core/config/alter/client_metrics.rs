@@ -8,40 +8,10 @@ use crate::defs::{self, Scope};
 use crate::error::ConfigError;
 use crate::value::{Value, parse_value, split_list};
 
-/// Validates the complete set of values of a subscription.
-pub fn validate_client_metrics(name: &str, own: &BTreeMap<&str, &str>) -> Result<(), ConfigError> {
-    if name.is_empty() {
-        return Err(ConfigError::bad_request("Subscription name can't be empty"));
-    }
-    for key in own.keys() {
-        if defs::find(Scope::ClientMetrics, key).is_none() {
-            return Err(ConfigError::bad_request(format!(
-                "Unknown client metrics configuration: {key}"
-            )));
-        }
-    }
-    for (key, text) in own {
-        let Some(def) = defs::find(Scope::ClientMetrics, key) else {
-            continue;
-        };
-        match (*key, parse_value(def, text)?) {
-            ("interval.ms", Value::Int(interval_ms)) if !INTERVAL_MS.contains(&interval_ms) => {
-                return Err(ConfigError::bad_request(format!(
-                    "Invalid value {interval_ms} for interval.ms, interval must be between 100 \
-                     and 3600000 (1 hour)"
-                )));
-            }
-            ("match", _) => split_list(text)
-                .iter()
-                .try_for_each(|pattern| check_pattern(pattern))?,
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
+/// Allowed values of `interval.ms`.
 const INTERVAL_MS: std::ops::RangeInclusive<i32> = 100..=3_600_000;
 
+/// The properties of a client that an entry of `match` can select.
 const PROPERTIES: &[&str] = &[
     "client_instance_id",
     "client_id",
@@ -58,21 +28,62 @@ const PATTERN_LIMITS: Limits = Limits {
     backtracks: 10_000,
 };
 
+/// Validates the complete set of values of a subscription.
+pub fn validate_client_metrics(
+    name: &str,
+    values: &BTreeMap<&str, &str>,
+) -> Result<(), ConfigError> {
+    if name.is_empty() {
+        return Err(ConfigError::bad_request("Subscription name can't be empty"));
+    }
+
+    // An unknown key is reported before any invalid value.
+    for key in values.keys() {
+        if defs::find(Scope::ClientMetrics, key).is_none() {
+            return Err(ConfigError::bad_request(format!(
+                "Unknown client metrics configuration: {key}"
+            )));
+        }
+    }
+
+    for (key, text) in values {
+        let Some(def) = defs::find(Scope::ClientMetrics, key) else {
+            continue;
+        };
+        match (*key, parse_value(def, text)?) {
+            ("interval.ms", Value::Int(interval_ms)) if !INTERVAL_MS.contains(&interval_ms) => {
+                return Err(ConfigError::bad_request(format!(
+                    "Invalid value {interval_ms} for interval.ms, interval must be between 100 \
+                     and 3600000 (1 hour)"
+                )));
+            }
+            ("match", _) => {
+                for entry in split_list(text) {
+                    check_pattern(&entry)?;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    Ok(())
+}
+
 /// Compiles the pattern of a `match` entry; it has to match the whole value. `None` if it is
 /// invalid or too large.
 pub fn pattern_of(text: &str) -> Option<JavaPattern> {
     JavaPattern::whole(text.trim(), PATTERN_LIMITS).ok()
 }
 
+/// Checks an entry of `match`, which has the form `property=pattern` with only one equals sign.
 fn check_pattern(text: &str) -> Result<(), ConfigError> {
-    let mut parts = text.split('=');
-    let fits = match (parts.next(), parts.next(), parts.next()) {
-        (Some(property), Some(pattern), None) if !pattern.is_empty() => {
-            PROPERTIES.contains(&property.trim()) && pattern_of(pattern).is_some()
-        }
-        _ => false,
-    };
-    if fits {
+    let (property, pattern) = text.split_once('=').unwrap_or_default();
+    let is_valid = PROPERTIES.contains(&property.trim())
+        && !pattern.is_empty()
+        && !pattern.contains('=')
+        && pattern_of(pattern).is_some();
+
+    if is_valid {
         Ok(())
     } else {
         Err(ConfigError::invalid(format!(
@@ -100,8 +111,10 @@ mod tests {
         )])
         .expect("good");
         check(&[("match", r"client_id=(?!test)[\w-.]+")]).expect("Java syntax");
+
         let refusal = check(&[("interval.ms", "99")]).expect_err("a refusal");
         assert_eq!(refusal.code, ErrorCode::InvalidRequest);
+
         let refusal = check(&[("match", "client=1")]).expect_err("a refusal");
         assert_eq!(
             (refusal.code, refusal.message.as_str()),
@@ -116,6 +129,7 @@ mod tests {
             "too large"
         );
         assert!(check(&[("match", "client_id=a=b")]).is_err());
+
         assert_eq!(
             check(&[("push", "1")]).expect_err("a refusal").message,
             "Unknown client metrics configuration: push"

@@ -15,10 +15,10 @@ const TAGS_KEY: &str = "streams.rack.aware.assignment.tags";
 
 /// Validates the complete set of values that are set on a group.
 pub fn validate_group(
-    own: &BTreeMap<&str, &str>,
+    overrides: &BTreeMap<&str, &str>,
     effective: &EffectiveConfig,
 ) -> Result<(), ConfigError> {
-    for (name, text) in own {
+    for (name, text) in overrides {
         let Some(def) = defs::find(Scope::Group, name) else {
             return Err(ConfigError::invalid(format!(
                 "Unknown group config name: {name}"
@@ -26,27 +26,31 @@ pub fn validate_group(
         };
         parse_value(def, text)?;
     }
-    let group = effective.group(own.iter().map(|(name, text)| (*name, *text)));
-    let duplicates = own
-        .get(TAGS_KEY)
-        .and_then(|text| group_rules::duplicate_tags(TAGS_KEY, text));
-    if let Some(message) = duplicates {
-        return Err(ConfigError::invalid(message));
-    }
-    for bound in BOUNDS
-        .iter()
-        .filter(|bound| own.contains_key(bound.key.name()))
+
+    if let Some(tags) = overrides.get(TAGS_KEY)
+        && let Some(message) = group_rules::duplicate_tags(TAGS_KEY, tags)
     {
-        bound.check(group.get(bound.key), effective)?;
-    }
-    if let Some(message) = group_rules::unknown_streams_assignor(own, effective) {
         return Err(ConfigError::invalid(message));
     }
+
+    let group = effective.group(overrides.iter().map(|(name, text)| (*name, *text)));
+    for bound in BOUNDS {
+        if overrides.contains_key(bound.key.name()) {
+            bound.check(group.get(bound.key), effective)?;
+        }
+    }
+
+    if let Some(message) = group_rules::unknown_streams_assignor(overrides, effective) {
+        return Err(ConfigError::invalid(message));
+    }
+
     if group.get(QUEUE_KEY).starts_with("__") {
         return Err(ConfigError::invalid(format!(
             "{QUEUE_KEY}: DLQ topic name must not start with '__'"
         )));
     }
+
+    // These also compare a value of the group with one that it inherits from the broker.
     for [session, heartbeat] in SESSIONS {
         if group.get(session) <= group.get(heartbeat) {
             return Err(ConfigError::invalid(format!(
@@ -54,6 +58,7 @@ pub fn validate_group(
             )));
         }
     }
+
     Ok(())
 }
 
@@ -165,8 +170,10 @@ const BOUNDS: &[Bound] = &[
     },
 ];
 
+/// The topic of the dead-letter queue of a share group.
 const QUEUE_KEY: Key<String, keys::Group> = keys::group::ERRORS_DEADLETTERQUEUE_TOPIC_NAME;
 
+/// The session timeout and the heartbeat interval of each type of group.
 const SESSIONS: [[Key<i32, keys::Group>; 2]; 3] = [
     [
         keys::group::CONSUMER_SESSION_TIMEOUT_MS,
@@ -213,6 +220,7 @@ mod tests {
             &effective(&[]),
         )
         .expect("within");
+
         assert_eq!(
             refusal(&[("session", "1")]),
             "Unknown group config name: session"
@@ -225,6 +233,7 @@ mod tests {
             refusal(&[("streams.num.standby.replicas", "3")]),
             "streams.num.standby.replicas must be less than or equal to 2"
         );
+
         let wide = effective(&[("group.consumer.max.heartbeat.interval.ms", "50000")]);
         let own = BTreeMap::from([("consumer.heartbeat.interval.ms", "45000")]);
         assert_eq!(
@@ -259,6 +268,7 @@ mod tests {
         ] {
             assert_eq!(refusal(&[(key, value)]), format!("{key} {message}"));
         }
+
         let valid = BTreeMap::from([("streams.assignor.name", "sticky"), (TAGS_KEY, "zone,rack")]);
         validate_group(&valid, &effective(&[])).expect("valid");
     }

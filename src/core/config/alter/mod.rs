@@ -12,7 +12,7 @@ mod topic;
 
 use std::collections::{HashMap, HashSet};
 
-use super::def::{Default, Kind};
+use super::def::Kind;
 use super::defs::{self, Scope};
 use super::error::ConfigError;
 
@@ -75,59 +75,69 @@ pub fn apply(
 ) -> Result<Option<String>, ConfigError> {
     let value = change.value.as_deref().unwrap_or_default();
     let after = match change.op {
-        Op::Set => Some(value.to_owned()),
-        Op::Delete => None,
-        Op::Append | Op::Subtract if !is_splittable(scope, &change.key) => {
-            return Err(ConfigError::invalid(format!(
-                "Can't {} to key {} because its type is not LIST.",
-                change.op.name(),
-                change.key
-            )));
-        }
-        Op::Append | Op::Subtract => Some(edit_list(scope, current, change, value)),
+        Op::Set => value.to_owned(),
+        Op::Delete => return Ok(None),
+        Op::Append => append(list_items(scope, current, change)?, value),
+        Op::Subtract => subtract(list_items(scope, current, change)?, value),
     };
-    match after {
-        Some(text) if text.encode_utf16().count() > VALUE_LENGTH_MAX => {
-            Err(ConfigError::invalid(format!(
-                "The configuration value cannot be added because it exceeds the maximum value \
-                 size of {VALUE_LENGTH_MAX} bytes."
-            )))
-        }
-        after => Ok(after),
+
+    // Kafka measures the length of the Java string.
+    if after.encode_utf16().count() > VALUE_LENGTH_MAX {
+        return Err(ConfigError::invalid(format!(
+            "The configuration value cannot be added because it exceeds the maximum value size of \
+             {VALUE_LENGTH_MAX} bytes."
+        )));
     }
+
+    Ok(Some(after))
 }
 
-/// Kafka's controller supports `APPEND` and `SUBTRACT` only for topic and broker keys.
-fn is_splittable(scope: Scope, key: &str) -> bool {
-    matches!(scope, Scope::Topic | Scope::Broker)
-        && defs::find(scope, key).is_some_and(|def| def.kind == Kind::List)
+/// Returns the items of the list that an `APPEND` or a `SUBTRACT` changes. A key that is not set
+/// starts with its default.
+fn list_items<'a>(
+    scope: Scope,
+    current: Option<&'a str>,
+    change: &Change,
+) -> Result<Vec<&'a str>, ConfigError> {
+    // Kafka's controller supports these operations only for topic and broker keys.
+    let def = match scope {
+        Scope::Topic | Scope::Broker => defs::find(scope, &change.key),
+        Scope::Group | Scope::ClientMetrics => None,
+    };
+    let Some(def) = def.filter(|def| def.kind == Kind::List) else {
+        return Err(ConfigError::invalid(format!(
+            "Can't {} to key {} because its type is not LIST.",
+            change.op.name(),
+            change.key
+        )));
+    };
+
+    let text = current.or(def.default.value()).unwrap_or_default();
+    Ok(text.split(',').filter(|item| !item.is_empty()).collect())
 }
 
-fn edit_list(scope: Scope, current: Option<&str>, change: &Change, value: &str) -> String {
-    let default = || match defs::find(scope, &change.key).map(|def| def.default) {
-        Some(Default::Value(text)) => text,
-        _ => "",
-    };
-    let text = current.unwrap_or_else(default);
-    let mut items: Vec<&str> = text.split(',').filter(|item| !item.is_empty()).collect();
-    if change.op == Op::Append {
-        let mut seen: HashSet<&str> = items.iter().copied().collect();
-        items.extend(value.split(',').filter(|item| seen.insert(item)));
-    } else {
-        // Number of occurrences to remove, by item: an item that `value` contains twice is removed
-        // twice.
-        let mut removals: HashMap<&str, usize> = HashMap::new();
-        for item in value.split(',') {
-            *removals.entry(item).or_default() += 1;
-        }
-        items.retain(|item| match removals.get_mut(item) {
-            Some(left @ 1..) => {
-                *left -= 1;
-                false
-            }
-            _ => true,
-        });
+/// Adds the items of `value` that the list does not contain yet.
+fn append<'a>(mut items: Vec<&'a str>, value: &'a str) -> String {
+    let mut seen: HashSet<&str> = items.iter().copied().collect();
+    items.extend(value.split(',').filter(|item| seen.insert(item)));
+    items.join(",")
+}
+
+/// Removes the first occurrence of each item of `value`. An item that `value` contains twice is
+/// removed twice.
+fn subtract(mut items: Vec<&str>, value: &str) -> String {
+    let mut removals: HashMap<&str, usize> = HashMap::new();
+    for item in value.split(',') {
+        *removals.entry(item).or_default() += 1;
     }
+
+    items.retain(|item| match removals.get_mut(*item) {
+        Some(left @ 1..) => {
+            *left -= 1;
+            false
+        }
+        _ => true,
+    });
     items.join(",")
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::defs::{self, Scope};
 use crate::effective::EffectiveConfig;
 use crate::error::ConfigError;
-use crate::keys;
+use crate::keys::{self, Key};
 use crate::settings::Settings;
 use crate::tiered::{SAME_AS_TOTAL_RETENTION, TierLimits};
 use crate::value::parse_value;
@@ -13,11 +13,11 @@ use crate::value::parse_value;
 /// Validates the complete set of values that are set on a topic. `before` contains the current
 /// values.
 pub fn validate_topic(
-    own: &BTreeMap<&str, &str>,
+    overrides: &BTreeMap<&str, &str>,
     before: &BTreeMap<&str, &str>,
     effective: &EffectiveConfig,
 ) -> Result<(), ConfigError> {
-    for (name, text) in own {
+    for (name, text) in overrides {
         let Some(def) = defs::find(Scope::Topic, name) else {
             return Err(ConfigError::invalid(format!(
                 "Unknown topic config name: {name}"
@@ -25,20 +25,21 @@ pub fn validate_topic(
         };
         parse_value(def, text)?;
     }
-    let topic = effective.topic(own.iter().map(|(name, text)| (*name, *text)));
-    let (least_ms, most_ms) = (
-        topic.get(keys::topic::MIN_COMPACTION_LAG_MS),
-        topic.get(keys::topic::MAX_COMPACTION_LAG_MS),
-    );
-    if least_ms > most_ms {
+
+    let topic = effective.topic(overrides.iter().map(|(name, text)| (*name, *text)));
+    let lag_min_ms = topic.get(keys::topic::MIN_COMPACTION_LAG_MS);
+    let lag_max_ms = topic.get(keys::topic::MAX_COMPACTION_LAG_MS);
+    if lag_min_ms > lag_max_ms {
         return Err(ConfigError::invalid(format!(
-            "conflict topic config setting min.compaction.lag.ms ({least_ms}) > \
-             max.compaction.lag.ms ({most_ms})"
+            "conflict topic config setting min.compaction.lag.ms ({lag_min_ms}) > \
+             max.compaction.lag.ms ({lag_max_ms})"
         )));
     }
+
     validate_tiering(&topic, before, effective)
 }
 
+/// Checks that tiered storage can be enabled or disabled as requested.
 fn validate_tiering(
     topic: &impl Settings<keys::Topic>,
     before: &BTreeMap<&str, &str>,
@@ -48,6 +49,7 @@ fn validate_tiering(
         .get("remote.storage.enable")
         .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
     let is_tiered = topic.get(keys::topic::REMOTE_STORAGE_ENABLE);
+
     if is_tiered && !effective.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
         return Err(ConfigError::invalid(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured \
@@ -55,6 +57,7 @@ fn validate_tiering(
              remote.log.storage.system.enable=true on dedicated controllers.",
         ));
     }
+
     if was_tiered && !is_tiered && !topic.get(keys::topic::REMOTE_LOG_DELETE_ON_DISABLE) {
         return Err(ConfigError::invalid(
             "It is invalid to disable remote storage without deleting remote data. If you want to \
@@ -64,70 +67,73 @@ fn validate_tiering(
              `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
         ));
     }
-    match tiering_conflict(topic).filter(|_| is_tiered) {
-        Some(conflict) => Err(ConfigError::invalid(conflict)),
-        None => Ok(()),
+
+    if is_tiered && let Some(conflict) = tiering_conflict(topic) {
+        return Err(ConfigError::invalid(conflict));
     }
+
+    Ok(())
 }
 
 /// Returns why a topic with these settings cannot use tiered storage.
 fn tiering_conflict(topic: &impl Settings<keys::Topic>) -> Option<String> {
-    if topic
-        .get(keys::topic::CLEANUP_POLICY)
-        .iter()
-        .any(|policy| policy != "delete")
-    {
+    let policies = topic.get(keys::topic::CLEANUP_POLICY);
+    if policies.iter().any(|policy| policy != "delete") {
         let why = "Remote log storage only supports topics with cleanup.policy=delete or \
                    cleanup.policy being an empty list.";
         return Some(why.to_owned());
     }
-    let limits = [
-        (
-            "bytes",
-            TierLimits::of_size(topic),
-            keys::topic::LOCAL_RETENTION_BYTES,
-        ),
-        (
-            "ms",
-            TierLimits::of_time(topic),
-            keys::topic::LOCAL_RETENTION_MS,
-        ),
-    ];
-    limits.into_iter().find_map(|(unit, limits, key)| {
-        let TierLimits {
-            retention,
-            local_retention: local,
-            copy_lag,
-        } = limits;
-        let invalid = |why: String| {
-            Some(format!(
-                "Invalid value {local} for configuration {key}: {why}"
-            ))
-        };
-        let is_own = topic.get(key) != SAME_AS_TOTAL_RETENTION && local != retention;
-        if is_own && local < 0 {
-            invalid(format!(
-                "Value must not be -1 as retention.{unit} value is set as {retention}."
-            ))
-        } else if (0..local).contains(&retention) {
-            invalid(format!(
-                "Value must not be more than retention.{unit} property value: {retention}"
-            ))
-        } else if is_own && topic.get(keys::topic::REMOTE_LOG_COPY_DISABLE) {
-            Some(format!(
-                "When `remote.log.copy.disable` is set to true, the `{key}` and \
-                 `retention.{unit}` must be set to the identical value because there will be no \
-                 more logs copied to the remote storage."
-            ))
-        } else {
-            (0..copy_lag).contains(&local).then(|| {
-                format!(
-                    "Invalid value {copy_lag} for configuration remote.copy.lag.{unit}: Value \
-                     must not exceed {key} (effective value: {local})"
-                )
-            })
-        }
-    })
+
+    let size = TierLimits::of_size(topic);
+    let time = TierLimits::of_time(topic);
+    limits_conflict(topic, size, keys::topic::LOCAL_RETENTION_BYTES, "bytes")
+        .or_else(|| limits_conflict(topic, time, keys::topic::LOCAL_RETENTION_MS, "ms"))
+}
+
+/// Checks that copy lag ≤ local retention ≤ total retention. `key` is that of the local retention,
+/// and `unit` is its suffix.
+fn limits_conflict(
+    topic: &impl Settings<keys::Topic>,
+    limits: TierLimits,
+    key: Key<i64, keys::Topic>,
+    unit: &str,
+) -> Option<String> {
+    let TierLimits {
+        retention,
+        local_retention: local,
+        copy_lag,
+    } = limits;
+    let invalid = |why: String| format!("Invalid value {local} for configuration {key}: {why}");
+    let differs_from_total = topic.get(key) != SAME_AS_TOTAL_RETENTION && local != retention;
+
+    // A negative retention is unlimited.
+    if differs_from_total && local < 0 {
+        return Some(invalid(format!(
+            "Value must not be -1 as retention.{unit} value is set as {retention}."
+        )));
+    }
+    if retention >= 0 && local > retention {
+        return Some(invalid(format!(
+            "Value must not be more than retention.{unit} property value: {retention}"
+        )));
+    }
+
+    if differs_from_total && topic.get(keys::topic::REMOTE_LOG_COPY_DISABLE) {
+        return Some(format!(
+            "When `remote.log.copy.disable` is set to true, the `{key}` and `retention.{unit}` \
+             must be set to the identical value because there will be no more logs copied to the \
+             remote storage."
+        ));
+    }
+
+    if local >= 0 && copy_lag > local {
+        return Some(format!(
+            "Invalid value {copy_lag} for configuration remote.copy.lag.{unit}: Value must not \
+             exceed {key} (effective value: {local})"
+        ));
+    }
+
+    None
 }
 
 #[cfg(test)]
@@ -183,6 +189,7 @@ mod tests {
     fn leaving_the_remote_tier_needs_a_word_about_its_data() {
         let before = BTreeMap::from([("remote.storage.enable", "true")]);
         assert!(validate_topic(&BTreeMap::new(), &before, &effective(&[])).is_err());
+
         let own = BTreeMap::from([("remote.log.delete.on.disable", "true")]);
         assert!(validate_topic(&own, &before, &effective(&[])).is_ok());
     }

@@ -102,12 +102,14 @@ impl Directive {
                 Self::DirMove(partition(topic, index)?, id(broker)?)
             }
             ["owns", "cordon", path] => Self::OwnsCordon(from_hex(path)?),
-            ["owns", ref key @ .., "rate" | "second", rate] => {
-                let key = words.get(1..key.len() + 2)?.join(".");
+            // The name of the rate contains dots.
+            ["owns", .., "rate" | "second", rate] => {
+                let key = words.get(1..words.len() - 1)?.join(".");
                 Self::OwnsRate(key, rate.parse().ok()?)
             }
             _ => return None,
         };
+
         (directive.to_string() == name).then_some(directive)
     }
 }
@@ -115,8 +117,9 @@ impl Directive {
 impl fmt::Display for Directive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let partition =
-            |of: &TopicIdPartition| format!("{}.{}", uuid_to_string(of.topic_id), of.partition);
+            |id: &TopicIdPartition| format!("{}.{}", uuid_to_string(id.topic_id), id.partition);
         let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join("-");
+
         f.write_str(PREFIX)?;
         match self {
             Self::Paused => write!(f, "paused"),
@@ -148,6 +151,7 @@ impl fmt::Display for Directive {
     }
 }
 
+/// Parses a broker id or a partition index.
 fn id(text: &str) -> Option<i32> {
     text.parse().ok().filter(|id| *id >= 0)
 }
@@ -164,10 +168,12 @@ fn partition(topic: &str, index: &str) -> Option<TopicIdPartition> {
 }
 
 fn to_hex(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut hex, byte| {
+    let mut hex = String::new();
+    for byte in text.bytes() {
+        // Writing to a string cannot fail.
         let _ = write!(hex, "{byte:02x}");
-        hex
-    })
+    }
+    hex
 }
 
 fn from_hex(hex: &str) -> Option<String> {
@@ -210,6 +216,7 @@ mod tests {
                 Some(name)
             );
         }
+
         let drain = Directive::parse("ottla.balancer.drain.4.2f646174612f32");
         assert_eq!(drain, Some(Directive::DrainDir(4, "/data/2".to_owned())));
     }

@@ -12,7 +12,6 @@ mod validation;
 pub use directives::{Directive, MoveDirective};
 pub use maintenance::Maintenance;
 pub use settings::{Automation, BalancerSettings};
-
 pub use validation::validate;
 
 pub const PREFIX: &str = "ottla.balancer.";
@@ -25,10 +24,9 @@ pub fn is_key(name: &str) -> bool {
 /// Returns whether the cluster-wide default with this name influences which moves start or are
 /// cancelled. See [`Directive::Unconfirmed`].
 pub fn needs_confirmation(name: &str) -> bool {
-    let directive = Directive::parse(name);
-    is_key(name)
-        && !matches!(
-            directive,
-            Some(Directive::Paused | Directive::Unconfirmed | Directive::Maintenance(_))
-        )
+    let needs_none = matches!(
+        Directive::parse(name),
+        Some(Directive::Paused | Directive::Unconfirmed | Directive::Maintenance(_))
+    );
+    is_key(name) && !needs_none
 }

@@ -41,7 +41,8 @@ impl Automation {
     }
 }
 
-/// The comment of each field starts with the name of its config, after [`PREFIX`].
+/// Settings of the balancer. The comment of each field starts with the name of its config, after
+/// [`PREFIX`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BalancerSettings {
     /// `auto`
@@ -86,26 +87,15 @@ impl BalancerSettings {
         for (name, value) in configs {
             let _ = settings.set(name, value);
         }
+
         settings
     }
 
     /// Changes the setting with this full name. The error says what is expected instead.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         const POSITIVE: RangeInclusive<u64> = 1..=1 << 50;
-        let number = |range: RangeInclusive<u64>| {
-            let number = value
-                .trim()
-                .parse()
-                .ok()
-                .filter(|number| range.contains(number));
-            number.ok_or_else(|| {
-                format!(
-                    "expected a number from {} to {}",
-                    range.start(),
-                    range.end()
-                )
-            })
-        };
+        let number = |range| parse_number(value, range);
+
         match name.strip_prefix(PREFIX).unwrap_or_default() {
             "auto" => self.auto = automations(value)?,
             "repair.delay.ms" => self.repair_delay_ms = number(POSITIVE)?,
@@ -116,21 +106,37 @@ impl BalancerSettings {
             "exclude.topics" => value.clone_into(&mut self.exclude_topics),
             _ => return Err("the balancer has no such setting".to_owned()),
         }
+
         Ok(())
     }
 }
 
+fn parse_number(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
+    match text.trim().parse() {
+        Ok(number) if range.contains(&number) => Ok(number),
+        _ => Err(format!(
+            "expected a number from {} to {}",
+            range.start(),
+            range.end()
+        )),
+    }
+}
+
+/// Parses the value of `auto`.
 fn automations(list: &str) -> Result<BTreeSet<Automation>, String> {
-    let find = |name| Automation::ALL.into_iter().find(|kind| kind.name() == name);
     let names = list
         .split(',')
         .map(str::trim)
         .filter(|name| !name.is_empty());
-    let kinds: Option<_> = names.map(find).collect();
-    kinds.ok_or_else(|| {
-        format!(
-            "expected a list of {}",
-            Automation::ALL.map(Automation::name).join(", ")
-        )
-    })
+
+    let mut kinds = BTreeSet::new();
+    for name in names {
+        let Some(kind) = Automation::ALL.into_iter().find(|kind| kind.name() == name) else {
+            let allowed = Automation::ALL.map(Automation::name).join(", ");
+            return Err(format!("expected a list of {allowed}"));
+        };
+        kinds.insert(kind);
+    }
+
+    Ok(kinds)
 }

@@ -18,9 +18,10 @@ pub fn validate(name: &str, value: &str, is_per_broker: bool) -> Result<(), Conf
         }
         Some(_) if value == Directive::VALUE => Ok(()),
         Some(_) => Err("expected true; delete the key to remove its effect".to_owned()),
-        None => setting(name, value),
+        None => check_setting(name, value),
     };
     checked.map_err(|why| ConfigError::invalid_value(name, value, &why))?;
+
     let belongs_to_broker = matches!(
         directive,
         Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_))
@@ -35,13 +36,15 @@ pub fn validate(name: &str, value: &str, is_per_broker: bool) -> Result<(), Conf
     )))
 }
 
-fn setting(name: &str, value: &str) -> Result<(), String> {
+fn check_setting(name: &str, value: &str) -> Result<(), String> {
     let mut settings = BalancerSettings::default();
     settings.set(name, value)?;
-    let pattern = JavaPattern::whole(&settings.exclude_topics, Limits::NAMES);
-    pattern
-        .map(drop)
-        .map_err(|error| format!("not a regular expression: {error}"))
+
+    // `set` stores the pattern without compiling it.
+    match JavaPattern::whole(&settings.exclude_topics, Limits::NAMES) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(format!("not a regular expression: {error}")),
+    }
 }
 
 #[cfg(test)]

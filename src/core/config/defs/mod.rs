@@ -65,23 +65,30 @@ pub fn all(scope: Scope) -> Box<dyn Iterator<Item = &'static ConfigDef>> {
 /// Returns the definition of a key. For brokers, this includes keys that can only be set
 /// dynamically and Ottla's own keys.
 pub fn find(scope: Scope, name: &str) -> Option<&'static ConfigDef> {
-    static INDEX: OnceLock<HashMap<(Scope, &'static str), &'static ConfigDef>> = OnceLock::new();
-    let index = INDEX.get_or_init(|| {
-        let scopes = [
-            Scope::Topic,
-            Scope::Broker,
-            Scope::Group,
-            Scope::ClientMetrics,
-        ];
-        let fixed = scopes
-            .into_iter()
-            .flat_map(|scope| all(scope).map(move |def| ((scope, def.name), def)));
-        let others = DYNAMIC_ONLY.iter().chain(OTTLA);
-        fixed
-            .chain(others.map(|def| ((Scope::Broker, def.name), def)))
-            .collect()
-    });
-    index.get(&(scope, name)).copied()
+    static INDEX: OnceLock<Index> = OnceLock::new();
+    INDEX.get_or_init(build_index).get(&(scope, name)).copied()
+}
+
+type Index = HashMap<(Scope, &'static str), &'static ConfigDef>;
+
+fn build_index() -> Index {
+    let mut index = Index::new();
+    for scope in [
+        Scope::Topic,
+        Scope::Broker,
+        Scope::Group,
+        Scope::ClientMetrics,
+    ] {
+        for def in all(scope) {
+            index.insert((scope, def.name), def);
+        }
+    }
+
+    for def in DYNAMIC_ONLY.iter().chain(OTTLA) {
+        index.insert((Scope::Broker, def.name), def);
+    }
+
+    index
 }
 
 #[cfg(test)]
@@ -96,10 +103,11 @@ mod tests {
     const KAFKA: &str = include_str!("../testdata/kafka-configs.txt");
 
     fn kafka_rows() -> Vec<Vec<&'static str>> {
-        let lines = KAFKA
+        KAFKA
             .lines()
-            .filter(|line| !line.starts_with('#') && !line.contains("-synonym|"));
-        lines.map(|line| line.split('|').collect()).collect()
+            .filter(|line| !line.starts_with('#') && !line.contains("-synonym|"))
+            .map(|line| line.split('|').collect())
+            .collect()
     }
 
     fn ours(scope: &str) -> Box<dyn Iterator<Item = &'static ConfigDef>> {
@@ -146,26 +154,31 @@ mod tests {
             let def = def.unwrap_or_else(|| panic!("{scope} key {name} is missing"));
             seen.entry(scope).or_default().push(name);
             assert_eq!(def.kind.name(), kind, "{name}");
+
             let our_default = match def.default {
                 Default::Required => "<required>",
                 Default::Null => "~",
                 Default::Value(text) => text,
             };
             assert_eq!(our_default, default, "{name}");
+
             let valid = valid.split(" NullAllowed").next().unwrap_or_default();
             let valid = valid.split("NullAllowed").next().unwrap_or_default().trim();
             assert_eq!(sorted(&valid_text(def)), sorted(valid), "{name}");
+
             let our_importance = match def.importance {
                 Importance::High => "HIGH",
                 Importance::Medium => "MEDIUM",
                 Importance::Low => "LOW",
             };
             assert_eq!(our_importance, importance, "{name}");
+
             assert_eq!(def.internal, internal == "internal", "{name}");
             if mode != "-" {
                 assert_eq!(def.update_mode.name(), mode, "{name}");
             }
         }
+
         for scope in ["topic", "broker", "dynamic", "group", "client-metrics"] {
             assert_eq!(
                 ours(scope).count(),
@@ -203,6 +216,7 @@ mod tests {
                 assert_eq!(find(scope, def.name).map(|d| d.name), Some(def.name));
             }
         }
+
         for def in OTTLA {
             assert!(
                 def.name.starts_with("ottla.") && def.doc.ends_with('.'),

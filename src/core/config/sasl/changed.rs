@@ -22,24 +22,24 @@ impl EffectiveConfig {
     /// because it does not affect which clients can log in.
     pub fn of_logins(&self) -> Result<Arc<BrokerConfig>, SettingError> {
         let mechanism = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL.name();
-        validated(self.at_start()).or_else(|first| {
-            let retried = validated(self.at_start_without(Some(mechanism)));
-            retried.map_err(|second| {
-                if first.key == mechanism {
-                    second
-                } else {
-                    first
-                }
-            })
-        })
+        let first_error = match validated(self.at_start()) {
+            Ok(config) => return Ok(config),
+            Err(error) => error,
+        };
+
+        match validated(self.at_start_without(Some(mechanism))) {
+            Ok(config) => Ok(config),
+            // The mechanism alone would be ignored, so report the problem that remains.
+            Err(second_error) if first_error.key == mechanism => Err(second_error),
+            Err(_) => Err(first_error),
+        }
     }
 
     /// Returns why [`Self::of_logins`] ignores the dynamic `sasl.mechanism.inter.broker.protocol`,
     /// if it does.
     pub fn ignored_inter_broker_mechanism(&self) -> Option<SettingError> {
-        validated(self.at_start())
-            .err()
-            .filter(|_| self.of_logins().is_ok())
+        let error = validated(self.at_start()).err()?;
+        self.of_logins().is_ok().then_some(error)
     }
 
     /// Like [`Self::of_logins`], without validation.
@@ -70,22 +70,30 @@ impl EffectiveConfig {
     /// Returns the dynamic keys for listeners and authorization that differ from the file, but
     /// never take effect.
     pub fn keys_without_effect(&self) -> Vec<&str> {
-        let has_no_effect = |key: &&str| {
-            let Some(rest) = key.strip_prefix("listener.name.") else {
-                return [SUPER_USERS, ALLOW_EVERYONE].contains(key);
-            };
-            let mut bases = rest
-                .match_indices('.')
-                .filter_map(|(dot, _)| rest.get(dot + 1..));
-            store_key(key).is_none() && !bases.any(is_cluster_listener_key)
-        };
-        let pairs = self.cluster_pairs().chain(self.broker_pairs());
-        let differing = pairs.filter(|(key, value)| self.node().raw_value(key) != Some(value));
-        differing
+        self.cluster_pairs()
+            .chain(self.broker_pairs())
+            .filter(|(key, value)| self.node().raw_value(key) != Some(value))
             .map(|(key, _)| key)
-            .filter(has_no_effect)
+            .filter(|key| never_takes_effect(key))
             .collect()
     }
+}
+
+/// Returns whether a dynamic key of a listener or of the authorizer has no effect. Of the keys of a
+/// listener, only the stores and the limits have one.
+fn never_takes_effect(key: &str) -> bool {
+    let Some(rest) = key.strip_prefix("listener.name.") else {
+        return key == SUPER_USERS || key == ALLOW_EVERYONE;
+    };
+
+    // The name of the listener can contain dots, so the general key can start after any dot.
+    let is_limit = rest
+        .match_indices('.')
+        .filter_map(|(dot, _)| rest.get(dot + 1..))
+        .any(is_cluster_listener_key);
+    let is_store = store_key(key).is_some();
+
+    !is_store && !is_limit
 }
 
 /// Checks the security settings if they include dynamic values. Those of the file were checked when
@@ -100,6 +108,7 @@ fn validated(config: Arc<BrokerConfig>) -> Result<Arc<BrokerConfig>, SettingErro
     problems.extend(classes::problems(&config));
     problems.extend(java_restrictions::problems(&config));
     problems.extend(peer_connections::problems(&config));
+
     match problems.into_iter().next() {
         Some(error) => Err(config.locate(error)),
         None => Ok(config),
@@ -145,6 +154,7 @@ mod tests {
             environment: &|_| None,
         };
         let node = Arc::new(BrokerConfig::load(&source).unwrap());
+
         let mechanisms = |own: &[(&str, &str)]| {
             let config = EffectiveConfig::new(node.clone(), [], own.iter().copied()).of_logins()?;
             let offers = config
@@ -153,12 +163,14 @@ mod tests {
             let names: Vec<_> = offers.iter().map(|offer| offer.mechanism.name()).collect();
             Ok::<_, SettingError>(names.join(","))
         };
+
         const KEY: &str = "sasl.enabled.mechanisms";
         assert_eq!(mechanisms(&[]).unwrap(), "PLAIN");
         assert_eq!(
             mechanisms(&[(KEY, "SCRAM-SHA-256,PLAIN")]).unwrap(),
             "SCRAM-SHA-256,PLAIN"
         );
+
         let own = "listener.name.safe.sasl.enabled.mechanisms";
         assert_eq!(mechanisms(&[(own, "SCRAM-SHA-256")]).unwrap(), "PLAIN");
 
@@ -167,6 +179,7 @@ mod tests {
             refusal.contains("kafka-configs") && refusal.contains("DIGEST-MD5"),
             "{refusal}"
         );
+
         let own = [(KEY, "DIGEST-MD5")].into_iter().collect();
         let refused = validate_broker(&own, true, &EffectiveConfig::of_file(node.clone()));
         assert!(refused.is_err_and(|error| error.message.contains("DIGEST-MD5")));

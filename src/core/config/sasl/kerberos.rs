@@ -19,7 +19,9 @@ use crate::listeners::{Address, Listener};
 const GSSAPI: Option<SaslMechanism> = Some(SaslMechanism::Gssapi);
 const SERVICE_NAME: Key<Option<String>> = keys::SASL_KERBEROS_SERVICE_NAME;
 const RULES: Key<Vec<String>> = keys::SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES;
+
 const KRB5_CONF: &str = "java.security.krb5.conf";
+/// Java's default for `clockskew`.
 const CLOCK_SKEW_S: i64 = 300;
 const KDC_PORT: u16 = 88;
 
@@ -64,10 +66,14 @@ pub(crate) fn client_settings(
         principal,
         ..
     } = reader.try_kerberos(options.as_ref())?;
+
     let realm = principal.rsplit_once('@').map_or("", |(_, realm)| realm);
-    let kdcs = Krb5Conf::of(&reader)?.kdcs;
-    let kdcs = kdcs.into_iter().filter(|(of, _)| of == realm);
-    let kdcs: Vec<Address> = kdcs.map(|(_, kdc)| kdc).collect();
+    let kdcs: Vec<Address> = Krb5Conf::of(&reader)?
+        .kdcs
+        .into_iter()
+        .filter(|(kdc_realm, _)| kdc_realm == realm)
+        .map(|(_, address)| address)
+        .collect();
     if kdcs.is_empty() {
         let why = format!(
             "GSSAPI connections to other nodes (listener {}) require a krb5.conf with a kdc of \
@@ -76,6 +82,7 @@ pub(crate) fn client_settings(
         );
         return Err(SettingError::new(key, why));
     }
+
     Ok(KerberosClientSettings {
         keytab,
         principal,
@@ -85,6 +92,7 @@ pub(crate) fn client_settings(
 }
 
 impl Reader<'_> {
+    /// Returns the settings of a GSSAPI listener, or adds their problem to `findings`.
     pub(super) fn kerberos(
         &self,
         options: Option<&Options>,
@@ -92,77 +100,67 @@ impl Reader<'_> {
     ) -> Option<KerberosSettings> {
         // The service name is only used by clients. It is still required here, because Apache Kafka
         // does not start without it and the same file must remain valid for Kafka.
-        let named = self.try_kerberos(options).and_then(|settings| {
-            self.service_name(options)?;
-            Ok(settings)
-        });
-        named
-            .map_err(|problem| findings.problems.push(problem))
-            .ok()
+        match (self.try_kerberos(options), self.service_name(options)) {
+            (Ok(settings), Ok(_)) => Some(settings),
+            (Err(problem), _) | (_, Err(problem)) => {
+                findings.problems.push(problem);
+                None
+            }
+        }
     }
 
+    /// Combines the options of the login module with `krb5.conf`.
     fn try_kerberos(&self, options: Option<&Options>) -> Result<KerberosSettings, SettingError> {
         let key = self.key(GSSAPI, keys::SASL_JAAS_CONFIG);
-        let options = options.ok_or_else(|| {
+        let Some(options) = options else {
             let why = format!(
                 "listener {} enables GSSAPI: specify a keytab here, or in a JAAS file named by \
                  -Djava.security.auth.login.config in KAFKA_OPTS",
                 self.listener.name
             );
-            SettingError::new(key.clone(), why)
-        })?;
-        let is_on = |name: &str| {
-            options
-                .get(name)
-                .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+            return Err(SettingError::new(key, why));
         };
-        let (Some(keytab), Some(principal), true) = (
-            options.get("keyTab"),
-            options.get("principal"),
-            is_on("useKeyTab") && is_on("storeKey"),
-        ) else {
+        let Some((keytab, principal)) = keytab_and_principal(options) else {
             let why = "GSSAPI requires useKeyTab=true storeKey=true keyTab=\"...\" \
                        principal=\"...\" here";
             return Err(SettingError::new(key, why));
         };
+
         let file = Krb5Conf::of(self)?;
-        let own_realm = principal
-            .rsplit_once('@')
-            .map(|(_, realm)| realm.to_owned());
-        let default_realm = file
-            .default_realm
-            .or_else(|| own_realm.clone())
-            .ok_or_else(|| {
-                let why =
-                    "the principal must include its realm, because krb5.conf has no default_realm";
-                SettingError::new(key.clone(), why)
-            })?;
-        let rules = (self.source_key(None, RULES), self.get(None, RULES));
+        let principal_realm = principal.rsplit_once('@').map(|(_, realm)| realm);
+        let Some(default_realm) = file.default_realm.or(principal_realm.map(str::to_owned)) else {
+            let why =
+                "the principal must include its realm, because krb5.conf has no default_realm";
+            return Err(SettingError::new(key, why));
+        };
+        let principal = match principal_realm {
+            Some(_) => principal.to_owned(),
+            None => format!("{principal}@{default_realm}"),
+        };
+
+        let clock_skew_s = file.clock_skew_s.unwrap_or(CLOCK_SKEW_S);
         Ok(KerberosSettings {
             key,
-            keytab: PathBuf::from(without_kind(keytab)),
-            principal: match own_realm {
-                Some(_) => principal.to_owned(),
-                None => format!("{principal}@{default_realm}"),
-            },
-            rules,
+            keytab: PathBuf::from(without_file_prefix(keytab)),
+            principal,
+            rules: (self.source_key(None, RULES), self.get(None, RULES)),
             default_realm,
-            clock_skew_ms: file
-                .clock_skew_s
-                .unwrap_or(CLOCK_SKEW_S)
-                .saturating_mul(1000),
+            clock_skew_ms: clock_skew_s.saturating_mul(1000),
             permitted_ciphers: file.permitted_ciphers,
         })
     }
 
+    /// Returns the service name from the login module or from `sasl.kerberos.service.name`. If both
+    /// are set, they must be equal.
     fn service_name(&self, options: Option<&Options>) -> Result<String, SettingError> {
-        let own = options.and_then(|options| options.get("serviceName"));
+        let of_module = options.and_then(|options| options.get("serviceName"));
         let configured = self.get(None, SERVICE_NAME);
-        let why = match (own, configured) {
-            (Some(own), Some(configured)) if own != configured => {
-                format!("{configured} differs from serviceName={own} in the login module")
+
+        let why = match (of_module, configured) {
+            (Some(name), Some(configured)) if name != configured => {
+                format!("{configured} differs from serviceName={name} in the login module")
             }
-            (Some(own), _) => return Ok(own.to_owned()),
+            (Some(name), _) => return Ok(name.to_owned()),
             (None, Some(configured)) => return Ok(configured),
             (None, None) => format!(
                 "listener {} enables GSSAPI: specify the service name, such as kafka for the \
@@ -172,6 +170,21 @@ impl Reader<'_> {
         };
         Err(SettingError::new(SERVICE_NAME, why))
     }
+}
+
+/// Returns the options `keyTab` and `principal`, if the login module uses the keytab and stores the
+/// key, as a service must.
+fn keytab_and_principal(options: &Options) -> Option<(&str, &str)> {
+    let is_enabled = |name: &str| {
+        options
+            .get(name)
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    };
+    if !is_enabled("useKeyTab") || !is_enabled("storeKey") {
+        return None;
+    }
+
+    Some((options.get("keyTab")?, options.get("principal")?))
 }
 
 /// The relevant settings of `krb5.conf` and the files that it includes.
@@ -185,15 +198,16 @@ struct Krb5Conf {
 }
 
 impl Krb5Conf {
+    /// Reads the file that the JVM would read, and applies the system properties.
     fn of(reader: &Reader<'_>) -> Result<Self, SettingError> {
         let java = &reader.config.java;
         let path = java.property(KRB5_CONF).unwrap_or("/etc/krb5.conf");
-        let read = Self::read(Path::new(path))?;
-        let realm = java.property("java.security.krb5.realm").map(str::to_owned);
-        Ok(Self {
-            default_realm: realm.or(read.default_realm),
-            ..read
-        })
+
+        let mut settings = Self::read(Path::new(path))?;
+        if let Some(realm) = java.property("java.security.krb5.realm") {
+            settings.default_realm = Some(realm.to_owned());
+        }
+        Ok(settings)
     }
 
     /// As in Java, `path` may be missing, but the files that it includes must exist.
@@ -206,26 +220,31 @@ impl Krb5Conf {
         files.add_file(path)?;
         let mut settings = Self::parse(&files.text);
 
-        // Java uses its defaults instead of such files. Their settings may only be stricter than
-        // those.
+        // Java ignores an invalid configuration and uses its defaults. The clock skew must
+        // therefore not exceed Java's default.
         if files.is_invalid {
             settings.clock_skew_s = settings
                 .clock_skew_s
                 .map(|seconds| seconds.min(CLOCK_SKEW_S));
         }
+
         Ok(settings)
     }
 
     fn parse(text: &str) -> Self {
         let mut defaults = BTreeMap::new();
         let mut kdcs = Vec::new();
-        let (mut section, mut realm) = (String::new(), "");
+
+        let mut section = String::new();
+        let mut realm = "";
+        // Whether the line is within braces.
         let mut is_nested = false;
 
         for line in text.lines().map(str::trim) {
             if line.starts_with(['#', ';']) {
                 continue;
             }
+
             if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
                 section = name.trim().to_lowercase();
                 is_nested = false;
@@ -233,11 +252,13 @@ impl Krb5Conf {
             if line.ends_with(['{', '}']) {
                 is_nested = line.ends_with('{');
             }
+
             let Some((key, value)) = line.split_once('=') else {
                 continue;
             };
+            let key = key.trim();
+            let value = value.trim();
 
-            let (key, value) = (key.trim(), value.trim());
             match (section.as_str(), key) {
                 // As in Java, the first value of a key applies.
                 ("libdefaults", _) if !is_nested => {
@@ -246,7 +267,11 @@ impl Krb5Conf {
                         .or_insert(value.trim_matches(['"', '\'']));
                 }
                 ("realms", _) if value.starts_with('{') => realm = key,
-                ("realms", "kdc") => kdcs.extend(kdc(value).map(|kdc| (realm.to_owned(), kdc))),
+                ("realms", "kdc") => {
+                    if let Some(address) = parse_kdc(value) {
+                        kdcs.push((realm.to_owned(), address));
+                    }
+                }
                 _ => {}
             }
         }
@@ -278,45 +303,51 @@ impl Krb5Files {
             self.is_invalid = true;
             return Ok(());
         }
+
         let bytes = read_bounded(path).map_err(|error| unreadable(path, &error))?;
         self.is_invalid |= std::str::from_utf8(&bytes).is_err();
 
         let text = String::from_utf8_lossy(&bytes);
-        let mut header = "";
+        let mut section_header = "";
         for line in text.lines().map(str::trim) {
-            // The current section continues after an included file.
-            let kept = match line.split_once(' ') {
+            // The current section continues after an included file, so its header is repeated.
+            let next_line = match line.split_once(' ') {
                 Some(("include", file)) => {
                     self.add_file(Path::new(file.trim()))?;
-                    header
+                    section_header
                 }
                 Some(("includedir", directory)) => {
                     self.add_directory(Path::new(directory.trim()))?;
-                    header
+                    section_header
                 }
                 _ => line,
             };
-            if kept.starts_with('[') {
-                header = kept;
+
+            if next_line.starts_with('[') {
+                section_header = next_line;
             }
-            self.text.push_str(kept);
+            self.text.push_str(next_line);
             self.text.push('\n');
         }
+
         Ok(())
     }
 
+    /// Adds the files of an `includedir` in the order of their names.
     fn add_directory(&mut self, directory: &Path) -> Result<(), SettingError> {
         let entries: io::Result<Vec<fs::DirEntry>> =
             fs::read_dir(directory).and_then(Iterator::collect);
         let entries = entries.map_err(|error| unreadable(directory, &error))?;
-        let included = entries
+        let paths: BTreeSet<_> = entries
             .iter()
-            .filter(|entry| is_included(&entry.file_name().to_string_lossy()));
-        let paths: BTreeSet<_> = included.map(fs::DirEntry::path).collect();
+            .filter(|entry| is_included(&entry.file_name().to_string_lossy()))
+            .map(fs::DirEntry::path)
+            .collect();
 
         for path in paths.iter().filter(|path| !path.is_dir()) {
             self.add_file(path)?;
         }
+
         Ok(())
     }
 }
@@ -354,12 +385,13 @@ fn cipher_numbers(list: &str) -> Vec<i32> {
 }
 
 /// Parses a host with an optional port. IPv6 addresses are in brackets.
-fn kdc(text: &str) -> Option<Address> {
-    let is_port = |port: &str| !port.contains([']', ':']);
-    let (host, port) = match text.rsplit_once(':').filter(|(_, port)| is_port(port)) {
-        Some((host, port)) => (host, port.parse().ok()?),
-        None => (text, KDC_PORT),
+fn parse_kdc(text: &str) -> Option<Address> {
+    let (host, port) = match text.rsplit_once(':') {
+        // Before a closing bracket, the colon is part of an IPv6 address.
+        Some((host, port)) if !port.contains(']') => (host, port.parse().ok()?),
+        _ => (text, KDC_PORT),
     };
+
     let host = host
         .trim_start_matches('[')
         .trim_end_matches(']')
@@ -368,8 +400,8 @@ fn kdc(text: &str) -> Option<Address> {
 }
 
 /// Removes an optional `FILE:` prefix.
-fn without_kind(path: &str) -> &str {
-    match path.split_at_checked(5) {
+fn without_file_prefix(path: &str) -> &str {
+    match path.split_at_checked("file:".len()) {
         Some((kind, path)) if kind.eq_ignore_ascii_case("file:") => path,
         _ => path,
     }
@@ -414,6 +446,7 @@ mod tests {
             (RULES.name(), "RULE:[1:$1], DEFAULT"),
         ]);
         let config = config.unwrap();
+
         let settings = config
             .sasl(config.listeners.by_name("SAFE").unwrap())
             .kerberos;
@@ -430,6 +463,7 @@ mod tests {
             permitted_ciphers: None,
         };
         assert_eq!(settings, Some(expected));
+
         let own = client_settings(&config, config.listeners.by_name("SAFE").unwrap());
         assert!(own.is_err_and(|error| {
             error.key == JAAS
@@ -468,6 +502,7 @@ mod tests {
                 "sasl.kerberos.service.name: b differs from serviceName=a",
             ),
         ];
+
         for (properties, part) in cases {
             let refusal = load(properties).err().unwrap_or_default();
             assert!(refusal.contains(part), "{properties:?}: {refusal}");
@@ -489,6 +524,7 @@ mod tests {
                 },
             )
         };
+
         let expected = Krb5Conf {
             default_realm: Some("A".to_owned()),
             clock_skew_s: Some(10),

@@ -24,6 +24,7 @@ use super::providers::check_resolved;
 use super::settings::{FromValue, Settings as _, value_or_default};
 use super::value::java_trim;
 
+/// The SASL mechanisms that Ottla supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaslMechanism {
     Plain,
@@ -75,6 +76,7 @@ pub struct SaslSettings {
     pub message_bytes_max: usize,
 }
 
+/// A mechanism that a listener enables, with its session lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListenerMechanisms {
     pub mechanism: SaslMechanism,
@@ -98,6 +100,7 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
             Reader { config, listener }.settings(&mut findings);
         }
     }
+
     findings
 }
 
@@ -107,6 +110,7 @@ impl BrokerConfig {
         if !listener.protocol.has_sasl() {
             return SaslSettings::default();
         }
+
         let config = self.for_listener(listener);
         Reader { config, listener }.settings(&mut Findings::default())
     }
@@ -125,17 +129,19 @@ const HANDLER: Key<Option<String>> = keys::SASL_SERVER_CALLBACK_HANDLER_CLASS;
 
 /// Returns whether `class` is Kafka's default server callback handler for PLAIN, SCRAM or GSSAPI.
 fn is_default_handler(mechanism: SaslMechanism, class: &str) -> bool {
-    let name = class.strip_prefix("org.apache.kafka.common.security.");
-    name == Some(match mechanism {
+    let default = match mechanism {
         SaslMechanism::Plain => "plain.internals.PlainServerCallbackHandler",
         SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => {
             "scram.internals.ScramServerCallbackHandler"
         }
         SaslMechanism::Gssapi => "authenticator.SaslServerCallbackHandler",
         SaslMechanism::OAuthBearer => return false,
-    })
+    };
+    class.strip_prefix("org.apache.kafka.common.security.") == Some(default)
 }
 
+/// Reads the SASL settings of one listener. [`kerberos`] and [`oauth`] add the methods for their
+/// mechanisms.
 struct Reader<'a> {
     config: &'a BrokerConfig,
     listener: &'a Listener,
@@ -144,7 +150,10 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn settings(&self, findings: &mut Findings) -> SaslSettings {
         let mechanisms = self.mechanisms(findings);
-        let (mut plain_users, mut tokens, mut kerberos) = (Vec::new(), None, None);
+
+        let mut plain_users = Vec::new();
+        let mut tokens = None;
+        let mut kerberos = None;
         for mechanism in &mechanisms {
             let options = self.login_module(*mechanism, findings);
             match mechanism {
@@ -154,21 +163,28 @@ impl Reader<'_> {
                 SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => {}
             }
         }
-        let offer = |mechanism: SaslMechanism| ListenerMechanisms {
-            mechanism,
-            session_ms_max: u64::try_from(
-                self.get(Some(mechanism), keys::CONNECTIONS_MAX_REAUTH_MS),
-            )
-            .unwrap_or(0),
-        };
+
+        // A negative size means no limit.
+        let receive_size = self.get(None, keys::SASL_SERVER_MAX_RECEIVE_SIZE);
+        let message_bytes_max = usize::try_from(receive_size).unwrap_or(usize::MAX);
+
         SaslSettings {
-            mechanisms: mechanisms.into_iter().map(offer).collect(),
+            mechanisms: mechanisms
+                .into_iter()
+                .map(|mechanism| self.with_session_lifetime(mechanism))
+                .collect(),
             plain_users,
             tokens,
             kerberos,
-            // A negative size means no limit.
-            message_bytes_max: usize::try_from(self.get(None, keys::SASL_SERVER_MAX_RECEIVE_SIZE))
-                .unwrap_or(usize::MAX),
+            message_bytes_max,
+        }
+    }
+
+    fn with_session_lifetime(&self, mechanism: SaslMechanism) -> ListenerMechanisms {
+        let reauth_ms = self.get(Some(mechanism), keys::CONNECTIONS_MAX_REAUTH_MS);
+        ListenerMechanisms {
+            mechanism,
+            session_ms_max: u64::try_from(reauth_ms).unwrap_or(0),
         }
     }
 
@@ -180,42 +196,44 @@ impl Reader<'_> {
         let users: Vec<_> = options.into_iter().flat_map(Options::users).collect();
 
         let key = self.key(Some(SaslMechanism::Plain), keys::SASL_JAAS_CONFIG);
-        let unresolved =
-            |(_, password): &(String, String)| check_resolved(self.config, &key, password).err();
-        findings
-            .problems
-            .extend(users.iter().filter_map(unresolved));
+        for (_, password) in &users {
+            if let Err(problem) = check_resolved(self.config, &key, password) {
+                findings.problems.push(problem);
+            }
+        }
+
         users
     }
 
+    /// Returns the enabled mechanisms that Ottla supports. The others only cause a warning, as long
+    /// as one mechanism remains.
     fn mechanisms(&self, findings: &mut Findings) -> Vec<SaslMechanism> {
+        let listener = &self.listener.name;
         let key = self.source_key(None, keys::SASL_ENABLED_MECHANISMS);
         let names = self.get(None, keys::SASL_ENABLED_MECHANISMS);
-        let mechanisms: Vec<SaslMechanism> = names
-            .iter()
-            .filter_map(|name| SaslMechanism::from_name(name))
-            .collect();
-        let unknown: Vec<&str> = names
-            .iter()
-            .map(String::as_str)
-            .filter(|name| SaslMechanism::from_name(name).is_none())
-            .collect();
         self.check_inter_broker(&names, findings);
-        if mechanisms.contains(&SaslMechanism::Plain)
-            && !self.listener.protocol.has_tls()
-            && !is_local(&self.listener.host)
-        {
-            let why = format!(
-                "listener {} accepts unencrypted passwords (PLAIN without TLS)",
-                self.listener.name
-            );
+
+        let mut mechanisms = Vec::new();
+        let mut unknown = Vec::new();
+        for name in &names {
+            match SaslMechanism::from_name(name) {
+                Some(mechanism) => mechanisms.push(mechanism),
+                None => unknown.push(name.as_str()),
+            }
+        }
+
+        let is_exposed = !self.listener.protocol.has_tls() && !is_local(&self.listener.host);
+        if is_exposed && mechanisms.contains(&SaslMechanism::Plain) {
+            let why =
+                format!("listener {listener} accepts unencrypted passwords (PLAIN without TLS)");
             findings.notices.push(SettingError::new(key.clone(), why));
         }
-        let listener = &self.listener.name;
+
         if mechanisms.is_empty() {
-            let ours = SaslMechanism::ALL.map(SaslMechanism::name).join(", ");
+            let supported = SaslMechanism::ALL.map(SaslMechanism::name).join(", ");
             let why = format!(
-                "listener {listener} enables no mechanism that Ottla supports ({ours}), only [{}]",
+                "listener {listener} enables no mechanism that Ottla supports ({supported}), only \
+                 [{}]",
                 names.join(", ")
             );
             findings.problems.push(SettingError::new(key, why));
@@ -226,6 +244,7 @@ impl Reader<'_> {
             );
             findings.notices.push(SettingError::new(key, why));
         }
+
         mechanisms
     }
 
@@ -233,9 +252,10 @@ impl Reader<'_> {
     /// not use it, but the same file must remain valid for Apache Kafka.
     fn check_inter_broker(&self, enabled: &[String], findings: &mut Findings) {
         const KEY: Key<String> = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL;
+
         let mechanism = self.config.get(KEY);
-        if self.listener.name == self.config.listeners.inter_broker && !enabled.contains(&mechanism)
-        {
+        let is_inter_broker = self.listener.name == self.config.listeners.inter_broker;
+        if is_inter_broker && !enabled.contains(&mechanism) {
             let why = format!(
                 "{KEY} must be included in sasl.enabled.mechanisms when SASL is used for \
                  inter-broker communication"
@@ -247,6 +267,7 @@ impl Reader<'_> {
     /// Returns the options of the mechanism's login module. The module is optional for SCRAM,
     /// because servers use none of its options.
     fn login_module(&self, mechanism: SaslMechanism, findings: &mut Findings) -> Option<Options> {
+        // The handler of OAUTHBEARER selects the token validation, and is checked with it.
         let handler = self.key(Some(mechanism), HANDLER);
         if let Some(class) = self.config.raw_value(&handler).map(java_trim)
             && mechanism != SaslMechanism::OAuthBearer
@@ -256,6 +277,7 @@ impl Reader<'_> {
             let problem = classes::unsupported(handler, class, replacement);
             findings.problems.push(problem);
         }
+
         match self.config.login_module(self.listener, mechanism) {
             Ok(None) if mechanism == SaslMechanism::Plain => {
                 let why = format!(
@@ -275,6 +297,8 @@ impl Reader<'_> {
         }
     }
 
+    /// Returns the name of a key with the listener prefix, and with that of the mechanism if one is
+    /// given.
     fn key<T>(&self, mechanism: Option<SaslMechanism>, key: Key<T>) -> String {
         let listener = self.listener.name.to_lowercase();
         match mechanism {
@@ -288,12 +312,23 @@ impl Reader<'_> {
 
     /// Returns the name of the key that sets the effective value.
     fn source_key<T>(&self, mechanism: Option<SaslMechanism>, key: Key<T>) -> String {
-        let own = mechanism.map(|_| self.key(mechanism, key));
-        let mut prefixed = own.into_iter().chain([self.key(None, key)]);
-        let source_key = prefixed.find(|name| self.config.raw_value(name).is_some());
-        source_key.unwrap_or_else(|| key.into())
+        let is_set = |name: &str| self.config.raw_value(name).is_some();
+
+        // Without a mechanism, the first two names are the same.
+        let mechanism_key = self.key(mechanism, key);
+        if is_set(&mechanism_key) {
+            return mechanism_key;
+        }
+
+        let listener_key = self.key(None, key);
+        if is_set(&listener_key) {
+            return listener_key;
+        }
+
+        key.into()
     }
 
+    /// Returns the effective value: that of the mechanism, of the listener, or the general one.
     fn get<T: FromValue>(&self, mechanism: Option<SaslMechanism>, key: Key<T>) -> T {
         let text = self.config.raw_value(&self.source_key(mechanism, key));
         T::from_value(value_or_default(key.def, text))

@@ -44,6 +44,7 @@ pub(crate) fn settings<'a>(
 impl Reader<'_> {
     fn client(&self) -> Result<TlsClientSettings, SettingError> {
         self.check_engine()?;
+
         Ok(TlsClientSettings {
             keystore: self.keystore()?,
             key_password: self.get(keys::SSL_KEY_PASSWORD),
@@ -57,13 +58,16 @@ impl Reader<'_> {
 
     fn checks_names(&self) -> Result<bool, SettingError> {
         const KEY: Key<String> = keys::SSL_ENDPOINT_IDENTIFICATION_ALGORITHM;
+
         match self.get(KEY).as_str() {
             "" => Ok(false),
             algorithm if algorithm.eq_ignore_ascii_case("https") => Ok(true),
-            other => Err(SettingError::new(
-                KEY,
-                format!("unsupported algorithm {other}; supported are https and an empty value"),
-            )),
+            other => {
+                let why = format!(
+                    "unsupported algorithm {other}; supported are https and an empty value"
+                );
+                Err(SettingError::new(KEY, why))
+            }
         }
     }
 }

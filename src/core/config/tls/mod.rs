@@ -25,6 +25,7 @@ use super::settings::Settings;
 use super::synonyms::store_key;
 use super::value::{Value, parse_value};
 
+/// Whether a listener requests a client certificate (`ssl.client.auth`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
     None,
@@ -71,8 +72,11 @@ impl StoreLocation {
         if !path.is_dir() {
             return file_stamp(path);
         }
+
         let [chain, key] = PEM_DIRECTORY_FILES.map(|name| file_stamp(&path.join(name)));
-        Some((chain?.0.max(key?.0), chain?.1 + key?.1))
+        let (chain_modified, chain_bytes) = chain?;
+        let (key_modified, key_bytes) = key?;
+        Some((chain_modified.max(key_modified), chain_bytes + key_bytes))
     }
 }
 
@@ -119,14 +123,17 @@ pub const CIPHER_SUITES: &[&str] = &[
 
 /// Protocol versions that Java supports and Ottla rejects.
 const OLD_VERSIONS: &[&str] = &["SSLv2Hello", "SSLv3", "TLSv1", "TLSv1.1"];
+
 /// Protocol names of Java's `SSLContext`. Each context supports all TLS versions, so the choice has
 /// no effect.
 const PROTOCOLS: &[&str] = &[
     "TLS", "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3", "SSL", "SSLv2", "SSLv3",
 ];
+
 const DEFAULT_ENGINE: &str = "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory";
 /// Names of the algorithms with which Java's own provider validates certificates.
 const TRUST_ALGORITHMS: &[&str] = &["PKIX", "SunPKIX", "SunX509", "X509", "X.509"];
+
 const VERSIONS: Key<Vec<String>> = keys::SSL_ENABLED_PROTOCOLS;
 const SUITES: Key<Vec<String>> = keys::SSL_CIPHER_SUITES;
 const CLIENT_AUTH: Key<String> = keys::SSL_CLIENT_AUTH;
@@ -134,78 +141,103 @@ const CLIENT_AUTH: Key<String> = keys::SSL_CLIENT_AUTH;
 /// Validates the settings of all TLS listeners.
 pub(super) fn check(config: &BrokerConfig) -> Findings {
     let mut findings = Findings::default();
-    for listener in config.listeners.all.iter().filter(|l| l.protocol.has_tls()) {
+    for listener in tls_listeners(config) {
         let reader = Reader {
             lookup: &|key| config.for_listener(listener).raw_value(key),
             listener,
         };
-        match reader.settings() {
-            Ok(settings) => {
-                let has_truststore = settings
-                    .truststore
-                    .or_else(|| config.java.truststore())
-                    .is_some();
-                let is_open = settings.client_auth != ClientAuth::None && !has_truststore;
-                let notices = reader.notices().into_iter();
-                let notices = notices.chain(is_open.then(|| public_clients(listener)));
-                let lists = settings.revocation_lists.as_deref();
-                let notices =
-                    notices.chain(lists.and_then(|path| unused_lists(config, listener, path)));
-                findings
-                    .notices
-                    .extend(notices.map(|notice| reader.with_effective_key(notice)));
+        let settings = match reader.settings() {
+            Ok(settings) => settings,
+            Err(error) => {
+                findings.problems.push(reader.with_effective_key(error));
+                continue;
             }
-            Err(error) => findings.problems.push(reader.with_effective_key(error)),
+        };
+
+        let mut notices = reader.notices();
+        let has_truststore = settings.truststore.is_some() || config.java.truststore().is_some();
+        if settings.client_auth != ClientAuth::None && !has_truststore {
+            notices.push(missing_truststore_warning(listener));
+        }
+        if let Some(path) = &settings.revocation_lists {
+            notices.extend(unused_lists_warning(config, listener, path));
+        }
+
+        for notice in notices {
+            findings.notices.push(reader.with_effective_key(notice));
         }
     }
+
     findings
+}
+
+fn tls_listeners(config: &BrokerConfig) -> impl Iterator<Item = &Listener> {
+    config
+        .listeners
+        .all
+        .iter()
+        .filter(|listener| listener.protocol.has_tls())
 }
 
 /// Returns the name of a listener that verifies certificates without revocation lists.
 pub(super) fn listener_without_revocation(config: &BrokerConfig) -> Option<String> {
-    let mut listeners = verifying_listeners(config).into_iter();
-    listeners.find_map(|(name, lists)| lists.is_none().then_some(name))
+    verifying_listeners(config)
+        .into_iter()
+        .find(|(_, lists)| lists.is_none())
+        .map(|(name, _)| name)
 }
 
 /// Returns the names and revocation lists of the listeners that verify certificates of clients or
 /// other nodes.
 fn verifying_listeners(config: &BrokerConfig) -> Vec<(String, Option<PathBuf>)> {
+    // A broker verifies the certificates of controllers without having their listener.
     let to_controllers = config.controller_link().ok().map(|link| link.listener);
 
-    let listeners = config.listeners.all.iter().chain(&to_controllers);
-    let verifying = listeners.filter_map(|listener| {
+    let mut verifying = Vec::new();
+    for listener in config.listeners.all.iter().chain(&to_controllers) {
+        if !listener.protocol.has_tls() {
+            continue;
+        }
+
         let config = config.for_listener(listener);
         let lookup = &|key: &str| config.raw_value(key);
         let reader = Reader { lookup, listener };
         let is_between_nodes =
             listener.is_controller || listener.name == config.listeners.inter_broker;
-        let verifies = is_between_nodes || reader.client_auth() != ClientAuth::None;
-        (listener.protocol.has_tls() && verifies)
-            .then(|| (listener.name.clone(), reader.revocation_lists()))
-    });
-    verifying.collect()
+        if is_between_nodes || reader.client_auth() != ClientAuth::None {
+            verifying.push((listener.name.clone(), reader.revocation_lists()));
+        }
+    }
+
+    verifying
 }
 
 /// Returns a warning if no listener applies the revocation lists of this one.
-fn unused_lists(config: &BrokerConfig, listener: &Listener, path: &Path) -> Option<SettingError> {
-    let verifying = verifying_listeners(config);
-    let is_used = verifying
+fn unused_lists_warning(
+    config: &BrokerConfig,
+    listener: &Listener,
+    path: &Path,
+) -> Option<SettingError> {
+    let is_used = verifying_listeners(config)
         .iter()
         .any(|(_, lists)| lists.as_deref() == Some(path));
+    if is_used {
+        return None;
+    }
 
     let name = &listener.name;
     let why =
         format!("no effect, because listener {name} requests no certificates (ssl.client.auth)");
-    (!is_used).then(|| SettingError::new(keys::OTTLA_SSL_CRL_LOCATION.name(), why))
+    Some(SettingError::new(keys::OTTLA_SSL_CRL_LOCATION.name(), why))
 }
 
 /// Returns whether any listener enables this version of TLS.
 pub(super) fn offers(config: &BrokerConfig, version: TlsVersion) -> bool {
-    config.listeners.all.iter().any(|listener| {
+    tls_listeners(config).any(|listener| {
         let config = config.for_listener(listener);
         let lookup = &|key: &str| config.raw_value(key);
         let versions = Reader { lookup, listener }.versions();
-        listener.protocol.has_tls() && versions.is_ok_and(|versions| versions.contains(&version))
+        versions.is_ok_and(|versions| versions.contains(&version))
     })
 }
 
@@ -215,7 +247,7 @@ pub(super) fn requires_certificates(config: &BrokerConfig, listener: &Listener) 
     listener.protocol.has_tls() && Reader { lookup, listener }.client_auth() == ClientAuth::Required
 }
 
-fn public_clients(listener: &Listener) -> SettingError {
+fn missing_truststore_warning(listener: &Listener) -> SettingError {
     let why = format!(
         "not set, so listener {} accepts client certificates of every certificate authority of \
          the operating system",
@@ -240,10 +272,9 @@ impl EffectiveConfig {
         &self,
         prefix: &str,
     ) -> impl Iterator<Item = Result<(&str, String), SettingError>> {
-        let pairs = self
-            .broker_pairs()
-            .filter(move |(key, _)| key.starts_with(prefix) && store_key(key).is_some());
-        pairs.map(|(key, value)| Ok((key, resolve_tls_secret(self.node(), key, value)?)))
+        self.broker_pairs()
+            .filter(move |(key, _)| key.starts_with(prefix) && store_key(key).is_some())
+            .map(|(key, value)| Ok((key, resolve_tls_secret(self.node(), key, value)?)))
     }
 
     /// Returns the TLS settings with which a listener starts. Blocks if they refer to a config
@@ -268,6 +299,8 @@ impl EffectiveConfig {
         })
     }
 
+    /// Reads the settings of a listener from `config`, with the dynamic stores in place of the
+    /// configured ones.
     fn tls_of(
         &self,
         config: &BrokerConfig,
@@ -296,7 +329,9 @@ impl EffectiveConfig {
     }
 }
 
+/// Reads the TLS settings of one listener, for a server or for a [`client`].
 struct Reader<'a> {
+    /// Returns the unparsed value of a key, by its full name.
     lookup: &'a dyn Fn(&str) -> Option<&'a str>,
     listener: &'a Listener,
 }
@@ -308,19 +343,18 @@ impl Reader<'_> {
 
         let client_auth = self.client_auth();
         let truststore = self.truststore()?;
-        if client_auth != ClientAuth::None
-            && truststore.is_none()
-            && self.get(TRUSTSTORE.location).is_some()
-        {
+        let has_empty_location = truststore.is_none() && self.get(TRUSTSTORE.location).is_some();
+        if client_auth != ClientAuth::None && has_empty_location {
             let why =
                 "the value is empty; name the file with the certificate authorities of the clients";
             return Err(SettingError::new(TRUSTSTORE.location, why));
         }
 
-        let keystore = self.keystore()?.ok_or_else(|| {
+        let Some(keystore) = self.keystore()? else {
             let why = format!("listener {} requires a key store", self.listener.name);
-            SettingError::new(KEYSTORE.location, why)
-        })?;
+            return Err(SettingError::new(KEYSTORE.location, why));
+        };
+
         Ok(TlsSettings {
             keystore,
             key_password: self.get(keys::SSL_KEY_PASSWORD),
@@ -338,90 +372,89 @@ impl Reader<'_> {
     /// Validates the settings that refer to Java's TLS implementation.
     fn check_engine(&self) -> Result<(), SettingError> {
         const KEY: Key<Option<String>> = keys::SSL_ENGINE_FACTORY_CLASS;
-        if let Some(class) = self.get(KEY).filter(|class| class != DEFAULT_ENGINE) {
-            return Err(classes::unsupported(
-                KEY,
-                &class,
-                "key stores and trust stores",
-            ));
+
+        if let Some(class) = self.get(KEY)
+            && class != DEFAULT_ENGINE
+        {
+            let replacement = "key stores and trust stores";
+            return Err(classes::unsupported(KEY, &class, replacement));
         }
+
         let protocol = self.get(keys::SSL_PROTOCOL);
         if !PROTOCOLS.contains(&protocol.as_str()) {
-            return Err(SettingError::new(
-                "ssl.protocol",
-                format!(
-                    "unsupported protocol {protocol}; supported are {}",
-                    PROTOCOLS.join(", ")
-                ),
-            ));
+            let supported = PROTOCOLS.join(", ");
+            let why = format!("unsupported protocol {protocol}; supported are {supported}");
+            return Err(SettingError::new("ssl.protocol", why));
         }
+
         Ok(())
     }
 
     /// Rejects other implementations of TLS than that of Java, which can have their own rules for
     /// certificates.
     fn check_providers(&self) -> Result<(), SettingError> {
-        let algorithm = self.get(keys::SSL_TRUSTMANAGER_ALGORITHM);
-        let is_known = TRUST_ALGORITHMS
-            .iter()
-            .any(|known| known.eq_ignore_ascii_case(&algorithm));
-        let custom = [
-            (
-                keys::SSL_TRUSTMANAGER_ALGORITHM.name(),
-                (!is_known).then_some(algorithm),
-            ),
-            (
-                keys::SSL_PROVIDER.name(),
-                self.get(keys::SSL_PROVIDER)
-                    .filter(|name| name != "SunJSSE"),
-            ),
-            (
-                keys::SECURITY_PROVIDERS.name(),
-                self.get(keys::SECURITY_PROVIDERS)
-                    .filter(|names| !names.is_empty()),
-            ),
-        ];
-
-        let Some((key, value)) = custom
-            .into_iter()
-            .find_map(|(key, value)| Some((key, value?)))
-        else {
-            return Ok(());
+        let unsupported = |key: &str, value: &str| {
+            let why = format!(
+                "Ottla does not support \"{value}\", which may refuse certificates that the trust \
+                 store verifies. Remove the setting if the trust store is sufficient, or keep \
+                 this node on Apache Kafka"
+            );
+            Err(SettingError::new(key, why))
         };
-        let why = format!(
-            "Ottla does not support \"{value}\", which may refuse certificates that the trust \
-             store verifies. Remove the setting if the trust store is sufficient, or keep this \
-             node on Apache Kafka"
-        );
-        Err(SettingError::new(key, why))
+
+        let algorithm = self.get(keys::SSL_TRUSTMANAGER_ALGORITHM);
+        if !TRUST_ALGORITHMS
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(&algorithm))
+        {
+            return unsupported(keys::SSL_TRUSTMANAGER_ALGORITHM.name(), &algorithm);
+        }
+
+        if let Some(provider) = self.get(keys::SSL_PROVIDER)
+            && provider != "SunJSSE"
+        {
+            return unsupported(keys::SSL_PROVIDER.name(), &provider);
+        }
+
+        if let Some(providers) = self.get(keys::SECURITY_PROVIDERS)
+            && !providers.is_empty()
+        {
+            return unsupported(keys::SECURITY_PROVIDERS.name(), &providers);
+        }
+
+        Ok(())
     }
 
     fn revocation_lists(&self) -> Option<PathBuf> {
         self.get(keys::OTTLA_SSL_CRL_LOCATION).map(PathBuf::from)
     }
 
+    /// Returns the key store: PEM text in the configuration, or else a file.
     fn keystore(&self) -> Result<Option<StoreLocation>, SettingError> {
         const KEY: Key<Option<String>> = keys::SSL_KEYSTORE_KEY;
         const CHAIN: Key<Option<String>> = keys::SSL_KEYSTORE_CERTIFICATE_CHAIN;
+
         match (self.get(KEY), self.get(CHAIN)) {
             (Some(key), Some(certificates)) => {
                 self.check_text(&KEYSTORE, KEY)?;
                 Ok(Some(StoreLocation::Text { certificates, key }))
             }
-            (Some(_), None) => Err(SettingError::new(
-                KEY,
-                format!("the key requires its certificate chain in {CHAIN}"),
-            )),
-            (None, Some(_)) => Err(SettingError::new(
-                CHAIN,
-                format!("the certificate chain requires its key in {KEY}"),
-            )),
+            (Some(_), None) => {
+                let why = format!("the key requires its certificate chain in {CHAIN}");
+                Err(SettingError::new(KEY, why))
+            }
+            (None, Some(_)) => {
+                let why = format!("the certificate chain requires its key in {KEY}");
+                Err(SettingError::new(CHAIN, why))
+            }
             (None, None) => self.file(&KEYSTORE),
         }
     }
 
+    /// Returns the trust store: PEM text in the configuration, or else a file.
     fn truststore(&self) -> Result<Option<StoreLocation>, SettingError> {
         const CERTIFICATES: Key<Option<String>> = keys::SSL_TRUSTSTORE_CERTIFICATES;
+
         match self.get(CERTIFICATES) {
             Some(certificates) => {
                 self.check_text(&TRUSTSTORE, CERTIFICATES)?;
@@ -436,58 +469,63 @@ impl Reader<'_> {
     /// store type.
     fn check_text(&self, store: &StoreKeys, key: Key<Option<String>>) -> Result<(), SettingError> {
         if self.get(store.kind) != PEM {
-            return Err(SettingError::new(
-                key,
-                format!("requires {}=PEM", store.kind),
-            ));
+            let why = format!("requires {}=PEM", store.kind);
+            return Err(SettingError::new(key, why));
         }
-        let both = [store.location, store.password]
-            .into_iter()
-            .find(|other| self.get(*other).is_some());
-        both.map_or(Ok(()), |other| {
-            Err(SettingError::new(
-                key,
-                format!("cannot be combined with {other}"),
-            ))
-        })
+
+        for other in [store.location, store.password] {
+            if self.get(other).is_some() {
+                let why = format!("cannot be combined with {other}");
+                return Err(SettingError::new(key, why));
+            }
+        }
+
+        Ok(())
     }
 
-    fn file(&self, keys: &StoreKeys) -> Result<Option<StoreLocation>, SettingError> {
-        let kind = self.get(keys.kind);
-        let location = self.get(keys.location).filter(|path| !path.is_empty());
-        let password = self.get(keys.password);
+    /// Returns the file of a store, or `None` if its location is not set or empty.
+    fn file(&self, store: &StoreKeys) -> Result<Option<StoreLocation>, SettingError> {
+        let kind = self.get(store.kind);
+        let location = self.get(store.location).filter(|path| !path.is_empty());
+        let password = self.get(store.password);
+
         let Some(path) = location.map(PathBuf::from) else {
-            let why = format!("the password is set, but not {}", keys.location);
-            return password.map_or(Ok(None), |_| Err(SettingError::new(keys.password, why)));
+            if password.is_some() {
+                let why = format!("the password is set, but not {}", store.location);
+                return Err(SettingError::new(store.password, why));
+            }
+            return Ok(None);
         };
+
         if kind == PEM {
-            let why = "PEM stores have no password (use ssl.key.password for the key)".to_owned();
-            return match password {
-                None => Ok(Some(StoreLocation::Pem(path))),
-                Some(_) => Err(SettingError::new(keys.password, why)),
-            };
+            if password.is_some() {
+                let why = "PEM stores have no password (use ssl.key.password for the key)";
+                return Err(SettingError::new(store.password, why));
+            }
+            return Ok(Some(StoreLocation::Pem(path)));
         }
-        if !["JKS", "PKCS12"]
-            .iter()
-            .any(|known| known.eq_ignore_ascii_case(&kind))
-        {
-            return Err(SettingError::new(
-                keys.kind,
-                format!("unsupported store type {kind}; supported are JKS, PKCS12 and PEM"),
-            ));
+
+        if !kind.eq_ignore_ascii_case("JKS") && !kind.eq_ignore_ascii_case("PKCS12") {
+            let why = format!("unsupported store type {kind}; supported are JKS, PKCS12 and PEM");
+            return Err(SettingError::new(store.kind, why));
         }
-        if password.is_none() && keys.needs_password {
-            let why = format!("{} requires its password", keys.location);
-            return Err(SettingError::new(keys.password, why));
+        if password.is_none() && store.needs_password {
+            let why = format!("{} requires its password", store.location);
+            return Err(SettingError::new(store.password, why));
         }
+
         Ok(Some(StoreLocation::Java { path, password }))
     }
 
-    /// Returns the client authentication mode. As in Kafka, SASL_SSL listeners only use the
-    /// listener-specific key.
+    /// Returns whether the listener ignores `ssl.client.auth`. As in Kafka, SASL_SSL listeners only
+    /// use the listener-specific key.
+    fn ignores_client_auth(&self) -> bool {
+        let has_listener_value = (self.lookup)(&self.listener_key(CLIENT_AUTH.name())).is_some();
+        self.listener.protocol == SecurityProtocol::SaslSsl && !has_listener_value
+    }
+
     fn client_auth(&self) -> ClientAuth {
-        let has_own = (self.lookup)(&self.own(CLIENT_AUTH.name())).is_some();
-        if self.listener.protocol == SecurityProtocol::SaslSsl && !has_own {
+        if self.ignores_client_auth() {
             return ClientAuth::None;
         }
 
@@ -498,34 +536,39 @@ impl Reader<'_> {
         }
     }
 
+    /// Returns the enabled versions. An empty list enables all of them, and old versions are
+    /// skipped.
     fn versions(&self) -> Result<Vec<TlsVersion>, SettingError> {
         let names = self.get(VERSIONS);
-        let version = |name: &String| match name.as_str() {
-            "TLSv1.2" => Some(TlsVersion::Tls12),
-            "TLSv1.3" => Some(TlsVersion::Tls13),
-            _ => None,
-        };
-        let versions: Vec<TlsVersion> = names.iter().filter_map(version).collect();
-        match names
-            .iter()
-            .find(|name| version(name).is_none() && !is_old(name))
-        {
-            Some(unknown) => Err(SettingError::new(
-                VERSIONS,
-                format!("unknown TLS version {unknown}"),
-            )),
-            None if names.is_empty() => Ok(vec![TlsVersion::Tls12, TlsVersion::Tls13]),
-            None if versions.is_empty() => {
-                let why = format!(
-                    "unsupported TLS version {}; supported are TLSv1.2 and TLSv1.3",
-                    names.join(", ")
-                );
-                Err(SettingError::new(VERSIONS, why))
-            }
-            None => Ok(versions),
+        if names.is_empty() {
+            return Ok(vec![TlsVersion::Tls12, TlsVersion::Tls13]);
         }
+
+        let mut versions = Vec::new();
+        for name in &names {
+            match name.as_str() {
+                "TLSv1.2" => versions.push(TlsVersion::Tls12),
+                "TLSv1.3" => versions.push(TlsVersion::Tls13),
+                old if is_old(old) => {}
+                unknown => {
+                    let why = format!("unknown TLS version {unknown}");
+                    return Err(SettingError::new(VERSIONS, why));
+                }
+            }
+        }
+
+        if versions.is_empty() {
+            let why = format!(
+                "unsupported TLS version {}; supported are TLSv1.2 and TLSv1.3",
+                names.join(", ")
+            );
+            return Err(SettingError::new(VERSIONS, why));
+        }
+
+        Ok(versions)
     }
 
+    /// Returns the configured cipher suites that Ottla supports. At least one must remain.
     fn cipher_suites(&self) -> Result<Vec<String>, SettingError> {
         let names = self.get(SUITES);
         let suites: Vec<String> = names
@@ -533,6 +576,7 @@ impl Reader<'_> {
             .filter(|name| is_suite(name))
             .cloned()
             .collect();
+
         if suites.is_empty() && !names.is_empty() {
             let why = format!(
                 "no supported cipher suite; supported are {}",
@@ -540,6 +584,7 @@ impl Reader<'_> {
             );
             return Err(SettingError::new(SUITES, why));
         }
+
         Ok(suites)
     }
 
@@ -547,55 +592,43 @@ impl Reader<'_> {
     /// cipher suites, which Java also disables by default.
     fn notices(&self) -> Vec<SettingError> {
         let listener = &self.listener.name;
+        let mut old_versions = self.get(VERSIONS);
+        old_versions.retain(|name| is_old(name));
+        let mut other_suites = self.get(SUITES);
+        other_suites.retain(|name| !is_suite(name));
+
         let mut notices = Vec::new();
-        let left_out = [
-            (
-                VERSIONS,
-                self.get(VERSIONS)
-                    .into_iter()
-                    .filter(|name| is_old(name))
-                    .collect::<Vec<_>>(),
-            ),
-            (
-                SUITES,
-                self.get(SUITES)
-                    .into_iter()
-                    .filter(|name| !is_suite(name))
-                    .collect(),
-            ),
-        ];
-        for (key, names) in left_out.into_iter().filter(|(_, names)| !names.is_empty()) {
-            notices.push(SettingError::new(
-                key,
-                format!(
+        for (key, names) in [(VERSIONS, old_versions), (SUITES, other_suites)] {
+            if !names.is_empty() {
+                let why = format!(
                     "listener {listener} does not offer {}: Ottla does not support it",
                     names.join(", ")
-                ),
-            ));
+                );
+                notices.push(SettingError::new(key, why));
+            }
         }
-        let is_general = (self.lookup)(&self.own(CLIENT_AUTH.name())).is_none();
-        if self.listener.protocol == SecurityProtocol::SaslSsl
-            && is_general
-            && self.get(CLIENT_AUTH) != "none"
-        {
+
+        if self.ignores_client_auth() && self.get(CLIENT_AUTH) != "none" {
             let why = format!(
                 "listener {listener} uses SASL and requests client certificates only if \
                  ssl.client.auth is set for this listener"
             );
             notices.push(SettingError::new(CLIENT_AUTH, why));
         }
+
         notices
     }
 
-    fn own(&self, key: &str) -> String {
+    /// Returns the key with the prefix of the listener.
+    fn listener_key(&self, key: &str) -> String {
         format!("listener.name.{}.{key}", self.listener.name.to_lowercase())
     }
 
     /// Adds the listener prefix to the key of an error if the listener has its own value.
     fn with_effective_key(&self, error: SettingError) -> SettingError {
-        let own = self.own(&error.key);
-        match (self.lookup)(&own) {
-            Some(_) => SettingError { key: own, ..error },
+        let key = self.listener_key(&error.key);
+        match (self.lookup)(&key) {
+            Some(_) => SettingError { key, ..error },
             None => error,
         }
     }
@@ -603,8 +636,10 @@ impl Reader<'_> {
 
 impl Settings for Reader<'_> {
     fn value(&self, def: &ConfigDef) -> Option<Value> {
-        let text = (self.lookup)(&self.own(def.name)).or_else(|| (self.lookup)(def.name));
-        parse_value(def, text.or_else(|| def.default.value())?).ok()
+        let text = (self.lookup)(&self.listener_key(def.name))
+            .or_else(|| (self.lookup)(def.name))
+            .or_else(|| def.default.value())?;
+        parse_value(def, text).ok()
     }
 }
 

@@ -15,6 +15,7 @@ use crate::sasl::{Reader, SaslMechanism};
 const HANDLER: Key<Option<String>> = keys::SASL_LOGIN_CALLBACK_HANDLER_CLASS;
 const URL: Key<Option<String>> = keys::SASL_OAUTHBEARER_TOKEN_ENDPOINT_URL;
 
+/// Settings for logging in with OAUTHBEARER.
 #[derive(Clone, PartialEq)]
 pub struct OauthClientSettings {
     pub source: TokenSource,
@@ -47,6 +48,7 @@ pub enum TokenSource {
     },
 }
 
+/// The value of a claim in an unsigned token.
 #[derive(Clone, PartialEq)]
 pub enum Claim {
     Text(String),
@@ -68,49 +70,59 @@ impl Reader<'_> {
         let options = self
             .config
             .login_module(self.listener, SaslMechanism::OAuthBearer)?;
-        let options = options.ok_or_else(|| {
+        let Some(options) = options else {
             let why = format!(
                 "connections to listener {} with a token require a login module here",
                 self.listener.name
             );
-            SettingError::new(&key, why)
-        })?;
-        match self.handler(HANDLER) {
-            // Kafka starts with such a module, which suffices for the only broker of a cluster. A
-            // combined node also starts after an error, and then refuses other brokers.
-            None if options.is_empty()
-                && !self.listener.is_controller
-                && !self.config.is_controller =>
-            {
-                Ok(OauthClientSettings {
-                    source: TokenSource::Unsigned {
-                        claims: Vec::new(),
-                        lifetime_s: 0,
-                    },
-                    extensions: Vec::new(),
-                })
-            }
-            None => Ok(OauthClientSettings {
-                source: unsigned_source(&key, &options)?,
-                extensions: extensions(&key, &options, "unsecuredLoginExtension_")?,
-            }),
-            Some(class) if class == format!("{PACKAGE}.OAuthBearerLoginCallbackHandler") => {
-                Ok(OauthClientSettings {
-                    source: self.provided_source(&options)?,
-                    extensions: extensions(&key, &options, "extension_")?,
-                })
-            }
-            Some(class) => {
-                let replacement = format!("{PACKAGE}.OAuthBearerLoginCallbackHandler");
-                Err(classes::unsupported(
-                    self.key(OAUTH, HANDLER),
-                    class,
-                    &replacement,
-                ))
-            }
+            return Err(SettingError::new(key, why));
+        };
+
+        let Some(class) = self.handler(HANDLER) else {
+            return self.unsigned_tokens(&key, &options);
+        };
+        let supported = format!("{PACKAGE}.OAuthBearerLoginCallbackHandler");
+        if class != supported {
+            return Err(classes::unsupported(
+                self.key(OAUTH, HANDLER),
+                class,
+                &supported,
+            ));
         }
+
+        Ok(OauthClientSettings {
+            source: self.provided_source(&options)?,
+            extensions: extensions(&key, &options, "extension_")?,
+        })
     }
 
+    /// Returns the settings for a login module without a callback handler. `key` is that of the
+    /// module.
+    fn unsigned_tokens(
+        &self,
+        key: &str,
+        options: &Options,
+    ) -> Result<OauthClientSettings, SettingError> {
+        // Kafka starts with a module without options, which suffices for the only broker of a
+        // cluster. A combined node also starts after an error, and then refuses other brokers.
+        let is_between_brokers = !self.listener.is_controller && !self.config.is_controller;
+        if options.is_empty() && is_between_brokers {
+            return Ok(OauthClientSettings {
+                source: TokenSource::Unsigned {
+                    claims: Vec::new(),
+                    lifetime_s: 0,
+                },
+                extensions: Vec::new(),
+            });
+        }
+
+        Ok(OauthClientSettings {
+            source: unsigned_source(key, options)?,
+            extensions: extensions(key, options, "unsecuredLoginExtension_")?,
+        })
+    }
+
+    /// Returns the file or the endpoint from which the tokens of an identity provider come.
     fn provided_source(&self, options: &Options) -> Result<TokenSource, SettingError> {
         let retrievers = [
             "DefaultJwtRetriever",
@@ -118,6 +130,7 @@ impl Reader<'_> {
             "FileJwtRetriever",
         ];
         self.check_class(keys::SASL_OAUTHBEARER_JWT_RETRIEVER_CLASS, &retrievers)?;
+
         for key in [
             keys::SASL_OAUTHBEARER_ASSERTION_FILE,
             keys::SASL_OAUTHBEARER_ASSERTION_CLAIM_ISS,
@@ -127,34 +140,30 @@ impl Reader<'_> {
                 return Err(SettingError::new(self.source_key(OAUTH, key), why));
             }
         }
+
         let location = match self.key_location(URL, Some(options))? {
             KeyLocation::File(path) => return Ok(TokenSource::File(path)),
             KeyLocation::Web(location) => location,
         };
+
         // Kafka 4.1 added configuration keys for these settings. The login module options that they
         // replace are still supported.
-        let either = |key: Key<Option<String>>, option: &str| {
+        let optional = |key: Key<Option<String>>, option: &str| {
             self.text(key)
                 .or_else(|| options.get(option).map(str::to_owned))
         };
-        let needed = |key: Key<Option<String>>, option: &str| {
-            let missing = || {
-                SettingError::new(
-                    key,
-                    "required to obtain a token for connections to other nodes",
-                )
-            };
-            either(key, option).ok_or_else(missing)
+        let required = |key: Key<Option<String>>, option: &str| {
+            let why = "required to obtain a token for connections to other nodes";
+            optional(key, option).ok_or_else(|| SettingError::new(key, why))
         };
-        let secret = keys::SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_SECRET;
+
+        let id_key = keys::SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_ID;
+        let secret_key = keys::SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_SECRET;
         Ok(TokenSource::Endpoint {
             location,
-            client_id: needed(
-                keys::SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_ID,
-                "clientId",
-            )?,
-            client_secret: needed(secret, "clientSecret")?,
-            scope: either(keys::SASL_OAUTHBEARER_SCOPE, "scope"),
+            client_id: required(id_key, "clientId")?,
+            client_secret: required(secret_key, "clientSecret")?,
+            scope: optional(keys::SASL_OAUTHBEARER_SCOPE, "scope"),
         })
     }
 }
@@ -166,79 +175,90 @@ fn extensions(
     options: &Options,
     prefix: &str,
 ) -> Result<Vec<(String, String)>, SettingError> {
-    let is_good = |name: &str, value: &str| {
-        let is_name = !name.is_empty()
-            && name != "auth"
-            && name.bytes().all(|byte| byte.is_ascii_alphabetic());
-        let is_value_byte = |byte: u8| matches!(byte, b'\t' | b'\r' | b'\n' | b' '..=b'~');
-        is_name && !value.is_empty() && value.bytes().all(is_value_byte)
-    };
-    let extension = |(name, value): (&str, &str)| {
-        if is_good(name, value) {
-            Ok((name.to_owned(), value.to_owned()))
-        } else {
-            Err(SettingError::new(
-                key,
-                format!("{prefix}{name} is not a valid SASL extension"),
-            ))
+    let mut extensions = Vec::new();
+    for (name, value) in options.with_prefix(prefix) {
+        if !is_valid_extension(name, value) {
+            let why = format!("{prefix}{name} is not a valid SASL extension");
+            return Err(SettingError::new(key, why));
         }
-    };
-    options.with_prefix(prefix).map(extension).collect()
+        extensions.push((name.to_owned(), value.to_owned()));
+    }
+
+    Ok(extensions)
 }
 
+/// Checks the grammar of RFC 7628. The name `auth` is reserved for the token.
+fn is_valid_extension(name: &str, value: &str) -> bool {
+    let is_value_byte = |byte: u8| matches!(byte, b'\t' | b'\r' | b'\n' | b' '..=b'~');
+    let is_valid_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+    let is_valid_value = !value.is_empty() && value.bytes().all(is_value_byte);
+
+    is_valid_name && name != "auth" && is_valid_value
+}
+
+/// Reads the `unsecuredLogin*` options of the login module in `key`.
 fn unsigned_source(key: &str, options: &Options) -> Result<TokenSource, SettingError> {
-    let fail = |why: &str| SettingError::new(key, why);
-    let claim = |name: &str| options.get(&format!("unsecuredLogin{name}"));
-    let lifetime_s = claim("LifetimeSeconds").map_or(Ok(3600), str::parse);
-    let texts = options.with_prefix("unsecuredLoginStringClaim_");
-    let texts = texts.map(|(name, value)| (name.to_owned(), Claim::Text(value.to_owned())));
-    // The first character of a list claim defines the separator of its items.
-    let list = |value: &str| {
-        let mut rest = value.chars();
-        let sign = rest.next()?;
-        Some(rest.as_str().split(sign).map(str::to_owned).collect())
-    };
-    let lists = options.with_prefix("unsecuredLoginListClaim_");
-    let lists = lists.map(|(name, value)| {
-        (
-            name.to_owned(),
-            Claim::List(list(value).unwrap_or_default()),
-        )
-    });
-    let mut claims: Vec<(String, Claim)> = texts.chain(lists).collect();
-    for (name, value) in options.with_prefix("unsecuredLoginNumberClaim_") {
-        let number = value
-            .trim()
-            .parse()
-            .ok()
-            .filter(|number: &f64| number.is_finite());
-        let number = number.ok_or_else(|| {
-            fail(&format!(
-                "unsecuredLoginNumberClaim_{name} must be a number"
-            ))
-        })?;
-        claims.push((name.to_owned(), Claim::Number(number)));
+    const DEFAULT_LIFETIME_S: i64 = 3600;
+
+    let claims = unsigned_claims(key, options)?;
+    for (name, _) in &claims {
+        if name == "iat" || name == "exp" {
+            let why = format!("claim {name} cannot be set by the login module");
+            return Err(SettingError::new(key, why));
+        }
     }
-    if let Some((name, _)) = claims
-        .iter()
-        .find(|(name, _)| name == "iat" || name == "exp")
-    {
-        return Err(fail(&format!(
-            "claim {name} cannot be set by the login module"
-        )));
-    }
-    let principal = claim("PrincipalClaimName").unwrap_or("sub");
+
+    let principal = options
+        .get("unsecuredLoginPrincipalClaimName")
+        .unwrap_or("sub");
     if !claims.iter().any(|(name, _)| name == principal) {
-        return Err(fail(&format!(
+        let why = format!(
             "specify the identity of this node with \
              unsecuredLoginStringClaim_{principal}=\"...\", or a token provider with {HANDLER}"
-        )));
+        );
+        return Err(SettingError::new(key, why));
     }
-    Ok(TokenSource::Unsigned {
-        claims,
-        lifetime_s: lifetime_s
-            .map_err(|_| fail("unsecuredLoginLifetimeSeconds must be a number"))?,
-    })
+
+    let lifetime_s = match options.get("unsecuredLoginLifetimeSeconds") {
+        Some(text) => text.parse().map_err(|_| {
+            SettingError::new(key, "unsecuredLoginLifetimeSeconds must be a number")
+        })?,
+        None => DEFAULT_LIFETIME_S,
+    };
+
+    Ok(TokenSource::Unsigned { claims, lifetime_s })
+}
+
+fn unsigned_claims(key: &str, options: &Options) -> Result<Vec<(String, Claim)>, SettingError> {
+    let mut claims = Vec::new();
+
+    for (name, value) in options.with_prefix("unsecuredLoginStringClaim_") {
+        claims.push((name.to_owned(), Claim::Text(value.to_owned())));
+    }
+
+    for (name, value) in options.with_prefix("unsecuredLoginListClaim_") {
+        // The first character of a list claim defines the separator of its items.
+        let mut chars = value.chars();
+        let items = match chars.next() {
+            Some(separator) => chars.as_str().split(separator).map(str::to_owned).collect(),
+            None => Vec::new(),
+        };
+        claims.push((name.to_owned(), Claim::List(items)));
+    }
+
+    for (name, value) in options.with_prefix("unsecuredLoginNumberClaim_") {
+        match value.trim().parse::<f64>() {
+            Ok(number) if number.is_finite() => {
+                claims.push((name.to_owned(), Claim::Number(number)))
+            }
+            _ => {
+                let why = format!("unsecuredLoginNumberClaim_{name} must be a number");
+                return Err(SettingError::new(key, why));
+            }
+        }
+    }
+
+    Ok(claims)
 }
 
 #[cfg(test)]
@@ -268,6 +288,7 @@ mod tests {
             }
         };
         let trust = ("ssl.truststore.location", "/t.jks");
+
         let made = own(
             &format!(
                 "{MODULE} unsecuredLoginStringClaim_sub=\"node\" \
@@ -287,6 +308,7 @@ mod tests {
         )));
         assert!(claims.contains(&("level".to_owned(), Claim::Number(2.5))));
         assert_eq!(lifetime_s, 3600);
+
         for (options, part) in [
             ("", "specify the identity of this node"),
             ("unsecuredLoginStringClaim_exp=\"1\"", "claim exp"),

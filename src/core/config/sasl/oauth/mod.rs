@@ -47,6 +47,7 @@ pub struct UnsignedRules {
     pub clock_skew_ms: i64,
 }
 
+/// Rules for the claims of signed tokens, as in Kafka's validator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedRules {
     /// A token must contain one of these audiences, or have no audience if the list is empty.
@@ -80,6 +81,7 @@ pub enum KeyLocation {
     Web(WebLocation),
 }
 
+/// An HTTP or HTTPS URL, and how to connect to it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct WebLocation {
     pub url: String,
@@ -95,6 +97,7 @@ fn signed_tokens() -> String {
 }
 
 impl Reader<'_> {
+    /// Returns the rules of an OAUTHBEARER listener, or adds their problem to `findings`.
     pub(super) fn token_rules(
         &self,
         options: Option<&Options>,
@@ -114,6 +117,7 @@ impl Reader<'_> {
                 &signed_tokens(),
             )),
         };
+
         match rules {
             Ok(rules) => {
                 findings.notices.extend(self.token_warnings(&rules));
@@ -126,6 +130,8 @@ impl Reader<'_> {
         }
     }
 
+    /// Returns the class of a callback handler. It is only read with the listener and mechanism
+    /// prefix.
     fn handler(&self, key: Key<Option<String>>) -> Option<&str> {
         self.config.raw_value(&self.key(OAUTH, key)).map(java_trim)
     }
@@ -155,6 +161,7 @@ impl Reader<'_> {
                 return vec![SettingError::new(self.key(OAUTH, HANDLER), why)];
             }
         };
+
         let warning = |claim: &str, tokens: &str| {
             let why = format!(
                 "not set, so listener {listener} accepts {tokens}. Set it, or set \
@@ -163,30 +170,33 @@ impl Reader<'_> {
             );
             SettingError::new(format!("sasl.oauthbearer.expected.{claim}"), why)
         };
+
         let mut warnings = Vec::new();
         if rules.audiences.as_ref().is_some_and(Vec::is_empty) {
             warnings.push(warning("audience", "only tokens without an audience"));
         }
-        if rules.issuer.is_none()
-            && !self.get(OAUTH, keys::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_ISSUER)
-        {
+        let allows_any_issuer = self.get(OAUTH, keys::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_ISSUER);
+        if rules.issuer.is_none() && !allows_any_issuer {
             warnings.push(warning(
                 "issuer",
                 "tokens of any issuer that uses the same keys",
             ));
         }
+
         warnings
     }
 
+    /// Reads the `unsecuredValidator*` options of the login module.
     fn unsigned(&self, options: Option<&Options>) -> Result<TokenRules, SettingError> {
-        let key = || self.key(OAUTH, keys::SASL_JAAS_CONFIG);
-        let options = options.ok_or_else(|| {
+        let key = self.key(OAUTH, keys::SASL_JAAS_CONFIG);
+        let Some(options) = options else {
             let why = format!(
                 "listener {} enables OAUTHBEARER: specify its login module here",
                 self.listener.name
             );
-            SettingError::new(key(), why)
-        })?;
+            return Err(SettingError::new(key, why));
+        };
+
         if let Some((name, _)) = options.with_prefix("oauth.").next() {
             let why = format!(
                 "the option oauth.{name} needs Strimzi's validator, without which listener {} \
@@ -195,122 +205,136 @@ impl Reader<'_> {
                 self.key(OAUTH, HANDLER),
                 strimzi::HANDLER
             );
-            return Err(SettingError::new(key(), why));
+            return Err(SettingError::new(key, why));
         }
+
         let option = |name: &str| options.get(&format!("unsecuredValidator{name}"));
-        let skew = option("AllowableClockSkewMs").map_or(Ok(0), str::parse::<i32>);
-        let clock_skew_ms = skew.ok().filter(|skew| *skew >= 0).ok_or_else(|| {
+        let Ok(clock_skew_ms @ 0..) = option("AllowableClockSkewMs").unwrap_or("0").parse::<i32>()
+        else {
             let why = "unsecuredValidatorAllowableClockSkewMs must be a number of milliseconds";
-            SettingError::new(key(), why)
-        })?;
+            return Err(SettingError::new(key, why));
+        };
 
         // With characters that RFC 6749 does not allow in a scope, Apache Kafka refuses all tokens.
-        let required = option("RequiredScope").unwrap_or_default();
-        if required.contains(|c| !matches!(c, ' '..='~') || matches!(c, '"' | '\\')) {
+        let scopes = option("RequiredScope").unwrap_or_default();
+        let is_allowed = |c: char| matches!(c, ' '..='~') && c != '"' && c != '\\';
+        if !scopes.chars().all(is_allowed) {
             let why = "unsecuredValidatorRequiredScope must consist of printable ASCII \
                        characters, without quotes and backslashes";
-            return Err(SettingError::new(key(), why));
+            return Err(SettingError::new(key, why));
         }
+        let required_scopes = scopes
+            .split(' ')
+            .filter(|scope| !scope.is_empty())
+            .map(str::to_owned)
+            .collect();
 
         Ok(TokenRules::Unsigned(UnsignedRules {
             principal_claim: option("PrincipalClaimName").unwrap_or("sub").to_owned(),
             scope_claim: option("ScopeClaimName").unwrap_or("scope").to_owned(),
-            required_scopes: required
-                .split(' ')
-                .filter(|scope| !scope.is_empty())
-                .map(str::to_owned)
-                .collect(),
+            required_scopes,
             clock_skew_ms: clock_skew_ms.into(),
         }))
     }
 
+    /// Reads the settings of Kafka's validator for signed tokens.
     fn signed(&self, options: Option<&Options>) -> Result<TokenRules, SettingError> {
         self.check_class(
             keys::SASL_OAUTHBEARER_JWT_VALIDATOR_CLASS,
             &["DefaultJwtValidator", "BrokerJwtValidator"],
         )?;
-        let number = |key: Key<i64>, least: u64| {
-            let value = u64::try_from(self.get(OAUTH, key)).ok();
-            let value = value.filter(|value| *value >= least);
-            value.ok_or_else(|| {
-                SettingError::new(
-                    self.source_key(OAUTH, key),
-                    format!("must be at least {least}"),
-                )
-            })
+
+        let key_source = self.key_source(options)?;
+        let rules = self.signed_rules()?;
+        Ok(TokenRules::Signed(rules, key_source))
+    }
+
+    fn key_source(&self, options: Option<&Options>) -> Result<KeySource, SettingError> {
+        let at_least = |key: Key<i64>, least: u64| match u64::try_from(self.get(OAUTH, key)) {
+            Ok(value) if value >= least => Ok(value),
+            _ => {
+                let why = format!("must be at least {least}");
+                Err(SettingError::new(self.source_key(OAUTH, key), why))
+            }
         };
-        let keys = KeySource {
+
+        Ok(KeySource {
             key: self.source_key(OAUTH, KEYS_URL),
             location: self.key_location(KEYS_URL, options)?,
-            refresh_ms: number(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS, 1)?,
+            refresh_ms: at_least(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS, 1)?,
             expiry_ms: None,
             credentials: None,
-            retry_ms: number(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MS, 0)?,
-            retry_ms_max: number(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS, 0)?,
-        };
+            retry_ms: at_least(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MS, 0)?,
+            retry_ms_max: at_least(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS, 0)?,
+        })
+    }
+
+    fn signed_rules(&self) -> Result<SignedRules, SettingError> {
         let claim = |key: Key<String>| {
             let empty =
                 || SettingError::new(self.source_key(OAUTH, key), "must be the name of a claim");
             self.text(key).ok_or_else(empty)
         };
-        let audiences = match self.get(OAUTH, keys::SASL_OAUTHBEARER_EXPECTED_AUDIENCE) {
-            audiences if !audiences.is_empty() => Some(audiences),
-            _ if self.get(OAUTH, keys::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_AUDIENCE) => None,
-            _ => Some(Vec::new()),
-        };
-        let rules = SignedRules {
-            audiences,
+
+        let audiences = self.get(OAUTH, keys::SASL_OAUTHBEARER_EXPECTED_AUDIENCE);
+        let allows_unverified = self.get(OAUTH, keys::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_AUDIENCE);
+        let checks_audience = !audiences.is_empty() || !allows_unverified;
+        let clock_skew_s = self.get(OAUTH, keys::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS);
+
+        Ok(SignedRules {
+            audiences: checks_audience.then_some(audiences),
             issuer: self.text(keys::SASL_OAUTHBEARER_EXPECTED_ISSUER),
-            clock_skew_s: self
-                .get(OAUTH, keys::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS)
-                .into(),
+            clock_skew_s: clock_skew_s.into(),
             scope_claim: claim(keys::SASL_OAUTHBEARER_SCOPE_CLAIM_NAME)?,
             subject_claim: claim(keys::SASL_OAUTHBEARER_SUB_CLAIM_NAME)?,
-        };
-        Ok(TokenRules::Signed(rules, keys))
+        })
     }
 
     /// Checks that the class is one of Kafka's classes that Ottla implements.
-    fn check_class(&self, key: Key<String>, known: &[&str]) -> Result<(), SettingError> {
+    fn check_class(&self, key: Key<String>, supported: &[&str]) -> Result<(), SettingError> {
         let class = self.text(key).unwrap_or_default();
-        if known
+        if supported
             .iter()
-            .any(|known| class == format!("{PACKAGE}.{known}"))
+            .any(|name| class == format!("{PACKAGE}.{name}"))
         {
-            Ok(())
-        } else {
-            Err(classes::unsupported(
-                self.source_key(OAUTH, key),
-                &class,
-                &known.join(" or "),
-            ))
+            return Ok(());
         }
+
+        let replacement = supported.join(" or ");
+        Err(classes::unsupported(
+            self.source_key(OAUTH, key),
+            &class,
+            &replacement,
+        ))
     }
 
     /// Returns the effective text of a key, unless it is blank.
     fn text<T: FromValue + Into<Option<String>>>(&self, key: Key<T>) -> Option<String> {
         let text: String = self.get(OAUTH, key).into()?;
-        Some(text).filter(|text| !text.is_empty())
+        (!text.is_empty()).then_some(text)
     }
 
+    /// Parses the URL in `key`, which must be listed in the system property [`ALLOWED_URLS`].
     fn key_location(
         &self,
         key: Key<Option<String>>,
         options: Option<&Options>,
     ) -> Result<KeyLocation, SettingError> {
         let fail = |why: &str| SettingError::new(self.source_key(OAUTH, key), why);
-        let missing = || {
-            fail(&format!(
+        let Some(url) = self.text(key) else {
+            let why = format!(
                 "required for OAUTHBEARER on listener {}",
                 self.listener.name
-            ))
+            );
+            return Err(fail(&why));
         };
-        let url = self.text(key).ok_or_else(missing)?;
+
         let (scheme, rest) = url.split_once(':').unwrap_or_default();
         let scheme = scheme.to_lowercase();
         if !["file", "http", "https"].contains(&scheme.as_str()) {
             return Err(fail("expected a file, http or https URL"));
         }
+
         let allowed = self.config.java.property(ALLOWED_URLS).unwrap_or_default();
         if !allowed.split(',').any(|allowed| java_trim(allowed) == url) {
             let why = format!(
@@ -319,15 +343,13 @@ impl Reader<'_> {
             );
             return Err(fail(&why));
         }
+
         if scheme == "file" {
-            // `file:/path` or `file://host/path`, where the host is this machine.
-            let path = rest
-                .strip_prefix("//")
-                .map_or(Some(rest), |rest| rest.get(rest.find('/')?..));
-            return path
-                .map(|path| KeyLocation::File(PathBuf::from(path)))
-                .ok_or_else(|| fail("the URL must name a file"));
+            let path = file_url_path(rest).ok_or_else(|| fail("the URL must name a file"))?;
+            return Ok(KeyLocation::File(PathBuf::from(path)));
         }
+
+        let tls = self.trust_of(&|key| options?.get(key))?;
         let limit = |key: Key<Option<i32>>| {
             u64::try_from(self.get(OAUTH, key)?)
                 .ok()
@@ -335,44 +357,54 @@ impl Reader<'_> {
         };
         Ok(KeyLocation::Web(WebLocation {
             url,
-            tls: self.trust(options)?.map(Box::new),
+            tls: tls.map(Box::new),
             connect_ms_max: limit(keys::SASL_LOGIN_CONNECT_TIMEOUT_MS),
             read_ms_max: limit(keys::SASL_LOGIN_READ_TIMEOUT_MS),
         }))
     }
 
-    /// Returns the trust store. As in Java, the one in the login module's options takes precedence
-    /// over the JVM-wide one.
-    fn trust(&self, options: Option<&Options>) -> Result<Option<TlsClientSettings>, SettingError> {
-        self.trust_of(&|key| options?.get(key))
-    }
-
+    /// Returns the TLS settings for a provider, or `None` if there is no trust store. `option`
+    /// returns an option of the login module. As in Java, its trust store takes precedence over the
+    /// JVM-wide one.
     fn trust_of<'a>(
         &'a self,
-        own: &dyn Fn(&str) -> Option<&'a str>,
+        option: &dyn Fn(&str) -> Option<&'a str>,
     ) -> Result<Option<TlsClientSettings>, SettingError> {
-        let has_own = own("ssl.truststore.location")
-            .or(own("ssl.truststore.certificates"))
-            .is_some();
-        let of_java = |key: &str| {
-            let name = match key {
-                "ssl.truststore.location" => "trustStore",
-                "ssl.truststore.password" => "trustStorePassword",
-                _ => return None,
-            };
-            self.config.java.property(&format!("javax.net.ssl.{name}"))
+        let of_jvm = |key: &str| match key {
+            "ssl.truststore.location" => self.config.java.property("javax.net.ssl.trustStore"),
+            "ssl.truststore.password" => self
+                .config
+                .java
+                .property("javax.net.ssl.trustStorePassword"),
+            _ => None,
         };
-        let lookup = |key: &str| own(key).or_else(|| of_java(key).filter(|_| !has_own));
-        if lookup("ssl.truststore.location")
-            .or(lookup("ssl.truststore.certificates"))
-            .is_none()
-        {
+
+        let module_has_store = option("ssl.truststore.location").is_some()
+            || option("ssl.truststore.certificates").is_some();
+        if !module_has_store && of_jvm("ssl.truststore.location").is_none() {
             return Ok(None);
         }
-        let settings = client::settings(&lookup, self.listener);
-        settings
-            .map(Some)
-            .map_err(|error| SettingError::new(self.key(OAUTH, keys::SASL_JAAS_CONFIG), error))
+
+        let lookup = |key: &str| match option(key) {
+            None if !module_has_store => of_jvm(key),
+            value => value,
+        };
+        match client::settings(&lookup, self.listener) {
+            Ok(settings) => Ok(Some(settings)),
+            Err(error) => Err(SettingError::new(
+                self.key(OAUTH, keys::SASL_JAAS_CONFIG),
+                error,
+            )),
+        }
+    }
+}
+
+/// Returns the path of `file:/path` or `file://host/path`, given the part after the scheme. The
+/// host is assumed to be this machine.
+fn file_url_path(after_scheme: &str) -> Option<&str> {
+    match after_scheme.strip_prefix("//") {
+        Some(host_and_path) => host_and_path.get(host_and_path.find('/')?..),
+        None => Some(after_scheme),
     }
 }
 
@@ -413,7 +445,8 @@ mod tests {
 
     #[test]
     fn signed_tokens_are_checked_by_the_keys_of_the_listener_or_of_all() {
-        let java = "-Xmx1g -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=http://here/keys,https://there/keys";
+        let java = "-Xmx1g -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=\
+                    http://here/keys,https://there/keys";
         let properties = [
             (SERVER, SIGNED),
             ("sasl.oauthbearer.jwks.endpoint.url", "https://there/keys"),
@@ -427,6 +460,7 @@ mod tests {
             ),
             ("sasl.oauthbearer.sub.claim.name", "azp"),
         ];
+
         let config = load(&properties, java).unwrap();
         assert!(
             !config
@@ -436,6 +470,7 @@ mod tests {
             "{:?}",
             config.notices()
         );
+
         let TokenRules::Signed(rules, keys) = rules(&config) else {
             panic!("the tokens are signed")
         };
@@ -449,10 +484,12 @@ mod tests {
             (keys.refresh_ms, keys.retry_ms, keys.retry_ms_max),
             (3_600_000, 100, 10_000)
         );
+
         let KeyLocation::Web(location) = keys.location else {
             panic!("the keys are in the web")
         };
         assert!(location.url == "http://here/keys" && location.tls.is_none());
+
         for url in ["file:/etc/keys.json", "file:///etc/keys.json"] {
             let java = format!("-D{ALLOWED_URLS}={url}");
             let config = load(&[(SERVER, SIGNED), (KEYS_URL.name(), url)], &java).unwrap();
@@ -476,6 +513,7 @@ mod tests {
                 .map(|claim| notices.contains(&format!("unverified.{claim}=true")));
             (rules.audiences, rules.issuer, warned)
         };
+
         let any_audience = ("sasl.oauthbearer.allow.unverified.audience", "true");
         let any_issuer = (
             "listener.name.safe.sasl.oauthbearer.allow.unverified.issuer",
@@ -484,6 +522,7 @@ mod tests {
         assert_eq!(start(&[]), (Some(vec![]), None, [true, true]));
         assert_eq!(start(&[any_audience]), (None, None, [false, true]));
         assert_eq!(start(&[any_issuer]), (Some(vec![]), None, [true, false]));
+
         let expected = [
             any_audience,
             any_issuer,
@@ -508,6 +547,7 @@ mod tests {
              unsecuredValidatorAllowableClockSkewMs=\"3000\";"
         );
         let config = load(&[(JAAS, &jaas)], "").unwrap();
+
         let TokenRules::Unsigned(rules) = rules(&config) else {
             panic!("the tokens are not signed")
         };
@@ -520,6 +560,7 @@ mod tests {
                 clock_skew_ms: 3000,
             }
         );
+
         let warned = config
             .notices()
             .iter()
@@ -532,6 +573,7 @@ mod tests {
         let module = format!("{MODULE};");
         let keys = "https://there/keys";
         let allowed = format!("-Xmx1g -D{ALLOWED_URLS}=else,{keys}");
+
         /// Keys with their values, Java options, and a part of the expected error.
         type Case<'a> = (&'a [(&'a str, &'a str)], &'a str, &'a str);
         let cases: &[Case<'_>] = &[
@@ -583,6 +625,7 @@ mod tests {
                 "ClientJwtValidator",
             ),
         ];
+
         for (properties, java, part) in cases {
             let refusal = load(properties, java).err().unwrap_or_default();
             assert!(refusal.contains(part), "{properties:?}: {refusal}");

@@ -35,6 +35,7 @@ const IMPLEMENTED: &[&str] = &[
     "oauth.username.prefix",
     "oauth.valid.issuer.uri",
 ];
+
 /// Options without an effect. Only custom authorizers use the groups. Ottla always uses the keys
 /// whose `use` is `sig` or missing.
 const IGNORED: &[&str] = &[
@@ -51,6 +52,7 @@ const IGNORED: &[&str] = &[
     "oauth.jwks.refresh.min.pause.seconds",
     "oauth.token.endpoint.uri",
 ];
+
 /// Unsupported options that are also looked up in variables and system properties. The login module
 /// must have no unknown option.
 const REFUSED: &[&str] = &[
@@ -78,17 +80,20 @@ pub struct StrimziRules {
     pub usernames: Vec<UsernameClaim>,
 }
 
+/// A claim with the user name, and the prefix that is added to its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsernameClaim {
     pub claim: String,
     pub prefix: String,
 }
 
+/// Reads the `oauth.*` options of a listener from all three sources.
 struct OptionReader<'a> {
     reader: &'a Reader<'a>,
     options: Option<&'a Options>,
 }
 
+/// Returns the rules of a listener whose callback handler is [`HANDLER`].
 pub(super) fn rules(
     reader: &Reader<'_>,
     options: Option<&Options>,
@@ -133,83 +138,93 @@ impl OptionReader<'_> {
     }
 
     fn duration_ms(&self, name: &str, default_s: u32) -> Result<u64, SettingError> {
-        let seconds = self
-            .get(name)
-            .map_or(Some(default_s), |text| text.parse().ok());
-        let ms = seconds.filter(|s| *s > 0).map(|s| u64::from(s) * 1000);
-        ms.ok_or_else(|| self.error(name, "must be a positive number"))
+        let seconds = match self.get(name).map(str::parse::<u32>) {
+            None => default_s,
+            Some(Ok(seconds @ 1..)) => seconds,
+            Some(_) => return Err(self.error(name, "must be a positive number")),
+        };
+        Ok(u64::from(seconds) * 1000)
     }
 
+    /// Rejects the options that could restrict access in a way that Ottla does not implement.
     fn check_supported(&self) -> Result<(), SettingError> {
-        let of_module = self
-            .options
-            .into_iter()
-            .flat_map(|all| all.with_prefix("oauth."));
-        let mut unsupported = of_module
-            .map(|(name, _)| format!("oauth.{name}"))
-            .filter(|name| {
-                !IMPLEMENTED.contains(&name.as_str()) && !IGNORED.contains(&name.as_str())
-            });
-        let refused = REFUSED.iter().find(|name| self.get(name).is_some());
-        match refused
-            .map(ToString::to_string)
-            .or_else(|| unsupported.next())
-        {
-            Some(name) => Err(self.error(
-                &name,
-                "is not supported. Ottla verifies tokens only with oauth.jwks.endpoint.uri, by \
-                 their issuer, audience and type",
-            )),
-            None => Ok(()),
+        const WHY: &str = "is not supported. Ottla verifies tokens only with \
+                           oauth.jwks.endpoint.uri, by their issuer, audience and type";
+
+        if let Some(name) = REFUSED.iter().find(|name| self.get(name).is_some()) {
+            return Err(self.error(name, WHY));
         }
+
+        let Some(options) = self.options else {
+            return Ok(());
+        };
+        for (suffix, _) in options.with_prefix("oauth.") {
+            let name = format!("oauth.{suffix}");
+            if !IMPLEMENTED.contains(&name.as_str()) && !IGNORED.contains(&name.as_str()) {
+                return Err(self.error(&name, WHY));
+            }
+        }
+
+        Ok(())
     }
 
     fn rules(&self) -> Result<StrimziRules, SettingError> {
         const ISSUER: &str = "oauth.valid.issuer.uri";
+
         if self.flag("oauth.check.issuer", true)? {
             self.required(ISSUER, "unless oauth.check.issuer is false")?;
         }
-        let audience = self.flag("oauth.check.audience", false)?;
-        let audience =
-            audience.then(|| self.required("oauth.client.id", "for oauth.check.audience"));
-        let usernames = [
-            self.username("username")?,
-            self.username("fallback.username")?,
-        ];
-        let usernames = match usernames {
-            [None, None] => vec![UsernameClaim {
-                claim: "sub".to_owned(),
-                prefix: String::new(),
-            }],
-            [None, Some(_)] => {
-                return Err(self.error("oauth.username.claim", "is required for a fallback"));
-            }
-            usernames => usernames.into_iter().flatten().collect(),
+
+        let checks_audience = self.flag("oauth.check.audience", false)?;
+        let usernames = self.usernames()?;
+        let audience = if checks_audience {
+            Some(self.required("oauth.client.id", "for oauth.check.audience")?)
+        } else {
+            None
         };
+
         Ok(StrimziRules {
             issuer: self.get(ISSUER).map(str::to_owned),
-            audience: audience.transpose()?,
+            audience,
             checks_type: self.flag("oauth.check.access.token.type", true)?,
             usernames,
         })
     }
 
+    /// Returns the claim with the user name, followed by its fallback. The default is `sub`.
+    fn usernames(&self) -> Result<Vec<UsernameClaim>, SettingError> {
+        let primary = self.username("username")?;
+        let fallback = self.username("fallback.username")?;
+
+        match (primary, fallback) {
+            (Some(primary), Some(fallback)) => Ok(vec![primary, fallback]),
+            (Some(primary), None) => Ok(vec![primary]),
+            (None, Some(_)) => {
+                Err(self.error("oauth.username.claim", "is required for a fallback"))
+            }
+            (None, None) => Ok(vec![UsernameClaim {
+                claim: "sub".to_owned(),
+                prefix: String::new(),
+            }]),
+        }
+    }
+
+    /// Reads `oauth.<stem>.claim` and `oauth.<stem>.prefix`.
     fn username(&self, stem: &str) -> Result<Option<UsernameClaim>, SettingError> {
-        let (name, prefix) = (
-            format!("oauth.{stem}.claim"),
-            self.get(&format!("oauth.{stem}.prefix")),
-        );
-        match self
+        let name = format!("oauth.{stem}.claim");
+        let claim = self
             .get(&name)
             .map(java_trim)
-            .filter(|claim| !claim.is_empty())
-        {
+            .filter(|claim| !claim.is_empty());
+        let prefix = self.get(&format!("oauth.{stem}.prefix"));
+
+        match claim {
             None if prefix.is_some() => Err(self.error(&name, "is required for its prefix")),
             None => Ok(None),
-            Some(claim) if claim.starts_with('[') => Err(self.error(
-                &name,
-                "must be the name of a claim; JsonPath is not supported",
-            )),
+            Some(claim) if claim.starts_with('[') => {
+                let why = "must be the name of a claim; JsonPath is not supported";
+                Err(self.error(&name, why))
+            }
             Some(claim) => Ok(Some(UsernameClaim {
                 claim: claim.to_owned(),
                 prefix: prefix.unwrap_or_default().to_owned(),
@@ -220,15 +235,18 @@ impl OptionReader<'_> {
     fn key_source(&self) -> Result<KeySource, SettingError> {
         const URI: &str = "oauth.jwks.endpoint.uri";
         const EXPIRY: &str = "oauth.jwks.expiry.seconds";
+
         let url = self.required(URI, "to verify tokens")?;
         if !url.starts_with("https://") && !url.starts_with("http://") {
             return Err(self.error(URI, "must be an http or https URL"));
         }
+
         let refresh_ms = self.duration_ms("oauth.jwks.refresh.seconds", 300)?;
         let expiry_ms = self.duration_ms(EXPIRY, 360)?;
         if expiry_ms <= refresh_ms {
             return Err(self.error(EXPIRY, "must be greater than oauth.jwks.refresh.seconds"));
         }
+
         // The library reads certificates in the options as PEM, whichever store and type are set.
         let has_text = self.get("oauth.ssl.truststore.certificates").is_some();
         let is_pem = self.get("oauth.ssl.truststore.type") == Some("PEM");
@@ -238,9 +256,12 @@ impl OptionReader<'_> {
             "ssl.truststore.password" if has_text || is_pem => None,
             _ => self.get(&format!("oauth.{key}")),
         })?;
-        let client = self
-            .get("oauth.client.id")
-            .zip(self.get("oauth.client.secret"));
+
+        let credentials = match (self.get("oauth.client.id"), self.get("oauth.client.secret")) {
+            (Some(id), Some(secret)) => Some(format!("{id}:{secret}")),
+            _ => None,
+        };
+
         Ok(KeySource {
             key: self.key(),
             location: KeyLocation::Web(WebLocation {
@@ -249,7 +270,7 @@ impl OptionReader<'_> {
                 connect_ms_max: Some(self.duration_ms("oauth.connect.timeout.seconds", 60)?),
                 read_ms_max: Some(self.duration_ms("oauth.read.timeout.seconds", 60)?),
             }),
-            credentials: client.map(|(id, secret)| format!("{id}:{secret}")),
+            credentials,
             refresh_ms,
             expiry_ms: Some(expiry_ms),
             retry_ms: 1000,
@@ -285,6 +306,7 @@ mod tests {
             [issuer(""), issuer("-Doauth.valid.issuer.uri=b")],
             ["a", "b"]
         );
+
         let refusal = rules(KEYS, "-Doauth.custom.claim.check=x").unwrap_err();
         assert!(
             refusal.contains("oauth.custom.claim.check is not supported"),
@@ -312,6 +334,7 @@ mod tests {
             ("ottla.console.oidc.issuer.url", "https://provider"),
             ("ottla.console.oidc.client.id", "console"),
         ];
+
         let refusal = load(&properties, "").err().unwrap_or_default();
         assert!(refusal.contains("oauth.username.prefix"), "{refusal}");
     }
@@ -349,6 +372,7 @@ mod tests {
                 "{refusal}"
             );
         }
+
         let refusal = rules(r#"oauth.jwks.endpoint.uri="https://provider/keys""#, "").unwrap_err();
         assert!(
             refusal.contains("oauth.valid.issuer.uri is required"),
