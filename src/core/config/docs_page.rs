@@ -250,12 +250,12 @@ const APPLYING_FILES: &[&str] = &[
     "kerberos.rs",
     "peer_connections.rs",
     "listeners.rs",
-    "oauth.rs",
+    "oauth/mod.rs",
     "client_tokens.rs",
-    "sasl.rs",
+    "sasl/mod.rs",
     "settings.rs",
     "tiered.rs",
-    "tls.rs",
+    "tls/mod.rs",
 ];
 
 /// Appends the text of the source files that may apply settings: all files of other crates, and
@@ -269,12 +269,9 @@ fn collect_sources(folder: &Path, sources: &mut String) {
         }
 
         let is_in_this_crate = path.starts_with(env!("CARGO_MANIFEST_DIR"));
-        let name = path
-            .file_name()
-            .and_then(|name| name.to_str())
-            .unwrap_or_default();
-        let may_apply_settings = !is_in_this_crate || APPLYING_FILES.contains(&name);
-        if name.ends_with(".rs") && may_apply_settings {
+        let is_listed = APPLYING_FILES.iter().any(|file| path.ends_with(file));
+        let is_rust = path.extension().is_some_and(|extension| extension == "rs");
+        if is_rust && (is_listed || !is_in_this_crate) {
             sources.push_str(&std::fs::read_to_string(&path).expect("a source"));
         }
     }
