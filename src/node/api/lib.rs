@@ -1,14 +1,19 @@
 //! Request handling: one file per API key, and one row per API key in [`table`].
 //!
-//! A handler is `pub fn handle(ctx: &Ctx, request: XRequest) ->
-//! MaybeReady<XResponse>` in `api/<family>/<api>.rs`. Handlers are called in the order in which the
-//! requests of a connection arrive, so everything that depends on the order must happen before the
-//! handler returns. Anything that waits goes into [`MaybeReady::later`]. Produce and Fetch then
-//! overlap with later requests; all other APIs run alone. Handlers must check permissions with
-//! [`Ctx::authorize`] before they change or return anything.
+//! A handler is a function in `api/<family>/<api>.rs`:
 //!
-//! To add an API, write the file, add it to the `mod.rs` of the family, and put its path into the
-//! last column of its row in `table.rs`. ApiVersions then advertises it.
+//! ```text
+//! pub fn handle(ctx: &Ctx, request: XRequest) -> MaybeReady<XResponse>
+//! ```
+//!
+//! Handlers are called in the order in which the requests of a connection arrive, so everything
+//! that depends on the order must happen before the handler returns. Anything that waits goes into
+//! [`MaybeReady::later`]. Produce and Fetch then overlap with later requests; all other APIs run
+//! alone. Handlers must check permissions with [`Ctx::authorize`] before they change or return
+//! anything.
+//!
+//! To add an API, write the file, add it to the `mod.rs` of the family, and put its path between
+//! the brackets of its row in `table.rs`. ApiVersions then advertises it.
 
 pub mod activity;
 pub mod authorizer;
