@@ -11,8 +11,8 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use ottla_base::ErrorCode;
 use ottla_base::address::java_text;
+use ottla_base::{ErrorCode, quote};
 use ottla_config::{ANONYMOUS, AuthorizerSettings, BrokerConfig};
 use ottla_metadata::image::{self, acls::changed_principals};
 use ottla_metadata::{Image, Problem};
@@ -28,7 +28,7 @@ pub struct Authorizer {
     settings: Arc<AuthorizerSettings>,
     acls: ArcSwap<Acls>,
     /// The ACLs of the metadata image from which `acls` was built.
-    stored: Mutex<Option<image::Acls>>,
+    source: Mutex<Option<image::Acls>>,
 }
 
 impl Authorizer {
@@ -41,6 +41,7 @@ impl Authorizer {
             allows_without_acls = settings.allows_without_acls,
             "authorizer started"
         );
+
         // Kafka allows `User:ANONYMOUS` as a super user, but it is rarely intended: all
         // unauthenticated clients then have all permissions.
         if settings.super_users.contains(ANONYMOUS) {
@@ -48,39 +49,50 @@ impl Authorizer {
                 "super.users contains {ANONYMOUS}: unauthenticated clients have all permissions"
             );
         }
-        let until_then = AuthorizerSettings {
+
+        // Until the ACLs are loaded, every resource appears to have none.
+        // `allow.everyone.if.no.acl.found` must not apply to that state.
+        let startup_settings = AuthorizerSettings {
             allows_without_acls: false,
             ..AuthorizerSettings::clone(&settings)
         };
-        let none = Acls::new(Arc::new(until_then), &[]);
+        let no_acls = Acls::new(Arc::new(startup_settings), &[]);
+
         Some(Self {
             settings,
-            acls: ArcSwap::from_pointee(none),
-            stored: Mutex::new(None),
+            acls: ArcSwap::from_pointee(no_acls),
+            source: Mutex::new(None),
         })
     }
 
+    /// Replaces the ACLs with those of `image`. After the first call, only the entries of
+    /// principals whose ACLs have changed are rebuilt.
     pub fn update(&self, image: &Image) {
-        let acls = image.acls.values().map(|acl| Acl {
-            resource_type: acl.resource_type,
-            resource_name: &acl.resource_name,
-            pattern_type: acl.pattern_type,
-            principal: &acl.principal,
-            host: &acl.host,
-            operation: acl.operation,
-            permission_type: acl.permission_type,
-        });
-        let acls: Vec<Acl<'_>> = acls.collect();
-        let mut stored = self.stored.lock();
-        let acls = match &*stored {
-            Some(before) => {
-                let principals = changed_principals(before, &image.acls);
+        let acls: Vec<Acl<'_>> = image
+            .acls
+            .values()
+            .map(|acl| Acl {
+                resource_type: acl.resource_type,
+                resource_name: &acl.resource_name,
+                pattern_type: acl.pattern_type,
+                principal: &acl.principal,
+                host: &acl.host,
+                operation: acl.operation,
+                permission_type: acl.permission_type,
+            })
+            .collect();
+
+        let mut source = self.source.lock();
+        let prepared = match &*source {
+            Some(previous) => {
+                let principals = changed_principals(previous, &image.acls);
                 self.acls.load().with_changed(&acls, &principals)
             }
             None => Acls::new(Arc::clone(&self.settings), &acls),
         };
-        self.acls.store(Arc::new(acls));
-        *stored = Some(image.acls.clone());
+
+        self.acls.store(Arc::new(prepared));
+        *source = Some(image.acls.clone());
     }
 }
 
@@ -94,11 +106,11 @@ const LOGGED_NAME_BYTES_MAX: usize = 255;
 macro_rules! log_decision {
     ($level:ident, $ctx:ident, $operation:ident, $resource:ident, $name:ident, $decision:ident) => {
         tracing::$level!(
-            principal = %ottla_base::quote::at_most(principal(&$ctx.connection), LOGGED_PRINCIPAL_BYTES_MAX),
+            principal = %quote::at_most(principal(&$ctx.connection), LOGGED_PRINCIPAL_BYTES_MAX),
             host = %java_text($ctx.connection.peer_addr.ip().to_canonical()),
             operation = ?$operation,
             resource = ?$resource,
-            name = &*ottla_base::quote::at_most($name, LOGGED_NAME_BYTES_MAX),
+            name = &*quote::at_most($name, LOGGED_NAME_BYTES_MAX),
             api = table::row($ctx.api_key).map(|row| row.name),
             decision = ?$decision,
             "authorization"
@@ -115,20 +127,20 @@ impl Ctx {
     /// Returns whether the client has this permission. Denials are logged and listed as refusals,
     /// once per request.
     pub fn authorize(&self, operation: Operation, resource: Resource, name: &str) -> bool {
-        match &self.node.authorizer {
-            None => true,
-            Some(authorizer) => {
-                let decision = self.decide(authorizer, operation, resource, name);
-                let is_allowed = decision.is_allowed();
-                if is_allowed {
-                    log_decision!(debug, self, operation, resource, name, decision)
-                } else if self.denials.is_new(operation, resource, name) {
-                    self.record_denial(operation, resource, name);
-                    log_decision!(info, self, operation, resource, name, decision)
-                }
-                is_allowed
-            }
+        let Some(authorizer) = &self.node.authorizer else {
+            return true;
+        };
+
+        let decision = self.decide(authorizer, operation, resource, name);
+        let is_allowed = decision.is_allowed();
+        if is_allowed {
+            log_decision!(debug, self, operation, resource, name, decision)
+        } else if self.denials.is_new(operation, resource, name) {
+            self.record_denial(operation, resource, name);
+            log_decision!(info, self, operation, resource, name, decision)
         }
+
+        is_allowed
     }
 
     /// Like [`Self::authorize`], but a denial is not listed as a refusal. For resources that the
@@ -144,6 +156,7 @@ impl Ctx {
         } else if self.denials.is_new(operation, resource, name) {
             log_decision!(info, self, operation, resource, name, decision)
         }
+
         decision.is_allowed()
     }
 
@@ -165,14 +178,13 @@ impl Ctx {
     /// did not request explicitly: if one is missing, the resource is left out of the response, or
     /// another permission is sufficient.
     pub fn allows(&self, operation: Operation, resource: Resource, name: &str) -> bool {
-        match &self.node.authorizer {
-            None => true,
-            Some(authorizer) => {
-                let decision = self.decide(authorizer, operation, resource, name);
-                log_decision!(trace, self, operation, resource, name, decision);
-                decision.is_allowed()
-            }
-        }
+        let Some(authorizer) = &self.node.authorizer else {
+            return true;
+        };
+
+        let decision = self.decide(authorizer, operation, resource, name);
+        log_decision!(trace, self, operation, resource, name, decision);
+        decision.is_allowed()
     }
 
     pub fn allows_on_cluster(&self, operation: Operation) -> bool {
@@ -181,11 +193,13 @@ impl Ctx {
 
     /// Returns whether the client may write to any topic, existing or not.
     pub fn allows_write_to_any_topic(&self) -> bool {
-        self.node.authorizer.as_ref().is_none_or(|authorizer| {
-            let principal = principal(&self.connection);
-            let acls = authorizer.acls.load();
-            acls.allows_for_some_name(self.client(principal), Operation::Write, Resource::Topic)
-        })
+        let Some(authorizer) = &self.node.authorizer else {
+            return true;
+        };
+
+        let principal = principal(&self.connection);
+        let acls = authorizer.acls.load();
+        acls.allows_for_some_name(self.client(principal), Operation::Write, Resource::Topic)
     }
 
     fn decide(
@@ -232,8 +246,10 @@ mod tests {
             principal: "User:a",
             host: std::net::Ipv4Addr::LOCALHOST.into(),
         };
+
         // The first load of an ArcSwap allocates a slot for the thread.
         drop(acls.load());
+
         for (name, expected) in [
             ("topic-99-of-mine", Decision::AllowedByAcl),
             ("other", Decision::NotAllowed),

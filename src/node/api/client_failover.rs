@@ -39,7 +39,9 @@ const LISTED_MS: i64 = 2_000;
 /// Brokers that have completed a controlled shutdown, with the monotonic time at which this node
 /// applied their fencing.
 #[derive(Default)]
-pub struct StoppedBrokers(Mutex<BTreeMap<i32, i64>>);
+pub struct StoppedBrokers {
+    fenced_ms: Mutex<BTreeMap<i32, i64>>,
+}
 
 impl StoppedBrokers {
     /// Records the controlled shutdowns that end with this change from `before` to `image`.
@@ -47,13 +49,14 @@ impl StoppedBrokers {
         for id in delta.brokers.iter().filter(|id| is_active(before, **id)) {
             let broker = image.brokers.get(id);
             if broker.is_some_and(|broker| broker.fenced && broker.in_controlled_shutdown) {
-                self.0.lock().insert(*id, now_ms);
+                self.fenced_ms.lock().insert(*id, now_ms);
             }
         }
     }
 
+    /// Returns the brokers that have stopped within the last `limit_ms`, and removes the others.
     fn within(&self, limit_ms: i64, now_ms: i64) -> BTreeMap<i32, i64> {
-        let mut brokers = self.0.lock();
+        let mut brokers = self.fenced_ms.lock();
         brokers.retain(|_, stopped_ms| now_ms - *stopped_ms < limit_ms);
         brokers.clone()
     }
@@ -61,8 +64,9 @@ impl StoppedBrokers {
 
 /// Returns the brokers that have closed their connection to this one within the last `limit_ms`,
 /// with the monotonic time.
-fn ended(ctx: &Ctx, limit_ms: i64) -> BTreeMap<i32, i64> {
-    let (mut brokers, now_ms) = (ctx.node.replicas.disconnected_leaders(), ctx.monotonic_ms());
+fn recently_ended(ctx: &Ctx, limit_ms: i64) -> BTreeMap<i32, i64> {
+    let mut brokers = ctx.node.replicas.disconnected_leaders();
+    let now_ms = ctx.monotonic_ms();
     brokers.retain(|_, disconnected_ms| now_ms - *disconnected_ms < limit_ms);
     brokers
 }
@@ -77,17 +81,15 @@ pub(super) fn listed(ctx: &Ctx, request: &MetadataRequest) -> BTreeMap<i32, i64>
         .topics
         .as_ref()
         .is_some_and(|topics| !topics.is_empty());
-    if request.allow_auto_topic_creation && names_topics {
-        let mut brokers = ended(ctx, LISTED_MS);
-        brokers.extend(
-            ctx.node
-                .stopped_brokers
-                .within(LISTED_MS, ctx.monotonic_ms()),
-        );
-        brokers
-    } else {
-        BTreeMap::new()
+    let is_producer = request.allow_auto_topic_creation && names_topics;
+    if !is_producer {
+        return BTreeMap::new();
     }
+
+    let mut brokers = recently_ended(ctx, LISTED_MS);
+    let stopped = &ctx.node.stopped_brokers;
+    brokers.extend(stopped.within(LISTED_MS, ctx.monotonic_ms()));
+    brokers
 }
 
 /// Returns a future that waits until the partitions of brokers that have just exited have new
@@ -98,18 +100,20 @@ pub(super) fn fencing(
     is_relevant: &dyn Fn(&Image, i32) -> bool,
 ) -> Option<impl Future<Output = ()> + Send + use<>> {
     let image = ctx.image();
-    let mut brokers = ended(ctx, FENCING_MAX_MS);
+    let mut brokers = recently_ended(ctx, FENCING_MAX_MS);
     brokers.retain(|id, _| awaits_failover(&image, *id) && is_relevant(&image, *id));
-    let remaining_ms = brokers.values().max()? + FENCING_MAX_MS - ctx.monotonic_ms();
+
+    let last_ended_ms = brokers.values().max()?;
+    let remaining_ms = last_ended_ms + FENCING_MAX_MS - ctx.monotonic_ms();
     let limit = Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0));
-    let fenced = fenced(
-        ctx.node.controller.published(),
-        brokers.into_keys().collect(),
-    );
-    Some(async move { drop(timeout(limit, fenced).await) })
+
+    let published = ctx.node.controller.published();
+    let failover = wait_for_failover(published, brokers.into_keys().collect());
+    Some(async move { drop(timeout(limit, failover).await) })
 }
 
-async fn fenced(mut published: watch::Receiver<Arc<Image>>, brokers: Vec<i32>) {
+/// Waits for an image in which none of `brokers` [awaits a failover](awaits_failover).
+async fn wait_for_failover(mut published: watch::Receiver<Arc<Image>>, brokers: Vec<i32>) {
     let are_fenced = |image: &Arc<Image>| !brokers.iter().any(|id| awaits_failover(image, *id));
     // An error means that the node stops.
     let _ = published.wait_for(are_fenced).await;
@@ -165,14 +169,15 @@ mod tests {
             ..PartitionRecord::default()
         };
         let name = "t".to_owned();
-        let active = apply(
-            &apply(&Image::empty(), registered),
-            TopicRecord { name, topic_id },
-        );
-        let active = apply(&apply(&active, partition(0, &[2])), partition(1, &[2, 1]));
+        let active = apply(&Image::empty(), registered);
+        let active = apply(&active, TopicRecord { name, topic_id });
+        let active = apply(&active, partition(0, &[2]));
+        let active = apply(&active, partition(1, &[2, 1]));
+
         let publisher = watch::Sender::new(active.clone());
-        let mut waiting = Box::pin(fenced(publisher.subscribe(), vec![2]));
+        let mut waiting = Box::pin(wait_for_failover(publisher.subscribe(), vec![2]));
         assert_eq!((&mut waiting).now_or_never(), None);
+
         publisher.send_replace(apply(&active, partition(1, &[1])));
         assert_eq!(waiting.now_or_never(), Some(()));
     }

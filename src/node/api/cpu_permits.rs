@@ -4,7 +4,7 @@
 //! less than a handoff to another thread. If a batch decompresses to more than a limit, its
 //! validation continues on the same thread, and the runtime moves the other tasks to another thread
 //! first (`run_blocking`). Requests of a connection therefore stay in order, and nothing is
-//! decompressed twice.  This is not background work: producers wait for it.
+//! decompressed twice. This is not background work: producers wait for it.
 //!
 //! If all permits for such work are in use, the request waits for one and the validation of the
 //! batch starts again. Requests with very many elements are handled in the same way.
@@ -38,13 +38,15 @@ const QUICK_BYTES: usize = 256 << 10;
 /// creating a segment takes almost a millisecond.
 const QUICK_STEPS_MAX: Duration = Duration::from_millis(1);
 
+/// A request stops waiting for a response permit if none has been granted for this long.
 const PERMIT_WAIT: Duration = Duration::from_secs(1);
+/// Maximum number of such periods that a request waits.
 const PERMIT_WAITS_MAX: usize = 5;
 
 /// Maximum memory of a task: the largest window of a zstd decoder.
 const TASK_BYTES_MAX: usize = 128 << 20;
 /// The tasks of one pool use at most the available memory divided by this number.
-const TASKS_PART: usize = 4;
+const MEMORY_DIVISOR: usize = 4;
 
 /// Result of one step of [`CpuPermits::try_run_steps`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,29 +73,32 @@ pub(crate) enum Pool {
 /// Permits for long-running work: one per core for general work and half as many for each other
 /// kind, or fewer if the memory is small.
 pub struct CpuPermits {
-    work: Arc<Semaphore>,
+    general: Arc<Semaphore>,
+    metadata: Arc<Semaphore>,
+    admin: Arc<Semaphore>,
+    control: Arc<Semaphore>,
+
     /// Permits for responses that contain much of a coordinator's state. They are separate, because
     /// such a request holds its permit while it waits for the coordinators.
     responses: Semaphore,
     /// Number of these permits that have been granted.
     responses_started: AtomicU64,
-    metadata: Arc<Semaphore>,
-    admin: Arc<Semaphore>,
-    control: Arc<Semaphore>,
 }
 
 impl CpuPermits {
     /// `memory_bytes` is the memory that this process may use, if it is known.
     pub fn new(memory_bytes: Option<usize>) -> Self {
         let cores = cores();
-        let half = || Arc::new(Semaphore::new(tasks_max(cores.div_ceil(2), memory_bytes)));
+        let half_of_cores = cores.div_ceil(2);
+        let pool = |cores| Arc::new(Semaphore::new(tasks_max(cores, memory_bytes)));
+
         Self {
-            work: Arc::new(Semaphore::new(tasks_max(cores, memory_bytes))),
-            responses: Semaphore::new(cores.div_ceil(2)),
+            general: pool(cores),
+            metadata: pool(half_of_cores),
+            admin: pool(half_of_cores),
+            control: pool(half_of_cores),
+            responses: Semaphore::new(half_of_cores),
             responses_started: AtomicU64::new(0),
-            metadata: half(),
-            admin: half(),
-            control: half(),
         }
     }
 
@@ -104,11 +109,12 @@ impl CpuPermits {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let permits = Arc::clone(match pool {
-            Pool::General => &self.work,
+            Pool::General => &self.general,
             Pool::Metadata => &self.metadata,
             Pool::Admin => &self.admin,
             Pool::Control => &self.control,
         });
+
         // Wait for the permit in a separate task, which uses it immediately. The task of a
         // connection might hold a permit without using it, because it may not be polled until its
         // client has read the previous responses.
@@ -128,23 +134,29 @@ impl CpuPermits {
         mut step: impl FnMut(&mut WorkBudget<&'a Self>) -> Step,
     ) -> bool {
         let mut budget = WorkBudget::new(QUICK_BYTES, self);
+
         // Most requests have a single step, so the clock is not read before the second step.
-        let mut second_at = None;
+        let mut second_step_at = None;
         let mut run_for = |time_max: Duration| loop {
             let result = step(&mut budget);
-            if result != Step::More
-                || second_at.get_or_insert_with(Instant::now).elapsed() >= time_max
-            {
+            if result != Step::More {
+                return result;
+            }
+
+            let since = second_step_at.get_or_insert_with(Instant::now);
+            if since.elapsed() >= time_max {
                 return result;
             }
         };
+
         let mut result = run_for(QUICK_STEPS_MAX);
         if result == Step::More {
-            result = match self.work.try_acquire() {
+            result = match self.general.try_acquire() {
                 Ok(_permit) => run_blocking(|| run_for(Duration::MAX)),
                 Err(_) => run_for(Duration::MAX),
             };
         }
+
         result == Step::Done
     }
 
@@ -157,6 +169,7 @@ impl CpuPermits {
     /// Returns `None` if no request has received a permit for a second, and after five seconds at
     /// the latest, because a slow coordinator could occupy all permits.
     async fn response_permit(&self) -> Option<SemaphorePermit<'_>> {
+        // All rounds poll the same future, so the request keeps its place in the queue.
         let mut acquire = pin!(self.responses.acquire());
         for _ in 0..PERMIT_WAITS_MAX {
             let started = self.responses_started.load(Ordering::Relaxed);
@@ -164,10 +177,12 @@ impl CpuPermits {
                 self.responses_started.fetch_add(1, Ordering::Relaxed);
                 return permit.ok();
             }
+
             if self.responses_started.load(Ordering::Relaxed) == started {
                 break;
             }
         }
+
         None
     }
 }
@@ -188,7 +203,7 @@ impl Ctx {
 
 impl LongWork for &CpuPermits {
     fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
-        let _permit = self.work.try_acquire().ok()?;
+        let _permit = self.general.try_acquire().ok()?;
         Some(run_blocking(work))
     }
 }
@@ -199,8 +214,12 @@ pub(crate) async fn poll_blocking<T>(mut future: BoxFuture<'_, T>) -> T {
     poll_fn(move |context| run_blocking(|| future.poll_unpin(context))).await
 }
 
+/// Returns the number of permits of a pool: one per core, unless the memory allows fewer.
 fn tasks_max(cores: usize, memory_bytes: Option<usize>) -> usize {
-    let by_memory = memory_bytes.map_or(cores, |bytes| bytes / TASKS_PART / TASK_BYTES_MAX);
+    let by_memory = match memory_bytes {
+        Some(bytes) => bytes / MEMORY_DIVISOR / TASK_BYTES_MAX,
+        None => cores,
+    };
     by_memory.clamp(1, cores)
 }
 
@@ -216,6 +235,7 @@ mod tests {
             responses: Semaphore::new(1),
             ..CpuPermits::new(None)
         };
+
         for (duration, expected) in [
             (PERMIT_WAIT / 3, 10),
             (PERMIT_WAIT * 9 / 10, 6),
@@ -236,6 +256,7 @@ mod tests {
         let permits = CpuPermits::new(Some(0));
         let (started, mut has_started) = tokio::sync::mpsc::unbounded_channel();
         let (finish, may_finish) = std::sync::mpsc::channel();
+
         let admin = permits.run_in(Pool::Admin, move || {
             started.send(()).unwrap();
             may_finish.recv_timeout(Duration::from_secs(60))
@@ -247,6 +268,7 @@ mod tests {
             }
             finish.send(())
         };
+
         assert_eq!(tokio::join!(admin, others), (Some(Ok(())), Ok(())));
     }
 

@@ -49,12 +49,14 @@ pub struct Node {
     pub image: ArcSwap<Image>,
     /// `None` if no authorizer is configured, so everything is allowed.
     pub authorizer: Option<Authorizer>,
+
     pub replicas: Arc<ReplicaManager>,
     pub scrubber: Arc<Scrubber>,
     pub controller: ControllerLink,
     /// Reason why this broker cannot connect to other brokers, if it cannot. Other brokers are then
     /// not allowed to join the cluster.
     pub unreachable_peers: Option<SettingError>,
+
     pub groups: Arc<GroupCoordinator>,
     pub transactions: Arc<TransactionCoordinator>,
     /// Client for the share coordinators of the whole cluster, including the one on this node.
@@ -64,21 +66,25 @@ pub struct Node {
     pub verifier: Arc<dyn TransactionVerifier>,
     /// Writes transaction markers to the partitions of this node.
     pub markers: Arc<MarkerWriter>,
+
     /// Sessions and limits of fetches: `FetchState::new(&config)`.
     pub fetch: FetchState,
     /// Share sessions and the records that members of share groups have acquired.
     pub shares: Arc<ShareFetchState>,
     /// Writes to the dead-letter queues of share groups.
     pub dead_letters: Arc<DeadLetterWriter>,
+
     /// Topics that are being created for Metadata requests.
     pub auto_creations: Mutex<AutoCreations>,
     pub cpu_permits: CpuPermits,
+
     /// SASL configuration of the listeners: `Logins::open(&config)`.
     pub logins: Logins,
     /// TLS keys and certificates of the listeners. Configuration changes can replace them at
     /// runtime.
     pub tls: Arc<TlsListeners>,
     pub quotas: ClientQuotas,
+
     pub meters: RequestMetrics,
     /// Clients, refusals and history. [`crate::activity::sample_regularly`] must run on a broker.
     pub activity: Activity,
@@ -87,6 +93,7 @@ pub struct Node {
     pub stopped_brokers: StoppedBrokers,
     /// Requests the end offsets of partitions from their leaders, for the lag of groups.
     pub end_offsets: EndOffsets,
+
     pub clock: Arc<dyn Clock>,
     pub started_ms: i64,
 }
@@ -94,19 +101,25 @@ pub struct Node {
 impl Node {
     /// Applies a new metadata image, which subsequent requests use.
     pub fn apply(&self, image: &Arc<Image>, delta: &Delta) {
-        if let Some(authorizer) = self.authorizer.as_ref().filter(|_| delta.acls) {
+        if delta.acls
+            && let Some(authorizer) = &self.authorizer
+        {
             authorizer.update(image);
         }
+
         if delta.client_quotas {
             self.quotas.set(quotas::limits(&image.client_quotas));
         }
-        if delta
+
+        let changes_subscriptions = delta
             .configs
             .iter()
-            .any(|config| config.kind == ConfigKind::ClientMetrics)
-        {
+            .any(|config| config.kind == ConfigKind::ClientMetrics);
+        if changes_subscriptions {
             self.telemetry_patterns.clear();
         }
+
+        // These two compare the new image with the previous one, so it is replaced last.
         self.unclean_elections
             .count_elections(&self.image.load(), image, delta);
         self.stopped_brokers
@@ -162,11 +175,10 @@ impl Ctx {
     /// Returns the client for requests to the active controller. `None` if the request arrived on a
     /// controller listener or the only controller is in this process.
     pub fn controllers(&self) -> Option<&Arc<Controllers>> {
-        let is_broker = !self.connection.listener.is_controller;
-        self.node
-            .controller
-            .remote_controllers()
-            .filter(|_| is_broker)
+        if self.connection.listener.is_controller {
+            return None;
+        }
+        self.node.controller.remote_controllers()
     }
 
     /// Returns the current image. Handlers load it once per request to get a consistent view.

@@ -1,4 +1,6 @@
-//! The denials that a request has already caused. A few bytes repeat a name, and each log line has
+//! The authorization denials of one request, so that each is logged only once.
+//!
+//! A request can repeat a resource name at the cost of a few bytes, while each log line has
 //! hundreds.
 
 use std::collections::HashSet;
@@ -18,9 +20,8 @@ impl Denials {
     #[cold]
     pub fn is_new(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         let mut seen = self.0.get_or_init(Arc::default).lock();
-        let hash = seen
-            .hasher()
-            .hash_one((operation as i8, resource as i8, name));
+        let denial = (operation as i8, resource as i8, name);
+        let hash = seen.hasher().hash_one(denial);
         seen.insert(hash)
     }
 }

@@ -1,5 +1,9 @@
-//! Request dispatch: authentication, header, API table, version check, authorization, decoding,
-//! handler, encoding.
+//! Request dispatch: the path from the frame of a request to its handler.
+//!
+//! [`Dispatch`] checks that the connection is authenticated, reads the header, and looks up the API
+//! and its version in the [`table`]. It then calls the handler on the same thread, unless the
+//! request is forwarded to the active controller or may take long. The handlers in the table are
+//! wrapped in [`run`], which decodes the request and encodes the response.
 
 use std::sync::Arc;
 
@@ -28,6 +32,9 @@ const QUICK_BYTES: usize = 64 << 10;
 /// higher.
 const QUICK_ADMIN_BYTES: usize = 1 << 10;
 
+/// Handler of a request that only Ottla has. It decodes the body itself.
+type PrivateHandler = fn(Ctx, &[u8]) -> MaybeReady<Response>;
+
 /// Returns whether the request may take long, so that it must not delay other clients.
 fn is_long_running(node: &Node, row: &Row, frame_bytes: usize) -> bool {
     let only_reads = matches!(
@@ -37,6 +44,7 @@ fn is_long_running(node: &Node, row: &Row, frame_bytes: usize) -> bool {
             _
         ))
     );
+
     let quick_bytes = match row.class {
         // Produce requests consist mostly of records.
         Class::Produce => usize::MAX,
@@ -49,16 +57,14 @@ fn is_long_running(node: &Node, row: &Row, frame_bytes: usize) -> bool {
         Class::Metrics if has_telemetry_subscriptions(node) => 0,
         _ => QUICK_BYTES,
     };
+
     frame_bytes > quick_bytes
 }
 
 fn has_telemetry_subscriptions(node: &Node) -> bool {
     let image = node.image.load();
-    image
-        .configs
-        .of_kind(ConfigKind::ClientMetrics)
-        .next()
-        .is_some()
+    let mut subscriptions = image.configs.of_kind(ConfigKind::ClientMetrics);
+    subscriptions.next().is_some()
 }
 
 /// Returns whether this broker may be a stale leader, because it cannot see leader changes. A stale
@@ -94,7 +100,10 @@ impl Service for Dispatch {
     }
 
     fn login_bytes_max(&self, connection: &ConnectionInfo) -> Option<usize> {
-        (!connection.principal.is_known()).then(|| self.node.logins.bytes_max(&connection.listener))
+        if connection.principal.is_known() {
+            return None;
+        }
+        Some(self.node.logins.bytes_max(&connection.listener))
     }
 
     fn refused(&self, client: RefusedClient, cause: Cause) {
@@ -103,33 +112,39 @@ impl Service for Dispatch {
 }
 
 impl Dispatch {
+    /// Starts a request. An error closes the connection.
     fn start(
         &self,
         connection: &Arc<ConnectionInfo>,
         mut frame: Bytes,
     ) -> Result<MaybeReady<Response>, WireError> {
         let frame_bytes = frame.len();
+
         if may_be_superseded(&self.node) && !connection.listener.is_controller {
             return Ok(MaybeReady::Now(Response::close("metadata log is blocked")));
         }
+
         if connection.listener.protocol.has_sasl()
             && let Some(response) = sasl::admit(&self.node, connection, &frame)
         {
             return Ok(response);
         }
+
         let header = RequestHeader::read(&mut frame)?;
         let Some(row) = table::row(header.api_key) else {
             return self.start_private(connection, header, &frame);
         };
-        let Some(handler) = handler(row, connection, header.api_version) else {
+        let Some(handler) = served_handler(row, connection, header.api_version) else {
             return unsupported(&header);
         };
+
         let node = self.references.local();
         let ctx = context(node, connection, header, frame_bytes);
         let version = ctx.api_version;
         ctx.record_request(row);
         let started = self.node.meters.start_timer(row, version, connection);
         let logged = LoggedRequest::received(row, &ctx, frame_bytes);
+
         let mut response = throttle::metered(row, ctx, frame_bytes, |ctx| {
             if row.forwarding == Some(Forwarding::Forwarded)
                 && let Some(controllers) = ctx.controllers()
@@ -141,9 +156,12 @@ impl Dispatch {
                 handler(ctx, frame)
             }
         });
+
+        // Only Produce and Fetch may overlap with later requests of the connection.
         if let MaybeReady::Later { is_exclusive, .. } = &mut response {
             *is_exclusive |= !row.class.is_data();
         }
+
         self.node.meters.count(row, version, connection);
         if let Some(request) = logged {
             response = request.complete(response);
@@ -170,20 +188,23 @@ impl Dispatch {
         header: RequestHeader,
         body: &[u8],
     ) -> Result<MaybeReady<Response>, WireError> {
-        let (key, version) = (header.api_key, header.api_version);
-        let (handle, supported): (fn(Ctx, &[u8]) -> _, _) = match key {
-            _ if connection.listener.is_controller => return Err(WireError::UnknownApiKey(key)),
+        let key = header.api_key;
+        let version = header.api_version;
+        if connection.listener.is_controller {
+            return Err(WireError::UnknownApiKey(key));
+        }
+
+        let (handle, supported_version): (PrivateHandler, _) = match key {
             ottla_wire::activity::KEY => (activity::handle, ottla_wire::activity::VERSION),
             repair::DESCRIBE_KEY | repair::ALTER_KEY => (repairs::handle, repair::VERSION),
             _ => return Err(WireError::UnknownApiKey(key)),
         };
-        if version != supported {
+        if version != supported_version {
             return Err(WireError::UnsupportedVersion { key, version });
         }
-        Ok(handle(
-            context(self.references.local(), connection, header, body.len()),
-            body,
-        ))
+
+        let ctx = context(self.references.local(), connection, header, body.len());
+        Ok(handle(ctx, body))
     }
 }
 
@@ -196,9 +217,12 @@ pub(super) fn handle_forwarded(
 ) -> Result<MaybeReady<Response>, ErrorCode> {
     let frame_bytes = frame.len();
     let header = RequestHeader::read(&mut frame).map_err(|_| ErrorCode::UnsupportedVersion)?;
-    let row = table::row(header.api_key).filter(|row| row.forwarding.is_some());
-    let row = row.ok_or(ErrorCode::InvalidRequest)?;
-    let handler = handler(row, client, header.api_version).ok_or(ErrorCode::UnsupportedVersion)?;
+    let row = table::row(header.api_key)
+        .filter(|row| row.forwarding.is_some())
+        .ok_or(ErrorCode::InvalidRequest)?;
+    let handler =
+        served_handler(row, client, header.api_version).ok_or(ErrorCode::UnsupportedVersion)?;
+
     let ctx = context(node, client, header, frame_bytes);
     Ok(throttle::metered(row, ctx, frame_bytes, |ctx| {
         handler(ctx, frame)
@@ -206,9 +230,9 @@ pub(super) fn handle_forwarded(
 }
 
 /// Returns the handler if this node serves the API on that listener and in that version.
-fn handler(row: &Row, connection: &ConnectionInfo, version: i16) -> Option<Handler> {
+fn served_handler(row: &Row, connection: &ConnectionInfo, version: i16) -> Option<Handler> {
     let is_served = row.scope.is_served_on(&connection.listener) && row.versions.contains(&version);
-    row.handler.filter(|_| is_served)
+    if is_served { row.handler } else { None }
 }
 
 fn context(
@@ -217,20 +241,22 @@ fn context(
     header: RequestHeader,
     frame_bytes: usize,
 ) -> Ctx {
+    // A reference to the client id would keep the buffer of the whole request in memory while the
+    // request waits, so it is copied out of large requests.
+    let client_id = if frame_bytes > QUICK_BYTES {
+        header
+            .client_id
+            .map(|id| StrBytes::from_string(id.to_string()))
+    } else {
+        header.client_id
+    };
+
     Ctx {
         node: node.clone(),
         api_key: header.api_key,
         api_version: header.api_version,
         correlation_id: header.correlation_id,
-        client_id: if frame_bytes > QUICK_BYTES {
-            // Copy the client id, because a reference would keep the buffer of the whole request in
-            // memory while the request waits.
-            header
-                .client_id
-                .map(|id| StrBytes::from_string(id.to_string()))
-        } else {
-            header.client_id
-        },
+        client_id,
         connection: connection.clone(),
         usage: None,
         denials: Default::default(),
@@ -246,10 +272,12 @@ fn handle_blocking(
 ) -> MaybeReady<Response> {
     let pool = match row.class {
         Class::Admin => Pool::Admin,
+        // An envelope contains the admin request of a client.
         Class::Peer if row.key == ApiKey::Envelope as i16 => Pool::Admin,
         Class::Peer if ctx.connection.listener.is_controller => Pool::Control,
         _ => Pool::General,
     };
+
     let ctx = ctx.clone();
     MaybeReady::exclusive(async move {
         match ctx
@@ -270,11 +298,14 @@ fn handle_blocking(
 /// As in Kafka, an unsupported version closes the connection. Only ApiVersions gets a response that
 /// the client can parse.
 fn unsupported(header: &RequestHeader) -> Result<MaybeReady<Response>, WireError> {
-    let (key, version) = (header.api_key, header.api_version);
-    let body = cluster::api_versions::unsupported_version(key);
-    let body = body.ok_or(WireError::UnsupportedVersion { key, version })??;
+    let key = header.api_key;
+    let version = header.api_version;
+    let Some(body) = cluster::api_versions::unsupported_version(key) else {
+        return Err(WireError::UnsupportedVersion { key, version });
+    };
+
     let header = ResponseHeader::new(key, version, header.correlation_id);
-    Ok(MaybeReady::Now(body.with_header(header).into()))
+    Ok(MaybeReady::Now(body?.with_header(header).into()))
 }
 
 /// Decodes a request, calls its handler, and encodes the response.
@@ -283,25 +314,28 @@ pub(super) fn run<Q: RequestBody, R: IntoResponse + Send + 'static>(
     body: Bytes,
     handle: fn(&Ctx, Q) -> MaybeReady<R>,
 ) -> MaybeReady<Response> {
-    let (key, version, header) = (ctx.api_key, ctx.api_version, ctx.response_header());
+    let key = ctx.api_key;
+    let version = ctx.api_version;
+    let header = ctx.response_header();
+
+    let encode = move |response: R| {
+        let Response { body, then } = response.into_response();
+        let encoded = body.map(|body| ottla_wire::encode(key, version, body));
+        match encoded.transpose() {
+            Ok(body) => Response {
+                body: body.map(|body| body.with_header(header)),
+                then,
+            },
+            Err(error) => unencodable(key, version, &error),
+        }
+    };
+
     match ottla_wire::decode(key, version, body) {
-        Ok(request) => handle(ctx, request).map(move |response| {
-            let Response { body, then } = response.into_response();
-            match body
-                .map(|body| ottla_wire::encode(key, version, body))
-                .transpose()
-            {
-                Ok(body) => Response {
-                    body: body.map(|body| body.with_header(header)),
-                    then,
-                },
-                Err(error) => unencodable(key, version, &error),
-            }
-        }),
-        Err(error) => MaybeReady::Now(Response::close(format!(
-            "{}: {error}",
-            name_of(key, version)
-        ))),
+        Ok(request) => handle(ctx, request).map(encode),
+        Err(error) => {
+            let reason = format!("{}: {error}", name_of(key, version));
+            MaybeReady::Now(Response::close(reason))
+        }
     }
 }
 

@@ -19,12 +19,18 @@ impl UncleanElections {
             let (Some(old), Some(new)) = (before.topics.by_id(*id), after.topics.by_id(*id)) else {
                 continue;
             };
-            let states = changed.partitions.iter();
-            let states =
-                states.filter_map(|index| old.partitions.get(index).zip(new.partitions.get(index)));
-            unclean += states.filter(|(old, new)| is_unclean(old, new)).count();
+
+            for index in &changed.partitions {
+                if let Some(old) = old.partitions.get(index)
+                    && let Some(new) = new.partitions.get(index)
+                    && is_unclean(old, new)
+                {
+                    unclean += 1;
+                }
+            }
         }
-        self.0.fetch_add(unclean as u64, Ordering::Relaxed);
+
+        self.0.fetch_add(unclean, Ordering::Relaxed);
     }
 
     pub fn count(&self) -> u64 {
@@ -35,11 +41,8 @@ impl UncleanElections {
 /// Returns whether the new leader may lack committed records: it was neither in the ISR nor an
 /// eligible leader replica (KIP-966).
 fn is_unclean(old: &Partition, new: &Partition) -> bool {
-    let (leader, epoch) = (new.leader, new.leader_epoch);
-    leader != NO_LEADER
-        && epoch != old.leader_epoch
-        && !old.isr.contains(&leader)
-        && !old.elr.contains(&leader)
+    let is_elected = new.leader != NO_LEADER && new.leader_epoch != old.leader_epoch;
+    is_elected && !old.isr.contains(&new.leader) && !old.elr.contains(&new.leader)
 }
 
 #[cfg(test)]
@@ -53,13 +56,16 @@ mod tests {
 
     #[test]
     fn only_unclean_elections_are_counted() {
-        let (elections, mut image) = (UncleanElections::default(), Image::empty());
+        let elections = UncleanElections::default();
+        let mut image = Image::empty();
         let mut apply = |record: Record| {
-            let (before, mut delta) = (image.clone(), Delta::default());
+            let before = image.clone();
+            let mut delta = Delta::default();
             image.apply(&record, image.offset + 1, &mut delta).unwrap();
             elections.count_elections(&before, &image, &delta);
             elections.count()
         };
+
         let topic = TopicRecord {
             name: "t".into(),
             topic_id: TOPIC,
@@ -73,6 +79,7 @@ mod tests {
             ..PartitionRecord::default()
         };
         assert_eq!(apply(Record::Partition(partition)), 0);
+
         let change = |leader, isr: &[i32]| {
             Record::PartitionChange(PartitionChangeRecord {
                 topic_id: TOPIC,

@@ -38,19 +38,18 @@ pub fn brokers(ctx: &Ctx, image: &Image) -> Vec<Endpoint> {
 pub fn broker(ctx: &Ctx, image: &Image, id: i32) -> Option<Endpoint> {
     let broker = image.brokers.get(&id)?;
     let listener = &ctx.connection.listener;
-    let (host, port) =
-        if id == ctx.node.config.node_id && answers_with_own_address(ctx, listener, image) {
-            (
-                ctx.connection.local_addr.ip().to_canonical().to_string(),
-                ctx.connection.local_addr.port(),
-            )
-        } else {
-            let endpoint = broker
-                .endpoints
-                .iter()
-                .find(|endpoint| endpoint.name == listener.name)?;
-            (endpoint.host.clone(), endpoint.port)
-        };
+
+    let is_this_node = id == ctx.node.config.node_id;
+    let (host, port) = if is_this_node && answers_with_own_address(ctx, listener, image) {
+        connected_address(ctx)
+    } else {
+        let endpoint = broker
+            .endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == listener.name)?;
+        (endpoint.host.clone(), endpoint.port)
+    };
+
     Some(Endpoint {
         id,
         host: StrBytes::from_string(host),
@@ -72,6 +71,13 @@ pub fn answers_with_own_address(ctx: &Ctx, listener: &Listener, image: &Image) -
         && !ctx.node.logins.supports_gssapi(listener)
 }
 
+/// Returns the host and the port that the client has connected to.
+fn connected_address(ctx: &Ctx) -> (String, u16) {
+    let address = ctx.connection.local_addr;
+    (address.ip().to_canonical().to_string(), address.port())
+}
+
+/// Returns whether this node is a controller, and no other node is a voter or has registered.
 fn is_only_node(config: &BrokerConfig, image: &Image) -> bool {
     let static_voters = config.voters.iter().map(|voter| voter.id);
     let voters = static_voters.chain(image.voters.iter().map(|voter| voter.id));
@@ -80,6 +86,7 @@ fn is_only_node(config: &BrokerConfig, image: &Image) -> bool {
         .keys()
         .chain(image.controllers.keys())
         .copied();
+
     config.is_controller && voters.chain(registered).all(|id| id == config.node_id)
 }
 
@@ -87,17 +94,16 @@ fn is_only_node(config: &BrokerConfig, image: &Image) -> bool {
 /// like the endpoint of a broker. It does not depend on the metadata log, where a new controller is
 /// not registered yet.
 pub fn own_controller(ctx: &Ctx) -> (StrBytes, u16) {
-    let (listener, at) = (&ctx.connection.listener, ctx.connection.local_addr);
-    let controller = ctx
-        .node
-        .controller
-        .local_handle()
-        .ok()
-        .filter(|_| !answers_with_own_address(ctx, listener, &ctx.image()));
-    let (host, port) = match controller.and_then(|controller| controller.endpoint(&listener.name)) {
-        Some(endpoint) => (endpoint.host.clone(), endpoint.port),
-        None => (at.ip().to_canonical().to_string(), at.port()),
+    let listener = &ctx.connection.listener;
+    let (host, port) = if let Ok(controller) = ctx.node.controller.local_handle()
+        && !answers_with_own_address(ctx, listener, &ctx.image())
+        && let Some(endpoint) = controller.endpoint(&listener.name)
+    {
+        (endpoint.host.clone(), endpoint.port)
+    } else {
+        connected_address(ctx)
     };
+
     (StrBytes::from_string(host), port)
 }
 
@@ -111,7 +117,8 @@ pub fn alive(ctx: &Ctx, image: &Image) -> Vec<Endpoint> {
 /// Returns the brokers for Metadata responses: those that are not fenced, and those that have just
 /// ended.
 pub fn listed(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> Vec<Endpoint> {
-    let (mut brokers, ended) = (brokers(ctx, image), client_failover::listed(ctx, request));
+    let mut brokers = brokers(ctx, image);
+    let ended = client_failover::listed(ctx, request);
     brokers.retain(|broker| !broker.fenced || ended.contains_key(&broker.id));
     brokers
 }
@@ -120,10 +127,10 @@ pub fn listed(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> Vec<Endpoi
 /// broker can be used, because all forward such requests to the active controller (KIP-590). This
 /// node is preferred.
 pub fn admin_target(ctx: &Ctx, brokers: &[Endpoint]) -> i32 {
-    let own = ctx.node.config.node_id;
+    let node_id = ctx.node.config.node_id;
     let mut alive = brokers.iter().filter(|broker| !broker.fenced);
-    if alive.clone().any(|broker| broker.id == own) {
-        own
+    if alive.clone().any(|broker| broker.id == node_id) {
+        node_id
     } else {
         alive.next().map_or(-1, |broker| broker.id)
     }

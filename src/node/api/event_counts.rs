@@ -51,6 +51,8 @@ impl EventCounts {
         count(self.logins.lock().entry(listener).or_default());
     }
 
+    /// Counts a failed authentication. On an authenticated connection, it is a failed
+    /// re-authentication (KIP-368).
     pub(crate) fn record_failed_login(&self, connection: &ConnectionInfo) {
         if connection.principal.is_known() {
             self.record_login(connection, |counts| counts.failed_renewals += 1);
@@ -63,36 +65,32 @@ impl EventCounts {
         *self.invalid_records.lock().entry(reason).or_default() += count;
     }
 
+    /// Counts the records that a share consumer has acknowledged, by acknowledgement type.
     pub(crate) fn record_acknowledged(&self, batches: &[AcknowledgedBatch]) {
         for batch in batches {
-            let records_per_entry = match batch.acknowledgements.len() {
-                1 => batch
-                    .last_offset
-                    .abs_diff(batch.first_offset)
-                    .saturating_add(1),
-                _ => 1,
+            // A batch has either one acknowledgement for all of its offsets, or one for each.
+            let records_per_entry = if batch.acknowledgements.len() == 1 {
+                let distance = batch.last_offset.abs_diff(batch.first_offset);
+                distance.saturating_add(1)
+            } else {
+                1
             };
+
             for acknowledgement in &batch.acknowledgements {
-                self.acknowledgements[*acknowledgement as usize]
-                    .fetch_add(records_per_entry, Ordering::Relaxed);
+                let counter = &self.acknowledgements[*acknowledgement as usize];
+                counter.fetch_add(records_per_entry, Ordering::Relaxed);
             }
         }
     }
 
     pub fn logins(&self, listener: &str) -> LoginCounts {
-        self.logins
-            .lock()
-            .get(listener)
-            .copied()
-            .unwrap_or_default()
+        let logins = self.logins.lock();
+        logins.get(listener).copied().unwrap_or_default()
     }
 
     pub fn invalid(&self, reason: InvalidRecords) -> u64 {
-        self.invalid_records
-            .lock()
-            .get(&reason)
-            .copied()
-            .unwrap_or(0)
+        let counts = self.invalid_records.lock();
+        counts.get(&reason).copied().unwrap_or(0)
     }
 
     pub fn acknowledged(&self, acknowledgement: Acknowledgement) -> u64 {

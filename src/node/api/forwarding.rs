@@ -26,22 +26,15 @@ pub fn forward(
     handler: Handler,
     throttle_field: ThrottleField,
 ) -> MaybeReady<Response> {
-    let (controllers, ctx) = (controllers.clone(), ctx.clone());
+    let controllers = controllers.clone();
+    let ctx = ctx.clone();
+
     MaybeReady::later(async move {
         let mut frame = request_header(&ctx);
         frame.extend_from_slice(&body);
+
         match send(&controllers, &ctx, frame).await {
-            Ok(bytes) => {
-                let body = Body::from(bytes);
-                let throttle_ms = throttle_field.get(&body, ctx.api_version).unwrap_or(0);
-                let mut response = Response::from(body.with_header(ctx.response_header()));
-                // The controller has throttled the client, but only this node can mute the
-                // connection.
-                if let Ok(throttle_ms @ 1..) = u64::try_from(throttle_ms) {
-                    response.then = Next::Mute(throttle_ms);
-                }
-                response
-            }
+            Ok(bytes) => relayed_response(&ctx, bytes, throttle_field),
             // The controller is older than this node. Closing the connection makes the client
             // request the API versions again.
             Err(ErrorCode::UnsupportedVersion) => {
@@ -58,6 +51,20 @@ pub fn forward(
     })
 }
 
+/// Turns the body of the controller's response into the response for the client.
+fn relayed_response(ctx: &Ctx, body: Bytes, throttle_field: ThrottleField) -> Response {
+    let body = Body::from(body);
+    let throttle_ms = throttle_field.get(&body, ctx.api_version).unwrap_or(0);
+    let mut response = Response::from(body.with_header(ctx.response_header()));
+
+    // The controller has throttled the client, but only this node can mute the connection.
+    if let Ok(throttle_ms @ 1..) = u64::try_from(throttle_ms) {
+        response.then = Next::Mute(throttle_ms);
+    }
+
+    response
+}
+
 /// Sends a request to the active controller on behalf of the client, in the version that the client
 /// used.
 pub async fn call_controller<C: PeerRequest>(
@@ -70,6 +77,7 @@ pub async fn call_controller<C: PeerRequest>(
     request
         .write_body(ctx.api_version, &mut frame)
         .map_err(unreadable)?;
+
     let response = send(controllers, ctx, frame).await?;
     peer_call::read_response::<C>(ctx.api_version, response).map_err(unreadable)
 }
@@ -82,6 +90,7 @@ fn request_header(ctx: &Ctx) -> BytesMut {
         correlation_id: ctx.correlation_id,
         client_id: ctx.client_id.clone(),
     };
+
     let mut frame = BytesMut::new();
     header.write(&mut frame);
     frame
@@ -89,10 +98,12 @@ fn request_header(ctx: &Ctx) -> BytesMut {
 
 /// Sends a request and returns the body of the response.
 async fn send(controllers: &Controllers, ctx: &Ctx, frame: BytesMut) -> Result<Bytes, ErrorCode> {
-    let (principal, client) = (&ctx.connection.principal, ctx.connection.peer_addr.ip());
+    let principal = &ctx.connection.principal;
+    let client = ctx.connection.peer_addr.ip();
     let requests = controllers.requests();
     let forwarded = requests.forward(frame.freeze(), principal, client, RESPONSE_WAIT_MAX);
     let mut response = forwarded.await?;
+
     ResponseHeader::read(ctx.api_key, ctx.api_version, &mut response)
         .map_err(|_| ErrorCode::UnknownServerError)?;
     Ok(response)

@@ -6,20 +6,27 @@
 pub fn mask_names(text: &str, mask: &str, is_hidden: impl Fn(&str) -> bool) -> String {
     let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c);
     let mut masked = String::with_capacity(text.len());
+
     for piece in text.split_inclusive(is_separator) {
         let word = piece.trim_end_matches(is_separator);
         let without_stop = word.trim_end_matches('.');
         let without_partition = without_stop.trim_end_matches(|c: char| c.is_ascii_digit());
-        let names = [
+        let candidates = [
             Some(word),
             Some(without_stop),
             without_partition.strip_suffix('-'),
         ];
-        match names.into_iter().flatten().find(|name| is_hidden(name)) {
+
+        match candidates
+            .into_iter()
+            .flatten()
+            .find(|name| is_hidden(name))
+        {
             Some(name) => masked.extend([mask, &piece[name.len()..]]),
             None => masked.push_str(piece),
         }
     }
+
     masked
 }
 

@@ -26,6 +26,7 @@ impl Ctx {
             is_controller: false,
         };
         let connection = ConnectionInfo::new(Arc::new(listener), peer, peer).certified(principal);
+
         Self {
             node: node.clone().into(),
             api_key: NO_API,

@@ -33,43 +33,48 @@ const CLUSTER: &[Operation] = &[
 
 /// Returns the operations that the client may perform on a topic, if requested.
 pub fn topic_operations(ctx: &Ctx, requested: bool, topic: &str) -> i32 {
-    if requested {
-        bits(TOPIC, |operation| {
-            ctx.allows(operation, Resource::Topic, topic)
-        })
-    } else {
-        NOT_REQUESTED
+    if !requested {
+        return NOT_REQUESTED;
     }
+
+    bits(TOPIC, |operation| {
+        ctx.allows(operation, Resource::Topic, topic)
+    })
 }
 
 /// Returns the operations that the client may perform on a group, if requested.
 pub fn group_operations(ctx: &Ctx, requested: bool, group: &str) -> i32 {
-    if requested {
-        bits(GROUP, |operation| {
-            ctx.allows(operation, Resource::Group, group)
-        })
-    } else {
-        NOT_REQUESTED
+    if !requested {
+        return NOT_REQUESTED;
     }
+
+    bits(GROUP, |operation| {
+        ctx.allows(operation, Resource::Group, group)
+    })
 }
 
 /// Returns the operations that the client may perform on the cluster, if requested. Without
 /// DESCRIBE on the cluster, the result is 0.
 pub fn cluster_operations(ctx: &Ctx, requested: bool) -> i32 {
     if !requested {
-        NOT_REQUESTED
-    } else if ctx.authorize_cluster(Describe) {
-        bits(CLUSTER, |operation| ctx.allows_on_cluster(operation))
-    } else {
-        0
+        return NOT_REQUESTED;
     }
+    if !ctx.authorize_cluster(Describe) {
+        return 0;
+    }
+
+    bits(CLUSTER, |operation| ctx.allows_on_cluster(operation))
 }
 
+/// Returns a bit field of the allowed ones among `operations`.
 fn bits(operations: &[Operation], is_allowed: impl Fn(Operation) -> bool) -> i32 {
-    let allowed = operations
-        .iter()
-        .filter(|operation| is_allowed(**operation));
-    allowed.fold(0, |bits, operation| bits | 1 << *operation as i8)
+    let mut bits = 0;
+    for &operation in operations {
+        if is_allowed(operation) {
+            bits |= 1 << (operation as i8);
+        }
+    }
+    bits
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use ottla_base::ErrorCode;
+use ottla_base::{ErrorCode, TopicPartition};
 use ottla_replica::StallCause;
 use ottla_replica::scrub::RequestedScrub;
 use ottla_wire::repair::{
@@ -20,6 +20,7 @@ use crate::cpu_permits::Pool;
 use crate::data::describe_log_dirs::described_path;
 use crate::{Ctx, MaybeReady, Response};
 
+/// Handles both requests. AlterRepairs performs its action, and then responds like DescribeRepairs.
 pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
     let is_node = ctx.allows_on_cluster(Operation::ClusterAction);
     let action = if ctx.api_key == repair::ALTER_KEY {
@@ -33,28 +34,36 @@ pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
         Ok(action) => action,
         Err(error) => return MaybeReady::Now(respond(&ctx, error, &Status::default())),
     };
+
     MaybeReady::exclusive(async move {
-        let work = move |ctx: &Ctx| match action.map_or(Ok(()), |action| perform(ctx, action)) {
-            Ok(()) => respond(ctx, ErrorCode::None, &status(ctx, is_node)),
-            Err(error) => respond(ctx, error, &Status::default()),
+        let work = move |ctx: &Ctx| {
+            if let Some(action) = action
+                && let Err(error) = perform(ctx, action)
+            {
+                return respond(ctx, error, &Status::default());
+            }
+            respond(ctx, ErrorCode::None, &status(ctx, is_node))
         };
+
         let response = ctx.run_with_permit(Pool::General, work).await;
         response.unwrap_or_else(|| Response::close("request handler was cancelled"))
     })
 }
 
+/// Decodes the action of an AlterRepairs request, and checks the permissions for it.
 fn authorized_action(ctx: &Ctx, body: &[u8]) -> Result<Action, ErrorCode> {
     if !ctx.authorize_cluster(Operation::Alter) {
         return Err(ErrorCode::ClusterAuthorizationFailed);
     }
-    match repair::decode_action(body).ok_or(ErrorCode::InvalidRequest)? {
-        Action::AcceptLoss(lost)
-            if !ctx.authorize(Operation::Delete, Resource::Topic, &lost.topic) =>
-        {
-            Err(ErrorCode::TopicAuthorizationFailed)
-        }
-        action => Ok(action),
+
+    let action = repair::decode_action(body).ok_or(ErrorCode::InvalidRequest)?;
+    if let Action::AcceptLoss(lost) = &action
+        && !ctx.authorize(Operation::Delete, Resource::Topic, &lost.topic)
+    {
+        return Err(ErrorCode::TopicAuthorizationFailed);
     }
+
+    Ok(action)
 }
 
 fn perform(ctx: &Ctx, action: Action) -> Result<(), ErrorCode> {
@@ -63,52 +72,54 @@ fn perform(ctx: &Ctx, action: Action) -> Result<(), ErrorCode> {
             ctx.node.scrubber.request(topics.into_iter().collect());
             Ok(())
         }
-        Action::AcceptLoss(lost) => {
-            let partition = ctx.node.replicas.by_name(&lost.topic, lost.partition);
-            let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            let offsets = lost.first_offset..lost.last_offset.saturating_add(1);
-            let state = ottla_replica::DamageState::Lost;
-            // The operator has confirmed exactly this range.
-            if !partition
-                .damage()
-                .iter()
-                .any(|damage| damage.offsets == offsets && damage.state == state)
-            {
-                return Err(ErrorCode::OffsetOutOfRange);
-            }
-            let principal: &str = &ctx.connection.principal;
-            tracing::warn!(partition = %partition.name(), ?offsets, %principal, "operator accepted the loss of records");
-            partition.accept_loss(offsets);
-            Ok(())
-        }
+        Action::AcceptLoss(lost) => accept_loss(ctx, &lost),
     }
 }
 
+/// Accepts the loss of a range of records. It must equal a range that is reported as lost, so that
+/// no more is dropped than the operator has confirmed.
+fn accept_loss(ctx: &Ctx, lost: &Offsets) -> Result<(), ErrorCode> {
+    let Some(partition) = ctx.node.replicas.by_name(&lost.topic, lost.partition) else {
+        return Err(ErrorCode::UnknownTopicOrPartition);
+    };
+
+    let offsets = lost.first_offset..lost.last_offset.saturating_add(1);
+    let is_lost = partition.damage().iter().any(|damage| {
+        damage.offsets == offsets && damage.state == ottla_replica::DamageState::Lost
+    });
+    if !is_lost {
+        return Err(ErrorCode::OffsetOutOfRange);
+    }
+
+    let principal: &str = &ctx.connection.principal;
+    tracing::warn!(
+        partition = %partition.name(),
+        ?offsets,
+        %principal,
+        "operator accepted the loss of records"
+    );
+    partition.accept_loss(offsets);
+    Ok(())
+}
+
+/// Collects the state of this broker for the response. Long lists are truncated.
 fn status(ctx: &Ctx, is_node: bool) -> Status {
     let is_visible =
         |topic: &str| is_node || ctx.allows(Operation::Describe, Resource::Topic, topic);
-    let mut damage = Vec::new();
-    for partition in ctx.node.replicas.all() {
-        let (name, found) = (partition.name(), partition.damage());
-        if !found.is_empty() && is_visible(&name.topic) {
-            damage.extend(found.iter().map(|found| Damage {
-                offsets: offsets(&name.topic, name.partition, &found.offsets),
-                state: match found.state {
-                    ottla_replica::DamageState::Repairing => DamageState::Repairing,
-                    ottla_replica::DamageState::Waiting => DamageState::Waiting,
-                    ottla_replica::DamageState::Lost => DamageState::Lost,
-                },
-            }));
-        }
-    }
+
+    let mut damage = damaged_ranges(ctx, is_visible);
     let omitted_damage = damage.len().saturating_sub(DAMAGED_RANGES_MAX);
     damage.truncate(DAMAGED_RANGES_MAX);
+
     let mut quarantine = quarantined_files(ctx, is_visible);
     let omitted_quarantine = quarantine.len().saturating_sub(QUARANTINED_FILES_MAX);
     quarantine.truncate(QUARANTINED_FILES_MAX);
+
     let scrubber = &ctx.node.scrubber;
-    let (progress, interval_ms) = (scrubber.progress(), scrubber.settings().interval_ms);
+    let progress = scrubber.progress();
+    let interval_ms = scrubber.settings().interval_ms;
     let pass_age_ms = progress.iter().map(|dir| dir.age_ms).max();
+
     let replicas = &ctx.node.replicas;
     Status {
         full_dirs: replicas.full_dirs().map(described_path).collect(),
@@ -123,8 +134,8 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
         omitted_damage,
         quarantine,
         omitted_quarantine,
-        repaired_segments: ctx.node.replicas.repair_counts().segments(),
-        dropped_offsets: ctx.node.replicas.repair_counts().dropped_offsets(),
+        repaired_segments: replicas.repair_counts().segments(),
+        dropped_offsets: replicas.repair_counts().dropped_offsets(),
         pass_age_ms,
         has_complete_pass: progress.iter().all(|dir| dir.completed_ms.is_some()),
         is_pass_overdue: pass_age_ms > Some(interval_ms.saturating_mul(2)),
@@ -132,6 +143,27 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
             .requested()
             .map(|requested| scrub(&requested, is_visible)),
     }
+}
+
+fn damaged_ranges(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<Damage> {
+    let mut ranges = Vec::new();
+    for partition in ctx.node.replicas.all() {
+        let name = partition.name();
+        let damage = partition.damage();
+        if damage.is_empty() || !is_visible(&name.topic) {
+            continue;
+        }
+
+        ranges.extend(damage.iter().map(|range| Damage {
+            offsets: offsets(name, &range.offsets),
+            state: match range.state {
+                ottla_replica::DamageState::Repairing => DamageState::Repairing,
+                ottla_replica::DamageState::Waiting => DamageState::Waiting,
+                ottla_replica::DamageState::Lost => DamageState::Lost,
+            },
+        }));
+    }
+    ranges
 }
 
 fn stalls(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<Stall> {
@@ -147,6 +179,7 @@ fn stalls(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<Stall> {
             later_epoch,
         })
     });
+
     stalls
         .filter(|stall| is_visible(&stall.topic))
         .take(STALLS_MAX)
@@ -155,13 +188,15 @@ fn stalls(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<Stall> {
 
 /// Returns the files of all log directories, the newest first.
 fn quarantined_files(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<QuarantinedFile> {
-    let (mut found, now_ms) = (Vec::new(), ctx.node.clock.now_ms());
+    let now_ms = ctx.node.clock.now_ms();
+
+    let mut quarantined = Vec::new();
     for dir in ctx.node.replicas.log_dirs().dirs() {
         let files = dir.disk().quarantined_files();
         let visible = files
             .iter()
             .filter(|file| is_visible(&file.partition.topic));
-        found.extend(visible.map(|file| QuarantinedFile {
+        quarantined.extend(visible.map(|file| QuarantinedFile {
             topic: file.partition.topic.to_string(),
             partition: file.partition.partition,
             path: file.path.display().to_string(),
@@ -170,45 +205,45 @@ fn quarantined_files(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<Quaran
             age_ms: now_ms.saturating_sub(file.added_ms).max(0),
         }));
     }
-    found.sort_by_key(|file| file.age_ms);
-    found
+
+    quarantined.sort_by_key(|file| file.age_ms);
+    quarantined
 }
 
+/// Describes a scrub that an operator has requested. Findings in hidden topics count as omitted.
 fn scrub(requested: &RequestedScrub, is_visible: impl Fn(&str) -> bool) -> Scrub {
-    let visible = requested
+    let findings: Vec<Finding> = requested
         .findings
         .iter()
-        .filter(|found| is_visible(&found.partition.topic));
-    let findings: Vec<Finding> = visible
-        .map(|found| Finding {
-            offsets: offsets(
-                &found.partition.topic,
-                found.partition.partition,
-                &found.offsets,
-            ),
-            kind: found.kind.name().to_owned(),
+        .filter(|finding| is_visible(&finding.partition.topic))
+        .map(|finding| Finding {
+            offsets: offsets(&finding.partition, &finding.offsets),
+            kind: finding.kind.name().to_owned(),
         })
         .collect();
-    let offline = requested
+    let hidden_findings = (requested.findings.len() - findings.len()) as u64;
+
+    let offline_log_dirs = requested
         .failed_dirs
         .iter()
-        .map(|path| path.display().to_string());
+        .map(|path| path.display().to_string())
+        .collect();
+
     Scrub {
         id: requested.id,
         is_complete: requested.remaining_dirs == 0,
         replicas: requested.replicas,
         read_bytes: requested.read_bytes,
-        omitted_findings: requested.omitted_findings
-            + (requested.findings.len() - findings.len()) as u64,
+        omitted_findings: requested.omitted_findings + hidden_findings,
         findings,
-        offline_log_dirs: offline.collect(),
+        offline_log_dirs,
     }
 }
 
-fn offsets(topic: &str, partition: i32, range: &Range<i64>) -> Offsets {
+fn offsets(name: &TopicPartition, range: &Range<i64>) -> Offsets {
     Offsets {
-        topic: topic.to_owned(),
-        partition,
+        topic: name.topic.to_string(),
+        partition: name.partition,
         first_offset: range.start,
         last_offset: range.end - 1,
     }

@@ -38,11 +38,8 @@ impl RequestFailures {
     /// Counts an error of a request, or of one of its partitions.
     #[cold]
     pub(super) fn record_error(&self, api_key: i16, error: ErrorCode) {
-        *self
-            .errors
-            .lock()
-            .entry((api_key, error.code()))
-            .or_default() += 1;
+        let mut errors = self.errors.lock();
+        *errors.entry((api_key, error.code())).or_default() += 1;
     }
 
     /// Counts the error codes other than NONE.
@@ -58,15 +55,17 @@ impl RequestFailures {
     /// Counts the error codes in an encoded response. Parsing it is too expensive for Produce,
     /// Fetch, Metadata and OffsetFetch, so their handlers count the errors.
     pub(super) fn record_response(&self, row: &Row, version: i16, response: &Response) {
-        if row.class.is_data()
-            || [ApiKey::Metadata as i16, ApiKey::OffsetFetch as i16].contains(&row.key)
-        {
+        let is_counted_by_handler = row.class.is_data()
+            || [ApiKey::Metadata as i16, ApiKey::OffsetFetch as i16].contains(&row.key);
+        if is_counted_by_handler {
             return;
         }
+
         let body = response.body.as_ref();
         let Some(body) = body.and_then(|body| body.chunks().first()?.memory()) else {
             return;
         };
+
         let record = || self.record_codes(row.key, error_codes(row.key, version, body));
         if body.len() > QUICK_BYTES {
             run_blocking(record);
@@ -76,18 +75,21 @@ impl RequestFailures {
     }
 
     pub(super) fn record_throttled(&self, row: &Row, time_ms: u64) {
-        let mut all = self.throttled.lock();
-        let throttled = all.entry(row.name).or_default();
+        let mut by_api = self.throttled.lock();
+        let throttled = by_api.entry(row.name).or_default();
         throttled.requests += 1;
         throttled.time_ms = throttled.time_ms.saturating_add(time_ms);
     }
 
     /// Returns the number of errors by API name and error code.
     pub fn errors(&self) -> Vec<(&'static str, ErrorCode, u64)> {
-        let errors = self.errors.lock().clone().into_iter();
+        let errors = self.errors.lock().clone();
         errors
+            .into_iter()
             .filter_map(|((key, code), count)| {
-                Some((table::row(key)?.name, ErrorCode::from_code(code)?, count))
+                let api = table::row(key)?.name;
+                let error = ErrorCode::from_code(code)?;
+                Some((api, error, count))
             })
             .collect()
     }

@@ -29,6 +29,7 @@ impl LoggedRequest {
         if !enabled!(target: TARGET, Level::DEBUG) {
             return None;
         }
+
         trace!(
             target: TARGET,
             api = row.name,
@@ -38,6 +39,7 @@ impl LoggedRequest {
             client = %ctx.connection.peer_addr,
             "received request"
         );
+
         Some(Box::new(Self {
             api: row.name,
             ctx: ctx.clone(),
@@ -66,6 +68,7 @@ impl LoggedRequest {
             Next::Close(reason) => Some(reason.as_str()),
             Next::Continue | Next::Mute(_) => None,
         };
+
         debug!(
             target: TARGET,
             api = self.api,

@@ -17,31 +17,34 @@ use super::request_failures::RequestFailures;
 use super::table::{Class, ROWS, Row};
 use super::{MaybeReady, Response};
 
-/// Kafka reports consumer and follower fetches separately, in addition to their total.
 const FETCH_KEY: i16 = 1;
-const FETCH_NAMES: [&str; 2] = ["FetchConsumer", "FetchFollower"];
+const FETCH_CONSUMER: &str = "FetchConsumer";
+const FETCH_FOLLOWER: &str = "FetchFollower";
+/// Kafka reports consumer and follower fetches separately, in addition to their total.
+const FETCH_NAMES: [&str; 2] = [FETCH_CONSUMER, FETCH_FOLLOWER];
 /// Number of API names whose durations are recorded separately.
 const NAMES: usize = ROWS.len() + FETCH_NAMES.len();
 
-const TIMED_EACH: u64 = 16;
+/// One of this many Produce and Fetch requests is timed.
+const TIMING_INTERVAL: u64 = 16;
 
 /// Index of the first counter of each API, which has one counter per version. The counters of
 /// follower fetches come last.
-static FIRST: [usize; ROWS.len() + 1] = first_counters();
-const REPLICA_FETCHES: usize = first_counters()[ROWS.len()];
-const COUNTERS: usize = REPLICA_FETCHES + versions(FETCH_KEY as usize);
+static FIRST_COUNTER: [usize; ROWS.len() + 1] = first_counters();
+const FIRST_FOLLOWER_COUNTER: usize = first_counters()[ROWS.len()];
+const COUNTERS: usize = FIRST_FOLLOWER_COUNTER + version_count(FETCH_KEY as usize);
 
-const fn versions(row: usize) -> usize {
-    let (first, last) = (*ROWS[row].versions.start(), *ROWS[row].versions.end());
+const fn version_count(row: usize) -> usize {
+    let versions = &ROWS[row].versions;
     // Removed APIs have no versions and therefore no counters.
-    (last + 1 - first) as usize
+    (*versions.end() + 1 - *versions.start()) as usize
 }
 
 const fn first_counters() -> [usize; ROWS.len() + 1] {
     let mut first = [0; ROWS.len() + 1];
     let mut row = 0;
     while row < ROWS.len() {
-        first[row + 1] = first[row] + versions(row);
+        first[row + 1] = first[row] + version_count(row);
         row += 1;
     }
     first
@@ -61,10 +64,13 @@ pub enum Quantity {
 
 const QUANTITIES: usize = 4;
 
+/// The request metrics of a node.
 pub struct RequestMetrics {
     pub failures: RequestFailures,
     pub events: EventCounts,
+    /// Number of requests by API and version; see [`FIRST_COUNTER`].
     counters: PerCore<[AtomicU64; COUNTERS]>,
+    /// In the order of [`request_names`], and allocated when the first such request is timed.
     histograms: [OnceLock<Box<[Histogram; QUANTITIES]>>; NAMES],
     started_at: Instant,
 }
@@ -98,13 +104,17 @@ impl RequestMetrics {
         version: i16,
         connection: &ConnectionInfo,
     ) -> Option<Instant> {
-        let is_due = || {
-            let before = self
-                .counter(row, version, connection)
-                .load(Ordering::Relaxed);
-            before.is_multiple_of(TIMED_EACH)
-        };
-        (!row.class.is_data() || is_due()).then(Instant::now)
+        if row.class.is_data() {
+            let counter = self.counter(row, version, connection);
+            if !counter
+                .load(Ordering::Relaxed)
+                .is_multiple_of(TIMING_INTERVAL)
+            {
+                return None;
+            }
+        }
+
+        Some(Instant::now())
     }
 
     /// Counts a request. Called after the handler has started, because only then is it known
@@ -116,13 +126,14 @@ impl RequestMetrics {
 
     fn counter(&self, row: &Row, version: i16, connection: &ConnectionInfo) -> &AtomicU64 {
         let first = if is_for_replica(row, connection) {
-            REPLICA_FETCHES
+            FIRST_FOLLOWER_COUNTER
         } else {
-            FIRST[row.key as usize]
+            FIRST_COUNTER[row.key as usize]
         };
         &self.counters.local()[first + (version - row.versions.start()) as usize]
     }
 
+    /// Returns the total of a counter over all cores.
     fn sum(&self, counter: usize) -> u64 {
         self.counters
             .iter()
@@ -142,34 +153,46 @@ impl RequestMetrics {
                 });
             }
         };
+
         for row in ROWS {
-            for (at, version) in row.versions.clone().enumerate() {
-                let count = self.sum(FIRST[row.key as usize] + at);
-                if row.key != FETCH_KEY {
+            for (index, version) in row.versions.clone().enumerate() {
+                let count = self.sum(FIRST_COUNTER[row.key as usize] + index);
+                if row.key == FETCH_KEY {
+                    let follower_count = self.sum(FIRST_FOLLOWER_COUNTER + index);
+                    add(row.name, version, count + follower_count);
+                    add(FETCH_CONSUMER, version, count);
+                    add(FETCH_FOLLOWER, version, follower_count);
+                } else {
                     add(row.name, version, count);
-                    continue;
                 }
-                let for_replicas = self.sum(REPLICA_FETCHES + at);
-                add(row.name, version, count + for_replicas);
-                add(FETCH_NAMES[0], version, count);
-                add(FETCH_NAMES[1], version, for_replicas);
             }
         }
+
         counts
     }
 
     /// Returns the number of Produce, consumer Fetch and ShareFetch requests.
     pub fn client_data_requests(&self) -> u64 {
-        let counts = self.counts().into_iter();
-        let of_clients = counts
-            .filter(|count| ["Produce", FETCH_NAMES[0], "ShareFetch"].contains(&count.request));
-        of_clients.map(|count| count.count).sum()
+        self.counts()
+            .into_iter()
+            .filter(|count| ["Produce", FETCH_CONSUMER, "ShareFetch"].contains(&count.request))
+            .map(|count| count.count)
+            .sum()
     }
 
-    fn timed(&self, name: usize, local: Duration, remote: Duration, request_bytes: usize) {
-        let histograms = self.histograms[name].get_or_init(Box::default);
+    /// Records a timed request under the name with this index in [`request_names`].
+    fn record_sample(
+        &self,
+        name_index: usize,
+        local: Duration,
+        remote: Duration,
+        request_bytes: usize,
+    ) {
+        let histograms = self.histograms[name_index].get_or_init(Box::default);
         let since_start = self.started_at.elapsed();
-        let (local_us, remote_us) = (local.as_micros() as u64, remote.as_micros() as u64);
+        let local_us = local.as_micros() as u64;
+        let remote_us = remote.as_micros() as u64;
+
         for (quantity, value) in [
             (Quantity::TotalTime, local_us + remote_us),
             (Quantity::LocalTime, local_us),
@@ -188,15 +211,23 @@ impl RequestMetrics {
         shares: &[f64],
     ) -> Vec<(&'static str, Distribution)> {
         let counts = self.counts();
-        let distribution = |at: usize, name| {
-            let histogram = &self.histograms[at].get()?[quantity as usize];
-            let of_versions = counts.iter().filter(|count| count.request == name);
-            Some(histogram.distribution(shares, of_versions.map(|count| count.count).sum()))
-        };
-        request_names()
-            .enumerate()
-            .filter_map(|(at, name)| Some((name, distribution(at, name)?)))
-            .collect()
+
+        let mut distributions = Vec::new();
+        for (name, histograms) in request_names().zip(&self.histograms) {
+            let Some(histograms) = histograms.get() else {
+                continue;
+            };
+
+            let requests = counts
+                .iter()
+                .filter(|count| count.request == name)
+                .map(|count| count.count)
+                .sum();
+            let histogram = &histograms[quantity as usize];
+            distributions.push((name, histogram.distribution(shares, requests)));
+        }
+
+        distributions
     }
 }
 
@@ -205,6 +236,7 @@ pub fn request_names() -> impl Iterator<Item = &'static str> {
     ROWS.iter().map(|row| row.name).chain(FETCH_NAMES)
 }
 
+/// Returns whether the request is a Fetch from another node instead of a consumer.
 pub(super) fn is_for_replica(row: &Row, connection: &ConnectionInfo) -> bool {
     // On controller listeners, only other nodes fetch: they replicate the metadata log.
     row.key == FETCH_KEY
@@ -222,25 +254,32 @@ pub(super) fn record_when_ready(
     request_bytes: usize,
     response: MaybeReady<Response>,
 ) -> MaybeReady<Response> {
-    let kind = if row.key == FETCH_KEY {
+    // A fetch is recorded a second time, under one of `FETCH_NAMES`.
+    let fetch_name_index = if row.key == FETCH_KEY {
         Some(ROWS.len() + usize::from(is_for_replica(row, connection)))
     } else {
         None
     };
-    let counters = connection
-        .counters
-        .get()
-        .filter(|_| row.class == Class::Produce)
-        .cloned();
-    let (node, local) = (node.clone(), started.elapsed());
+    let producer_counters = if row.class == Class::Produce {
+        connection.counters.get().cloned()
+    } else {
+        None
+    };
+
+    let node = node.clone();
+    let local = started.elapsed();
+
     response.map(move |response| {
         let remote = started.elapsed().saturating_sub(local);
-        for name in [Some(row.key as usize), kind].into_iter().flatten() {
-            node.meters.timed(name, local, remote, request_bytes);
+        let name_indexes = [Some(row.key as usize), fetch_name_index];
+        for index in name_indexes.into_iter().flatten() {
+            node.meters
+                .record_sample(index, local, remote, request_bytes);
         }
-        if let Some(counters) = counters {
+        if let Some(counters) = producer_counters {
             counters.record_produce_time((local + remote).as_micros() as u64);
         }
+
         node.meters
             .failures
             .record_response(row, version, &response);
@@ -267,6 +306,7 @@ pub struct Distribution {
 /// the previous counts are halved, so that the quantiles reflect the last minutes.
 struct Histogram {
     buckets: [AtomicU32; BUCKETS],
+    /// The minute since the start of the node in which the counts were last halved.
     minute: AtomicU64,
     /// Counts that the halving has removed from the buckets.
     expired: Mutex<[u64; BUCKETS]>,
@@ -292,71 +332,94 @@ impl Default for Histogram {
 impl Histogram {
     fn record(&self, value: u64, since_start: Duration) {
         let minute = since_start.as_secs() / 60;
-        if self.minute.load(Ordering::Relaxed) < minute
-            && self.minute.fetch_max(minute, Ordering::Relaxed) < minute
-        {
-            for (bucket, expired) in self.buckets.iter().zip(&mut *self.expired.lock()) {
-                let half = bucket.load(Ordering::Relaxed).div_ceil(2);
-                bucket.fetch_sub(half, Ordering::Relaxed);
-                *expired += u64::from(half);
-            }
+        // Only the thread that advances the minute halves the counts.
+        let is_new_minute = self.minute.load(Ordering::Relaxed) < minute
+            && self.minute.fetch_max(minute, Ordering::Relaxed) < minute;
+        if is_new_minute {
+            self.halve_counts();
         }
+
         if let Some(bucket) = self.buckets.get(bucket_of(value)) {
             bucket.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// The recorded values are a sample of this number of `requests`.
-    fn distribution(&self, shares: &[f64], requests: u64) -> Distribution {
-        let (mut min, mut max, mut count, mut sum, mut squares) =
-            (f64::NAN, f64::NAN, 0.0, 0.0, 0.0);
-        for (at, (bucket, expired)) in self.buckets.iter().zip(&*self.expired.lock()).enumerate() {
-            let (value, times) = (
-                middle(at),
-                f64::from(bucket.load(Ordering::Relaxed)) + *expired as f64,
-            );
-            if times > 0.0 {
-                (min, max) = (min.min(value), value);
-                count += times;
-                sum += times * value;
-                squares += times * value * value;
-            }
-        }
-        let mean = sum / count;
-        let estimate = (mean * requests as f64) as u64;
-        Distribution {
-            quantiles: self.quantiles(shares),
-            min,
-            max,
-            mean,
-            standard_deviation: (squares / count - mean * mean).max(0.0).sqrt(),
-            count: requests,
-            sum: self
-                .sum
-                .fetch_max(estimate, Ordering::Relaxed)
-                .max(estimate) as f64,
+    fn halve_counts(&self) {
+        let mut expired = self.expired.lock();
+        for (bucket, expired) in self.buckets.iter().zip(expired.iter_mut()) {
+            let half = bucket.load(Ordering::Relaxed).div_ceil(2);
+            bucket.fetch_sub(half, Ordering::Relaxed);
+            *expired += u64::from(half);
         }
     }
 
+    /// Computes the statistics. The recorded values are a sample of this number of `requests`.
+    fn distribution(&self, shares: &[f64], requests: u64) -> Distribution {
+        let mut min = f64::NAN;
+        let mut max = f64::NAN;
+        let mut samples = 0.0;
+        let mut sum = 0.0;
+        let mut sum_of_squares = 0.0;
+
+        let expired = self.expired.lock();
+        for (index, bucket) in self.buckets.iter().enumerate() {
+            let value = middle(index);
+            let count = f64::from(bucket.load(Ordering::Relaxed)) + expired[index] as f64;
+            if count > 0.0 {
+                min = min.min(value);
+                max = value;
+                samples += count;
+                sum += count * value;
+                sum_of_squares += count * value * value;
+            }
+        }
+        drop(expired);
+
+        let mean = sum / samples;
+        let variance = (sum_of_squares / samples - mean * mean).max(0.0);
+        let quantiles = self.quantiles(shares);
+
+        // The estimate falls if the mean does, but the reported sum must never decrease.
+        let estimated_sum = (mean * requests as f64) as u64;
+        let reported_sum = self.sum.fetch_max(estimated_sum, Ordering::Relaxed);
+
+        Distribution {
+            quantiles,
+            min,
+            max,
+            mean,
+            standard_deviation: variance.sqrt(),
+            count: requests,
+            sum: reported_sum.max(estimated_sum) as f64,
+        }
+    }
+
+    /// Returns the quantile for each share from 0 to 1; NaN if there are no recent values.
     fn quantiles(&self, shares: &[f64]) -> Vec<f64> {
         let counts: Vec<u32> = self
             .buckets
             .iter()
             .map(|bucket| bucket.load(Ordering::Relaxed))
             .collect();
-        let all: f64 = counts.iter().copied().map(f64::from).sum();
+        let total: f64 = counts.iter().copied().map(f64::from).sum();
+
         let quantile = |share: &f64| {
-            let mut below = 0.0;
-            let bucket = counts.iter().position(|count| {
-                below += f64::from(*count);
-                below > 0.0 && below >= all * share
-            });
-            bucket.map_or(f64::NAN, middle)
+            let mut cumulative = 0.0;
+            for (bucket, count) in counts.iter().enumerate() {
+                cumulative += f64::from(*count);
+                if cumulative > 0.0 && cumulative >= total * share {
+                    return middle(bucket);
+                }
+            }
+            f64::NAN
         };
+
         shares.iter().map(quantile).collect()
     }
 }
 
+/// Returns the bucket of a value. Values below 8 have one each. For larger values, the highest bit
+/// selects a group of eight buckets, and the next three bits select the bucket in that group.
 fn bucket_of(value: u64) -> usize {
     match value {
         0..8 => value as usize,
@@ -368,6 +431,7 @@ fn bucket_of(value: u64) -> usize {
     }
 }
 
+/// Returns the value in the middle of a bucket, which represents all of its values.
 fn middle(bucket: usize) -> f64 {
     match bucket {
         0..8 => bucket as f64,
@@ -402,14 +466,17 @@ mod tests {
 
     #[test]
     fn requests_are_counted_by_name_and_version() {
-        let (meters, connection) = (RequestMetrics::default(), connection());
+        let meters = RequestMetrics::default();
+        let connection = connection();
         let count = |key, version| meters.count(table::row(key).unwrap(), version, &connection);
+
         for (key, version) in [(0, 3), (0, 13), (1, 18), (18, 4), (0, 13), (92, 0)] {
             count(key, version);
         }
         connection.is_replica.store(true, Ordering::Relaxed);
         count(1, 4);
         count(0, 3);
+
         let counts = meters.counts();
         let counts: Vec<_> = counts
             .iter()
@@ -438,6 +505,7 @@ mod tests {
                 "{value}"
             );
             last = bucket;
+
             let off = (middle(bucket) - value as f64).abs();
             assert!(
                 value > 1 << 36 || off <= value as f64 / 15.0 + 0.001,
@@ -449,7 +517,8 @@ mod tests {
     #[test]
     fn a_request_that_waits_has_two_parts() {
         let meters = RequestMetrics::default();
-        meters.timed(0, Duration::from_millis(2), Duration::from_millis(30), 500);
+        meters.record_sample(0, Duration::from_millis(2), Duration::from_millis(30), 500);
+
         let near = |quantity, value: f64| {
             let quantiles = meters.distributions(quantity, &[0.5]);
             let [(name, times)] = &quantiles[..] else {
@@ -461,6 +530,7 @@ mod tests {
                 "{quantity:?}: {times:?}"
             );
         };
+
         near(Quantity::TotalTime, 32_000.0);
         near(Quantity::LocalTime, 2000.0);
         near(Quantity::RemoteTime, 30_000.0);
@@ -471,11 +541,13 @@ mod tests {
     fn histograms_cover_the_last_minutes() {
         let times = Histogram::default();
         let second = Duration::from_secs;
+
         for _ in 0..100 {
             times.record(100, second(1));
         }
         let near = |found: f64, ms: f64| (found - ms).abs() <= ms / 15.0;
         assert!(near(times.quantiles(&[0.5])[0], 100.0));
+
         for minute in 1..=8 {
             times.record(2, second(60 * minute));
         }
@@ -486,6 +558,7 @@ mod tests {
             near(half, 2.0) && near(nearly_all, 2.0),
             "{half} {nearly_all}"
         );
+
         let all = times.distribution(&[], 216);
         assert!(
             near(all.sum, 20_032.0) && near(all.mean, 92.7) && near(all.standard_deviation, 25.7),

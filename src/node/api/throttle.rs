@@ -41,9 +41,11 @@ struct Throttle {
     cause: Option<Measured>,
 }
 
+/// Thread time of a request that has not been charged to a quota yet.
 #[derive(Default)]
 struct Stopwatch {
     counted: Duration,
+    /// Start of the part of the request that is running now.
     running_since: Option<Instant>,
 }
 
@@ -60,25 +62,34 @@ impl Usage {
     fn run_timed<R>(&self, work: impl FnOnce() -> R) -> R {
         self.stopwatch.lock().running_since = Some(Instant::now());
         let (result, yielded) = measure_yields(work);
+
         let mut stopwatch = self.stopwatch.lock();
         if let Some(since) = stopwatch.running_since.take() {
             stopwatch.counted += since.elapsed().saturating_sub(yielded);
         }
+
         result
     }
 
     /// Returns the thread time since the last call, in percent of a second.
     fn lap(&self) -> f64 {
         let mut stopwatch = self.stopwatch.lock();
-        let running = stopwatch.running_since.as_mut().map(|since| {
-            let until = Instant::now();
-            until - std::mem::replace(since, until)
-        });
-        (std::mem::take(&mut stopwatch.counted) + running.unwrap_or_default()).as_secs_f64() * 100.0
+        let running = match &mut stopwatch.running_since {
+            Some(since) => {
+                let now = Instant::now();
+                now - std::mem::replace(since, now)
+            }
+            None => Duration::ZERO,
+        };
+
+        let thread_time = std::mem::take(&mut stopwatch.counted) + running;
+        thread_time.as_secs_f64() * 100.0
     }
 
-    fn wait(&self, cause: Option<Measured>, wait_ms: i64, now_ms: i64) {
-        let (mut throttle, until_ms) = (self.throttle.lock(), now_ms.saturating_add(wait_ms));
+    /// Throttles the request for `wait_ms`, unless another quota already throttles it for longer.
+    fn extend_throttle(&self, cause: Option<Measured>, wait_ms: i64, now_ms: i64) {
+        let until_ms = now_ms.saturating_add(wait_ms);
+        let mut throttle = self.throttle.lock();
         if wait_ms > 0 && until_ms > throttle.until_ms {
             *throttle = Throttle { until_ms, cause };
         }
@@ -99,8 +110,10 @@ pub fn metered(
     if !ctx.node.quotas.is_any_set() || !ctx.connection.principal.is_known() {
         return start(&ctx);
     }
+
     let usage = Arc::new(Usage::new(request_bytes));
     ctx.usage = Some(usage.clone());
+
     match usage.run_timed(|| start(&ctx)) {
         MaybeReady::Now(response) => {
             MaybeReady::Now(throttle_response(row, &ctx, &usage, response))
@@ -108,33 +121,37 @@ pub fn metered(
         MaybeReady::Later {
             mut future,
             is_exclusive,
-        } => MaybeReady::Later {
-            future: poll_fn(move |context| {
+        } => {
+            // Only the polls are timed, not the waits between them.
+            let timed = poll_fn(move |context| {
                 let polled = usage.run_timed(|| future.poll_unpin(context));
                 polled.map(|response| throttle_response(row, &ctx, &usage, response))
-            })
-            .boxed(),
-            is_exclusive,
-        },
+            });
+            MaybeReady::Later {
+                future: timed.boxed(),
+                is_exclusive,
+            }
+        }
     }
 }
 
 /// Records the usage of the request and throttles the client if it exceeds its quota.
 fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response) -> Response {
-    let (quotas, now_ms) = (&ctx.node.quotas, ctx.now_ms());
+    let quotas = &ctx.node.quotas;
+    let now_ms = ctx.now_ms();
+
     match response.then {
         Next::Continue => {}
         // The controller has throttled a forwarded request.
-        Next::Mute(wait_ms) => usage.wait(Some(Measured::RequestTime), wait_ms as i64, now_ms),
-        _ => return response,
+        Next::Mute(wait_ms) => {
+            usage.extend_throttle(Some(Measured::RequestTime), wait_ms as i64, now_ms)
+        }
+        Next::Close(_) => return response,
     }
+
     if row.class == Class::Produce {
-        ctx.charge(
-            usage,
-            Measured::ProducedBytes,
-            usage.request_bytes as f64,
-            now_ms,
-        );
+        let bytes = usage.request_bytes as f64;
+        ctx.charge(usage, Measured::ProducedBytes, bytes, now_ms);
     }
     if is_from_node(row, ctx) {
         quotas.record_exempt_time(usage.lap(), now_ms);
@@ -142,20 +159,24 @@ fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response
         // The Fetch handler checks this quota itself, because throttled consumers get no records.
         ctx.charge(usage, Measured::RequestTime, usage.lap(), now_ms);
     }
+
     let throttle = *usage.throttle.lock();
     let wait_ms = throttle.until_ms - now_ms;
-    if let Ok(throttle_ms @ 1..) = u64::try_from(wait_ms) {
-        if let Some(cause) = throttle.cause {
-            quotas.record_throttle(cause, ctx.quota_client(), wait_ms, now_ms);
-        }
-        if let Some(body) = &mut response.body {
-            let field_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
-            row.throttle_field.set(body, ctx.api_version, field_ms);
-        }
-        ctx.node.meters.failures.record_throttled(row, throttle_ms);
-        ctx.record_throttle(row, throttle_ms);
-        response.then = Next::Mute(throttle_ms);
+    let Ok(throttle_ms @ 1..) = u64::try_from(wait_ms) else {
+        return response;
+    };
+
+    if let Some(cause) = throttle.cause {
+        quotas.record_throttle(cause, ctx.quota_client(), wait_ms, now_ms);
     }
+    ctx.node.meters.failures.record_throttled(row, throttle_ms);
+    ctx.record_throttle(row, throttle_ms);
+
+    if let Some(body) = &mut response.body {
+        let field_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
+        row.throttle_field.set(body, ctx.api_version, field_ms);
+    }
+    response.then = Next::Mute(throttle_ms);
     response
 }
 
@@ -166,12 +187,16 @@ fn is_from_node(row: &Row, ctx: &Ctx) -> bool {
 }
 
 impl Ctx {
+    /// Returns the client as quotas identify it. The user is the principal without its type.
     fn quota_client(&self) -> Client<'_> {
         let principal: &str = &self.connection.principal;
+        let user = match principal.split_once(':') {
+            Some((_, name)) => name,
+            None => principal,
+        };
+
         Client {
-            user: principal
-                .split_once(':')
-                .map_or(principal, |(_, name)| name),
+            user,
             client_id: self.client_id(),
         }
     }
@@ -182,6 +207,7 @@ impl Ctx {
         let Some(usage) = &self.usage else {
             return work();
         };
+
         let started = Instant::now();
         let (result, yielded) = measure_yields(work);
         usage.stopwatch.lock().counted += started.elapsed().saturating_sub(yielded);
@@ -190,28 +216,28 @@ impl Ctx {
 
     /// Records an amount, and extends the throttle time of the request if it exceeds the quota.
     fn charge(&self, usage: &Usage, measured: Measured, amount: f64, now_ms: i64) {
-        let wait_ms = self
-            .node
-            .quotas
-            .record(measured, self.quota_client(), amount, now_ms);
-        usage.wait(Some(measured), wait_ms, now_ms);
+        let quotas = &self.node.quotas;
+        let wait_ms = quotas.record(measured, self.quota_client(), amount, now_ms);
+        usage.extend_throttle(Some(measured), wait_ms, now_ms);
     }
 
     fn revert_fetched(&self, bytes: f64, now_ms: i64) {
-        self.node
-            .quotas
-            .revert(Measured::FetchedBytes, self.quota_client(), bytes, now_ms);
+        let quotas = &self.node.quotas;
+        quotas.revert(Measured::FetchedBytes, self.quota_client(), bytes, now_ms);
     }
 
     /// Returns the maximum response size for a consumer. A larger response would only cause a
     /// longer throttle time.
     pub fn fetched_bytes_max(&self) -> usize {
-        let most = || {
-            let quotas = &self.node.quotas;
-            quotas.burst_max(Measured::FetchedBytes, self.quota_client())
-        };
-        let most = self.usage.as_ref().and_then(|_| most());
-        most.map_or(usize::MAX, |bytes| bytes as usize)
+        if self.usage.is_none() {
+            return usize::MAX;
+        }
+
+        let quotas = &self.node.quotas;
+        match quotas.burst_max(Measured::FetchedBytes, self.quota_client()) {
+            Some(bytes) => bytes as usize,
+            None => usize::MAX,
+        }
     }
 
     /// Returns whether a consumer may receive this many bytes of records now. If not, it is
@@ -220,10 +246,12 @@ impl Ctx {
         let Some(usage) = &self.usage else {
             return true;
         };
+
         // A batch above the quota of all windows would never fit. It is sent unless the quota is
         // already exceeded.
         let is_oversized = bytes > self.fetched_bytes_max();
         let amount = if is_oversized { 0.0 } else { bytes as f64 };
+
         let now_ms = self.now_ms();
         self.charge(usage, Measured::RequestTime, usage.lap(), now_ms);
         self.charge(usage, Measured::FetchedBytes, amount, now_ms);
@@ -231,6 +259,7 @@ impl Ctx {
             self.revert_fetched(amount, now_ms);
             return false;
         }
+
         if is_oversized {
             self.record_fetched(bytes);
         }
@@ -241,9 +270,13 @@ impl Ctx {
     /// the consumer is throttled afterwards.
     pub fn record_fetched(&self, bytes: usize) {
         let Some(usage) = &self.usage else { return };
-        let (was_throttled, now_ms) = (usage.is_throttled(), self.now_ms());
+
+        let was_throttled = usage.is_throttled();
+        let now_ms = self.now_ms();
         self.charge(usage, Measured::FetchedBytes, bytes as f64, now_ms);
-        // Otherwise the empty responses could keep a throttled consumer above its quota.
+
+        // A throttled consumer gets empty responses. If they counted, they could keep it above its
+        // quota.
         if was_throttled {
             self.revert_fetched(bytes as f64, now_ms);
         }
@@ -252,13 +285,12 @@ impl Ctx {
     /// Charges the quota for creating or deleting this many partitions. If it is exhausted, returns
     /// the time until changes are possible again.
     pub fn change_partitions(&self, partitions: usize) -> Result<(), i64> {
-        match self.usage {
-            None => Ok(()),
-            Some(_) => {
-                let quotas = &self.node.quotas;
-                quotas.change_partitions(self.quota_client(), partitions, self.now_ms())
-            }
+        if self.usage.is_none() {
+            return Ok(());
         }
+
+        let quotas = &self.node.quotas;
+        quotas.change_partitions(self.quota_client(), partitions, self.now_ms())
     }
 
     /// Returns the partition mutation quota for a request. From version `strict_from` on, changes
@@ -278,26 +310,29 @@ pub struct PartitionMutationQuota {
 }
 
 impl PartitionMutationQuota {
+    /// Charges the quota for this many partitions. If it is exhausted, the client is throttled. A
+    /// strict quota also rejects the change.
     pub fn permit(&self, partitions: usize) -> Result<(), Problem> {
         let Some(usage) = &self.ctx.usage else {
             return Ok(());
         };
         let now_ms = self.ctx.now_ms();
+
         if !self.is_strict {
-            let (quotas, client) = (&self.ctx.node.quotas, self.ctx.quota_client());
-            usage.wait(
-                None,
-                quotas.changed_partitions(client, partitions, now_ms),
-                now_ms,
-            );
+            let quotas = &self.ctx.node.quotas;
+            let wait_ms = quotas.changed_partitions(self.ctx.quota_client(), partitions, now_ms);
+            usage.extend_throttle(None, wait_ms, now_ms);
             return Ok(());
         }
-        self.ctx.change_partitions(partitions).map_err(|wait_ms| {
-            usage.wait(None, wait_ms, now_ms);
-            Problem::new(
+
+        if let Err(wait_ms) = self.ctx.change_partitions(partitions) {
+            usage.extend_throttle(None, wait_ms, now_ms);
+            return Err(Problem::new(
                 ErrorCode::ThrottlingQuotaExceeded,
                 "The throttling quota has been exceeded.",
-            )
-        })
+            ));
+        }
+
+        Ok(())
     }
 }

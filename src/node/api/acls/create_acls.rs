@@ -13,27 +13,30 @@ use crate::authorizer::Operation;
 use crate::conversions::message;
 use crate::{Ctx, MaybeReady, Response};
 
+/// Codes that are only valid in filters: ANY of each enum, and the pattern type MATCH.
+const ANY: i8 = 1;
+const MATCH: i8 = 2;
+
 pub fn handle(ctx: &Ctx, request: CreateAclsRequest) -> MaybeReady<Response<CreateAclsResponse>> {
-    const ANY: i8 = 1;
-    const MATCH: i8 = 2;
-    if request
-        .creations
-        .iter()
-        .any(|acl| codes(acl).contains(&UNKNOWN))
-    {
+    let has_unknown_code = |acl: &AclCreation| codes(acl).contains(&UNKNOWN);
+    if request.creations.iter().any(has_unknown_code) {
         return MaybeReady::Now(Response::close(UNREADABLE));
     }
+
     let count = request.creations.len();
     if let Err(problem) = check(ctx, Operation::Alter) {
         return MaybeReady::Now(response(vec![Err(problem); count]));
     }
-    // ANY and MATCH are only valid in filters. As in Kafka, the error gives no details.
+
+    // As in Kafka, a filter among the ACLs fails the whole request, with an error that gives no
+    // details.
     let is_filter =
         |acl: &AclCreation| codes(acl).contains(&ANY) || acl.resource_pattern_type == MATCH;
     if request.creations.iter().any(is_filter) {
         let problem = Problem::new(ErrorCode::UnknownServerError, "");
         return MaybeReady::Now(response(vec![Err(problem); count]));
     }
+
     let acls: Vec<Acl> = request.creations.iter().map(acl).collect();
     let ctx = ctx.clone();
     MaybeReady::later(async move {
@@ -66,15 +69,13 @@ fn acl(acl: &AclCreation) -> Acl {
 }
 
 fn response(results: Vec<Result<(), Problem>>) -> Response<CreateAclsResponse> {
-    let result = |result| match result {
+    let result = |result: Result<(), Problem>| match result {
         Ok(()) => AclCreationResult::default(),
-        Err(Problem {
-            code,
-            message: text,
-        }) => AclCreationResult::default()
-            .with_error_code(code.code())
-            .with_error_message(message(&text)),
+        Err(problem) => AclCreationResult::default()
+            .with_error_code(problem.code.code())
+            .with_error_message(message(&problem.message)),
     };
+
     let results = results.into_iter().map(result).collect();
     CreateAclsResponse::default().with_results(results).into()
 }

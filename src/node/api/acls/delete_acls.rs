@@ -18,16 +18,16 @@ use crate::{Ctx, MaybeReady, Response};
 
 pub fn handle(ctx: &Ctx, request: DeleteAclsRequest) -> MaybeReady<Response<DeleteAclsResponse>> {
     let filters: Vec<AclFilter> = request.filters.iter().map(filter).collect();
-    if filters
-        .iter()
-        .any(|filter| filter.codes().contains(&UNKNOWN))
-    {
+    let has_unknown_code = |filter: &AclFilter| filter.codes().contains(&UNKNOWN);
+    if filters.iter().any(has_unknown_code) {
         return MaybeReady::Now(Response::close(UNREADABLE));
     }
+
     let count = filters.len();
     if let Err(problem) = check(ctx, Operation::Alter) {
         return MaybeReady::Now(response(vec![Err(problem); count]));
     }
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let controller = &ctx.node.controller;
@@ -55,13 +55,11 @@ fn response(results: Vec<Result<Vec<Arc<Acl>>, Problem>>) -> Response<DeleteAcls
         Ok(acls) => DeleteAclsFilterResult::default()
             .with_error_message(None)
             .with_matching_acls(acls.iter().map(|acl| matching(acl)).collect()),
-        Err(Problem {
-            code,
-            message: text,
-        }) => DeleteAclsFilterResult::default()
-            .with_error_code(code.code())
-            .with_error_message(message(&text)),
+        Err(problem) => DeleteAclsFilterResult::default()
+            .with_error_code(problem.code.code())
+            .with_error_message(message(&problem.message)),
     };
+
     let results = results.into_iter().map(result).collect();
     DeleteAclsResponse::default()
         .with_filter_results(results)

@@ -19,12 +19,14 @@ pub fn handle(
     if filter.codes().contains(&UNKNOWN) {
         return MaybeReady::Now(Response::close(UNREADABLE));
     }
+
     if let Err(problem) = check(ctx, Operation::Describe) {
         let response = DescribeAclsResponse::default()
             .with_error_code(problem.code.code())
             .with_error_message(message(&problem.message));
         return MaybeReady::Now(response.into());
     }
+
     let image = ctx.image();
     let mut resources: BTreeMap<(i8, &str, i8), Vec<AclDescription>> = BTreeMap::new();
     for acl in image.acls.values().filter(|acl| filter.matches(acl)) {
@@ -40,6 +42,7 @@ pub fn handle(
         );
         resources.entry(resource).or_default().push(description);
     }
+
     let resources = resources.into_iter().map(|((kind, name, pattern), acls)| {
         DescribeAclsResource::default()
             .with_resource_type(kind)

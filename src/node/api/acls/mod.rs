@@ -17,6 +17,7 @@ use super::authorizer::Operation;
 /// Code 0 (UNKNOWN) of each enum. Kafka fails to parse requests that contain it and closes the
 /// connection.
 const UNKNOWN: i8 = 0;
+/// Reason for closing such a connection.
 const UNREADABLE: &str = "an ACL of an unknown kind";
 
 /// Checks that an authorizer is configured and that the client has this permission on the cluster.

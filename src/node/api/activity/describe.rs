@@ -7,10 +7,11 @@
 use std::cmp::Reverse;
 
 use ottla_activity::{
-    Application, Certificate, PartitionTraffic, Query, Report, ResourceKind, Series, SeriesName,
-    Subject,
+    Application, BalancerActivity, Certificate, PartitionTraffic, Query, Report, ResourceKind,
+    Series, SeriesName, Subject,
 };
 use ottla_base::ErrorCode;
+use ottla_metadata::Image;
 use ottla_replica::TrafficRates;
 use ottla_wire::activity::{decode_query, encode_response};
 
@@ -23,31 +24,34 @@ use crate::{Ctx, MaybeReady, Node, Response, table};
 pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
     let is_node = ctx.allows_on_cluster(Operation::ClusterAction);
     if !is_node && !ctx.authorize_cluster(Operation::Describe) {
-        return MaybeReady::Now(respond(
-            &ctx,
-            ErrorCode::ClusterAuthorizationFailed,
-            Report::default(),
-        ));
+        let error = ErrorCode::ClusterAuthorizationFailed;
+        return MaybeReady::Now(respond(&ctx, error, Report::default()));
     }
+
     let Some(query) = decode_query(body) else {
         return MaybeReady::Now(respond(&ctx, ErrorCode::InvalidRequest, Report::default()));
     };
+
     MaybeReady::exclusive(async move {
         if query.rebalances {
             collect_rebalances(&ctx.node).await;
         }
+
         let work = move |ctx: &Ctx| {
             let mut report = report(&ctx.node, &query);
             if !is_node {
                 retain_visible(ctx, &mut report);
             }
-            // In the other order, the remaining applications would reveal the users of a hidden
-            // topic.
+
+            // The filter by topic comes second. Otherwise the remaining applications would reveal
+            // the users of a hidden topic.
             if let Some(topic) = &query.topic {
                 report.retain_topic(topic);
             }
+
             respond(ctx, ErrorCode::None, report)
         };
+
         let response = ctx.run_with_permit(Pool::General, work).await;
         response.unwrap_or_else(|| Response::close("request handler was cancelled"))
     })
@@ -67,6 +71,7 @@ pub fn retain_visible(ctx: &Ctx, report: &mut Report) {
         };
         ctx.allows(operation, resource, name)
     });
+
     // Java consumers name their topics in the reason for joining (KIP-800).
     let image = ctx.image();
     let is_hidden = |name: &str| {
@@ -76,9 +81,12 @@ pub fn retain_visible(ctx: &Ctx, report: &mut Report) {
     for rebalance in &mut report.rebalances {
         rebalance.reason = mask_names(&rebalance.reason, "(hidden)", is_hidden);
     }
+
     if let Some(balancer) = &mut report.balancer {
-        let obstacles = balancer.obstacles.iter_mut();
-        let messages = obstacles.map(|obstacle| &mut obstacle.message);
+        let messages = balancer
+            .obstacles
+            .iter_mut()
+            .map(|obstacle| &mut obstacle.message);
         for message in balancer.error.iter_mut().chain(messages) {
             *message = mask_names(message, "(hidden)", is_hidden);
         }
@@ -92,6 +100,7 @@ fn respond(ctx: &Ctx, error: ErrorCode, report: Report) -> Response {
     }
 }
 
+/// Collects the parts of the report that the query selects, regardless of permissions.
 fn report(node: &Node, query: &Query) -> Report {
     let mut report = Report {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -99,9 +108,10 @@ fn report(node: &Node, query: &Query) -> Report {
         now_ms: node.clock.now_ms(),
         certificates: certificates(node),
         series: series(node, query),
-        balancer: (node.activity.balancer().filter(|_| query.balancer)).map(|state| state.activity),
+        balancer: balancer(node, query),
         ..Report::default()
     };
+
     if query.applications {
         report.applications = applications(node);
         report.has_overflowed = node.activity.clients.lock().has_overflowed(report.now_ms);
@@ -113,32 +123,49 @@ fn report(node: &Node, query: &Query) -> Report {
         report.rebalances = node.activity.rebalances.lock().latest(report.now_ms);
     }
     if query.progress {
-        report
-            .applications
-            .retain(|one| !one.groups.is_empty() || !one.reads.is_empty());
-        for application in &mut report.applications {
-            application.writes.clear();
-            application.instances.clear();
-            application.telemetry.clear();
-            application.oldest_versions.clear();
-        }
-        node.activity.progress.lock().expire(report.now_ms);
-        report.progress = node.activity.progress.lock().latest(query.group.as_deref());
-        let counts = node.dead_letters.counts().into_iter();
-        report.dead_letters = counts
-            .map(|(group, counts)| (group, counts.written_records))
-            .collect();
+        add_progress(node, query, &mut report);
     }
     if query.traffic {
         report.traffic = traffic(node);
         report.has_traffic = true;
     }
+
     report
 }
 
+fn balancer(node: &Node, query: &Query) -> Option<BalancerActivity> {
+    let state = node.activity.balancer()?;
+    query.balancer.then_some(state.activity)
+}
+
+/// Adds the progress of groups, and reduces the applications in the report to their consumption.
+fn add_progress(node: &Node, query: &Query, report: &mut Report) {
+    let consumes =
+        |application: &Application| !application.groups.is_empty() || !application.reads.is_empty();
+    report.applications.retain(consumes);
+    for application in &mut report.applications {
+        application.writes.clear();
+        application.instances.clear();
+        application.telemetry.clear();
+        application.oldest_versions.clear();
+    }
+
+    node.activity.progress.lock().expire(report.now_ms);
+    report.progress = node.activity.progress.lock().latest(query.group.as_deref());
+
+    report.dead_letters = node
+        .dead_letters
+        .counts()
+        .into_iter()
+        .map(|(group, counts)| (group, counts.written_records))
+        .collect();
+}
+
+/// Returns the partitions that this node leads and that have traffic, the busiest first.
 fn traffic(node: &Node) -> Vec<PartitionTraffic> {
+    let partitions = node.replicas.all();
     let mut rows = Vec::new();
-    for partition in node.replicas.all().iter().filter(|one| one.is_leader()) {
+    for partition in partitions.iter().filter(|partition| partition.is_leader()) {
         let rates = partition.traffic().rates();
         if rates != TrafficRates::default() {
             rows.push(PartitionTraffic {
@@ -149,34 +176,33 @@ fn traffic(node: &Node) -> Vec<PartitionTraffic> {
             });
         }
     }
+
     rows.sort_by_key(|row| {
-        Reverse(
-            row.produced_bytes_per_s
-                .saturating_add(row.consumed_bytes_per_s),
-        )
+        let total = row
+            .produced_bytes_per_s
+            .saturating_add(row.consumed_bytes_per_s);
+        Reverse(total)
     });
     rows
 }
 
 fn certificates(node: &Node) -> Vec<Certificate> {
-    let mut found = Vec::new();
+    let mut certificates = Vec::new();
     for listener in &node.config.listeners.all {
         let Some(identity) = node.tls.identity(&listener.name) else {
             continue;
         };
+
         let identity = identity.load_full();
-        found.extend(
-            identity
-                .certificates()
-                .iter()
-                .map(|(_, certificate)| Certificate {
-                    listener: listener.name.clone(),
-                    subject: certificate.subject.clone(),
-                    expiry_ms: certificate.ends_s.saturating_mul(1000),
-                }),
-        );
+        for (_, certificate) in identity.certificates().iter() {
+            certificates.push(Certificate {
+                listener: listener.name.clone(),
+                subject: certificate.subject.clone(),
+                expiry_ms: certificate.ends_s.saturating_mul(1000),
+            });
+        }
     }
-    found
+    certificates
 }
 
 fn applications(node: &Node) -> Vec<Application> {
@@ -184,41 +210,47 @@ fn applications(node: &Node) -> Vec<Application> {
     let api_name = |key: i16| table::row(key).map_or("?", |row| row.name);
     let now_ms = node.clock.now_ms();
     let mut applications = node.activity.clients.lock().applications(api_name, now_ms);
+
     let image = node.image.load_full();
-    for writes in applications
-        .iter_mut()
-        .flat_map(|application| &mut application.writes)
-    {
-        let topic = writes
-            .topic
-            .as_deref()
-            .and_then(|name| image.topics.by_name(name));
-        let partition = topic.and_then(|topic| topic.partitions.values().next());
-        writes.replicas = partition.map(|partition| partition.replicas.len());
+    for application in &mut applications {
+        for writes in &mut application.writes {
+            writes.replicas = writes
+                .topic
+                .as_deref()
+                .and_then(|topic| replication_factor(&image, topic));
+        }
     }
+
     applications
 }
 
+/// Returns the number of replicas of the first partition of a topic.
+fn replication_factor(image: &Image, topic: &str) -> Option<usize> {
+    let topic = image.topics.by_name(topic)?;
+    let partition = topic.partitions.values().next()?;
+    Some(partition.replicas.len())
+}
+
+/// Returns the requested time series. A disk metric without a subject selects all log directories.
 fn series(node: &Node, query: &Query) -> Vec<Series> {
     let history = node.activity.history.lock();
+
     let mut names = Vec::new();
     for name in &query.series {
         if name.subject.is_none() && name.metric.subject() == Subject::Disk {
-            names.extend(
-                history
-                    .names(Subject::Disk)
-                    .into_iter()
-                    .map(|path| SeriesName {
-                        metric: name.metric,
-                        subject: Some(path),
-                    }),
-            );
+            for path in history.names(Subject::Disk) {
+                names.push(SeriesName {
+                    metric: name.metric,
+                    subject: Some(path),
+                });
+            }
         } else {
             names.push(name.clone());
         }
     }
     names.sort();
     names.dedup();
+
     names
         .iter()
         .map(|name| history.series(name, query.range))

@@ -25,7 +25,8 @@ pub use self::describe::retain_visible;
 pub use self::sampler::sample_regularly;
 use crate::Node;
 
-/// A coordinator shard that takes longer delays neither a report nor the next sample.
+/// Maximum wait for a coordinator shard, so that a slow one delays neither a report nor the next
+/// sample.
 const SHARD_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The tables of a node. No code holds two of the locks at once.
@@ -90,7 +91,8 @@ impl Node {
 
 /// Moves the counts of the connections into the table of applications.
 fn collect_counters(node: &Node) {
-    let (image, now_ms) = (node.image.load_full(), node.clock.now_ms());
+    let image = node.image.load_full();
+    let now_ms = node.clock.now_ms();
     let topic_name = |id| image.topics.by_id(id).map(|topic| topic.name.clone());
     node.activity.clients.lock().collect(&topic_name, now_ms);
 }
@@ -99,20 +101,24 @@ fn collect_counters(node: &Node) {
 async fn collect_rebalances(node: &Node) {
     let mut requests = Vec::new();
     for partition in node.groups.led_partitions() {
-        requests.push(timeout(
-            SHARD_WAIT_MAX,
-            node.groups.submit_to(partition, TakeRebalances),
-        ));
+        let request = node.groups.submit_to(partition, TakeRebalances);
+        requests.push(timeout(SHARD_WAIT_MAX, request));
     }
-    let responses = join_all(requests).await;
-    for rebalance in responses.into_iter().flatten().flatten().flatten() {
-        let group = rebalance.group.clone();
-        *node
-            .activity
-            .unsampled_rebalances
-            .lock()
-            .entry(group)
-            .or_default() += 1;
-        node.activity.rebalances.lock().record(rebalance);
+
+    let activity = &node.activity;
+    for response in join_all(requests).await {
+        let Ok(Ok(rebalances)) = response else {
+            continue;
+        };
+
+        for rebalance in rebalances {
+            let group = rebalance.group.clone();
+            *activity
+                .unsampled_rebalances
+                .lock()
+                .entry(group)
+                .or_default() += 1;
+            activity.rebalances.lock().record(rebalance);
+        }
     }
 }

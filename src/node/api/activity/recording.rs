@@ -36,12 +36,13 @@ impl Drop for Registration {
         let Some(node) = self.node.upgrade() else {
             return;
         };
-        let (image, now_ms) = (node.image.load_full(), node.clock.now_ms());
+
+        let image = node.image.load_full();
+        let now_ms = node.clock.now_ms();
         let topic_name = |id| image.topics.by_id(id).map(|topic| topic.name.clone());
-        node.activity
-            .clients
-            .lock()
-            .close(self.id, &topic_name, now_ms);
+
+        let mut clients = node.activity.clients.lock();
+        clients.close(self.id, &topic_name, now_ms);
     }
 }
 
@@ -51,6 +52,7 @@ impl Ctx {
         self.connection.counters.get().map(|counters| &**counters)
     }
 
+    /// Counts a request. The first request that only clients send registers the connection.
     pub(crate) fn record_request(&self, row: &Row) {
         if let Some(counters) = self.counters() {
             counters.record_request(self.api_key, self.api_version);
@@ -67,28 +69,32 @@ impl Ctx {
         if connection.listener.is_controller || !connection.principal.is_known() {
             return;
         }
-        let counters = connection.counters.get_or_init(|| {
-            let instance = ClientInstance {
-                client_id: self.client_id().to_owned(),
-                host: connection.peer_addr.ip().to_canonical(),
-                listener: connection.listener.name.clone(),
-                software: connection.client_software.get().cloned(),
-            };
-            let principal: &str = &connection.principal;
-            let now_ms = self.now_ms();
-            let (id, counters) = self
-                .node
-                .activity
-                .clients
-                .lock()
-                .open(principal, instance, now_ms);
-            let node = Arc::downgrade(&self.node);
-            connection
-                .state
-                .with(|slot: &mut Option<Registration>| *slot = Some(Registration { node, id }));
-            counters
-        });
+
+        let counters = connection.counters.get_or_init(|| self.open_counters());
         counters.record_request(self.api_key, self.api_version);
+    }
+
+    /// Adds the connection to the table of clients, until the connection is dropped.
+    fn open_counters(&self) -> Arc<ConnectionCounters> {
+        let connection = &self.connection;
+        let instance = ClientInstance {
+            client_id: self.client_id().to_owned(),
+            host: connection.peer_addr.ip().to_canonical(),
+            listener: connection.listener.name.clone(),
+            software: connection.client_software.get().cloned(),
+        };
+        let principal: &str = &connection.principal;
+        let now_ms = self.now_ms();
+
+        let clients = &self.node.activity.clients;
+        let (id, counters) = clients.lock().open(principal, instance, now_ms);
+
+        let node = Arc::downgrade(&self.node);
+        connection
+            .state
+            .with(|slot: &mut Option<Registration>| *slot = Some(Registration { node, id }));
+
+        counters
     }
 
     /// Returns whether the client may be a member of the group and commit its offsets. If so, the
@@ -105,12 +111,15 @@ impl Ctx {
     pub(crate) fn record_write_error(&self, topic: &TopicKey, error: ErrorCode) {
         let topic = self.find_topic(topic);
         if let Some(counters) = self.counters() {
-            counters
-                .record_write_error(topic.as_ref().map_or(Uuid::nil(), |topic| topic.id), error);
+            let topic_id = topic.as_ref().map_or(Uuid::nil(), |topic| topic.id);
+            counters.record_write_error(topic_id, error);
         }
-        if let (Some(topic), ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) =
-            (topic, error)
-        {
+
+        let is_too_large = matches!(
+            error,
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge
+        );
+        if is_too_large && let Some(topic) = topic {
             let topic = topic.name.to_string();
             self.record_refusal(Cause::RecordTooLarge { topic });
         }
@@ -119,10 +128,8 @@ impl Ctx {
     #[cold]
     pub(crate) fn record_read_error(&self, topic: &TopicKey, error: ErrorCode) {
         if let Some(counters) = self.counters() {
-            counters.record_read_error(
-                self.find_topic(topic).map_or(Uuid::nil(), |topic| topic.id),
-                error,
-            );
+            let topic_id = self.find_topic(topic).map_or(Uuid::nil(), |topic| topic.id);
+            counters.record_read_error(topic_id, error);
         }
     }
 
@@ -131,22 +138,25 @@ impl Ctx {
         if let Some(counters) = self.counters() {
             counters.record_throttle(time_ms);
         }
+
         let api = row.name.to_owned();
         self.record_refusal(Cause::Quota { api });
     }
 
     #[cold]
     pub(crate) fn record_denial(&self, operation: Operation, resource: Resource, name: &str) {
+        let resource = match resource {
+            Resource::Topic => ResourceKind::Topic,
+            Resource::Group => ResourceKind::Group,
+            Resource::Cluster => ResourceKind::Cluster,
+            Resource::TransactionalId => ResourceKind::TransactionalId,
+            Resource::DelegationToken => ResourceKind::DelegationToken,
+            Resource::User => ResourceKind::User,
+        };
+
         self.record_refusal(Cause::Acl {
             operation: format!("{operation:?}"),
-            resource: match resource {
-                Resource::Topic => ResourceKind::Topic,
-                Resource::Group => ResourceKind::Group,
-                Resource::Cluster => ResourceKind::Cluster,
-                Resource::TransactionalId => ResourceKind::TransactionalId,
-                Resource::DelegationToken => ResourceKind::DelegationToken,
-                Resource::User => ResourceKind::User,
-            },
+            resource,
             name: name.to_owned(),
         });
     }

@@ -5,11 +5,12 @@
 //! other groups, but only if clients have written to this node since the last time. On an idle
 //! node, it reads only the free disk space.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_activity::{Metric, Position, Range, SAMPLE_INTERVAL_MS, Sample, Subject, Traffic};
+use ottla_base::TopicPartition;
 use ottla_coordinator::command::ListGroups;
 use ottla_tasks::{BlockingTask, run_blocking, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
@@ -18,7 +19,7 @@ use super::{collect_counters, collect_rebalances};
 use crate::Node;
 use crate::groups::coordinated::all_offsets;
 use crate::groups::group_lag::{self, GroupOffset};
-use crate::request_metrics::Quantity;
+use crate::request_metrics::Quantity::{self, LocalTime, TotalTime};
 
 const INTERVAL: Duration = Duration::from_millis(SAMPLE_INTERVAL_MS as u64);
 /// Time limit for the offsets of all groups. If it expires, the groups have a gap in their history.
@@ -30,10 +31,12 @@ const OFFSETS_MAX: usize = 50_000;
 
 #[derive(Default)]
 struct Sampler {
+    /// Number of samples taken so far.
     samples: i64,
     /// Whether clients have written since the last complete sample.
     has_writes: bool,
-    /// A file system that hangs occupies at most this one thread.
+    /// The latest read of the disk space. No other starts before it has finished, so a file system
+    /// that hangs occupies at most one thread.
     disk_reader: Option<BlockingTask<()>>,
 }
 
@@ -42,13 +45,13 @@ pub async fn sample_regularly(node: Weak<Node>) {
     let Some(now_ms) = node.upgrade().map(|node| node.clock.now_ms()) else {
         return;
     };
+
     // All brokers sample at the same times, so that their series can be added.
     let delay_ms = SAMPLE_INTERVAL_MS - now_ms.rem_euclid(SAMPLE_INTERVAL_MS);
-    let mut ticks = interval_at(
-        Instant::now() + Duration::from_millis(delay_ms.unsigned_abs()),
-        INTERVAL,
-    );
+    let first_tick = Instant::now() + Duration::from_millis(delay_ms.unsigned_abs());
+    let mut ticks = interval_at(first_tick, INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
     let mut sampler = Sampler::default();
     loop {
         ticks.tick().await;
@@ -63,37 +66,50 @@ impl Sampler {
         node.activity.history.lock().advance(now_ms);
         collect_counters(node);
         let traffic = node.activity.clients.lock().take_traffic();
+        let has_new_writes = traffic.total.bytes_in > 0;
+
+        // A long step is a step of the history of a day. A complete sample also covers inactive
+        // groups, whose lag grows only if clients write.
         let is_long_step = self.samples % (Range::Day.step_ms() / SAMPLE_INTERVAL_MS) == 0;
         self.samples += 1;
-        self.has_writes |= traffic.total.bytes_in > 0;
+        self.has_writes |= has_new_writes;
         let is_complete = is_long_step && std::mem::take(&mut self.has_writes);
 
-        let is_reading_disks = self
-            .disk_reader
-            .as_ref()
-            .is_some_and(|reader| !reader.is_finished());
-        if (is_long_step || traffic.total.bytes_in > 0) && !is_reading_disks {
-            let node = node.clone();
-            self.disk_reader = Some(spawn_blocking(move || {
-                record(&node, Subject::Disk, disks(&node))
-            }));
+        if is_long_step || has_new_writes {
+            self.sample_disks(node);
         }
         record(node, Subject::Node, vec![throughput(node, &traffic)]);
         if !traffic.topics.is_empty() {
             run_blocking(|| record(node, Subject::Topic, topics(&traffic)));
         }
         if is_complete || !traffic.groups.is_empty() {
-            collect_rebalances(node).await;
-            let offsets = timeout(
-                GROUPS_WAIT_MAX,
-                group_offsets(node, &traffic.groups, is_complete),
-            )
-            .await;
-            let offsets = offsets.unwrap_or_default();
-            record_progress(node, &traffic.groups, &offsets).await;
-            record(node, Subject::Group, groups(node, &traffic.groups, offsets));
+            sample_groups(node, &traffic.groups, is_complete).await;
         }
     }
+
+    /// Starts to read the disk space in the background, unless the previous read is still running.
+    fn sample_disks(&mut self, node: &Arc<Node>) {
+        if let Some(reader) = &self.disk_reader
+            && !reader.is_finished()
+        {
+            return;
+        }
+
+        let node = node.clone();
+        let reader = spawn_blocking(move || record(&node, Subject::Disk, disks(&node)));
+        self.disk_reader = Some(reader);
+    }
+}
+
+/// `active` has the number of requests of each group since the previous sample.
+async fn sample_groups(node: &Node, active: &HashMap<String, u64>, is_complete: bool) {
+    collect_rebalances(node).await;
+
+    let offsets = group_offsets(node, active, is_complete);
+    let offsets = timeout(GROUPS_WAIT_MAX, offsets).await.unwrap_or_default();
+
+    record_progress(node, active, &offsets).await;
+    record(node, Subject::Group, groups(node, active, offsets));
 }
 
 fn record(node: &Node, subject: Subject, samples: Vec<Sample>) {
@@ -105,43 +121,28 @@ fn throughput(node: &Node, traffic: &Traffic) -> Sample {
     if traffic.requests > 0 {
         values.push((Metric::NodeRequests, traffic.requests as f64));
     }
-    let mut latencies = Vec::new();
     if traffic.total.bytes_in > 0 {
         values.push((Metric::NodeBytesIn, traffic.total.bytes_in as f64));
         values.push((Metric::NodeRecordsIn, traffic.total.records_in as f64));
-        latencies.push((
-            Metric::NodeProduceP50Ms,
-            "Produce",
-            Quantity::TotalTime,
-            0.5,
-        ));
-        latencies.push((
-            Metric::NodeProduceP99Ms,
-            "Produce",
-            Quantity::TotalTime,
-            0.99,
-        ));
     }
     if traffic.total.bytes_out > 0 {
         values.push((Metric::NodeBytesOut, traffic.total.bytes_out as f64));
-        latencies.push((
-            Metric::NodeFetchP99Ms,
-            "FetchConsumer",
-            Quantity::LocalTime,
-            0.99,
-        ));
     }
-    for (metric, api, quantity, share) in latencies {
-        let mut apis = node.meters.distributions(quantity, &[share]).into_iter();
-        if let Some((_, times_us)) = apis.find(|(name, _)| *name == api) {
-            values.extend(
-                times_us
-                    .quantiles
-                    .first()
-                    .map(|time_us| (metric, time_us / 1000.0)),
-            );
+
+    let mut add_latency = |metric, api, quantity, share| {
+        if let Some(time_ms) = latency_ms(node, api, quantity, share) {
+            values.push((metric, time_ms));
         }
+    };
+    if traffic.total.bytes_in > 0 {
+        add_latency(Metric::NodeProduceP50Ms, "Produce", TotalTime, 0.5);
+        add_latency(Metric::NodeProduceP99Ms, "Produce", TotalTime, 0.99);
     }
+    if traffic.total.bytes_out > 0 {
+        // The total time of a fetch would include its wait for records.
+        add_latency(Metric::NodeFetchP99Ms, "FetchConsumer", LocalTime, 0.99);
+    }
+
     Sample {
         name: None,
         weight: 1.0,
@@ -149,20 +150,24 @@ fn throughput(node: &Node, traffic: &Traffic) -> Sample {
     }
 }
 
+/// Returns a quantile of the recent durations of an API; `None` if no request has been timed.
+fn latency_ms(node: &Node, api: &str, quantity: Quantity, share: f64) -> Option<f64> {
+    let distributions = node.meters.distributions(quantity, &[share]);
+    let (_, times_us) = distributions.iter().find(|(name, _)| *name == api)?;
+    let time_us = times_us.quantiles.first()?;
+    Some(time_us / 1000.0)
+}
+
 /// Reads the size and the free space of the log directories. Blocks.
 fn disks(node: &Node) -> Vec<Sample> {
+    let dirs = node.replicas.log_dirs().dirs();
     let mut samples = Vec::new();
-    for dir in node
-        .replicas
-        .log_dirs()
-        .dirs()
-        .iter()
-        .filter(|dir| !dir.is_offline())
-    {
+    for dir in dirs.iter().filter(|dir| !dir.is_offline()) {
         let path = std::path::absolute(dir.path()).unwrap_or_else(|_| dir.path().to_path_buf());
         let Ok(space) = ottla_base::platform::disk_space(&path) else {
             continue;
         };
+
         samples.push(Sample {
             name: Some(path.display().to_string()),
             weight: 1.0,
@@ -200,54 +205,53 @@ async fn group_offsets(
     ids.sort_by_key(|id| std::cmp::Reverse(active.get(id).copied()));
     if is_complete {
         for partition in node.groups.led_partitions() {
-            let listed = node
-                .groups
-                .submit_to(partition, Arc::new(ListGroups::default()))
-                .await;
-            let listed = listed.into_iter().flatten().map(|group| group.group_id);
-            ids.extend(listed.filter(|id| !active.contains_key(id)));
+            let request = Arc::new(ListGroups::default());
+            let Ok(listed) = node.groups.submit_to(partition, request).await else {
+                continue;
+            };
+
+            let listed_ids = listed.into_iter().map(|group| group.group_id);
+            ids.extend(listed_ids.filter(|id| !active.contains_key(id)));
         }
     }
     ids.truncate(GROUPS_MAX);
-    let (mut groups, mut offset_count) = (BTreeMap::new(), 0);
+
+    let mut groups = BTreeMap::new();
+    let mut offset_count = 0;
     for id in ids {
         let Ok(topics) = node.groups.submit(&id, all_offsets(&id)).await else {
             continue;
         };
+
         let offsets = group_lag::committed(topics);
         if !offsets.is_empty() && offset_count + offsets.len() <= OFFSETS_MAX {
             offset_count += offsets.len();
             groups.insert(id, offsets);
         }
     }
+
     let offsets: Vec<&mut GroupOffset> = groups.values_mut().flatten().collect();
     group_lag::add_log_ends(node, offsets).await;
     groups
 }
 
+/// Records the positions of the active groups in the table that detects stalled consumers.
 async fn record_progress(
     node: &Node,
     active: &HashMap<String, u64>,
     offsets: &BTreeMap<String, Vec<GroupOffset>>,
 ) {
     // Only a partition without progress since the previous sample needs its last stable offset.
-    let stalled = {
-        let progress = node.activity.progress.lock();
-        let stalled = offsets.iter().flat_map(|(id, offsets)| {
-            let earlier = progress.lagging(id);
-            offsets
-                .iter()
-                .filter(move |one| earlier.contains(&(&*one.topic, one.partition, one.offset)))
-        });
-        stalled.map(GroupOffset::topic_partition).collect()
-    };
+    let stalled = stalled_partitions(node, offsets);
     let stable = node
         .end_offsets
         .stable(&node.image.load_full(), stalled)
         .await;
+
     let now_ms = node.clock.now_ms();
     let mut progress = node.activity.progress.lock();
     progress.expire(now_ms);
+
     for (id, offsets) in offsets.iter().filter(|(id, _)| active.contains_key(*id)) {
         let positions = offsets.iter().filter_map(|offset| {
             Some(Position {
@@ -262,12 +266,29 @@ async fn record_progress(
     }
 }
 
+/// Returns the lagging partitions whose committed offset is the same as in the previous sample.
+fn stalled_partitions(
+    node: &Node,
+    offsets: &BTreeMap<String, Vec<GroupOffset>>,
+) -> BTreeSet<TopicPartition> {
+    let progress = node.activity.progress.lock();
+    let stalled = offsets.iter().flat_map(|(id, offsets)| {
+        let lagging = progress.lagging(id);
+        offsets.iter().filter(move |current| {
+            lagging.contains(&(&*current.topic, current.partition, current.offset))
+        })
+    });
+    stalled.map(GroupOffset::topic_partition).collect()
+}
+
+/// Returns a sample for each group that has offsets or has rebalanced since the previous sample.
 fn groups(
     node: &Node,
     active: &HashMap<String, u64>,
     offsets: BTreeMap<String, Vec<GroupOffset>>,
 ) -> Vec<Sample> {
     let mut rebalances = std::mem::take(&mut *node.activity.unsampled_rebalances.lock());
+
     let mut samples = Vec::new();
     for (id, offsets) in offsets {
         let committed: f64 = offsets.iter().map(|offset| offset.offset as f64).sum();
@@ -280,14 +301,18 @@ fn groups(
             .iter()
             .map(|offset| offset.lag().map(|lag| lag as f64))
             .sum();
+
         let mut values = vec![(Metric::GroupCommittedOffsets, committed)];
-        values.extend(ends.map(|ends| (Metric::GroupEndOffsets, ends)));
-        values.extend(lag.map(|lag| (Metric::GroupLag, lag)));
-        values.extend(
-            rebalances
-                .remove(&id)
-                .map(|count| (Metric::GroupRebalances, count as f64)),
-        );
+        if let Some(ends) = ends {
+            values.push((Metric::GroupEndOffsets, ends));
+        }
+        if let Some(lag) = lag {
+            values.push((Metric::GroupLag, lag));
+        }
+        if let Some(count) = rebalances.remove(&id) {
+            values.push((Metric::GroupRebalances, count as f64));
+        }
+
         // The logarithm keeps abandoned groups with a large lag from displacing all groups with
         // members.
         let requests = active.get(&id).copied().unwrap_or(0);
@@ -298,6 +323,8 @@ fn groups(
             values,
         });
     }
+
+    // These groups have rebalanced, but have no offsets in this sample.
     samples.extend(rebalances.into_iter().map(|(id, count)| Sample {
         name: Some(id),
         weight: 1.0,

@@ -13,11 +13,14 @@ pub fn handle(
     request: AllocateProducerIdsRequest,
 ) -> MaybeReady<AllocateProducerIdsResponse> {
     let ctx = ctx.clone();
-    let (broker_id, epoch) = (request.broker_id.0, request.broker_epoch);
+    let broker_id = request.broker_id.0;
+    let broker_epoch = request.broker_epoch;
+
     MaybeReady::later(async move {
-        let allocated = run_on_controller(&ctx, move |c, image, _| {
-            c.allocate_producer_ids(image, broker_id, epoch)
+        let allocated = run_on_controller(&ctx, move |controller, image, _| {
+            controller.allocate_producer_ids(image, broker_id, broker_epoch)
         });
+
         match allocated.await {
             Ok(block) => AllocateProducerIdsResponse::default()
                 .with_producer_id_start(ProducerId(block.first))

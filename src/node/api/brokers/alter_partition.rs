@@ -16,21 +16,29 @@ use super::run_on_controller;
 use crate::conversions::broker_ids;
 use crate::{Ctx, MaybeReady};
 
+/// First version with the broker epochs of the ISR members.
 const EPOCHS_FROM: i16 = 3;
+
+/// Broker epoch of an ISR member in older versions.
+const NO_BROKER_EPOCH: i64 = -1;
 
 pub fn handle(ctx: &Ctx, request: AlterPartitionRequest) -> MaybeReady<AlterPartitionResponse> {
     let has_epochs = ctx.api_version >= EPOCHS_FROM;
-    let changes = request.topics.iter().flat_map(|topic| {
-        let partitions = topic.partitions.iter();
-        partitions.map(|partition| change(topic.topic_id, partition, has_epochs))
-    });
-    let changes: Vec<AlterPartition> = changes.collect();
-    let (broker_id, epoch) = (request.broker_id.0, request.broker_epoch);
+    let mut changes = Vec::new();
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            changes.push(change(topic.topic_id, partition, has_epochs));
+        }
+    }
+
+    let broker_id = request.broker_id.0;
+    let broker_epoch = request.broker_epoch;
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let altered = run_on_controller(&ctx, move |c, image, _| {
-            c.alter_partition(image, broker_id, epoch, &changes)
+        let altered = run_on_controller(&ctx, move |controller, image, _| {
+            controller.alter_partition(image, broker_id, broker_epoch, &changes)
         });
+
         match altered.await {
             Ok(results) => {
                 AlterPartitionResponse::default().with_topics(topics(&request.topics, results))
@@ -41,38 +49,42 @@ pub fn handle(ctx: &Ctx, request: AlterPartitionRequest) -> MaybeReady<AlterPart
 }
 
 fn change(topic_id: Uuid, partition: &RequestPartition, has_epochs: bool) -> AlterPartition {
+    let member = |id: BrokerId, broker_epoch| IsrMember {
+        broker_id: id.0,
+        broker_epoch,
+    };
     let isr = if has_epochs {
-        let members = partition.new_isr_with_epochs.iter();
-        members
-            .map(|member| (member.broker_id, member.broker_epoch))
+        partition
+            .new_isr_with_epochs
+            .iter()
+            .map(|state| member(state.broker_id, state.broker_epoch))
             .collect()
     } else {
         partition
             .new_isr
             .iter()
-            .map(|id| (*id, -1))
-            .collect::<Vec<_>>()
+            .map(|id| member(*id, NO_BROKER_EPOCH))
+            .collect()
     };
-    let member = |(id, broker_epoch): (BrokerId, i64)| IsrMember {
-        broker_id: id.0,
-        broker_epoch,
-    };
+
     AlterPartition {
         topic_id,
         partition_id: partition.partition_index,
         leader_epoch: partition.leader_epoch,
-        isr: isr.into_iter().map(member).collect(),
+        isr,
         leader_recovery: partition.leader_recovery_state,
         partition_epoch: partition.partition_epoch,
     }
 }
 
-/// The results are in the order of the request.
+/// Groups the results, which are in the order of the request, by topic.
 fn topics(requested: &[TopicData], results: Vec<AlterPartitionResult>) -> Vec<ResponseTopic> {
     let mut results = results.into_iter();
     let topics = requested.iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(results.by_ref());
-        let partitions = partitions
+        let partitions = topic
+            .partitions
+            .iter()
+            .zip(results.by_ref())
             .map(|(partition, result)| partition_result(partition.partition_index, result));
         ResponseTopic::default()
             .with_topic_id(topic.topic_id)

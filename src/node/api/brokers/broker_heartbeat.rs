@@ -14,18 +14,15 @@ use crate::{Ctx, MaybeReady};
 pub fn handle(ctx: &Ctx, request: BrokerHeartbeatRequest) -> MaybeReady<BrokerHeartbeatResponse> {
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let (broker_id, broker_epoch) = (request.broker_id, request.broker_epoch);
-        let result = run_on_controller(&ctx, move |c, image, now_ms| {
-            c.heartbeat(image, &heartbeat(&request), now_ms)
+        let broker_id = request.broker_id;
+        let broker_epoch = request.broker_epoch;
+        let result = run_on_controller(&ctx, move |controller, image, now_ms| {
+            controller.heartbeat(image, &heartbeat(&request), now_ms)
         });
+
         match result.await {
             Ok(accepted) => {
-                if let Ok(controller) = ctx.node.controller.local_handle() {
-                    let state = &ctx.connection.state;
-                    state.with(|c: &mut HeartbeatConnection| {
-                        c.record(controller, broker_id, broker_epoch)
-                    });
-                }
+                record_connection(&ctx, broker_id, broker_epoch);
                 BrokerHeartbeatResponse::default()
                     .with_is_caught_up(accepted.is_caught_up)
                     .with_is_fenced(accepted.is_fenced)
@@ -34,6 +31,16 @@ pub fn handle(ctx: &Ctx, request: BrokerHeartbeatRequest) -> MaybeReady<BrokerHe
             Err(problem) => BrokerHeartbeatResponse::default().with_error_code(problem.code.code()),
         }
     })
+}
+
+/// Associates the connection with the broker, so that the controller learns when it closes.
+fn record_connection(ctx: &Ctx, broker_id: i32, broker_epoch: i64) {
+    if let Ok(controller) = ctx.node.controller.local_handle() {
+        let state = &ctx.connection.state;
+        state.with(|connection: &mut HeartbeatConnection| {
+            connection.record(controller, broker_id, broker_epoch)
+        });
+    }
 }
 
 fn heartbeat(request: &BrokerHeartbeatRequest) -> Heartbeat {

@@ -20,10 +20,11 @@ pub fn handle(
     MaybeReady::later(async move {
         let broker_id = request.broker_id.0;
         let node = ctx.node.clone();
-        let registered = run_on_controller(&ctx, move |c, image, now_ms| {
+        let registered = run_on_controller(&ctx, move |controller, image, now_ms| {
             check(&node, &request)?;
-            c.register_broker(image, &broker(request), now_ms)
+            controller.register_broker(image, &registration(request), now_ms)
         });
+
         match registered.await {
             Ok(epoch) => BrokerRegistrationResponse::default().with_broker_epoch(epoch),
             Err(problem) => {
@@ -37,6 +38,7 @@ pub fn handle(
     })
 }
 
+/// Runs the checks that depend on the configuration of this node instead of the metadata.
 fn check(node: &Node, request: &BrokerRegistrationRequest) -> Result<(), Problem> {
     if *request.cluster_id != *node.cluster_id {
         let message = format!(
@@ -45,34 +47,36 @@ fn check(node: &Node, request: &BrokerRegistrationRequest) -> Result<(), Problem
         );
         return Err(Problem::new(ErrorCode::InconsistentClusterId, message));
     }
+
     // Brokers and controllers share one id space, so another broker must not use the id of this
     // controller. With several controllers, the broker in this process also registers through this
     // API, with the same id.
-    if request.broker_id.0 == node.config.node_id && node.controller.remote_controllers().is_none()
-    {
+    let is_only_controller = node.controller.remote_controllers().is_none();
+    if request.broker_id.0 == node.config.node_id && is_only_controller {
         let message = "The controller itself has that id.";
         return Err(Problem::new(
             ErrorCode::DuplicateBrokerRegistration,
             message,
         ));
     }
-    if let Some(why) = node
-        .unreachable_peers
-        .as_ref()
-        .filter(|_| node.config.is_broker)
+
+    if node.config.is_broker
+        && let Some(why) = &node.unreachable_peers
     {
         let message =
             format!("This node is also a broker and cannot connect to the other brokers: {why}");
         return Err(Problem::new(ErrorCode::InvalidRegistration, message));
     }
+
     if request.is_migrating_zk_broker {
         let message = "Controller does not support registering ZK brokers.";
         return Err(Problem::new(ErrorCode::BrokerIdNotRegistered, message));
     }
+
     Ok(())
 }
 
-fn broker(request: BrokerRegistrationRequest) -> RegisterBroker {
+fn registration(request: BrokerRegistrationRequest) -> RegisterBroker {
     let endpoints = request.listeners.into_iter().map(|listener| Endpoint {
         name: listener.name.to_string(),
         host: listener.host.to_string(),
@@ -84,6 +88,7 @@ fn broker(request: BrokerRegistrationRequest) -> RegisterBroker {
         min_supported_version: feature.min_supported_version,
         max_supported_version: feature.max_supported_version,
     });
+
     RegisterBroker {
         broker_id: request.broker_id.0,
         incarnation_id: request.incarnation_id,

@@ -25,26 +25,31 @@ use crate::{Ctx, MaybeReady, Response, dispatch, sasl};
 const PRINCIPAL_VERSION: i16 = 0;
 
 pub fn handle(ctx: &Ctx, request: EnvelopeRequest) -> MaybeReady<EnvelopeResponse> {
-    let opened = ctx.check_cluster(Operation::ClusterAction);
-    let opened = opened.map_err(|problem| problem.code);
-    let opened = opened.and_then(|()| open(&ctx.connection, &request));
-    let opened = opened.and_then(|client| check_leads(ctx).map(|()| client));
     let api = InnerApi::of(&request.request_data);
-    match opened
-        .and_then(|client| dispatch::handle_forwarded(&ctx.node, &client, request.request_data))
-    {
+    match handle_inner(ctx, request) {
         Ok(response) => response.map(move |response| sealed(api, response)),
-        Err(error) => MaybeReady::Now(EnvelopeResponse::default().with_error_code(error.code())),
+        Err(error) => MaybeReady::Now(failed(error)),
     }
 }
 
+/// Checks the envelope, and starts the request in it.
+fn handle_inner(ctx: &Ctx, request: EnvelopeRequest) -> Result<MaybeReady<Response>, ErrorCode> {
+    ctx.check_cluster(Operation::ClusterAction)
+        .map_err(|problem| problem.code)?;
+    let client = open(&ctx.connection, &request)?;
+    check_is_active_controller(ctx)?;
+
+    dispatch::handle_forwarded(&ctx.node, &client, request.request_data)
+}
+
 /// The broker retries with another controller only if the envelope itself returns NOT_CONTROLLER.
-fn check_leads(ctx: &Ctx) -> Result<(), ErrorCode> {
+fn check_is_active_controller(ctx: &Ctx) -> Result<(), ErrorCode> {
     let controller = ctx
         .node
         .controller
         .local_handle()
         .map_err(|problem| problem.code)?;
+
     let known_leader = controller.known_leader();
     match known_leader.led {
         Some(log) if log.check_epoch(known_leader.epoch).is_ok() => Ok(()),
@@ -57,17 +62,18 @@ fn open(
     outer: &ConnectionInfo,
     request: &EnvelopeRequest,
 ) -> Result<Arc<ConnectionInfo>, ErrorCode> {
-    let principal = request.request_principal.clone().and_then(principal);
-    let principal = principal.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
-    let client = address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
-    let inner = ConnectionInfo::new(
-        outer.listener.clone(),
-        outer.local_addr,
-        SocketAddr::new(client, 0),
-    );
-    let mut inner = inner.certified(&format!("{}:{}", &*principal._type, &*principal.name));
+    let Some(principal) = request.request_principal.clone().and_then(principal) else {
+        return Err(ErrorCode::PrincipalDeserializationFailure);
+    };
+    let client_ip = address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
+
+    let peer_addr = SocketAddr::new(client_ip, 0);
+    let name = format!("{}:{}", &*principal._type, &*principal.name);
+    let mut inner =
+        ConnectionInfo::new(outer.listener.clone(), outer.local_addr, peer_addr).certified(&name);
     inner.is_forwarded = true;
     sasl::set_token_authenticated(&inner, principal.token_authenticated);
+
     Ok(Arc::new(inner))
 }
 
@@ -79,10 +85,14 @@ fn principal(mut bytes: Bytes) -> Option<DefaultPrincipalData> {
     DefaultPrincipalData::decode(&mut bytes, PRINCIPAL_VERSION).ok()
 }
 
+/// Parses the 4 bytes of an IPv4 address or the 16 bytes of an IPv6 address.
 fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let v4 = <[u8; 4]>::try_from(bytes).map(|octets| Ipv4Addr::from(octets).into());
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(|octets| Ipv6Addr::from(octets).into()))
-        .ok()
+    if let Ok(octets) = <[u8; 4]>::try_from(bytes) {
+        return Some(Ipv4Addr::from(octets).into());
+    }
+
+    let octets = <[u8; 16]>::try_from(bytes).ok()?;
+    Some(Ipv6Addr::from(octets).into())
 }
 
 /// API key and version of the client's request.
@@ -93,15 +103,16 @@ struct InnerApi {
 }
 
 impl InnerApi {
+    /// Reads the first two fields of the request header. A missing field is 0.
     fn of(request: &[u8]) -> Self {
-        let number = |at: usize| {
-            request
-                .get(at..)
-                .and_then(|bytes| bytes.first_chunk().copied())
+        let read_i16 = |position: usize| {
+            let bytes = request.get(position..)?.first_chunk()?;
+            Some(i16::from_be_bytes(*bytes))
         };
+
         Self {
-            api_key: i16::from_be_bytes(number(0).unwrap_or_default()),
-            api_version: i16::from_be_bytes(number(2).unwrap_or_default()),
+            api_key: read_i16(0).unwrap_or(0),
+            api_version: read_i16(2).unwrap_or(0),
         }
     }
 
@@ -113,6 +124,7 @@ impl InnerApi {
         } else {
             ErrorCode::NotController
         };
+
         let mut body = response.clone();
         let header = ResponseHeader::read(self.api_key, self.api_version, &mut body);
         header.is_ok() && schema::contains_error(code.code(), self.api_key, self.api_version, &body)
@@ -124,17 +136,20 @@ impl InnerApi {
 fn sealed(api: InnerApi, response: Response) -> EnvelopeResponse {
     if let (None, Next::Close(why)) = (&response.body, &response.then) {
         tracing::info!(why, "rejected malformed Envelope request");
-        return EnvelopeResponse::default().with_error_code(ErrorCode::UnsupportedVersion.code());
+        return failed(ErrorCode::UnsupportedVersion);
     }
+
     match response.body.and_then(Body::into_bytes) {
         // The forwarding broker retries with another controller only if the envelope itself returns
         // this error.
-        Some(bytes) if api.has_missed_the_leader(&bytes) => {
-            EnvelopeResponse::default().with_error_code(ErrorCode::NotController.code())
-        }
+        Some(bytes) if api.has_missed_the_leader(&bytes) => failed(ErrorCode::NotController),
         Some(bytes) => EnvelopeResponse::default().with_response_data(Some(bytes)),
-        None => EnvelopeResponse::default().with_error_code(ErrorCode::UnknownServerError.code()),
+        None => failed(ErrorCode::UnknownServerError),
     }
+}
+
+fn failed(error: ErrorCode) -> EnvelopeResponse {
+    EnvelopeResponse::default().with_error_code(error.code())
 }
 
 #[cfg(test)]
@@ -159,6 +174,7 @@ mod tests {
         let request = EnvelopeRequest::default()
             .with_request_principal(Some(Bytes::from_static(principal)))
             .with_client_host_address(Bytes::from_static(&[10, 0, 0, 9]));
+
         open(
             &ConnectionInfo::new(Arc::new(listener), address, address),
             &request,
@@ -171,6 +187,7 @@ mod tests {
         let alice = opened(b"\0\0\x05User\x06alice\0\0");
         assert_eq!(&**alice.principal, "User:alice");
         assert!(tokens::may_manage_tokens(&alice));
+
         let by_token = opened(b"\0\0\x05User\x06alice\x01\0");
         assert!(
             !tokens::may_manage_tokens(&by_token),
@@ -184,17 +201,20 @@ mod tests {
         // with an error code each, no tagged fields.
         let response_with_code = |code: u8| {
             let topic = |name: u8, code: u8| [2, name, 0, code, 0];
-            let (header, throttle_ms, topics) =
-                ([0, 0, 0, 9, 0], [0; 4], [topic(b'a', 0), topic(b'b', code)]);
+            let header = [0, 0, 0, 9, 0];
+            let throttle_ms = [0; 4];
+            let topics = [topic(b'a', 0), topic(b'b', code)];
             let bytes = [&header[..], &throttle_ms, &[3], &topics.concat(), &[0]].concat();
             Response::from(Body::from(Bytes::from(bytes)))
         };
         let api = InnerApi::of(&[0, 20, 0, 4, 0, 0, 0, 9]);
+
         let response = sealed(
             api,
             response_with_code(ErrorCode::NotController.code() as u8),
         );
         assert_eq!((response.error_code, response.response_data), (41, None));
+
         let response = sealed(
             api,
             response_with_code(ErrorCode::TopicAlreadyExists.code() as u8),
@@ -209,6 +229,7 @@ mod tests {
         for bad in [&bytes[..1], &bytes[..9], b"\0\x01\x05User\x06alice\0\0"] {
             assert_eq!(principal(Bytes::copy_from_slice(bad)), None, "{bad:?}");
         }
+
         assert_eq!(address(&[127, 0, 0, 1]), Some(Ipv4Addr::LOCALHOST.into()));
         assert_eq!(
             address(&Ipv6Addr::LOCALHOST.octets()),

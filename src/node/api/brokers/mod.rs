@@ -19,14 +19,13 @@ use super::authorizer::Operation;
 
 /// Runs an operation on the controller of this node on behalf of another node, which needs
 /// CLUSTER_ACTION.
-pub(super) async fn run_on_controller<T: Send + 'static>(
-    ctx: &Ctx,
-    operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
-) -> Result<T, Problem> {
+pub(super) async fn run_on_controller<T, F>(ctx: &Ctx, operation: F) -> Result<T, Problem>
+where
+    T: Send + 'static,
+    F: FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
+{
     ctx.check_cluster(Operation::ClusterAction)?;
-    ctx.node
-        .controller
-        .local_handle()?
-        .try_commit(operation)
-        .await
+
+    let controller = ctx.node.controller.local_handle()?;
+    controller.try_commit(operation).await
 }

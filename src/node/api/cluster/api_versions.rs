@@ -26,31 +26,72 @@ use ottla_wire::{Body, NodeApiVersions, WireError, activity, repair};
 use crate::table::{self, Class, Row};
 use crate::{Ctx, MaybeReady, Response, sasl};
 
+/// First version with the name and version of the client software.
+const SOFTWARE_FROM: i16 = 3;
+
 pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<Response<ApiVersionsResponse>> {
     let failed = |error: ErrorCode| ApiVersionsResponse::default().with_error_code(error.code());
     if sasl::awaits_token(ctx) {
-        return sasl::refuse(
-            ctx,
-            failed(ErrorCode::IllegalSaslState),
-            "request during authentication",
-        );
+        let response = failed(ErrorCode::IllegalSaslState);
+        return sasl::refuse(ctx, response, "request during authentication");
     }
     if let Err(error) = check(ctx, &request) {
         return MaybeReady::Now(failed(error).into());
     }
+
     let is_ottla = request.client_software_name == activity::SOFTWARE_NAME;
-    if ctx.api_version >= 3 {
-        // If the client sends ApiVersions again, the first name and version are kept.
-        let _ = ctx.connection.client_software.set((
+    if ctx.api_version >= SOFTWARE_FROM {
+        let software = (
             request.client_software_name,
             request.client_software_version,
-        ));
+        );
+        // If the client sends ApiVersions again, the first name and version are kept.
+        let _ = ctx.connection.client_software.set(software);
     }
+
+    let apis = apis_for_client(ctx);
+    let mut response = response(&ctx.image(), apis, ctx.api_version);
+    if is_ottla && !ctx.connection.listener.is_controller {
+        let tagged_fields = &mut response.unknown_tagged_fields;
+        tagged_fields.insert(activity::TAG, Bytes::new());
+        tagged_fields.insert(repair::TAG, Bytes::new());
+    }
+
+    MaybeReady::Now(response.into())
+}
+
+/// Validates the client software, and the cluster id and node id that the client expects.
+fn check(ctx: &Ctx, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    let has_valid_software = ctx.api_version < SOFTWARE_FROM
+        || (is_software_name(&request.client_software_name)
+            && is_software_name(&request.client_software_version));
+    let has_both_ids_or_none = request.cluster_id.is_some() == (request.node_id != -1);
+    if !has_valid_software || !has_both_ids_or_none {
+        return Err(ErrorCode::InvalidRequest);
+    }
+
+    // Unauthenticated clients must not be able to probe the ids.
+    let checks_ids = !ctx.connection.listener.is_controller && ctx.connection.principal.is_known();
+    if checks_ids && let Some(cluster_id) = &request.cluster_id {
+        let is_expected_node =
+            *cluster_id == ctx.node.cluster_id && request.node_id == ctx.node.config.node_id;
+        if !is_expected_node {
+            return Err(ErrorCode::RebootstrapRequired);
+        }
+    }
+
+    Ok(())
+}
+
+/// Returns the [`advertised`] APIs of the client's listener, and the telemetry APIs if they are
+/// enabled.
+fn apis_for_client(ctx: &Ctx) -> Vec<ApiVersion> {
+    let listener = &ctx.connection.listener;
     let controller = ctx
         .controllers()
         .and_then(|controllers| controllers.api_versions());
-    let listener = &ctx.connection.listener;
     let mut apis = advertised(listener, controller.as_deref());
+
     if !listener.is_controller && ctx.node.config.get(keys::OTTLA_CLIENT_TELEMETRY_ENABLE) {
         let telemetry = table::rows()
             .iter()
@@ -58,50 +99,21 @@ pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<Response<Api
         apis.extend(telemetry.filter_map(api_version));
         apis.sort_by_key(|api| api.api_key);
     }
-    let mut response = response(&ctx.image(), apis, ctx.api_version);
-    if is_ottla && !listener.is_controller {
-        response
-            .unknown_tagged_fields
-            .insert(activity::TAG, Bytes::new());
-        response
-            .unknown_tagged_fields
-            .insert(repair::TAG, Bytes::new());
-    }
-    MaybeReady::Now(response.into())
-}
 
-fn check(ctx: &Ctx, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
-    let software = [
-        &request.client_software_name,
-        &request.client_software_version,
-    ];
-    let has_valid_software =
-        ctx.api_version < 3 || software.iter().all(|text| is_software_name(text));
-    if !has_valid_software || request.cluster_id.is_some() != (request.node_id != -1) {
-        return Err(ErrorCode::InvalidRequest);
-    }
-    // Unauthenticated clients must not be able to probe the ids.
-    let checks_ids = !ctx.connection.listener.is_controller && ctx.connection.principal.is_known();
-    match &request.cluster_id {
-        Some(id)
-            if checks_ids
-                && (*id != ctx.node.cluster_id || request.node_id != ctx.node.config.node_id) =>
-        {
-            Err(ErrorCode::RebootstrapRequired)
-        }
-        _ => Ok(()),
-    }
+    apis
 }
 
 fn response(image: &Image, apis: Vec<ApiVersion>, version: i16) -> ApiVersionsResponse {
+    let features_epoch = if image.features.is_empty() {
+        -1
+    } else {
+        image.offset
+    };
+
     ApiVersionsResponse::default()
         .with_api_keys(apis)
         .with_supported_features(supported_features(version))
-        .with_finalized_features_epoch(if image.features.is_empty() {
-            -1
-        } else {
-            image.offset
-        })
+        .with_finalized_features_epoch(features_epoch)
         .with_finalized_features(finalized_features(image))
 }
 
@@ -111,10 +123,11 @@ pub fn unsupported_version(key: i16) -> Option<Result<Body, WireError>> {
     if key != ApiKey::ApiVersions as i16 {
         return None;
     }
-    let own = table::row(key).and_then(api_version);
+
+    let supported = table::row(key).and_then(api_version);
     let response = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.code())
-        .with_api_keys(own.into_iter().collect());
+        .with_api_keys(supported.into_iter().collect());
     Some(ottla_wire::encode(key, 0, response))
 }
 
@@ -122,27 +135,29 @@ pub fn unsupported_version(key: i16) -> Option<Result<Body, WireError>> {
 /// and the active controller support. If the range of the controller is unknown, that of this node
 /// is used.
 fn advertised(listener: &Listener, controller: Option<&NodeApiVersions>) -> Vec<ApiVersion> {
-    let common = |row: &Row| {
-        let api = api_version(row)?;
-        let Some(controller) = controller.filter(|_| row.forwarding.is_some()) else {
-            return Some(api);
-        };
-        let supported = controller.range(row.key)?;
-        let (min, max) = (
-            api.min_version.max(*supported.start()),
-            api.max_version.min(*supported.end()),
-        );
-        (min <= max).then(|| api.with_min_version(min).with_max_version(max))
-    };
     table::rows()
         .iter()
         .filter(|row| row.scope.is_served_on(listener) && row.class != Class::Metrics)
-        .filter_map(common)
+        .filter_map(|row| match controller {
+            Some(controller) if row.forwarding.is_some() => common_version(row, controller),
+            _ => api_version(row),
+        })
         .collect()
+}
+
+/// Returns the versions of an API that both this node and the controller support, if there are any.
+fn common_version(row: &Row, controller: &NodeApiVersions) -> Option<ApiVersion> {
+    let api = api_version(row)?;
+    let controller_versions = controller.range(row.key)?;
+
+    let min = api.min_version.max(*controller_versions.start());
+    let max = api.max_version.min(*controller_versions.end());
+    (min <= max).then(|| api.with_min_version(min).with_max_version(max))
 }
 
 fn api_version(row: &Row) -> Option<ApiVersion> {
     let versions = row.supported_versions()?;
+
     // Produce 0-2 are removed, but librdkafka assumes that a broker without them does not support
     // compression. Kafka therefore advertises them (KAFKA-18659), and so does Ottla.
     let min = if row.key == ApiKey::Produce as i16 {
@@ -150,6 +165,7 @@ fn api_version(row: &Row) -> Option<ApiVersion> {
     } else {
         *versions.start()
     };
+
     Some(
         ApiVersion::default()
             .with_api_key(row.key)
@@ -174,11 +190,14 @@ fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
 }
 
 fn finalized_features(image: &Image) -> Vec<FinalizedFeatureKey> {
-    let kraft = (features::KRAFT_VERSION, image.features.kraft_version);
+    // `kraft.version` has no feature record, so it is not among the other features.
+    let kraft_level = image.features.kraft_version;
+    let kraft = (kraft_level > 0).then_some((features::KRAFT_VERSION, kraft_level));
+
     image
         .features
         .iter()
-        .chain((kraft.1 > 0).then_some(kraft))
+        .chain(kraft)
         .map(|(name, level)| {
             FinalizedFeatureKey::default()
                 .with_name(StrBytes::from_string(name.to_owned()))
@@ -222,28 +241,30 @@ mod tests {
                 .iter()
                 .any(|api| api.api_key == key)
         };
-        let (metadata, create_topics) = (ApiKey::Metadata as i16, ApiKey::CreateTopics as i16);
+        let metadata = ApiKey::Metadata as i16;
+        let create_topics = ApiKey::CreateTopics as i16;
+
         assert!(has(false, metadata) && has(false, create_topics));
         assert!(!has(true, metadata) && has(true, create_topics));
     }
 
     #[test]
     fn forwarded_apis_have_the_versions_of_the_controller() {
-        let (create_topics, create_acls, metadata) = (
-            ApiKey::CreateTopics as i16,
-            ApiKey::CreateAcls as i16,
-            ApiKey::Metadata as i16,
-        );
+        let create_topics = ApiKey::CreateTopics as i16;
+        let create_acls = ApiKey::CreateAcls as i16;
+        let metadata = ApiKey::Metadata as i16;
         let older = NodeApiVersions::from_iter([
             (create_topics, 1..=5),
             (create_acls, 0..=1),
             (metadata, 0..=1),
         ]);
+
         let offered = advertised(&listener(false), Some(&older));
         let range = |key| {
             let api = offered.iter().find(|api| api.api_key == key)?;
             Some((api.min_version, api.max_version))
         };
+
         assert_eq!(range(create_topics), Some((2, 5)));
         // This node supports versions from 1 on.
         assert_eq!(range(create_acls), Some((1, 1)));

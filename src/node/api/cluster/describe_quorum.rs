@@ -36,23 +36,25 @@ pub fn handle(ctx: &Ctx, request: DescribeQuorumRequest) -> MaybeReady<DescribeQ
             _ => response,
         });
     }
+
     let image = ctx.image();
-    let is_described = requests_only_metadata_log(&request);
+    let is_valid = requests_only_metadata_log(&request);
     let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|p| {
-            if is_described {
+        let partitions = topic.partitions.iter().map(|partition| {
+            if is_valid {
                 metadata_partition(ctx, &image)
             } else {
-                unknown(p.partition_index)
+                unknown(partition.partition_index)
             }
         });
         TopicData::default()
             .with_partitions(partitions.collect())
             .with_topic_name(topic.topic_name)
     });
+
     let response = DescribeQuorumResponse::default().with_topics(topics.collect());
     MaybeReady::Now(match ctx.api_version {
-        NODES_FROM.. if is_described => response.with_nodes(nodes(ctx, &image)),
+        NODES_FROM.. if is_valid => response.with_nodes(nodes(ctx, &image)),
         _ => response,
     })
 }
@@ -61,31 +63,31 @@ fn requests_only_metadata_log(request: &DescribeQuorumRequest) -> bool {
     let [topic] = request.topics.as_slice() else {
         return false;
     };
-    let partitions = topic.partitions.iter().map(|p| p.partition_index);
+
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|partition| partition.partition_index);
     topic.topic_name.as_str() == METADATA_TOPIC && partitions.eq([0])
 }
 
+/// Describes the metadata log. Only the leader of the quorum can.
 fn metadata_partition(ctx: &Ctx, image: &Image) -> PartitionData {
     let quorum = ctx.node.controller.quorum();
-    let log = ctx.node.controller.local_handle().ok();
-    let Some(log) = log.and_then(|controller| controller.known_leader().led) else {
+    let controller = ctx.node.controller.local_handle().ok();
+    let Some(log) = controller.and_then(|controller| controller.known_leader().led) else {
         return PartitionData::default()
             .with_error_code(ErrorCode::NotLeaderOrFollower.code())
             .with_error_message(None)
             .with_leader_id(BrokerId(quorum.leader_id))
             .with_leader_epoch(quorum.leader_epoch);
     };
+
     let now_ms = ctx.now_ms();
     let voters = voters(ctx, image);
     let followers = log.followers(now_ms);
-    let replica_state = |key: &ReplicaKey, progress: Option<&Progress>| {
-        let of = |field: fn(&Progress) -> i64| progress.map_or(-1, field);
-        replica(ctx, key)
-            .with_log_end_offset(of(|progress| progress.log_end_offset))
-            .with_last_fetch_timestamp(of(|progress| progress.last_fetch_ms))
-            .with_last_caught_up_timestamp(of(|progress| progress.last_caught_up_ms))
-    };
-    let current = voters.iter().map(|voter| {
+
+    let current_voters = voters.iter().map(|voter| {
         if voter.id == quorum.leader_id {
             replica(ctx, voter)
                 .with_log_end_offset(quorum.log_end_offset)
@@ -96,19 +98,36 @@ fn metadata_partition(ctx: &Ctx, image: &Image) -> PartitionData {
             // several entries.
             let entries = followers.iter().filter(|(key, _)| voter.matches(key));
             let follower = entries.max_by_key(|(_, progress)| progress.last_fetch_ms);
-            replica_state(voter, follower.map(|(_, progress)| progress))
+            follower_state(ctx, voter, follower.map(|(_, progress)| progress))
         }
     });
+
     let observers = followers
         .iter()
         .filter(|(key, _)| !voters.iter().any(|voter| voter.matches(key)))
-        .map(|(key, progress)| replica_state(key, Some(progress)));
+        .map(|(key, progress)| follower_state(ctx, key, Some(progress)));
+
     PartitionData::default()
         .with_leader_id(BrokerId(quorum.leader_id))
         .with_leader_epoch(quorum.leader_epoch)
         .with_high_watermark(quorum.high_watermark)
-        .with_current_voters(current.collect())
+        .with_current_voters(current_voters.collect())
         .with_observers(observers.collect())
+}
+
+/// `progress` is `None` if the leader knows of no fetch of this follower.
+fn follower_state(ctx: &Ctx, key: &ReplicaKey, progress: Option<&Progress>) -> ReplicaState {
+    let state = replica(ctx, key);
+    match progress {
+        Some(progress) => state
+            .with_log_end_offset(progress.log_end_offset)
+            .with_last_fetch_timestamp(progress.last_fetch_ms)
+            .with_last_caught_up_timestamp(progress.last_caught_up_ms),
+        None => state
+            .with_log_end_offset(-1)
+            .with_last_fetch_timestamp(-1)
+            .with_last_caught_up_timestamp(-1),
+    }
 }
 
 fn replica(ctx: &Ctx, key: &ReplicaKey) -> ReplicaState {
@@ -126,6 +145,7 @@ pub(crate) fn voters(ctx: &Ctx, image: &Image) -> Vec<ReplicaKey> {
     if image.features.kraft_version > 0 {
         return image.voters.iter().map(ReplicaKey::of).collect();
     }
+
     let key = |voter: &Voter| ReplicaKey {
         id: voter.id,
         directory_id: Uuid::nil(),
@@ -135,17 +155,6 @@ pub(crate) fn voters(ctx: &Ctx, image: &Image) -> Vec<ReplicaKey> {
 
 /// Returns the voters with the endpoints at which the quorum connects to them.
 fn nodes(ctx: &Ctx, image: &Image) -> Vec<Node> {
-    let node = |id: i32, endpoints: &[(String, String, u16)]| {
-        let listeners = endpoints.iter().map(|(name, host, port)| {
-            Listener::default()
-                .with_name(StrBytes::from_string(name.clone()))
-                .with_host(StrBytes::from_string(host.clone()))
-                .with_port(*port)
-        });
-        Node::default()
-            .with_node_id(BrokerId(id))
-            .with_listeners(listeners.collect())
-    };
     if image.features.kraft_version > 0 {
         return image
             .voters
@@ -153,6 +162,8 @@ fn nodes(ctx: &Ctx, image: &Image) -> Vec<Node> {
             .map(|voter| node(voter.id, &voter.endpoints))
             .collect();
     }
+
+    // Static voters have no listener name. The quorum uses the first controller listener.
     let config = &ctx.node.config;
     let listener = config
         .listeners
@@ -160,13 +171,24 @@ fn nodes(ctx: &Ctx, image: &Image) -> Vec<Node> {
         .first()
         .cloned()
         .unwrap_or_default();
-    let of_file = |voter: &Voter| {
-        node(
-            voter.id,
-            &[(listener.clone(), voter.host.clone(), voter.port)],
-        )
+    let static_node = |voter: &Voter| {
+        let endpoint = (listener.clone(), voter.host.clone(), voter.port);
+        node(voter.id, &[endpoint])
     };
-    config.voters.iter().map(of_file).collect()
+    config.voters.iter().map(static_node).collect()
+}
+
+fn node(id: i32, endpoints: &[(String, String, u16)]) -> Node {
+    let listeners = endpoints.iter().map(|(name, host, port)| {
+        Listener::default()
+            .with_name(StrBytes::from_string(name.clone()))
+            .with_host(StrBytes::from_string(host.clone()))
+            .with_port(*port)
+    });
+
+    Node::default()
+        .with_node_id(BrokerId(id))
+        .with_listeners(listeners.collect())
 }
 
 fn unknown(index: i32) -> PartitionData {

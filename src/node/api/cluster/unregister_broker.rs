@@ -12,6 +12,7 @@ pub fn handle(ctx: &Ctx, request: UnregisterBrokerRequest) -> MaybeReady<Unregis
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
         return MaybeReady::Now(response(Err(problem)));
     }
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let controller = &ctx.node.controller;

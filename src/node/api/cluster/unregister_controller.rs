@@ -17,6 +17,7 @@ pub fn handle(
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
         return MaybeReady::Now(response(Err(problem)));
     }
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let controller = &ctx.node.controller;
@@ -28,9 +29,11 @@ pub fn handle(
 }
 
 fn response(result: Result<(), Problem>) -> UnregisterControllerResponse {
-    let Problem { code, message } = result
-        .err()
-        .unwrap_or_else(|| Problem::new(ErrorCode::None, ""));
+    let Problem { code, message } = match result {
+        Ok(()) => Problem::new(ErrorCode::None, ""),
+        Err(problem) => problem,
+    };
+
     UnregisterControllerResponse {
         throttle_time_ms: 0,
         error_code: code.code(),

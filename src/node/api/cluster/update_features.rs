@@ -20,15 +20,22 @@ use crate::authorizer::Operation;
 use crate::conversions::message;
 use crate::{Ctx, MaybeReady};
 
+/// Codes of the upgrade types.
+const UPGRADE: i8 = 1;
+const SAFE_DOWNGRADE: i8 = 2;
+const UNSAFE_DOWNGRADE: i8 = 3;
+
 pub fn handle(ctx: &Ctx, request: UpdateFeaturesRequest) -> MaybeReady<UpdateFeaturesResponse> {
     let version = ctx.api_version;
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
         return MaybeReady::Now(response(version, &request, Err(problem)));
     }
-    let updates = match updates(version, &request.feature_updates) {
+
+    let updates = match parse_updates(version, &request.feature_updates) {
         Ok(updates) => updates,
         Err(problem) => return MaybeReady::Now(response(version, &request, Err(problem))),
     };
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let result = update(&ctx, updates, request.validate_only).await;
@@ -44,22 +51,22 @@ async fn update(
     validate_only: bool,
 ) -> Result<(), Problem> {
     let controller = &ctx.node.controller;
-    let is_of_quorum = |update: &FeatureUpdate| update.name == KRAFT_VERSION;
-    if updates.iter().any(is_of_quorum) {
-        let checked = updates.clone();
-        let check =
-            move |c: &mut Controller, image: &Image, _| c.update_features(image, &checked, true);
-        if controller.try_write(check).await?.is_some() {
-            let upgraded = controller
-                .local_handle()?
-                .upgrade_quorum(validate_only)
-                .await;
-            upgraded.map_err(failed_for_all)?;
+    let is_kraft_version = |update: &FeatureUpdate| update.name == KRAFT_VERSION;
+
+    if updates.iter().any(is_kraft_version) {
+        let all = updates.clone();
+        let validate =
+            move |c: &mut Controller, image: &Image, _| c.update_features(image, &all, true);
+        let quorum_upgrade = controller.try_write(validate).await?;
+        if quorum_upgrade.is_some() {
+            let upgrade = controller.local_handle()?.upgrade_quorum(validate_only);
+            upgrade.await.map_err(failed_for_all)?;
         }
     }
+
     let others: Vec<_> = updates
         .into_iter()
-        .filter(|update| !is_of_quorum(update))
+        .filter(|update| !is_kraft_version(update))
         .collect();
     let write = move |c: &mut Controller, image: &Image, _| {
         c.update_features(image, &others, validate_only)
@@ -67,7 +74,11 @@ async fn update(
     controller.try_write(write).await.map(drop)
 }
 
-fn updates(version: i16, requested: &[FeatureUpdateKey]) -> Result<Vec<FeatureUpdate>, Problem> {
+/// Returns the last update of each feature, in the order of the request.
+fn parse_updates(
+    version: i16,
+    requested: &[FeatureUpdateKey],
+) -> Result<Vec<FeatureUpdate>, Problem> {
     let mut seen = HashSet::new();
     let mut updates = Vec::with_capacity(requested.len());
     for update in requested.iter().rev() {
@@ -75,24 +86,37 @@ fn updates(version: i16, requested: &[FeatureUpdateKey]) -> Result<Vec<FeatureUp
         if !seen.insert(name.clone()) {
             continue;
         }
-        let upgrade_type = match (version, update.allow_downgrade, update.upgrade_type) {
-            (0, true, _) => UpgradeType::SafeDowngrade,
-            (0, false, _) | (_, _, 1) => UpgradeType::Upgrade,
-            (_, _, 2) => UpgradeType::SafeDowngrade,
-            (_, _, 3) => UpgradeType::UnsafeDowngrade,
-            (_, _, other) => {
-                let message = format!("Unknown upgrade type {other} for feature {name}.");
-                return Err(Problem::new(ErrorCode::InvalidUpdateVersion, message));
-            }
-        };
+
         updates.push(FeatureUpdate {
             name,
             level: update.max_version_level,
-            upgrade_type,
+            upgrade_type: upgrade_type(version, update)?,
         });
     }
+
     updates.reverse();
     Ok(updates)
+}
+
+fn upgrade_type(version: i16, update: &FeatureUpdateKey) -> Result<UpgradeType, Problem> {
+    if version == 0 {
+        return Ok(if update.allow_downgrade {
+            UpgradeType::SafeDowngrade
+        } else {
+            UpgradeType::Upgrade
+        });
+    }
+
+    match update.upgrade_type {
+        UPGRADE => Ok(UpgradeType::Upgrade),
+        SAFE_DOWNGRADE => Ok(UpgradeType::SafeDowngrade),
+        UNSAFE_DOWNGRADE => Ok(UpgradeType::UnsafeDowngrade),
+        other => {
+            let name = update.feature.as_str();
+            let message = format!("Unknown upgrade type {other} for feature {name}.");
+            Err(Problem::new(ErrorCode::InvalidUpdateVersion, message))
+        }
+    }
 }
 
 fn response(
@@ -110,6 +134,7 @@ fn response(
     if version >= 2 || code != ErrorCode::None {
         return response;
     }
+
     // Before version 2, success is reported for each feature.
     let results = request.feature_updates.iter().map(|update| {
         UpdatableFeatureResult::default()

@@ -19,6 +19,7 @@ pub fn handle(ctx: &Ctx, request: AlterConfigsRequest) -> MaybeReady<AlterConfig
         validate_only: request.validate_only,
         replaces_all: true,
     };
+
     alter(ctx, alteration, |outcomes| {
         let responses = request
             .resources
@@ -36,6 +37,7 @@ fn requested_resource(resource: &AlterConfigsResource) -> RequestedResource {
         op: SET,
         value: config.value.as_ref().map(ToString::to_string),
     };
+
     RequestedResource {
         kind: resource.resource_type,
         name: resource.resource_name.to_string(),

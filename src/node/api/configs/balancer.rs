@@ -12,6 +12,7 @@ use ottla_config::balancer::{Directive, PREFIX, is_key, validate};
 use ottla_metadata::Image;
 use ottla_metadata::controller::{AlterOptions, Voters};
 use ottla_metadata::image::{ConfigKind, ConfigResource};
+use ottla_metadata::raft::ReplicaKey;
 use tokio::time::{Instant, sleep};
 
 use super::validation::SplitRequest;
@@ -33,19 +34,20 @@ pub(super) fn check(
     changes: &[Change],
     replaces_all: bool,
 ) -> Result<(), ConfigError> {
-    // A forwarded request has the values of the forwarding broker (see `with_current_keys`), which
-    // the controller ignores.
-    let is_kept = |change: &Change| {
+    // AlterConfigs may repeat the current value of a key. A forwarded request has the values of the
+    // forwarding broker (see `with_current_keys`), which the controller ignores.
+    let is_unchanged = |change: &Change| {
         let current = image.configs.value(resource, &change.key);
         replaces_all && (ctx.connection.is_forwarded || current == change.value.as_deref())
     };
     let mut changed = changes
         .iter()
-        .filter(|change| is_key(&change.key) && !is_kept(change))
+        .filter(|change| is_key(&change.key) && !is_unchanged(change))
         .peekable();
     let Some(first) = changed.peek() else {
         return Ok(());
     };
+
     if !ctx.authorize_cluster(Operation::Alter) {
         return Err(ConfigError {
             code: ErrorCode::ClusterAuthorizationFailed,
@@ -55,6 +57,7 @@ pub(super) fn check(
             ),
         });
     }
+
     if replaces_all {
         return Err(ConfigError::invalid(format!(
             "AlterConfigs cannot change {}. Omit the key to keep its value, or use \
@@ -62,11 +65,14 @@ pub(super) fn check(
             first.key
         )));
     }
+
+    let is_per_broker = !resource.name.is_empty();
     for change in changed.filter(|change| change.op != Op::Delete) {
         validate_broker_op(change)?;
         let value = change.value.as_deref().unwrap_or_default();
-        validate(&change.key, value, !resource.name.is_empty())?;
+        validate(&change.key, value, is_per_broker)?;
     }
+
     Ok(())
 }
 
@@ -77,7 +83,7 @@ pub(super) fn with_current_keys(
     resource: &ConfigResource,
     changes: &[Change],
 ) -> Vec<Change> {
-    let kept = image
+    let current = image
         .configs
         .with_prefix(resource, PREFIX)
         .map(|(key, value)| Change {
@@ -85,12 +91,14 @@ pub(super) fn with_current_keys(
             op: Op::Set,
             value: Some(value.to_owned()),
         });
-    let is_own = |change: &&Change| resource.kind == ConfigKind::Broker && is_key(&change.key);
+    let is_balancer_key =
+        |change: &Change| resource.kind == ConfigKind::Broker && is_key(&change.key);
+
     changes
         .iter()
-        .filter(|change| !is_own(change))
+        .filter(|change| !is_balancer_key(change))
         .cloned()
-        .chain(kept)
+        .chain(current)
         .collect()
 }
 
@@ -100,20 +108,22 @@ pub(super) async fn options(
     request: &SplitRequest,
     validate_only: bool,
 ) -> AlterOptions {
-    let of_brokers = request
+    let brokers: Vec<_> = request
         .for_controller
         .iter()
-        .filter(|(_, resource, _)| resource.kind == ConfigKind::Broker);
-    let may_change_balancer =
-        of_brokers.clone().next().is_some() && ctx.allows_on_cluster(Operation::Alter);
+        .filter(|entry| entry.resource.kind == ConfigKind::Broker)
+        .collect();
+    let may_change_balancer = !brokers.is_empty() && ctx.allows_on_cluster(Operation::Alter);
+
     let mut stopping = Vec::new();
-    for change in of_brokers.flat_map(|(.., changes)| changes) {
-        if let (Op::Set, Some(Directive::Maintenance(id))) =
-            (change.op, Directive::parse(&change.key))
+    for change in brokers.iter().flat_map(|entry| &entry.changes) {
+        if change.op == Op::Set
+            && let Some(Directive::Maintenance(id)) = Directive::parse(&change.key)
         {
             stopping.push(id);
         }
     }
+
     AlterOptions {
         validate_only,
         may_change_balancer,
@@ -127,29 +137,42 @@ pub(super) async fn options(
 async fn watch_voters(ctx: &Ctx, stopping: &[i32]) -> Voters {
     let keys = voters(ctx, &ctx.image());
     let all: Vec<i32> = keys.iter().map(|voter| voter.id).collect();
+    let stops_voter = all.iter().any(|id| stopping.contains(id));
+
     let controller = ctx.node.controller.local_handle().ok();
-    let log = controller.and_then(|controller| controller.known_leader().led);
-    let Some(log) = log.filter(|_| all.iter().any(|id| stopping.contains(id))) else {
-        return Voters {
-            all,
-            caught_up: Vec::new(),
-        };
+    let leader_log = controller.and_then(|controller| controller.known_leader().led);
+    let log = match leader_log {
+        Some(log) if stops_voter => log,
+        _ => {
+            return Voters {
+                all,
+                caught_up: Vec::new(),
+            };
+        }
     };
-    let (start_ms, deadline) = (ctx.now_ms(), Instant::now() + FETCH_TIMEOUT);
+
+    let start_ms = ctx.now_ms();
+    let deadline = Instant::now() + FETCH_TIMEOUT;
     loop {
         let mut followers = log.followers(ctx.now_ms());
         followers.retain(|(_, progress)| progress.last_caught_up_ms >= start_ms);
-        let caught_up = keys.iter().filter(|voter| {
+        let is_caught_up = |voter: &&ReplicaKey| {
             voter.id == ctx.node.config.node_id
                 || followers.iter().any(|(key, _)| voter.matches(key))
-        });
-        let caught_up: Vec<i32> = caught_up.map(|voter| voter.id).collect();
+        };
+        let caught_up: Vec<i32> = keys
+            .iter()
+            .filter(is_caught_up)
+            .map(|voter| voter.id)
+            .collect();
+
         let is_complete = all
             .iter()
             .all(|id| caught_up.contains(id) || stopping.contains(id));
         if is_complete || Instant::now() >= deadline {
             return Voters { all, caught_up };
         }
+
         sleep(FETCH_CHECK_INTERVAL).await;
     }
 }

@@ -39,6 +39,7 @@ use crate::{Ctx, MaybeReady};
 /// Maximum number of keys in a response, in addition to the keys of all existing topics. Each key
 /// takes some hundred bytes.
 const KEYS_MAX: usize = 100_000;
+/// Number of keys that each existing topic adds to that limit.
 const KEYS_OF_TOPIC: usize = 40;
 /// Maximum size of the settings of resources that a request repeats. A single value can have 32
 /// KiB.
@@ -46,18 +47,12 @@ const REPEATED_BYTES_MAX: usize = 1 << 20;
 /// Size of a setting in a response without its texts, rounded up.
 const SETTING_BYTES: usize = 32;
 
+/// Config source of log levels.
+const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;
+
 pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<EncodedResponse> {
-    let is_unknown = |resource: &&DescribeConfigsResource| {
-        ConfigKind::from_code(resource.resource_type).is_none()
-            && resource.resource_type != BROKER_LOGGER
-    };
-    // As in Kafka, an unknown resource type fails the whole request.
-    let error = request.resources.iter().find(is_unknown).map(|unknown| {
-        let name = quote::name(&unknown.resource_name);
-        ConfigError::bad_request(format!(
-            "Unexpected resource type UNKNOWN for resource {name}"
-        ))
-    });
+    let request_error = check_resource_types(&request).err();
+
     let image = ctx.image();
     let context = DescribeContext {
         ctx,
@@ -68,16 +63,32 @@ pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<EncodedR
         described: RefCell::default(),
         repeated_bytes: Cell::new(0),
     };
-    let results = request.resources.iter().map(|resource| match &error {
-        Some(error) => refused(resource, error),
-        None => context.resource(resource),
-    });
-    MaybeReady::Now(EncodedResponse(encode_results(
-        ctx.api_key,
-        ctx.api_version,
-        results.len(),
-        results,
-    )))
+
+    let results = request
+        .resources
+        .iter()
+        .map(|resource| match &request_error {
+            Some(error) => refused(resource, error),
+            None => context.describe(resource),
+        });
+    let encoded = encode_results(ctx.api_key, ctx.api_version, results.len(), results);
+    MaybeReady::Now(EncodedResponse(encoded))
+}
+
+/// As in Kafka, an unknown resource type fails the whole request.
+fn check_resource_types(request: &DescribeConfigsRequest) -> Result<(), ConfigError> {
+    for resource in &request.resources {
+        let is_known = ConfigKind::from_code(resource.resource_type).is_some()
+            || resource.resource_type == BROKER_LOGGER;
+        if !is_known {
+            let name = quote::name(&resource.resource_name);
+            return Err(ConfigError::bad_request(format!(
+                "Unexpected resource type UNKNOWN for resource {name}"
+            )));
+        }
+    }
+
+    Ok(())
 }
 
 /// Context for handling one request.
@@ -86,15 +97,17 @@ struct DescribeContext<'a> {
     image: &'a Image,
     effective: EffectiveConfig,
     request: &'a DescribeConfigsRequest,
+
     /// Number of keys that may still be added to the response.
     keys_left: Cell<usize>,
+    /// Type and name of the resources that the request has named so far.
     described: RefCell<HashSet<(i8, StrBytes)>>,
     /// Size of the settings that were read again for resources in `described`.
     repeated_bytes: Cell<usize>,
 }
 
 impl DescribeContext<'_> {
-    fn resource(&self, resource: &DescribeConfigsResource) -> DescribeConfigsResult {
+    fn describe(&self, resource: &DescribeConfigsResource) -> DescribeConfigsResult {
         let kind = ConfigKind::from_code(resource.resource_type);
         let name = &resource.resource_name;
         if let Err(error) = authorize(self.ctx, Operation::DescribeConfigs, kind, name) {
@@ -102,9 +115,9 @@ impl DescribeContext<'_> {
         }
 
         let is_repeated = self.is_repeated(resource);
-        if self.keys_left.get() == 0
-            || (is_repeated && self.repeated_bytes.get() > REPEATED_BYTES_MAX)
-        {
+        let exceeds_repetition_limit =
+            is_repeated && self.repeated_bytes.get() > REPEATED_BYTES_MAX;
+        if self.keys_left.get() == 0 || exceeds_repetition_limit {
             return refused(resource, &too_many_settings());
         }
 
@@ -113,69 +126,80 @@ impl DescribeContext<'_> {
                 if is_repeated {
                     self.reserve_repeated(&entries);
                 }
-                self.shown(resource, entries)
+                self.requested_entries(resource, entries)
             }),
             None => self.loggers(resource),
         };
+
         match configs {
             Ok(configs) => result(resource).with_configs(configs),
             Err(error) => refused(resource, &error),
         }
     }
 
+    /// Returns all settings of a resource.
     fn entries(
         &self,
         kind: ConfigKind,
         resource: &DescribeConfigsResource,
     ) -> Result<Vec<Entry>, ConfigError> {
         let name = resource.resource_name.as_str();
+        let dynamic = || dynamic_configs(self.image, &ConfigResource::new(kind, name));
+
+        match kind {
+            ConfigKind::Topic => self.topic(name, &dynamic()),
+            ConfigKind::Broker => self.broker(resource),
+            ConfigKind::ClientMetrics if name.is_empty() => Err(ConfigError::bad_request(
+                "Client metrics subscription name must not be empty",
+            )),
+            ConfigKind::ClientMetrics => Ok(describe::client_metrics(&dynamic())),
+            ConfigKind::Group if name.is_empty() => {
+                Err(ConfigError::bad_request("Group name must not be empty"))
+            }
+            ConfigKind::Group => Ok(describe::group(&self.effective, &dynamic())),
+        }
+    }
+
+    /// Returns the settings of this broker or, for the empty name, the defaults of all brokers.
+    fn broker(&self, resource: &DescribeConfigsResource) -> Result<Vec<Entry>, ConfigError> {
+        let name = resource.resource_name.as_str();
+        let (mut entries, per_broker) = if name.is_empty() {
+            (describe::cluster_default(&self.effective), BTreeMap::new())
+        } else if broker_id(name)? == self.node_id() {
+            let broker = ConfigResource::new(ConfigKind::Broker, name);
+            (
+                describe::broker(&self.effective),
+                dynamic_configs(self.image, &broker),
+            )
+        } else {
+            return Err(ConfigError::bad_request(format!(
+                "Unexpected broker id, expected {} or empty string, but received {name}",
+                self.node_id()
+            )));
+        };
+
         let names_keys = resource
             .configuration_keys
             .as_ref()
             .is_some_and(|keys| !keys.is_empty());
-        let own = || dynamic_configs(self.image, &ConfigResource::new(kind, name));
-        let with_balancer = |mut entries: Vec<Entry>, own| {
-            if names_keys || self.request.unknown_tagged_fields.contains_key(&TAG) {
-                let defaults = dynamic_configs(self.image, &ConfigResource::cluster_default());
-                entries.extend(describe::balancer_keys(&own, &defaults));
-            }
-            entries
-        };
-        match kind {
-            ConfigKind::Topic => self.topic(name, &own()),
-            ConfigKind::Broker if name.is_empty() => Ok(with_balancer(
-                describe::cluster_default(&self.effective),
-                BTreeMap::new(),
-            )),
-            ConfigKind::Broker => match broker_id(name)? {
-                id if id == self.node_id() => {
-                    Ok(with_balancer(describe::broker(&self.effective), own()))
-                }
-                _ => Err(ConfigError::bad_request(format!(
-                    "Unexpected broker id, expected {} or empty string, but received {name}",
-                    self.node_id()
-                ))),
-            },
-            ConfigKind::ClientMetrics if name.is_empty() => Err(ConfigError::bad_request(
-                "Client metrics subscription name must not be empty",
-            )),
-            ConfigKind::ClientMetrics => Ok(describe::client_metrics(&own())),
-            ConfigKind::Group if name.is_empty() => {
-                Err(ConfigError::bad_request("Group name must not be empty"))
-            }
-            ConfigKind::Group => Ok(describe::group(&self.effective, &own())),
+        if names_keys || self.request.unknown_tagged_fields.contains_key(&TAG) {
+            let defaults = dynamic_configs(self.image, &ConfigResource::cluster_default());
+            entries.extend(describe::balancer_keys(&per_broker, &defaults));
         }
+
+        Ok(entries)
     }
 
-    fn topic(&self, name: &str, own: &BTreeMap<&str, &str>) -> Result<Vec<Entry>, ConfigError> {
+    fn topic(&self, name: &str, dynamic: &BTreeMap<&str, &str>) -> Result<Vec<Entry>, ConfigError> {
         if let Some(problem) = topic_name::problem(name) {
             return Err(ConfigError {
                 code: ErrorCode::InvalidTopicException,
                 message: problem,
             });
         }
+
         match self.image.topics.by_name(name) {
-            Some(_) => Ok(describe::topic(&self.effective, own)),
+            Some(_) => Ok(describe::topic(&self.effective, dynamic)),
             // As in Kafka, the error message is empty.
             None => Err(ConfigError {
                 code: ErrorCode::UnknownTopicOrPartition,
@@ -198,8 +222,10 @@ impl DescribeContext<'_> {
                 self.node_id()
             )));
         }
+
         let levels = loggers::all();
         self.reserve_settings(levels.len());
+
         let is_requested = key_filter(resource);
         let levels = levels
             .into_iter()
@@ -214,26 +240,30 @@ impl DescribeContext<'_> {
         Ok(levels.map(logger).collect())
     }
 
-    fn shown(
+    /// Converts the entries whose keys the request asks for. All entries count towards the limit.
+    fn requested_entries(
         &self,
         resource: &DescribeConfigsResource,
         entries: Vec<Entry>,
     ) -> Vec<DescribeConfigsResourceResult> {
         self.reserve_settings(entries.len());
+
         let is_requested = key_filter(resource);
-        let requested = entries
+        entries
             .into_iter()
-            .filter(|entry| is_requested(&entry.name));
-        requested.map(|entry| self.entry(entry)).collect()
+            .filter(|entry| is_requested(&entry.name))
+            .map(|entry| self.entry(entry))
+            .collect()
     }
 
     fn entry(&self, entry: Entry) -> DescribeConfigsResourceResult {
+        let documentation = self.documentation(&entry);
         let synonyms = if self.request.include_synonyms {
             entry.synonyms.into_iter().map(synonym).collect()
         } else {
             Vec::new()
         };
-        let documentation = entry.doc.filter(|_| self.request.include_documentation);
+
         DescribeConfigsResourceResult::default()
             .with_name(StrBytes::from_string(entry.name))
             .with_value(entry.value.map(StrBytes::from_string))
@@ -245,6 +275,15 @@ impl DescribeContext<'_> {
             .with_documentation(documentation.map(StrBytes::from_static_str))
     }
 
+    /// Returns the documentation of a key if the request asks for it.
+    fn documentation(&self, entry: &Entry) -> Option<&'static str> {
+        if self.request.include_documentation {
+            entry.doc
+        } else {
+            None
+        }
+    }
+
     /// Returns whether an earlier entry of the request has named the same resource.
     fn is_repeated(&self, resource: &DescribeConfigsResource) -> bool {
         // Many names stand for this broker, because its id may have leading zeros.
@@ -252,30 +291,27 @@ impl DescribeContext<'_> {
             Some(ConfigKind::Broker) => StrBytes::default(),
             _ => resource.resource_name.clone(),
         };
-        !self
-            .described
-            .borrow_mut()
-            .insert((resource.resource_type, name))
+
+        let mut described = self.described.borrow_mut();
+        !described.insert((resource.resource_type, name))
     }
 
+    /// Counts the settings of a repeated resource towards [`REPEATED_BYTES_MAX`].
     fn reserve_repeated(&self, entries: &[Entry]) {
         let size_bytes = |entry: &Entry| {
-            let value_bytes = entry.value.as_ref().map_or(0, String::len);
-            let documentation = entry.doc.filter(|_| self.request.include_documentation);
-            let synonym_bytes = (entry.name.len() + value_bytes) * entry.synonyms.len();
-            SETTING_BYTES
-                + entry.name.len()
-                + value_bytes
-                + synonym_bytes
-                + documentation.map_or(0, str::len)
+            let pair_bytes = entry.name.len() + entry.value.as_ref().map_or(0, String::len);
+            let synonym_bytes = pair_bytes * entry.synonyms.len();
+            let documentation_bytes = self.documentation(entry).map_or(0, str::len);
+            SETTING_BYTES + pair_bytes + synonym_bytes + documentation_bytes
         };
+
         let added: usize = entries.iter().map(size_bytes).sum();
         self.repeated_bytes.set(self.repeated_bytes.get() + added);
     }
 
     fn reserve_settings(&self, keys: usize) {
-        self.keys_left
-            .set(self.keys_left.get().saturating_sub(keys));
+        let keys_left = self.keys_left.get().saturating_sub(keys);
+        self.keys_left.set(keys_left);
     }
 
     fn node_id(&self) -> i32 {
@@ -292,8 +328,12 @@ fn too_many_settings() -> ConfigError {
 
 /// Returns whether the request includes a key. Null and an empty list mean all keys.
 fn key_filter(resource: &DescribeConfigsResource) -> impl Fn(&str) -> bool {
-    let keys = resource.configuration_keys.iter().flatten();
-    let keys: HashSet<&str> = keys.map(|key| key.as_str()).collect();
+    let keys: HashSet<&str> = resource
+        .configuration_keys
+        .iter()
+        .flatten()
+        .map(|key| key.as_str())
+        .collect();
     move |key| keys.is_empty() || keys.contains(key)
 }
 
@@ -321,8 +361,6 @@ fn refused(resource: &DescribeConfigsResource, error: &ConfigError) -> DescribeC
         .with_error_code(error.code.code())
         .with_error_message(Some(text(shortened(&error.message))))
 }
-
-const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;
 
 /// Returns the type code of the protocol; 0 is "unknown".
 fn type_code(kind: Option<Kind>) -> i8 {

@@ -9,106 +9,132 @@ use kafka_protocol::messages::{AlterConfigsRequest, IncrementalAlterConfigsReque
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_kraft::controller_client::Controllers;
-use ottla_metadata::Problem;
 use ottla_metadata::image::ConfigResource;
+use ottla_metadata::{Image, Problem};
 
 use super::balancer::with_current_keys;
-use super::validation::{ChangeResults, SplitRequest};
+use super::validation::{ChangeResults, ResourceChanges, SplitRequest};
 use crate::conversions::text;
 use crate::{Ctx, forwarding};
 
-/// Resource type, resource name, error code and message of a result.
-type ControllerResult = (i8, StrBytes, i16, Option<StrBytes>);
-
-/// Builds the resources to forward for one of the two APIs. Their configuration entries differ in
-/// the fields besides name and value.
-macro_rules! resources {
-    ($api:ident, $resources:expr, |$config:ident, $change:ident| $more:expr) => {{
-        let resources = $resources.iter().map(|(_, name, changes)| {
-            let configs = changes.iter().map(|$change| {
-                let $config = $api::AlterableConfig::default()
-                    .with_name(text(&*$change.key))
-                    .with_value($change.value.as_deref().map(text));
-                $more
-            });
-            $api::AlterConfigsResource::default()
-                .with_resource_type(name.kind as i8)
-                .with_resource_name(text(&*name.name))
-                .with_configs(configs.collect())
-        });
-        resources.collect()
-    }};
+/// The result for one resource in the controller's response to either API.
+struct ControllerResult {
+    resource_type: i8,
+    resource_name: StrBytes,
+    error_code: i16,
+    error_message: Option<StrBytes>,
 }
 
-pub(super) async fn replace(
+/// Forwards the changes of an AlterConfigs request.
+pub(super) async fn alter_configs(
     ctx: &Ctx,
     controllers: &Controllers,
-    sorted: &SplitRequest,
+    split: &SplitRequest,
     validate_only: bool,
 ) -> ChangeResults {
     let image = ctx.image();
-    let completed = sorted.for_controller.iter();
-    let completed = completed
-        .map(|(index, name, changes)| (index, name, with_current_keys(&image, name, changes)));
-    let completed: Vec<_> = completed.collect();
+    let resources = split
+        .for_controller
+        .iter()
+        .map(|entry| full_resource(&image, entry));
     let request = AlterConfigsRequest::default()
-        .with_resources(resources!(full, completed, |config, change| config))
+        .with_resources(resources.collect())
         .with_validate_only(validate_only);
+
     let response = forwarding::call_controller(ctx, controllers, &request).await?;
-    let results = response.responses.into_iter();
-    let results = results.map(|r| {
-        (
-            r.resource_type,
-            r.resource_name,
-            r.error_code,
-            r.error_message,
-        )
-    });
-    Ok(in_order(sorted, &results.collect::<Vec<_>>()))
+
+    let results: Vec<_> = response
+        .responses
+        .into_iter()
+        .map(|result| ControllerResult {
+            resource_type: result.resource_type,
+            resource_name: result.resource_name,
+            error_code: result.error_code,
+            error_message: result.error_message,
+        })
+        .collect();
+    Ok(in_request_order(split, &results))
 }
 
-pub(super) async fn change_some(
+fn full_resource(image: &Image, entry: &ResourceChanges) -> full::AlterConfigsResource {
+    let changes = with_current_keys(image, &entry.resource, &entry.changes);
+    let configs = changes.iter().map(|change| {
+        full::AlterableConfig::default()
+            .with_name(text(&*change.key))
+            .with_value(change.value.as_deref().map(text))
+    });
+
+    full::AlterConfigsResource::default()
+        .with_resource_type(entry.resource.kind as i8)
+        .with_resource_name(text(&*entry.resource.name))
+        .with_configs(configs.collect())
+}
+
+/// Forwards the changes of an IncrementalAlterConfigs request.
+pub(super) async fn incremental_alter_configs(
     ctx: &Ctx,
     controllers: &Controllers,
-    sorted: &SplitRequest,
+    split: &SplitRequest,
     validate_only: bool,
 ) -> ChangeResults {
-    let with_operation = resources!(incremental, sorted.for_controller, |config, change| {
-        config.with_config_operation(change.op as i8)
-    });
+    let resources = split.for_controller.iter().map(incremental_resource);
     let request = IncrementalAlterConfigsRequest::default()
-        .with_resources(with_operation)
+        .with_resources(resources.collect())
         .with_validate_only(validate_only);
+
     let response = forwarding::call_controller(ctx, controllers, &request).await?;
-    let results = response.responses.into_iter();
-    let results = results.map(|r| {
-        (
-            r.resource_type,
-            r.resource_name,
-            r.error_code,
-            r.error_message,
-        )
+
+    let results: Vec<_> = response
+        .responses
+        .into_iter()
+        .map(|result| ControllerResult {
+            resource_type: result.resource_type,
+            resource_name: result.resource_name,
+            error_code: result.error_code,
+            error_message: result.error_message,
+        })
+        .collect();
+    Ok(in_request_order(split, &results))
+}
+
+fn incremental_resource(entry: &ResourceChanges) -> incremental::AlterConfigsResource {
+    let configs = entry.changes.iter().map(|change| {
+        incremental::AlterableConfig::default()
+            .with_name(text(&*change.key))
+            .with_value(change.value.as_deref().map(text))
+            .with_config_operation(change.op as i8)
     });
-    Ok(in_order(sorted, &results.collect::<Vec<_>>()))
+
+    incremental::AlterConfigsResource::default()
+        .with_resource_type(entry.resource.kind as i8)
+        .with_resource_name(text(&*entry.resource.name))
+        .with_configs(configs.collect())
 }
 
 /// Sorts the controller's results into request order, which the controller does not preserve.
-fn in_order(sorted: &SplitRequest, results: &[ControllerResult]) -> Vec<Result<(), Problem>> {
-    let by_resource = results
+fn in_request_order(
+    split: &SplitRequest,
+    results: &[ControllerResult],
+) -> Vec<Result<(), Problem>> {
+    let by_resource: HashMap<(i8, &str), &ControllerResult> = results
         .iter()
-        .map(|(kind, name, code, words)| ((*kind, &**name), (*code, words)));
-    let by_resource: HashMap<(i8, &str), (i16, &Option<StrBytes>)> = by_resource.collect();
-    let result = |resource: &ConfigResource| {
-        let (code, words) = match by_resource.get(&(resource.kind as i8, &*resource.name)) {
-            Some((code, words)) => (*code, words.as_deref().unwrap_or_default()),
-            None => (ErrorCode::UnknownServerError.code(), ""),
+        .map(|result| ((result.resource_type, &*result.resource_name), result))
+        .collect();
+
+    let outcome = |resource: &ConfigResource| {
+        let Some(result) = by_resource.get(&(resource.kind as i8, &*resource.name)) else {
+            return Err(Problem::new(ErrorCode::UnknownServerError, ""));
         };
-        let code = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-        code.into_result().map_err(|code| Problem::new(code, words))
+
+        let code = ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError);
+        let message = result.error_message.as_deref().unwrap_or_default();
+        code.into_result()
+            .map_err(|code| Problem::new(code, message))
     };
-    sorted
+
+    split
         .for_controller
         .iter()
-        .map(|(_, resource, _)| result(resource))
+        .map(|entry| outcome(&entry.resource))
         .collect()
 }

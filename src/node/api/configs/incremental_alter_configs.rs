@@ -25,6 +25,7 @@ pub fn handle(
         validate_only: request.validate_only,
         replaces_all: false,
     };
+
     alter(ctx, alteration, |outcomes| {
         let responses = request
             .resources
@@ -41,6 +42,7 @@ fn requested_resource(resource: &AlterConfigsResource) -> RequestedResource {
         op: config.config_operation,
         value: config.value.as_ref().map(ToString::to_string),
     };
+
     RequestedResource {
         kind: resource.resource_type,
         name: resource.resource_name.to_string(),

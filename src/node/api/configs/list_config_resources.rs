@@ -16,45 +16,41 @@ use super::BROKER_LOGGER;
 use crate::authorizer::Operation;
 use crate::{Ctx, MaybeReady, endpoints};
 
-pub fn handle(
-    ctx: &Ctx,
-    request: ListConfigResourcesRequest,
-) -> MaybeReady<ListConfigResourcesResponse> {
-    let supported: &[i8] = if ctx.api_version == 0 {
-        &[CLIENT_METRICS]
-    } else {
-        IN_ORDER
-    };
-    let response = ListConfigResourcesResponse::default();
-    if !ctx.authorize_cluster(Operation::DescribeConfigs) {
-        return MaybeReady::Now(
-            response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code()),
-        );
-    }
-    if request
-        .resource_types
-        .iter()
-        .any(|kind| !supported.contains(kind))
-    {
-        return MaybeReady::Now(response.with_error_code(ErrorCode::UnsupportedVersion.code()));
-    }
-    let is_requested =
-        |kind: &&i8| request.resource_types.is_empty() || request.resource_types.contains(*kind);
-    let image = ctx.image();
-    let resources = supported
-        .iter()
-        .filter(is_requested)
-        .flat_map(|kind| resources(ctx, &image, *kind));
-    MaybeReady::Now(response.with_config_resources(resources.collect()))
-}
-
 const TOPIC: i8 = ConfigKind::Topic as i8;
 const BROKER: i8 = ConfigKind::Broker as i8;
 const CLIENT_METRICS: i8 = ConfigKind::ClientMetrics as i8;
 const GROUP: i8 = ConfigKind::Group as i8;
 
-/// Order in which Kafka lists the resources.
-const IN_ORDER: &[i8] = &[GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC];
+/// All resource types, in the order in which Kafka lists them.
+const ALL_TYPES: &[i8] = &[GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC];
+
+pub fn handle(
+    ctx: &Ctx,
+    request: ListConfigResourcesRequest,
+) -> MaybeReady<ListConfigResourcesResponse> {
+    let response = ListConfigResourcesResponse::default();
+    if !ctx.authorize_cluster(Operation::DescribeConfigs) {
+        let error = ErrorCode::ClusterAuthorizationFailed;
+        return MaybeReady::Now(response.with_error_code(error.code()));
+    }
+
+    let requested = &request.resource_types;
+    let supported: &[i8] = if ctx.api_version == 0 {
+        &[CLIENT_METRICS]
+    } else {
+        ALL_TYPES
+    };
+    if requested.iter().any(|kind| !supported.contains(kind)) {
+        return MaybeReady::Now(response.with_error_code(ErrorCode::UnsupportedVersion.code()));
+    }
+
+    let image = ctx.image();
+    let resources = supported
+        .iter()
+        .filter(|kind| requested.is_empty() || requested.contains(kind))
+        .flat_map(|kind| resources(ctx, &image, *kind));
+    MaybeReady::Now(response.with_config_resources(resources.collect()))
+}
 
 fn resources(ctx: &Ctx, image: &Image, kind: i8) -> Vec<ConfigResource> {
     let names: Vec<String> = match kind {
@@ -67,16 +63,14 @@ fn resources(ctx: &Ctx, image: &Image, kind: i8) -> Vec<ConfigResource> {
             .iter()
             .map(|broker| broker.id.to_string())
             .collect(),
-        _ => {
-            let configured = image
-                .configs
-                .iter()
-                .filter(|(resource, _)| resource.kind.code() == kind);
-            configured
-                .map(|(resource, _)| resource.name.clone())
-                .collect()
-        }
+        _ => image
+            .configs
+            .iter()
+            .filter(|(resource, _)| resource.kind.code() == kind)
+            .map(|(resource, _)| resource.name.clone())
+            .collect(),
     };
+
     let resource = |name| {
         ConfigResource::default()
             .with_resource_name(StrBytes::from_string(name))

@@ -111,6 +111,7 @@ pub fn dropped_lines() -> u64 {
     DROPPED_LINES.load(Ordering::Relaxed)
 }
 
+/// Applies filter directives to the log of the process, and returns whether it has succeeded.
 type Reload = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 struct Loggers {
@@ -158,6 +159,7 @@ pub fn set(name: &str, level: Option<&'static str>) -> bool {
 /// unknown.
 pub fn replace(named: &[(&str, &str)]) -> Vec<String> {
     let (new, ignored) = Levels::of_loggers(named);
+
     let loggers = loggers();
     let mut levels = loggers.levels.lock();
     *levels = new;
@@ -169,14 +171,14 @@ pub fn replace(named: &[(&str, &str)]) -> Vec<String> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Levels {
     root: &'static str,
-    own: BTreeMap<String, &'static str>,
+    by_logger: BTreeMap<String, &'static str>,
 }
 
 impl Default for Levels {
     fn default() -> Self {
         Self {
             root: "INFO",
-            own: BTreeMap::from([(REQUEST_LOGGER.to_owned(), REQUEST_LOGGER_LEVEL)]),
+            by_logger: BTreeMap::from([(REQUEST_LOGGER.to_owned(), REQUEST_LOGGER_LEVEL)]),
         }
     }
 }
@@ -189,93 +191,102 @@ impl Levels {
             root: "ERROR",
             ..Self::default()
         };
+
         for directive in text.split(',').map(str::trim) {
             match directive.split_once('=') {
                 Some((target, level)) => {
                     if let Some(level) = level_named(level) {
-                        levels.own.insert(logger_of(target), level);
+                        levels.by_logger.insert(logger_of(target), level);
                     }
                 }
                 None => levels.root = level_named(directive).unwrap_or(levels.root),
             }
         }
+
         levels
     }
 
-    /// Several of Kafka's loggers can stand for one module, which gets the most verbose of their
-    /// levels.
+    /// Returns the levels for these pairs of logger and level, and the loggers that it has ignored.
     fn of_loggers(named: &[(&str, &str)]) -> (Self, Vec<String>) {
-        let (mut levels, mut valid, mut ignored) = (Self::default(), Vec::new(), Vec::new());
-        let known = levels.all();
+        let mut levels = Self::default();
+        let existing = levels.all();
+
+        let mut valid = Vec::new();
+        let mut ignored = Vec::new();
         for &(name, level) in named {
-            match level_named(level)
-                .filter(|_| known.contains_key(name) || name.starts_with("ottla."))
-            {
-                Some(level) => valid.push((name, level)),
-                None => ignored.push(name.to_owned()),
+            let is_logger = existing.contains_key(name) || name.starts_with("ottla.");
+            match level_named(level) {
+                Some(level) if is_logger => valid.push((name, level)),
+                _ => ignored.push(name.to_owned()),
             }
         }
+
+        // Several of Kafka's loggers can stand for one module. The most verbose of their levels is
+        // set last, so the module gets that one.
         valid.sort_by_key(|(_, level)| filter_level(level).parse::<LevelFilter>().ok());
         for (name, level) in valid {
             levels.set(name, Some(level));
         }
+
         (levels, ignored)
     }
 
+    /// Sets the level of a logger. With `None`, the logger inherits its level again, except that
+    /// the root logger keeps its level and the request logger returns to its default.
     fn set(&mut self, name: &str, level: Option<&'static str>) {
-        match (name, level) {
-            (ROOT, Some(level)) => self.root = level,
-            (ROOT, None) => {}
-            (name, level) => {
-                for module in modules_of(name) {
-                    let initial = (module == REQUEST_LOGGER).then_some(REQUEST_LOGGER_LEVEL);
-                    match level.or(initial) {
-                        Some(level) => self.own.insert(module.to_owned(), level),
-                        None => self.own.remove(module),
-                    };
-                }
-            }
+        if name == ROOT {
+            self.root = level.unwrap_or(self.root);
+            return;
+        }
+
+        for module in modules_of(name) {
+            let default = (module == REQUEST_LOGGER).then_some(REQUEST_LOGGER_LEVEL);
+            match level.or(default) {
+                Some(level) => self.by_logger.insert(module.to_owned(), level),
+                None => self.by_logger.remove(module),
+            };
         }
     }
 
+    /// Returns all loggers with their effective levels.
     fn all(&self) -> BTreeMap<String, &'static str> {
-        let names = MODULES
-            .iter()
-            .copied()
-            .chain(self.own.keys().map(String::as_str));
-        let mut all: BTreeMap<_, _> = names
-            .map(|name| (name.to_owned(), self.effective_level(name)))
-            .collect();
-        let of_kafka = KAFKA_LOGGERS.iter().filter_map(|(name, modules)| {
-            let level = self.effective_level(modules.first()?);
-            Some(((*name).to_owned(), level))
-        });
-        all.extend(of_kafka);
+        let configured = self.by_logger.keys().map(String::as_str);
+        let mut all = BTreeMap::new();
+        for name in MODULES.iter().copied().chain(configured) {
+            all.insert(name.to_owned(), self.effective_level(name));
+        }
+
+        // A logger of Kafka shows the level of its first module.
+        for &(name, modules) in KAFKA_LOGGERS {
+            if let Some(module) = modules.first() {
+                all.insert(name.to_owned(), self.effective_level(module));
+            }
+        }
+
         all.insert(ROOT.to_owned(), self.root);
         all
     }
 
     /// Returns the level of the logger or of its nearest parent that has one.
-    fn effective_level(&self, name: &str) -> &'static str {
-        let mut at = Some(name);
-        while let Some(name) = at {
-            if let Some(level) = self.own.get(name) {
+    fn effective_level(&self, mut name: &str) -> &'static str {
+        loop {
+            if let Some(level) = self.by_logger.get(name) {
                 return level;
             }
-            at = name.rsplit_once('.').map(|(parent, _)| parent);
+            match name.rsplit_once('.') {
+                Some((parent, _)) => name = parent,
+                None => return self.root,
+            }
         }
-        self.root
     }
 
+    /// Returns the levels as filter directives, such as `INFO,ottla_net=DEBUG`.
     fn directives(&self) -> String {
-        let own = self
-            .own
-            .iter()
-            .map(|(name, level)| format!("{}={}", target_of(name), filter_level(level)));
-        let all: Vec<String> = std::iter::once(filter_level(self.root).to_owned())
-            .chain(own)
-            .collect();
-        all.join(",")
+        let mut directives = vec![filter_level(self.root).to_owned()];
+        for (name, level) in &self.by_logger {
+            directives.push(format!("{}={}", target_of(name), filter_level(level)));
+        }
+        directives.join(",")
     }
 }
 
@@ -297,11 +308,13 @@ fn target_of(logger: &str) -> String {
     }
 }
 
+/// Returns Kafka's name of a level that is given in any case, or as `off`.
 fn level_named(text: &str) -> Option<&'static str> {
     let text = text.trim();
     if text.eq_ignore_ascii_case("off") {
         return Some("FATAL");
     }
+
     LEVELS
         .iter()
         .copied()
@@ -346,6 +359,7 @@ mod tests {
         );
         assert_eq!((all["ottla.tasks"], all["ottla.tier"]), ("INFO", "INFO"));
         assert!(levels.directives().contains("ottla_net=DEBUG"));
+
         levels.set("ottla.net", None);
         levels.set(ROOT, Some("FATAL"));
         assert_eq!(
@@ -362,9 +376,11 @@ mod tests {
     fn a_logger_of_kafka_sets_the_modules_that_log_its_events() {
         let mut levels = Levels::from_directives("info");
         assert_eq!(levels.all()["kafka.authorizer.logger"], "INFO");
+
         levels.set("kafka.authorizer.logger", Some("DEBUG"));
         assert_eq!(levels.all()["kafka.authorizer.logger"], "DEBUG");
         assert!(levels.directives().contains("ottla_api::authorizer=DEBUG"));
+
         levels.set("kafka.authorizer.logger", None);
         assert_eq!(levels, Levels::from_directives("info"));
     }
@@ -375,8 +391,10 @@ mod tests {
         levels.set(ROOT, Some("TRACE"));
         levels.set("kafka", Some("TRACE"));
         assert_eq!(levels.all()["kafka.request.logger"], "WARN");
+
         levels.set("kafka.request.logger", Some("DEBUG"));
         assert!(levels.directives().contains("kafka::request::logger=DEBUG"));
+
         levels.set("kafka.request.logger", None);
         assert_eq!(levels.all()["kafka.request.logger"], "WARN");
     }
@@ -392,6 +410,7 @@ mod tests {
                 .trim_start_matches('.');
             let paths =
                 ["core", "node"].map(|group| sources.join(group).join(path.replace('.', "/")));
+
             assert!(
                 paths
                     .iter()

@@ -46,22 +46,28 @@ fn authorize(
             ErrorCode::ClusterAuthorizationFailed,
         ),
     };
+
     if is_allowed {
         Ok(())
     } else {
-        Err(ConfigError {
-            code,
-            message: code.message().to_owned(),
-        })
+        Err(default_error(code))
+    }
+}
+
+/// Returns an error with the default message of its code.
+fn default_error(code: ErrorCode) -> ConfigError {
+    ConfigError {
+        code,
+        message: code.message().to_owned(),
     }
 }
 
 /// Returns the effective configuration of this node as of the image.
 pub fn effective(ctx: &Ctx, image: &Image) -> EffectiveConfig {
     let file = ctx.node.config.clone();
-    let of_cluster = dynamic_configs(image, &ConfigResource::cluster_default());
-    let of_broker = dynamic_configs(image, &ConfigResource::broker(file.node_id));
-    EffectiveConfig::new(file, of_cluster, of_broker)
+    let cluster_defaults = dynamic_configs(image, &ConfigResource::cluster_default());
+    let per_broker = dynamic_configs(image, &ConfigResource::broker(file.node_id));
+    EffectiveConfig::new(file, cluster_defaults, per_broker)
 }
 
 /// Returns the dynamic configuration of a resource, without defaults.
@@ -69,8 +75,10 @@ pub fn dynamic_configs<'a>(
     image: &'a Image,
     resource: &ConfigResource,
 ) -> BTreeMap<&'a str, &'a str> {
-    let values = image.configs.get(resource).iter();
-    values
+    image
+        .configs
+        .get(resource)
+        .iter()
         .map(|(key, value)| (key.as_str(), value.as_str()))
         .collect()
 }

@@ -1,6 +1,11 @@
-//! Shared implementation of AlterConfigs and IncrementalAlterConfigs: validation on the receiving
-//! broker, the request to the controller for the remaining resources, and the merged result for
-//! each resource.
+//! Shared implementation of AlterConfigs and IncrementalAlterConfigs.
+//!
+//! A request is handled in three steps:
+//!
+//! 1. [`split_request`] validates each resource on the receiving node. Invalid resources and
+//!    changes of log levels get their result there.
+//! 2. The remaining resources go to the controller, which is in this process or on another node.
+//! 3. [`merge`] combines both kinds of results, in the order of the request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +22,8 @@ use ottla_metadata::image::{ConfigKind, ConfigResource};
 use ottla_tasks::spawn_blocking;
 
 use super::{
-    BROKER_LOGGER, authorize, balancer, dynamic_configs, effective, forwarded_changes, loggers,
+    BROKER_LOGGER, authorize, balancer, default_error, dynamic_configs, effective,
+    forwarded_changes, loggers,
 };
 use crate::authorizer::Operation;
 use crate::conversions::{shortened, text};
@@ -55,22 +61,28 @@ pub(super) fn alter<R: Send + 'static>(
     alteration: Alteration,
     response: impl FnOnce(Vec<ResourceResult>) -> R + Send + 'static,
 ) -> MaybeReady<R> {
-    let (validate_only, replaces_all) = (alteration.validate_only, alteration.replaces_all);
-    let mut sorted = split_request(ctx, alteration);
-    if sorted.for_controller.is_empty() {
-        return MaybeReady::Now(response(merge(&mut sorted, Ok(Vec::new()))));
+    let validate_only = alteration.validate_only;
+    let replaces_all = alteration.replaces_all;
+
+    let mut split = split_request(ctx, alteration);
+    if split.for_controller.is_empty() {
+        let outcomes = merge(split, Ok(Vec::new()));
+        return MaybeReady::Now(response(outcomes));
     }
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        check_stores(&ctx, &mut sorted).await;
-        let responses = if sorted.for_controller.is_empty() {
+        check_stores(&ctx, &mut split).await;
+
+        let results = if split.for_controller.is_empty() {
             Ok(Vec::new())
         } else if replaces_all {
-            replace(&ctx, &sorted, validate_only).await
+            alter_configs(&ctx, &split, validate_only).await
         } else {
-            change_some(&ctx, &sorted, validate_only).await
+            incremental_alter_configs(&ctx, &split, validate_only).await
         };
-        response(merge(&mut sorted, responses))
+
+        response(merge(split, results))
     })
 }
 
@@ -82,260 +94,308 @@ pub(super) fn error_fields(outcome: ResourceResult) -> (i16, Option<StrBytes>) {
     }
 }
 
-/// Resources to send to the controller, by their index in the request, and the results of the
-/// others.
+/// A request after its validation on this node.
 pub(super) struct SplitRequest {
+    /// The result of each resource in the request; `None` while it depends on the controller.
     outcomes: Vec<Option<ResourceResult>>,
-    pub for_controller: Vec<(usize, ConfigResource, Vec<Change>)>,
-    /// Index of a resource in the request, and the effective configuration of this node after its
-    /// change.
-    to_come: Vec<(usize, EffectiveConfig)>,
+    pub for_controller: Vec<ResourceChanges>,
+    /// Configurations whose key stores must be checked, by the index of the resource in the
+    /// request. See [`CheckedResource::tls_config`].
+    tls_configs: Vec<(usize, EffectiveConfig)>,
+}
+
+/// The changes of one resource that go to the controller.
+pub(super) struct ResourceChanges {
+    /// Index of the resource in the request.
+    index: usize,
+    pub resource: ConfigResource,
+    pub changes: Vec<Change>,
 }
 
 /// Validates all resources on the broker.
 fn split_request(ctx: &Ctx, alteration: Alteration) -> SplitRequest {
     let Alteration {
-        resources: requested,
+        resources,
         validate_only,
         replaces_all,
     } = alteration;
     let image = ctx.image();
-    let twice = named_twice(&requested);
-    let mut sorted = SplitRequest {
-        outcomes: Vec::with_capacity(requested.len()),
+    let duplicates = duplicate_resources(&resources);
+
+    let mut split = SplitRequest {
+        outcomes: Vec::with_capacity(resources.len()),
         for_controller: Vec::new(),
-        to_come: Vec::new(),
+        tls_configs: Vec::new(),
     };
-    for (index, resource) in requested.into_iter().enumerate() {
-        let outcome = if twice.contains(&(resource.kind, resource.name.clone())) {
+    for (index, resource) in resources.into_iter().enumerate() {
+        let checked = if duplicates.contains(&(resource.kind, resource.name.clone())) {
             Err(ConfigError::bad_request(
                 "Each resource must appear at most once.",
             ))
         } else {
             check(ctx, &image, &resource, validate_only, replaces_all)
         };
-        sorted.outcomes.push(match outcome {
-            Ok(Some(change)) => {
-                sorted
-                    .for_controller
-                    .push((index, change.name, change.changes));
-                sorted
-                    .to_come
-                    .extend(change.to_come.map(|config| (index, config)));
+
+        let outcome = match checked {
+            Ok(Some(CheckedResource {
+                resource,
+                changes,
+                tls_config,
+            })) => {
+                split.for_controller.push(ResourceChanges {
+                    index,
+                    resource,
+                    changes,
+                });
+                if let Some(config) = tls_config {
+                    split.tls_configs.push((index, config));
+                }
                 None
             }
             Ok(None) => Some(Ok(())),
             Err(error) => Some(Err(error)),
-        });
+        };
+        split.outcomes.push(outcome);
     }
-    sorted
+
+    split
 }
 
 /// Before a change is written, opens the key stores that it refers to, so that the response
 /// contains the error if they are unusable. May wait for the disk.
-async fn check_stores(ctx: &Ctx, sorted: &mut SplitRequest) {
-    for (position, config) in std::mem::take(&mut sorted.to_come) {
+async fn check_stores(ctx: &Ctx, split: &mut SplitRequest) {
+    for (index, config) in std::mem::take(&mut split.tls_configs) {
         let tls = ctx.node.tls.clone();
-        let checked =
-            spawn_blocking(move || tls.check(&config).map_err(|error| error.to_string())).await;
-        if let Err(why) = checked.unwrap_or_else(|error| Err(error.to_string())) {
-            let refusal = ConfigError::bad_request(format!("Invalid dynamic configuration: {why}"));
-            sorted
-                .for_controller
-                .retain(|(index, ..)| *index != position);
-            if let Some(outcome) = sorted.outcomes.get_mut(position) {
-                *outcome = Some(Err(refusal));
-            }
+        let check = move || tls.check(&config).map_err(|error| error.to_string());
+        let why = match spawn_blocking(check).await {
+            Ok(Ok(_)) => continue,
+            Ok(Err(why)) => why,
+            Err(error) => error.to_string(),
+        };
+
+        let refusal = ConfigError::bad_request(format!("Invalid dynamic configuration: {why}"));
+        split.for_controller.retain(|entry| entry.index != index);
+        if let Some(outcome) = split.outcomes.get_mut(index) {
+            *outcome = Some(Err(refusal));
         }
     }
 }
 
+/// The controller's result for each entry of [`SplitRequest::for_controller`], or an error for all
+/// of them.
 pub(super) type ChangeResults = Result<Vec<Result<(), Problem>>, ErrorCode>;
 
-async fn replace(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> ChangeResults {
+/// Submits the changes of an AlterConfigs request to the controller.
+async fn alter_configs(ctx: &Ctx, split: &SplitRequest, validate_only: bool) -> ChangeResults {
     if let Some(controllers) = ctx.controllers() {
-        return forwarded_changes::replace(ctx, controllers, sorted, validate_only).await;
+        return forwarded_changes::alter_configs(ctx, controllers, split, validate_only).await;
     }
-    let value = |change: &Change| Some((change.key.clone(), change.value.clone()?));
-    let all = |changes: &[Change]| changes.iter().filter_map(value).collect::<BTreeMap<_, _>>();
-    let resources: Vec<_> = sorted
-        .for_controller
-        .iter()
-        .map(|(_, name, changes)| (name.clone(), all(changes)))
-        .collect();
-    let options = balancer::options(ctx, sorted, validate_only).await;
+
+    let key_and_value = |change: &Change| Some((change.key.clone(), change.value.clone()?));
+    let mut resources = Vec::new();
+    for entry in &split.for_controller {
+        let values: BTreeMap<_, _> = entry.changes.iter().filter_map(key_and_value).collect();
+        resources.push((entry.resource.clone(), values));
+    }
+    let options = balancer::options(ctx, split, validate_only).await;
+
     let written = ctx.node.controller.write(move |controller, image, now_ms| {
         controller.alter_configs(image, &resources, &AlterOptions { now_ms, ..options })
     });
-    Ok(written
-        .await?
-        .into_iter()
-        .map(|(_, response)| response)
-        .collect())
+    let results = written.await?;
+    Ok(results.into_iter().map(|(_, result)| result).collect())
 }
 
-async fn change_some(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> ChangeResults {
+/// Submits the changes of an IncrementalAlterConfigs request to the controller.
+async fn incremental_alter_configs(
+    ctx: &Ctx,
+    split: &SplitRequest,
+    validate_only: bool,
+) -> ChangeResults {
     if let Some(controllers) = ctx.controllers() {
-        return forwarded_changes::change_some(ctx, controllers, sorted, validate_only).await;
+        return forwarded_changes::incremental_alter_configs(
+            ctx,
+            controllers,
+            split,
+            validate_only,
+        )
+        .await;
     }
-    let resources: Vec<_> = sorted
+
+    let resources: Vec<_> = split
         .for_controller
         .iter()
-        .map(|(_, name, changes)| (name.clone(), changes.clone()))
+        .map(|entry| (entry.resource.clone(), entry.changes.clone()))
         .collect();
-    let options = balancer::options(ctx, sorted, validate_only).await;
+    let options = balancer::options(ctx, split, validate_only).await;
+
     let written = ctx.node.controller.write(move |controller, image, now_ms| {
         controller.incremental_alter_configs(image, &resources, &AlterOptions { now_ms, ..options })
     });
-    Ok(written
-        .await?
-        .into_iter()
-        .map(|(_, response)| response)
-        .collect())
+    let results = written.await?;
+    Ok(results.into_iter().map(|(_, result)| result).collect())
 }
 
 /// Merges in the controller's results, which are in the order of the resources sent to it.
-fn merge(sorted: &mut SplitRequest, change_results: ChangeResults) -> Vec<ResourceResult> {
-    let positions = sorted.for_controller.iter().map(|(index, ..)| *index);
+fn merge(split: SplitRequest, change_results: ChangeResults) -> Vec<ResourceResult> {
+    let mut outcomes = split.outcomes;
     match change_results {
-        Ok(responses) => {
-            for (position, response) in positions.zip(responses) {
-                let outcome = response.map_err(|problem| ConfigError {
+        Ok(results) => {
+            for (entry, result) in split.for_controller.iter().zip(results) {
+                let outcome = result.map_err(|problem| ConfigError {
                     code: problem.code,
                     message: problem.message,
                 });
-                if let Some(slot) = sorted.outcomes.get_mut(position) {
+                if let Some(slot) = outcomes.get_mut(entry.index) {
                     *slot = Some(outcome);
                 }
             }
         }
         Err(code) => {
-            let outcome = || {
-                Err(ConfigError {
-                    code,
-                    message: code.message().to_owned(),
-                })
-            };
-            sorted
-                .outcomes
-                .iter_mut()
-                .filter(|outcome| outcome.is_none())
-                .for_each(|slot| *slot = Some(outcome()));
+            for slot in outcomes.iter_mut().filter(|slot| slot.is_none()) {
+                *slot = Some(Err(default_error(code)));
+            }
         }
     }
+
     let missing = || {
-        let code = ErrorCode::UnknownServerError;
         Err(ConfigError {
-            code,
+            code: ErrorCode::UnknownServerError,
             message: "the response of the controller does not contain this resource".to_owned(),
         })
     };
-    std::mem::take(&mut sorted.outcomes)
+    outcomes
         .into_iter()
         .map(|outcome| outcome.unwrap_or_else(missing))
         .collect()
 }
 
-fn named_twice(requested: &[RequestedResource]) -> BTreeSet<(i8, String)> {
+/// Returns the type and name of the resources that occur more than once.
+fn duplicate_resources(resources: &[RequestedResource]) -> BTreeSet<(i8, String)> {
     let mut seen = BTreeSet::new();
-    let again = requested
-        .iter()
-        .filter(|resource| !seen.insert((resource.kind, resource.name.as_str())));
-    again
-        .map(|resource| (resource.kind, resource.name.clone()))
-        .collect()
+    let mut duplicates = BTreeSet::new();
+    for resource in resources {
+        if !seen.insert((resource.kind, resource.name.as_str())) {
+            duplicates.insert((resource.kind, resource.name.clone()));
+        }
+    }
+    duplicates
 }
 
-/// Change to send to the controller; `None` if this node handles the whole change itself.
-type ForController = Option<Checked>;
-
-struct Checked {
-    name: ConfigResource,
+/// A resource whose changes have passed the checks of this node.
+struct CheckedResource {
+    resource: ConfigResource,
     changes: Vec<Change>,
     /// Effective configuration of this node after the change, if the change may affect its TLS keys
     /// and certificates.
-    to_come: Option<EffectiveConfig>,
+    tls_config: Option<EffectiveConfig>,
 }
 
+/// Authorizes and validates the changes of one resource. Returns `None` for log levels, which this
+/// node changes itself.
 fn check(
     ctx: &Ctx,
     image: &Image,
-    resource: &RequestedResource,
+    requested: &RequestedResource,
     validate_only: bool,
     replaces_all: bool,
-) -> Result<ForController, ConfigError> {
-    check_keys(resource)?;
-    let kind = match ConfigKind::from_code(resource.kind) {
-        Some(kind) => kind,
-        None if resource.kind == BROKER_LOGGER && !replaces_all => {
-            // On controller listeners, only brokers send requests to change log levels.
-            let needed = if ctx.connection.listener.is_controller {
-                Operation::ClusterAction
-            } else {
-                Operation::AlterConfigs
-            };
-            authorize(ctx, needed, None, &resource.name)?;
-            change_levels(ctx, resource, validate_only)?;
-            return Ok(None);
-        }
-        None => {
-            return Err(ConfigError::bad_request(format!(
-                "Unknown resource type {}",
-                resource.kind
-            )));
-        }
+) -> Result<Option<CheckedResource>, ConfigError> {
+    check_keys(requested)?;
+
+    if requested.kind == BROKER_LOGGER && !replaces_all {
+        change_levels(ctx, requested, validate_only)?;
+        return Ok(None);
+    }
+    let Some(kind) = ConfigKind::from_code(requested.kind) else {
+        return Err(ConfigError::bad_request(format!(
+            "Unknown resource type {}",
+            requested.kind
+        )));
     };
+
     // Authorize first, because the errors of the validation reveal parts of the broker's
     // configuration.
-    authorize(ctx, Operation::AlterConfigs, Some(kind), &resource.name)?;
-    let changes = resource
+    authorize(ctx, Operation::AlterConfigs, Some(kind), &requested.name)?;
+
+    let changes = requested
         .keys
         .iter()
-        .map(change)
+        .map(parse_change)
         .collect::<Result<Vec<_>, _>>()?;
-    let name = ConfigResource::new(kind, resource.name.as_str());
-    if kind == ConfigKind::Broker {
-        balancer::check(ctx, image, &name, &changes, replaces_all)?;
+    let resource = ConfigResource::new(kind, requested.name.as_str());
+    let tls_config = match kind {
+        ConfigKind::Broker => check_broker(ctx, image, &resource, &changes, replaces_all)?,
+        _ => None,
+    };
+
+    Ok(Some(CheckedResource {
+        resource,
+        changes,
+        tls_config,
+    }))
+}
+
+/// Validates the changes of a broker resource as far as this node can. Returns the
+/// [`CheckedResource::tls_config`].
+fn check_broker(
+    ctx: &Ctx,
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+    replaces_all: bool,
+) -> Result<Option<EffectiveConfig>, ConfigError> {
+    balancer::check(ctx, image, resource, changes, replaces_all)?;
+
+    if ctx.connection.listener.is_controller && !ctx.connection.is_forwarded {
+        check_on_controller(image, resource, changes)?;
     }
+
     // The keys of the balancer do not affect the configuration of a node, so its invalid values
     // must not block them.
     let is_only_balancer =
         !replaces_all && !changes.is_empty() && changes.iter().all(|change| is_key(&change.key));
-    if kind == ConfigKind::Broker
-        && ctx.connection.listener.is_controller
-        && !ctx.connection.is_forwarded
-    {
-        check_only_uncordons(image, &name, &changes)?;
-        // A broker would ignore an invalid value and fall back to its configuration file, losing
-        // the previous dynamic value.
-        let set = changes.iter().filter(|change| change.op == Op::Set);
-        set.clone().try_for_each(validate_broker_op)?;
-        let values = set.filter_map(|change| Some((change.key.as_str(), change.value.as_deref()?)));
-        validate_broker_values(&values.collect(), !name.name.is_empty())?;
+    if is_only_balancer || is_for_other_broker(ctx, resource) {
+        return Ok(None);
     }
-    let to_come = match kind {
-        ConfigKind::Broker if is_only_balancer || is_for_other_broker(ctx, &name) => None,
-        ConfigKind::Broker => Some(check_broker(ctx, image, &name, &changes, replaces_all)?),
-        _ => None,
-    };
-    Ok(Some(Checked {
-        to_come: to_come.filter(|_| !name.name.is_empty() && !ctx.node.tls.is_empty()),
-        name,
-        changes,
-    }))
+
+    let config = config_after_changes(ctx, image, resource, changes, replaces_all)?;
+    let may_affect_tls = !resource.name.is_empty() && !ctx.node.tls.is_empty();
+    Ok(may_affect_tls.then_some(config))
 }
 
+/// Validates changes that a client has sent directly to a controller, so that no broker has checked
+/// them.
+fn check_on_controller(
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+) -> Result<(), ConfigError> {
+    check_only_uncordons(image, resource, changes)?;
+
+    // A broker would ignore an invalid value and fall back to its configuration file, losing
+    // the previous dynamic value.
+    let sets = changes.iter().filter(|change| change.op == Op::Set);
+    for change in sets.clone() {
+        validate_broker_op(change)?;
+    }
+
+    let values = sets.filter_map(|change| Some((change.key.as_str(), change.value.as_deref()?)));
+    let is_per_broker = !resource.name.is_empty();
+    validate_broker_values(&values.collect(), is_per_broker)?;
+    Ok(())
+}
+
+/// Rejects duplicate keys, and null values for all operations except DELETE.
 fn check_keys(resource: &RequestedResource) -> Result<(), ConfigError> {
     let mut seen = BTreeSet::new();
-    if !resource
-        .keys
-        .iter()
-        .all(|key| seen.insert(key.name.as_str()))
-    {
-        return Err(ConfigError::bad_request(
-            "Error due to duplicate config keys",
-        ));
+    for key in &resource.keys {
+        if !seen.insert(key.name.as_str()) {
+            return Err(ConfigError::bad_request(
+                "Error due to duplicate config keys",
+            ));
+        }
     }
+
     let is_null =
         |key: &&RequestedKey| key.value.is_none() && Op::from_code(key.op) != Some(Op::Delete);
     let nulls: Vec<&str> = resource
@@ -344,19 +404,24 @@ fn check_keys(resource: &RequestedResource) -> Result<(), ConfigError> {
         .filter(is_null)
         .map(|key| key.name.as_str())
         .collect();
-    if nulls.is_empty() {
-        Ok(())
-    } else {
-        Err(ConfigError::bad_request(format!(
+    if !nulls.is_empty() {
+        return Err(ConfigError::bad_request(format!(
             "Null value not supported for : {}",
             nulls.join(", ")
-        )))
+        )));
     }
+
+    Ok(())
 }
 
-fn change(key: &RequestedKey) -> Result<Change, ConfigError> {
-    let fail = || ConfigError::bad_request(format!("Unknown operations type {}", key.op));
-    let op = Op::from_code(key.op).ok_or_else(fail)?;
+fn parse_change(key: &RequestedKey) -> Result<Change, ConfigError> {
+    let Some(op) = Op::from_code(key.op) else {
+        return Err(ConfigError::bad_request(format!(
+            "Unknown operations type {}",
+            key.op
+        )));
+    };
+
     Ok(Change {
         key: key.name.clone(),
         op,
@@ -373,7 +438,8 @@ fn is_for_other_broker(ctx: &Ctx, resource: &ConfigResource) -> bool {
         Ok(id) => id != config.node_id,
         Err(_) => resource.name.is_empty() && !config.is_broker,
     };
-    ctx.connection.is_forwarded || ctx.connection.listener.is_controller && is_for_other
+
+    ctx.connection.is_forwarded || (ctx.connection.listener.is_controller && is_for_other)
 }
 
 /// Rejects additions to `cordoned.log.dirs`, because a controller does not know the paths of a
@@ -387,6 +453,7 @@ fn check_only_uncordons(
     let Some(change) = changes.iter().find(|change| change.key == KEY) else {
         return Ok(());
     };
+
     let before = dynamic_configs(image, resource).get(KEY).copied();
     let after = apply(Scope::Broker, before, change)?.unwrap_or_default();
     let cordoned: Vec<&str> = before
@@ -394,13 +461,14 @@ fn check_only_uncordons(
         .split(',')
         .map(str::trim)
         .collect();
-    if after
+    let adds_nothing = after
         .split(',')
         .map(str::trim)
-        .all(|dir| dir.is_empty() || cordoned.contains(&dir))
-    {
+        .all(|dir| dir.is_empty() || cordoned.contains(&dir));
+    if adds_nothing {
         return Ok(());
     }
+
     Err(ConfigError {
         code: ErrorCode::InvalidConfig,
         message: format!(
@@ -410,9 +478,9 @@ fn check_only_uncordons(
     })
 }
 
-/// Validates a change of broker configurations. Only the broker itself knows its configuration
-/// file, so it computes the resulting configuration.
-fn check_broker(
+/// Computes and validates the configuration of this node after a change. Only the broker itself
+/// can, because the result depends on its configuration file.
+fn config_after_changes(
     ctx: &Ctx,
     image: &Image,
     resource: &ConfigResource,
@@ -421,42 +489,41 @@ fn check_broker(
 ) -> Result<EffectiveConfig, ConfigError> {
     let is_per_broker = !resource.name.is_empty();
     if is_per_broker {
-        check_is_self("Node", "broker", ctx, &resource.name)?;
+        check_is_this_node(ctx, &resource.name, "broker")?;
     }
-    let before = dynamic_configs(image, resource);
-    let mut after: Vec<(String, String)> = Vec::new();
+
+    // AlterConfigs starts from an empty configuration.
+    let mut dynamic = if replaces_all {
+        BTreeMap::new()
+    } else {
+        dynamic_configs(image, resource)
+    };
+
+    let mut new_values = Vec::new();
     for change in changes {
         validate_broker_op(change)?;
-        let current = before
-            .get(change.key.as_str())
-            .copied()
-            .filter(|_| !replaces_all);
-        after.extend(
-            apply(Scope::Broker, current, change)?.map(|value| (change.key.clone(), value)),
-        );
+
+        let key = change.key.as_str();
+        let current = dynamic.remove(key);
+        if let Some(value) = apply(Scope::Broker, current, change)? {
+            new_values.push((key, value));
+        }
     }
-    let changed: BTreeSet<&str> = changes.iter().map(|change| change.key.as_str()).collect();
-    let is_unchanged = |key: &str| !replaces_all && !changed.contains(key);
-    let unchanged = before.into_iter().filter(|(key, _)| is_unchanged(key));
-    let pairs = after
-        .iter()
-        .map(|(key, value)| (key.as_str(), value.as_str()));
-    validate_broker(
-        &unchanged.chain(pairs).collect(),
-        is_per_broker,
-        &effective(ctx, image),
-    )
+    dynamic.extend(new_values.iter().map(|(key, value)| (*key, value.as_str())));
+
+    validate_broker(&dynamic, is_per_broker, &effective(ctx, image))
 }
 
-fn check_is_self(id_of: &str, what: &str, ctx: &Ctx, name: &str) -> Result<i32, ConfigError> {
+/// Checks that a resource name is the id of this node. `noun` is the word for it in the error.
+fn check_is_this_node(ctx: &Ctx, name: &str, noun: &str) -> Result<(), ConfigError> {
     let expected = ctx.node.config.node_id;
     match name.parse::<i32>() {
-        Err(_) => Err(ConfigError::bad_request(format!(
-            "{id_of} id must be an integer, but it is: {name}"
-        ))),
-        Ok(id) if id == expected => Ok(id),
+        Ok(id) if id == expected => Ok(()),
         Ok(_) => Err(ConfigError::bad_request(format!(
-            "Unexpected {what} id, expected {expected}, but received {name}"
+            "Unexpected {noun} id, expected {expected}, but received {name}"
+        ))),
+        Err(_) => Err(ConfigError::bad_request(format!(
+            "Node id must be an integer, but it is: {name}"
         ))),
     }
 }
@@ -467,24 +534,36 @@ fn change_levels(
     resource: &RequestedResource,
     validate_only: bool,
 ) -> Result<(), ConfigError> {
-    check_is_self("Node", "node", ctx, &resource.name)?;
+    // On controller listeners, only brokers send requests to change log levels.
+    let operation = if ctx.connection.listener.is_controller {
+        Operation::ClusterAction
+    } else {
+        Operation::AlterConfigs
+    };
+    authorize(ctx, operation, None, &resource.name)?;
+    check_is_this_node(ctx, &resource.name, "node")?;
+
     let changes = resource
         .keys
         .iter()
         .map(level_change)
         .collect::<Result<Vec<_>, _>>()?;
-    if !validate_only {
-        for (name, level) in changes {
-            if loggers::set(name, level) {
-                tracing::warn!(logger = name, level, "log level changed")
-            } else {
-                tracing::error!(logger = name, level, "failed to change log level")
-            }
+    if validate_only {
+        return Ok(());
+    }
+
+    for (name, level) in changes {
+        if loggers::set(name, level) {
+            tracing::warn!(logger = name, level, "log level changed")
+        } else {
+            tracing::error!(logger = name, level, "failed to change log level")
         }
     }
+
     Ok(())
 }
 
+/// Returns the logger and its new level; `None` removes the level.
 fn level_change(key: &RequestedKey) -> Result<(&str, Option<&'static str>), ConfigError> {
     let name = key.name.as_str();
     let op = Op::from_code(key.op);
@@ -493,21 +572,22 @@ fn level_change(key: &RequestedKey) -> Result<(&str, Option<&'static str>), Conf
             "Logger {name} does not exist!"
         )));
     }
+
     match op {
         Some(Op::Set) => {
             let value = key.value.as_deref().unwrap_or_default();
-            let level = loggers::LEVELS
+            match loggers::LEVELS
                 .iter()
                 .copied()
-                .find(|level| *level == value);
-            let fail = || {
-                ConfigError::invalid(format!(
+                .find(|level| *level == value)
+            {
+                Some(level) => Ok((name, Some(level))),
+                None => Err(ConfigError::invalid(format!(
                     "Cannot set the log level of {name} to {value} as it is not a supported log \
                      level. Valid log levels are {}",
                     loggers::LEVELS.join(", ")
-                ))
-            };
-            Ok((name, Some(level.ok_or_else(fail)?)))
+                ))),
+            }
         }
         Some(Op::Delete) if name == loggers::ROOT => Err(ConfigError::bad_request(
             "Removing the log level of the root logger is not allowed",

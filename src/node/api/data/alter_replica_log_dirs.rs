@@ -9,7 +9,9 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use kafka_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDir;
+use kafka_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
@@ -32,61 +34,79 @@ pub fn handle(
     })
 }
 
+/// Starts the requested moves. The response has one entry for each topic, even if the request names
+/// it under several directories.
 fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
     let is_allowed = ctx.authorize_cluster(Operation::Alter);
+
     let mut results: Vec<AlterReplicaLogDirTopicResult> = Vec::new();
     let mut index_by_topic = HashMap::new();
-    for wanted in request.dirs {
+    for requested in request.dirs {
         let dir = if is_allowed {
-            directory(ctx, &wanted)
+            directory(ctx, &requested)
         } else {
             Err(ErrorCode::ClusterAuthorizationFailed)
         };
-        for topic in wanted.topics {
-            let name: Arc<str> = topic.name.as_str().into();
-            let responses = topic.partitions.iter().map(|index| {
-                let name = TopicPartition::new(name.clone(), *index);
-                let error = dir
-                    .as_ref()
-                    .map_err(|error| *error)
-                    .and_then(|dir| start_move(ctx, &name, *dir));
-                AlterReplicaLogDirPartitionResult::default()
-                    .with_partition_index(*index)
-                    .with_error_code(error.err().unwrap_or(ErrorCode::None).code())
-            });
-            let responses: Vec<_> = responses.collect();
+
+        for topic in requested.topics {
+            let partitions = start_topic_moves(ctx, &topic, dir);
+
             let topic_index = *index_by_topic
                 .entry(topic.name.clone())
                 .or_insert(results.len());
             match results.get_mut(topic_index) {
-                Some(result) => result.partitions.extend(responses),
+                Some(result) => result.partitions.extend(partitions),
                 None => results.push(
                     AlterReplicaLogDirTopicResult::default()
-                        .with_partitions(responses)
+                        .with_partitions(partitions)
                         .with_topic_name(topic.name),
                 ),
             }
         }
     }
+
     AlterReplicaLogDirsResponse::default().with_results(results)
+}
+
+/// Starts to move the partitions of a topic to `dir`. If `dir` is an error, all of them get it.
+fn start_topic_moves(
+    ctx: &Ctx,
+    topic: &AlterReplicaLogDirTopic,
+    dir: Result<Uuid, ErrorCode>,
+) -> Vec<AlterReplicaLogDirPartitionResult> {
+    let topic_name: Arc<str> = topic.name.as_str().into();
+
+    let mut results = Vec::with_capacity(topic.partitions.len());
+    for &index in &topic.partitions {
+        let name = TopicPartition::new(topic_name.clone(), index);
+        let started = dir.and_then(|dir| start_move(ctx, &name, dir));
+        let error = started.err().unwrap_or(ErrorCode::None);
+        results.push(
+            AlterReplicaLogDirPartitionResult::default()
+                .with_partition_index(index)
+                .with_error_code(error.code()),
+        );
+    }
+    results
 }
 
 /// Returns the log directory for the path in the request, if it exists on this node and accepts
 /// replicas.
-fn directory(ctx: &Ctx, wanted: &AlterReplicaLogDir) -> Result<Uuid, ErrorCode> {
+fn directory(ctx: &Ctx, requested: &AlterReplicaLogDir) -> Result<Uuid, ErrorCode> {
     let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
-    let path = absolute(Path::new(wanted.path.as_str()));
-    let replicas = &ctx.node.replicas;
-    let mut dirs = replicas.log_dirs().dirs().iter();
-    let dir = dirs
-        .find(|dir| absolute(dir.path()) == path)
-        .ok_or(ErrorCode::LogDirNotFound)?;
+    let path = absolute(Path::new(requested.path.as_str()));
+
+    let dirs = ctx.node.replicas.log_dirs().dirs();
+    let Some(dir) = dirs.iter().find(|dir| absolute(dir.path()) == path) else {
+        return Err(ErrorCode::LogDirNotFound);
+    };
     if dir.is_offline() {
         return Err(MoveError::UnknownDirectory.code());
     }
     if dir.is_cordoned() {
         return Err(MoveError::Cordoned.code());
     }
+
     Ok(dir.id())
 }
 
@@ -98,7 +118,7 @@ fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCo
             Ok(())
         }
         Err(MoveError::NotHosted) if !exists(ctx, name) => Err(ErrorCode::UnknownTopicOrPartition),
-        // A line for each partition would repeat the long name.
+        // Not logged, because a line for each partition would repeat the long name.
         Err(error @ MoveError::NameTooLong) => Err(error.code()),
         Err(error) => {
             tracing::warn!(partition = %name, %error, "replica move rejected");
@@ -116,30 +136,34 @@ fn exists(ctx: &Ctx, name: &TopicPartition) -> bool {
 /// Resumes moves that a restart interrupted.
 pub async fn resume_moves(node: Arc<Node>) {
     let replicas = node.replicas.clone();
-    let resumed = spawn_blocking(critical_blocking("replica move", move || {
-        replicas.resume_moves()
-    }))
-    .await;
+    let resume = critical_blocking("replica move", move || replicas.resume_moves());
+    let resumed = spawn_blocking(resume).await;
+
     for replica_move in resumed.unwrap_or_default() {
         tokio::spawn(run_move(node.clone(), replica_move));
     }
 }
 
+/// Completes a move, and reports the new directory to the controller.
 async fn run_move(node: Arc<Node>, replica_move: Move) {
     let id = replica_move.partition().id();
-    let (name, dir) = (
-        replica_move.partition().name().clone(),
-        replica_move.dir_id(),
-    );
+    let name = replica_move.partition().name().clone();
+    let dir = replica_move.dir_id();
+
     if !copy_and_replace(replica_move).await {
         return;
     }
+
     let broker_id = node.replicas.node_id();
     let assignment = node
         .controller
         .assign_replicas_to_dirs(broker_id, vec![(id, dir)]);
     if let Err(error) = assignment.await {
-        tracing::warn!(partition = %name, error = error.name(), "failed to report replica directory to the controller");
+        tracing::warn!(
+            partition = %name,
+            error = error.name(),
+            "failed to report replica directory to the controller"
+        );
     }
 }
 
@@ -147,11 +171,9 @@ async fn run_move(node: Arc<Node>, replica_move: Move) {
 /// the partition with a closed log. The next start finishes or repeats the move.
 async fn copy_and_replace(replica_move: Move) -> bool {
     let name = replica_move.partition().name().clone();
-    match spawn_blocking(critical_blocking("replica move", move || {
-        replica_move.run()
-    }))
-    .await
-    {
+    let run = critical_blocking("replica move", move || replica_move.run());
+
+    match spawn_blocking(run).await {
         Ok(Ok(is_moved)) => return is_moved,
         Ok(Err(error)) => tracing::error!(partition = %name, %error, "replica move failed"),
         Err(error) => tracing::error!(partition = %name, %error, "replica move failed"),
@@ -185,9 +207,11 @@ mod tests {
         let mut led = partition(&[NODE_ID], &[NODE_ID]);
         led.directories = vec![node.dirs[0]];
         node.create_topic("t", TOPIC_ID, vec![led]);
+
         let replica_move = node
             .manager
             .start_move(node.partition(0).name(), node.dirs[1]);
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap();

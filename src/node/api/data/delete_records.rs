@@ -30,20 +30,24 @@ pub fn handle(ctx: &Ctx, request: DeleteRecordsRequest) -> MaybeReady<DeleteReco
     let ctx = ctx.clone();
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
+
     MaybeReady::later(async move {
         let deleted = spawn_blocking(move || delete_all(&ctx, request)).await;
+
         let mut topics = Vec::new();
         for (name, partitions) in deleted.unwrap_or_default() {
             let mut results = Vec::new();
             for (index, deleted) in partitions {
-                results.push(result(index, deleted, deadline).await);
+                results.push(wait_for_followers(index, deleted, deadline).await);
             }
+
             topics.push(
                 DeleteRecordsTopicResult::default()
                     .with_partitions(results)
                     .with_name(name),
             );
         }
+
         DeleteRecordsResponse::default().with_topics(topics)
     })
 }
@@ -51,6 +55,7 @@ pub fn handle(ctx: &Ctx, request: DeleteRecordsRequest) -> MaybeReady<DeleteReco
 /// A partition and its new log start offset.
 type Deleted = Result<(Arc<Partition>, i64), ErrorCode>;
 
+/// Advances the log start offsets on this leader, without waiting for the followers.
 fn delete_all(
     ctx: &Ctx,
     mut request: DeleteRecordsRequest,
@@ -61,17 +66,19 @@ fn delete_all(
     let topics = request.topics.into_iter().map(|topic| {
         let is_allowed = ctx.authorize(Operation::Delete, Resource::Topic, &topic.name);
         let partitions = topic.partitions.iter().map(|partition| {
-            let (index, offset) = (partition.partition_index, partition.offset);
+            let index = partition.partition_index;
             let deleted = if is_allowed {
-                delete(ctx, &image, &topic.name, index, offset)
+                delete(ctx, &image, &topic.name, index, partition.offset)
             } else {
                 Err(ErrorCode::TopicAuthorizationFailed)
             };
             (index, deleted)
         });
+
         let partitions: Vec<_> = partitions.collect();
         (topic.name, partitions)
     });
+
     topics
         .filter(|(_, partitions)| !partitions.is_empty())
         .collect()
@@ -83,11 +90,11 @@ fn keep_last_entries(request: &mut DeleteRecordsRequest) {
     let mut seen: HashMap<TopicName, HashSet<i32>> = HashMap::new();
     for topic in request.topics.iter_mut().rev() {
         let seen = seen.entry(topic.name.clone()).or_default();
-        topic.partitions.reverse();
-        topic
-            .partitions
-            .retain(|partition| seen.insert(partition.partition_index));
-        topic.partitions.reverse();
+
+        let partitions = &mut topic.partitions;
+        partitions.reverse();
+        partitions.retain(|partition| seen.insert(partition.partition_index));
+        partitions.reverse();
     }
 }
 
@@ -96,13 +103,20 @@ fn delete(ctx: &Ctx, image: &Image, topic: &str, partition: i32, offset: i64) ->
     if is_internal_topic(topic) || topic == REMOTE_LOG_METADATA_TOPIC {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let start = partition
+
+    let log_start_offset = partition
         .delete_records_before(offset)
         .map_err(|error| error.code())?;
-    Ok((partition, start))
+    Ok((partition, log_start_offset))
 }
 
-async fn result(index: i32, deleted: Deleted, deadline: Instant) -> DeleteRecordsPartitionResult {
+/// Returns the result of a partition when its followers have deleted the records too, or at the
+/// deadline.
+async fn wait_for_followers(
+    index: i32,
+    deleted: Deleted,
+    deadline: Instant,
+) -> DeleteRecordsPartitionResult {
     let (error, low_watermark) = match deleted {
         Err(error) => (error, NO_LOW_WATERMARK),
         Ok((partition, start)) => match partition.wait_deleted(start, deadline).await {
@@ -114,6 +128,7 @@ async fn result(index: i32, deleted: Deleted, deadline: Instant) -> DeleteRecord
             Err(error) => (error.code(), NO_LOW_WATERMARK),
         },
     };
+
     DeleteRecordsPartitionResult::default()
         .with_partition_index(index)
         .with_error_code(error.code())

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use kafka_protocol::messages::DescribeLogDirsRequest;
+use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use ottla_base::limits::TOPIC_NAME_LENGTH_MAX;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_storage::Log;
@@ -25,10 +26,13 @@ pub fn handle(ctx: &Ctx, request: DescribeLogDirsRequest) -> MaybeReady<Describe
     if !ctx.authorize_cluster(Operation::Describe) {
         return MaybeReady::Now(response(ErrorCode::ClusterAuthorizationFailed, Vec::new()));
     }
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let described = spawn_blocking(move || describe(&ctx, request)).await.ok();
-        described.unwrap_or_else(|| response(ErrorCode::UnknownServerError, Vec::new()))
+        match spawn_blocking(move || describe(&ctx, request)).await {
+            Ok(response) => response,
+            Err(_) => response(ErrorCode::UnknownServerError, Vec::new()),
+        }
     })
 }
 
@@ -42,66 +46,74 @@ fn response(error: ErrorCode, results: Vec<DescribeLogDirsResult>) -> DescribeLo
 
 fn describe(ctx: &Ctx, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     // A null list selects all topics.
-    let wanted: Option<HashSet<TopicPartition>> = request.topics.map(|topics| {
-        // Each partition is hashed with its topic name, which is short if it is valid.
-        let valid = topics
-            .iter()
-            .filter(|topic| topic.topic.len() <= TOPIC_NAME_LENGTH_MAX);
-        let named = valid.flat_map(|topic| {
-            let name: Arc<str> = Arc::from(topic.topic.as_str());
-            let of_topic = move |partition: &i32| TopicPartition::new(name.clone(), *partition);
-            topic.partitions.iter().map(of_topic)
-        });
-        named.collect()
-    });
-    let is_wanted = |log: &Log| {
-        wanted
-            .as_ref()
-            .is_none_or(|wanted| wanted.contains(log.topic_partition()))
+    let requested = request.topics.as_deref().map(requested_partitions);
+    let is_requested = |log: &Log| match &requested {
+        Some(partitions) => partitions.contains(log.topic_partition()),
+        None => true,
     };
-    let replicas = &ctx.node.replicas;
-    let current = replicas.log_dirs().logs();
-    let futures = replicas.log_dirs().future_logs();
-    let results = replicas.log_dirs().dirs().iter().map(|dir| {
+
+    let log_dirs = ctx.node.replicas.log_dirs();
+    let current_logs = log_dirs.logs();
+    let future_logs = log_dirs.future_logs();
+
+    let mut results = Vec::new();
+    for dir in log_dirs.dirs() {
+        let is_listed = |log: &Log| log.dir_id() == dir.id() && is_requested(log);
         let mut topics = Topics::default();
-        for log in current
-            .iter()
-            .filter(|log| log.dir_id() == dir.id() && is_wanted(log))
-        {
-            let lag = log
-                .high_watermark()
-                .saturating_sub(log.log_end_offset())
-                .max(0);
-            topics.add(log, lag, false);
+
+        for log in current_logs.iter().filter(|log| is_listed(log)) {
+            let lag = log.high_watermark().saturating_sub(log.log_end_offset());
+            topics.add(log, lag.max(0), false);
         }
-        for log in futures
-            .iter()
-            .filter(|log| log.dir_id() == dir.id() && is_wanted(log))
-        {
-            let source = replicas.log_dirs().get(log.topic_partition());
-            let lag = source.map_or(-1, |source| source.log_end_offset() - log.log_end_offset());
+
+        // A future log is the copy of a replica that is moving to this directory.
+        for log in future_logs.iter().filter(|log| is_listed(log)) {
+            let lag = match log_dirs.get(log.topic_partition()) {
+                Some(source) => source.log_end_offset() - log.log_end_offset(),
+                None => -1,
+            };
             topics.add(log, lag, true);
         }
-        result_of(ctx, dir, topics)
-    });
-    response(ErrorCode::None, results.collect())
+
+        results.push(dir_result(ctx, dir, topics));
+    }
+
+    response(ErrorCode::None, results)
 }
 
+fn requested_partitions(topics: &[DescribableLogDirTopic]) -> HashSet<TopicPartition> {
+    let mut partitions = HashSet::new();
+    for topic in topics {
+        // Each partition is hashed with its topic name, so overlong names would be expensive. No
+        // topic has such a name.
+        if topic.topic.len() > TOPIC_NAME_LENGTH_MAX {
+            continue;
+        }
+
+        let name: Arc<str> = Arc::from(topic.topic.as_str());
+        for &index in &topic.partitions {
+            partitions.insert(TopicPartition::new(name.clone(), index));
+        }
+    }
+    partitions
+}
+
+/// The replicas in one log directory.
 #[derive(Default)]
-struct Topics(BTreeMap<Arc<str>, Vec<DescribeLogDirsPartition>>);
+struct Topics {
+    by_name: BTreeMap<Arc<str>, Vec<DescribeLogDirsPartition>>,
+}
 
 impl Topics {
     fn add(&mut self, log: &Log, offset_lag: i64, is_future_key: bool) {
-        let partition = log.topic_partition();
-        self.0
-            .entry(partition.topic.clone())
-            .or_default()
-            .push(DescribeLogDirsPartition {
-                partition_index: partition.partition,
-                partition_size: i64::try_from(log.size_bytes()).unwrap_or(i64::MAX),
-                offset_lag,
-                is_future_key,
-            });
+        let name = log.topic_partition();
+        let partitions = self.by_name.entry(name.topic.clone()).or_default();
+        partitions.push(DescribeLogDirsPartition {
+            partition_index: name.partition,
+            partition_size: i64::try_from(log.size_bytes()).unwrap_or(i64::MAX),
+            offset_lag,
+            is_future_key,
+        });
     }
 }
 
@@ -111,38 +123,43 @@ pub(crate) fn described_path(dir: &LogDir) -> String {
     path.components().as_path().to_string_lossy().into_owned()
 }
 
-fn result_of(ctx: &Ctx, dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
-    let volume = ottla_base::platform::disk_space(dir.path())
-        .ok()
-        .filter(|_| !dir.is_offline());
-    let log_dir = described_path(dir);
-    let Some(volume) = volume else {
-        return DescribeLogDirsResult {
-            error_code: ErrorCode::KafkaStorageError.code(),
-            log_dir,
-            topics: Vec::new(),
-            total_bytes: -1,
-            usable_bytes: -1,
-            is_cordoned: false,
-        };
+fn dir_result(ctx: &Ctx, dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
+    let volume = match ottla_base::platform::disk_space(dir.path()) {
+        Ok(volume) if !dir.is_offline() => volume,
+        _ => return offline_result(dir),
     };
+
+    let is_cordoned =
+        dir.is_cordoned() && ctx.image().features.metadata_version().has_cordoned_dirs();
+    let topics = topics
+        .by_name
+        .into_iter()
+        .map(|(name, partitions)| topic_result(&name, partitions))
+        .collect();
     let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+
     DescribeLogDirsResult {
         error_code: ErrorCode::None.code(),
-        is_cordoned: dir.is_cordoned()
-            && ctx.image().features.metadata_version().has_cordoned_dirs(),
-        log_dir,
-        topics: topics
-            .0
-            .into_iter()
-            .map(|(name, partitions)| topic_of(&name, partitions))
-            .collect(),
+        log_dir: described_path(dir),
+        topics,
         total_bytes: bytes(volume.total_bytes),
         usable_bytes: bytes(volume.usable_bytes),
+        is_cordoned,
     }
 }
 
-fn topic_of(name: &str, mut partitions: Vec<DescribeLogDirsPartition>) -> DescribeLogDirsTopic {
+fn offline_result(dir: &LogDir) -> DescribeLogDirsResult {
+    DescribeLogDirsResult {
+        error_code: ErrorCode::KafkaStorageError.code(),
+        log_dir: described_path(dir),
+        topics: Vec::new(),
+        total_bytes: -1,
+        usable_bytes: -1,
+        is_cordoned: false,
+    }
+}
+
+fn topic_result(name: &str, mut partitions: Vec<DescribeLogDirsPartition>) -> DescribeLogDirsTopic {
     partitions.sort_unstable_by_key(|partition| partition.partition_index);
     DescribeLogDirsTopic {
         name: name.to_owned(),

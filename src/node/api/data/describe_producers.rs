@@ -32,12 +32,14 @@ async fn describe(ctx: &Ctx, request: DescribeProducersRequest) -> DescribeProdu
     let image = ctx.image();
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut described: HashMap<_, HashSet<i32>> = HashMap::new();
+
     for topic in request.topics {
         let is_allowed = ctx.authorize(Operation::Read, Resource::Topic, &topic.name);
         let problem = topic_name::problem(&topic.name);
         let refusal = match problem {
             Some(_) => Some(ErrorCode::InvalidTopicException),
-            None => (!is_allowed).then_some(ErrorCode::TopicAuthorizationFailed),
+            None if !is_allowed => Some(ErrorCode::TopicAuthorizationFailed),
+            None => None,
         };
 
         // As in Kafka, an unknown topic has an error message and an unknown partition has none.
@@ -45,7 +47,7 @@ async fn describe(ctx: &Ctx, request: DescribeProducersRequest) -> DescribeProdu
         let error = refusal.or(is_unknown.then_some(ErrorCode::UnknownTopicOrPartition));
         let message = problem
             .map(StrBytes::from_string)
-            .or_else(|| error_message(error?));
+            .or_else(|| error.and_then(error_message));
 
         let described = described.entry(topic.name.clone()).or_default();
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
@@ -53,6 +55,7 @@ async fn describe(ctx: &Ctx, request: DescribeProducersRequest) -> DescribeProdu
             if !described.insert(index) {
                 continue;
             }
+
             let producers = match refusal {
                 None => producers(ctx, &image, &topic.name, index).await,
                 Some(error) => Err(error),
@@ -66,6 +69,7 @@ async fn describe(ctx: &Ctx, request: DescribeProducersRequest) -> DescribeProdu
                 .with_name(topic.name),
         );
     }
+
     DescribeProducersResponse::default().with_topics(topics)
 }
 

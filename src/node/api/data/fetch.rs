@@ -6,6 +6,9 @@
 //! also ends when the client sends a request other than Produce or Fetch, because that request
 //! waits for the response. After a failover, consumers need Metadata without delay.
 //!
+//! [`fetch_session`] determines the partitions of a request, [`super::fetch_read`] reads them, and
+//! [`super::fetch_response`] encodes the results.
+//!
 //! `docs/architecture.md` has a diagram of the states of a waiting fetch.
 //!
 //! Version 5 adds log start offsets, 7 fetch sessions (KIP-227), 9 leader epochs, 12 diverging
@@ -41,6 +44,7 @@ use crate::endpoints::Endpoint;
 use crate::quorum::metadata_fetch;
 use crate::{Ctx, MaybeReady, Response};
 
+/// First version that tells clients the current leader after an error (KIP-951).
 const LEADER_HINT_FROM: i16 = 16;
 /// First version in which consumers may fetch from followers.
 const FOLLOWER_FETCH_FROM: i16 = 11;
@@ -70,12 +74,13 @@ impl FetchState {
         let slots = config.get(keys::MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS);
         let selector = config.get(keys::REPLICA_SELECTOR_CLASS);
         let is_rack_aware = selector.as_deref() == Some(RACK_AWARE_SELECTOR);
-        if let Some(class) = selector.filter(|_| !is_rack_aware) {
+        if !is_rack_aware && let Some(class) = selector {
             tracing::warn!(
                 class,
                 "unknown replica.selector.class; consumers fetch from leaders"
             );
         }
+
         Self {
             sessions: FetchSessionCache::new(usize::try_from(slots).unwrap_or(0)),
             bytes_max: config.get(keys::FETCH_MAX_BYTES),
@@ -98,24 +103,22 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
     if ctx.connection.listener.is_controller {
         return metadata_fetch::handle(ctx, request);
     }
-    let mut wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0);
+
     let options = PlanOptions::of(ctx, &request);
     if request.is_from_follower() {
         ctx.connection.is_replica.store(true, Ordering::Relaxed);
     } else if ctx.counters().is_none() && !options.reader.is_broker() {
         ctx.register_client();
     }
+
+    let mut wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0);
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0);
     let min_bytes = min_bytes.min(options.max_bytes);
     let start_ms = ctx.monotonic_ms();
+
     let context = match fetch_session::open(&ctx.node.fetch.sessions, request, start_ms) {
         Ok(context) => context,
-        Err(error) => {
-            ctx.node.meters.failures.record_error(ctx.api_key, error);
-            let session_id = NO_SESSION;
-            let session = SessionResponse { error, session_id };
-            return MaybeReady::Now(encode(ctx.api_version, &session, &[], &mut [], &[]).into());
-        }
+        Err(error) => return MaybeReady::Now(session_error(ctx, error)),
     };
     let fetch = Fetch {
         plan: options.plan(ctx, &context.partitions),
@@ -124,33 +127,56 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
         min_bytes,
         start_ms,
     };
+
+    // The first read runs on the reactor thread, so it must not wait for a disk.
     let mut read = fetch.plan.read(None, Blocking::Forbidden);
     fetch
         .plan
         .record_follower_progress(&mut read, 0..fetch.initial_partitions);
     if read.awaits_remote {
-        let remote_wait_ms = ctx
-            .node
-            .replicas
-            .config()
-            .get(keys::REMOTE_FETCH_MAX_WAIT_MS);
-        wait_ms = wait_ms.max(remote_wait_ms.unsigned_abs().into());
+        wait_ms = wait_ms.max(remote_wait_ms(ctx));
     }
+
+    if !read.would_block && (wait_ms == 0 || fetch.has_min_bytes(&read)) {
+        return MaybeReady::Now(fetch.respond(ctx, read).into());
+    }
+
+    // Partitions that need the disk have no result yet, so a follower's progress in them is
+    // recorded after the next read.
     let unrecorded = if read.would_block {
         read.unaccepted()
-    } else if wait_ms == 0 || fetch.has_min_bytes(&read) {
-        return MaybeReady::Now(fetch.respond(ctx, read).into());
     } else {
         Vec::new()
     };
     let deadline = Instant::now() + Duration::from_millis(wait_ms);
-    let (is_large, fetch) = (fetch.is_large(), Arc::new(fetch));
-    let response = fetch.wait(ctx.clone(), deadline, unrecorded);
+    let is_large = fetch.is_large();
+
+    let response = Arc::new(fetch).wait(ctx.clone(), deadline, unrecorded);
     if is_large {
         MaybeReady::exclusive(response)
     } else {
         MaybeReady::later(response)
     }
+}
+
+/// Returns the response to a request that does not match its fetch session.
+fn session_error(ctx: &Ctx, error: ErrorCode) -> Response {
+    ctx.node.meters.failures.record_error(ctx.api_key, error);
+
+    let session = SessionResponse {
+        error,
+        session_id: NO_SESSION,
+    };
+    encode(ctx.api_version, &session, &[], &mut [], &[]).into()
+}
+
+/// Returns how long a fetch may wait for remote storage, even if its own timeout is shorter.
+fn remote_wait_ms(ctx: &Ctx) -> u64 {
+    let config = ctx.node.replicas.config();
+    config
+        .get(keys::REMOTE_FETCH_MAX_WAIT_MS)
+        .unsigned_abs()
+        .into()
 }
 
 /// A fetch in progress.
@@ -169,11 +195,20 @@ impl Fetch {
         self.plan.partitions.len() > OVERLAPPING_PARTITIONS_MAX
     }
 
+    /// Returns whether `read` is a sufficient response: it has enough records, or waiting is of no
+    /// use.
     fn has_min_bytes(&self, read: &FetchRead) -> bool {
-        let is_empty = self.plan.partitions.is_empty() && !self.context.has_idle();
-        is_empty || read.must_respond || read.bytes >= self.min_bytes.max(read.awaits_remote.into())
+        let has_no_partitions = self.plan.partitions.is_empty() && !self.context.has_idle();
+        if has_no_partitions || read.must_respond {
+            return true;
+        }
+
+        // A fetch waits for a download even if `min_bytes` is 0.
+        read.bytes >= self.min_bytes.max(usize::from(read.awaits_remote))
     }
 
+    /// Returns whether the wait can end. A large fetch also ends when the next fetch of its session
+    /// has begun.
     fn is_complete(&self, read: &FetchRead) -> bool {
         self.has_min_bytes(read) || (self.is_large() && self.context.is_superseded())
     }
@@ -186,32 +221,42 @@ impl Fetch {
         deadline: Instant,
         unrecorded: Vec<usize>,
     ) -> Response {
+        // The reader is registered before the partitions are read again, so no append is missed.
         let reader = WaitingReader::new(self.plan.bound);
         let mut registrations = self.register(&reader, 0);
         if self.is_large() || self.context.has_idle() {
             self.context.set_waiting_reader(&reader);
         }
+
         self.add_changed(&ctx, &reader, &mut registrations);
         let mut read = self.read(None).await;
         self.plan.record_follower_progress(&mut read, unrecorded);
+
         while !self.is_complete(&read) {
-            let wake_at = read
-                .paused_until
-                .map_or(deadline, |until| until.min(deadline));
+            let wake_at = match read.paused_until {
+                Some(until) => until.min(deadline),
+                None => deadline,
+            };
             // The result can hold a batch in memory; do not keep it while waiting.
             drop(read);
-            let woken = tokio::select! {
+
+            let (new_batch, must_end) = tokio::select! {
                 biased;
-                () = ctx.connection.next_request.waits() => None,
-                woken = timeout_at(wake_at, reader.woken()) => woken.ok().or((wake_at < deadline).then_some(None)),
+                () = ctx.connection.next_request.waits() => (None, true),
+                woken = timeout_at(wake_at, reader.woken()) => match woken {
+                    Ok(new_batch) => (new_batch, false),
+                    // Before the deadline, only a pause of the throttle has ended.
+                    Err(_) => (None, wake_at >= deadline),
+                },
             };
-            let must_end = woken.is_none();
+
             self.add_changed(&ctx, &reader, &mut registrations);
-            read = self.read(woken.flatten()).await;
+            read = self.read(new_batch).await;
             if must_end {
                 break;
             }
         }
+
         drop(registrations);
         self.respond(&ctx, read).into()
     }
@@ -234,6 +279,7 @@ impl Fetch {
         let Some(context) = self.context.with_changed() else {
             return;
         };
+
         let first_added = self.plan.partitions.len();
         let plan = ReadPlan {
             partitions: context.partitions.clone(),
@@ -246,6 +292,7 @@ impl Fetch {
             plan,
             ..**self
         });
+
         registrations.extend(self.register(reader, first_added));
     }
 
@@ -255,13 +302,15 @@ impl Fetch {
         if !read.would_block {
             return read;
         }
+
+        // Both can hold batches in memory, so they are released before the wait for the disk.
         drop((read, new_batch));
+
         let fetch = Arc::clone(self);
-        let read = spawn_blocking(move || fetch.plan.read(None, Blocking::Allowed))
-            .await
-            .ok();
-        read.filter(|read| !read.would_block)
-            .unwrap_or_else(|| self.plan.failed(ErrorCode::UnknownServerError))
+        match spawn_blocking(move || fetch.plan.read(None, Blocking::Allowed)).await {
+            Ok(read) if !read.would_block => read,
+            _ => self.plan.failed(ErrorCode::UnknownServerError),
+        }
     }
 
     /// Counts the results in the counters of the connection. The connections of followers have
@@ -270,12 +319,17 @@ impl Fetch {
         let Some(counters) = ctx.counters() else {
             return;
         };
+
         let partitions = self.plan.partitions.iter().zip(&self.plan.replicas);
         for ((partition, replica), result) in partitions.zip(&read.partitions) {
-            let (Ok(replica), ErrorCode::None) = (replica, result.error) else {
-                ctx.record_read_error(&partition.key.topic, result.error);
-                continue;
+            let replica = match replica {
+                Ok(replica) if result.error == ErrorCode::None => replica,
+                _ => {
+                    ctx.record_read_error(&partition.key.topic, result.error);
+                    continue;
+                }
             };
+
             let (end, isolation) = match self.plan.bound {
                 ReadBound::LastStable => {
                     (result.read.last_stable_offset, ClientFlags::READ_COMMITTED)
@@ -283,6 +337,7 @@ impl Fetch {
                 _ => (result.read.high_watermark, ClientFlags::READ_UNCOMMITTED),
             };
             let lag = u64::try_from(end.saturating_sub(partition.fetch_offset)).unwrap_or(0);
+
             counters.record_read(
                 replica.id().topic_id,
                 (partition.key.index, partition.fetch_offset),
@@ -293,37 +348,40 @@ impl Fetch {
         }
     }
 
+    /// Builds the response from the last read, and updates quotas, metrics and the session.
     fn respond(&self, ctx: &Ctx, mut read: FetchRead) -> Body {
         if self.plan.reader.is_broker() || ctx.may_fetch(read.bytes) {
             self.plan.record_metrics(&read);
             self.record_reads(ctx, &read);
         } else {
+            // A throttled consumer gets an empty response.
             read.partitions.clear();
             read.bytes = 0;
         }
+
         let results = &mut read.partitions;
         let sessions = &ctx.node.fetch.sessions;
         let session = self.context.respond(sessions, results, ctx.monotonic_ms());
         if let Reader::Follower { replica_id, .. } = self.plan.reader {
+            let recorded = self.plan.replicas.get(..self.initial_partitions);
             self.context.exclude_idle(FollowerResponse {
                 replica_id,
-                replicas: self
-                    .plan
-                    .replicas
-                    .get(..self.initial_partitions)
-                    .unwrap_or_default(),
+                replicas: recorded.unwrap_or_default(),
                 results,
                 expiry_ms: self.start_ms + ctx.node.fetch.idle_max_ms,
             });
         }
+
         let mut endpoints = Vec::new();
-        if read.must_respond || read.awaits_remote {
+        let may_have_errors = read.must_respond || read.awaits_remote;
+        if may_have_errors {
             endpoints = handle_errors(ctx, &self.plan.partitions, results);
             // Other brokers have the endpoints in their metadata.
             if self.plan.reader.is_broker() {
                 endpoints.clear();
             }
         }
+
         let body = encode(
             ctx.api_version,
             &session,
@@ -331,9 +389,12 @@ impl Fetch {
             results,
             &endpoints,
         );
+
+        // `may_fetch` has charged the quota for the records, but not for the rest of the response.
         if !self.plan.reader.is_broker() {
             ctx.record_fetched(body.len().saturating_sub(read.bytes));
         }
+
         body
     }
 }
@@ -350,10 +411,10 @@ fn handle_errors(
         if result.error == ErrorCode::None {
             continue;
         }
-        ctx.node
-            .meters
-            .failures
-            .record_error(ctx.api_key, result.error);
+
+        let failures = &ctx.node.meters.failures;
+        failures.record_error(ctx.api_key, result.error);
+
         if ctx.api_version >= LEADER_HINT_FROM
             && let Some(hint) =
                 partition_lookup::hint_after(ctx, result.error, &key.topic, key.index)
@@ -381,6 +442,7 @@ impl PlanOptions {
             (false, READ_COMMITTED) => ReadBound::LastStable,
             (false, _) => ReadBound::HighWatermark,
         };
+
         let quota_bytes = if reader.is_broker() {
             usize::MAX
         } else {
@@ -388,6 +450,7 @@ impl PlanOptions {
         };
         let max_bytes =
             usize::try_from(request.max_bytes.min(ctx.node.fetch.bytes_max)).unwrap_or(0);
+
         Self {
             reader,
             bound,
@@ -420,14 +483,19 @@ fn replicas(
         as_node: reader.is_broker(),
         last: None,
     };
-    let replicas = partitions
+
+    partitions
         .iter()
-        .map(|FetchPartition { key, .. }| match &key.topic {
-            topic if !permissions.allow(&image, topic) => Err(ErrorCode::TopicAuthorizationFailed),
-            TopicKey::Name(name) => partition_lookup::by_name(ctx, &image, name, key.index),
-            TopicKey::Id(id) => partition_lookup::by_id(ctx, &image, *id, key.index),
-        });
-    replicas.collect()
+        .map(|FetchPartition { key, .. }| {
+            if !permissions.allow(&image, &key.topic) {
+                return Err(ErrorCode::TopicAuthorizationFailed);
+            }
+            match &key.topic {
+                TopicKey::Name(name) => partition_lookup::by_name(ctx, &image, name, key.index),
+                TopicKey::Id(id) => partition_lookup::by_id(ctx, &image, *id, key.index),
+            }
+        })
+        .collect()
 }
 
 fn reader(ctx: &Ctx, request: &FetchRequest) -> Reader {
@@ -440,10 +508,11 @@ fn reader(ctx: &Ctx, request: &FetchRequest) -> Reader {
     if request.replica_id == REPAIR_REPLICA_ID {
         return Reader::Repair;
     }
+
     // Only versions that support a preferred read replica have a rack in the request.
-    let is_placed = ctx.node.fetch.is_rack_aware && !request.rack_id.is_empty();
+    let may_redirect = ctx.node.fetch.is_rack_aware && !request.rack_id.is_empty();
     Reader::Consumer {
-        location: is_placed.then(|| Location {
+        location: may_redirect.then(|| Location {
             rack: request.rack_id.to_string(),
             listener: ctx.connection.listener.name.clone(),
         }),
@@ -464,23 +533,27 @@ impl<'a> Permissions<'a> {
         if self.ctx.node.authorizer.is_none() {
             return true;
         }
+
         if let Some((last, is_allowed)) = self.last
             && last == topic
         {
-            // Keys that share their name are compared without reading it.
+            // The next partitions share the buffer of this key's name, so comparing them with this
+            // key does not read the name.
             self.last = Some((topic, is_allowed));
             return is_allowed;
         }
-        let read = |name: &str| self.ctx.authorize(Operation::Read, Resource::Topic, name);
+
+        let may_read = |name: &str| self.ctx.authorize(Operation::Read, Resource::Topic, name);
         let is_allowed = match topic {
             _ if self.as_node => self.ctx.authorize_cluster(Operation::ClusterAction),
-            TopicKey::Name(name) => read(name),
-            // Unknown topic ids pass this check; they get their own error later.
-            TopicKey::Id(id) => image
-                .topics
-                .by_id(*id)
-                .is_none_or(|topic| read(&topic.name)),
+            TopicKey::Name(name) => may_read(name),
+            TopicKey::Id(id) => match image.topics.by_id(*id) {
+                Some(topic) => may_read(&topic.name),
+                // Unknown topic ids pass this check; they get their own error later.
+                None => true,
+            },
         };
+
         self.last = Some((topic, is_allowed));
         is_allowed
     }

@@ -98,9 +98,11 @@ impl PartitionResult {
 /// Result of one read pass, with an entry for each partition of the plan.
 pub(super) struct FetchRead {
     pub partitions: Vec<PartitionResult>,
+    /// Size of the records of all partitions.
     pub bytes: usize,
     /// The part of `bytes` that is from remote storage.
     remote_bytes: usize,
+
     /// True if the response must not wait: because of an error, a diverging log, or data in an
     /// older segment, which no longer grows.
     pub must_respond: bool,
@@ -117,9 +119,26 @@ pub(super) struct FetchRead {
 impl FetchRead {
     /// Returns the positions of the partitions whose fetch offsets were not accepted.
     pub fn unaccepted(&self) -> Vec<usize> {
-        let results = self.partitions.iter().enumerate();
-        let unaccepted = results.filter(|(_, result)| !result.is_accepted());
-        unaccepted.map(|(position, _)| position).collect()
+        self.partitions
+            .iter()
+            .enumerate()
+            .filter(|(_, result)| !result.is_accepted())
+            .map(|(position, _)| position)
+            .collect()
+    }
+
+    /// Includes the result of another partition in the sizes and in `must_respond`.
+    fn add_to_totals(&mut self, result: &PartitionResult) {
+        // The error of a failed download does not end the wait; see `awaits_remote`.
+        let is_deferred = self.awaits_remote && result.error == ErrorCode::UnknownServerError;
+        let is_rejected = !result.is_accepted() && !is_deferred;
+        self.must_respond |=
+            is_rejected || result.read.has_more || result.preferred_replica.is_some();
+
+        self.bytes += result.read.records_bytes();
+        if let Some(records) = &result.read.downloaded {
+            self.remote_bytes += records.len();
+        }
     }
 }
 
@@ -137,6 +156,7 @@ impl ReadPlan {
             awaits_remote: false,
             paused_until: None,
         };
+
         for (partition, replica) in self.partitions.iter().zip(&self.replicas) {
             let result = match replica {
                 Ok(replica) => {
@@ -150,18 +170,11 @@ impl ReadPlan {
                 }
                 Err(error) => PartitionResult::failed(*error),
             };
-            let is_deferred = read.awaits_remote && result.error == ErrorCode::UnknownServerError;
-            read.must_respond |= !(result.is_accepted() || is_deferred)
-                || result.read.has_more
-                || result.preferred_replica.is_some();
-            read.bytes += result.read.records_bytes();
-            read.remote_bytes += result
-                .read
-                .downloaded
-                .as_ref()
-                .map_or(0, |records| records.len());
+
+            read.add_to_totals(&result);
             read.partitions.push(result);
         }
+
         read
     }
 
@@ -184,12 +197,14 @@ impl ReadPlan {
         else {
             return;
         };
+
         for position in positions {
             let result = &mut read.partitions[position];
             let replica = match &self.replicas[position] {
                 Ok(replica) if result.is_accepted() => replica,
                 _ => continue,
             };
+
             let partition = &self.partitions[position];
             let fetch = FollowerFetch {
                 replica_id,
@@ -198,11 +213,9 @@ impl ReadPlan {
                 log_start_offset: partition.log_start_offset,
             };
             let leader_end = result.read.log_end_offset;
-            if let Err(error) = replica.follower_fetched(
-                &fetch,
-                leader_end,
-                partition.current_leader_epoch.max(NO_EPOCH),
-            ) {
+            let leader_epoch = partition.current_leader_epoch.max(NO_EPOCH);
+
+            if let Err(error) = replica.follower_fetched(&fetch, leader_end, leader_epoch) {
                 read.bytes -= result.read.records_bytes();
                 read.must_respond = true;
                 *result = PartitionResult::failed(error.code());
@@ -212,17 +225,18 @@ impl ReadPlan {
 
     /// Updates the metrics for a response.
     pub fn record_metrics(&self, read: &FetchRead) {
-        let by = match self.reader {
+        let read_by = match self.reader {
             Reader::Consumer { .. } => ReadBy::Consumer,
             Reader::Follower { .. } | Reader::Repair => ReadBy::Follower,
         };
+
         for (replica, result) in self.replicas.iter().zip(&read.partitions) {
-            if let Ok(replica) = replica {
-                let bytes = result.read.records_bytes();
-                replica.traffic().fetched(by, bytes, result.error);
-                if by == ReadBy::Follower {
-                    replica.record_sent(bytes);
-                }
+            let Ok(replica) = replica else { continue };
+
+            let bytes = result.read.records_bytes();
+            replica.traffic().fetched(read_by, bytes, result.error);
+            if read_by == ReadBy::Follower {
+                replica.record_sent(bytes);
             }
         }
     }
@@ -251,12 +265,15 @@ impl ReadPlan {
     ) -> Result<PartitionResult, ReplicaError> {
         let partition_bytes = usize::try_from(partition.max_bytes).unwrap_or(0);
         let max_bytes = partition_bytes.min(self.max_bytes.saturating_sub(read.bytes));
+
         let mut options = ReadOptions::new(partition.fetch_offset, max_bytes, self.bound);
         options.min_one_batch = read.bytes == 0;
         options.blocking = blocking;
         options.new_batch = new_batch
             .filter(|new| new.partition == replica.id())
             .map(|new| &new.batch);
+
+        // A throttled follower gets no records, but its fetch offset is still checked.
         if let Reader::Follower { replica_id, .. } = self.reader {
             let paused_until = replica.move_paused_until(replica_id);
             if paused_until.is_some() || replica.is_follower_throttled(replica_id) {
@@ -265,28 +282,23 @@ impl ReadPlan {
                 options.min_one_batch = false;
             }
         }
+
         let request = ReadRequest {
             options,
             current_leader_epoch: partition.current_leader_epoch.max(NO_EPOCH),
             last_fetched_epoch: partition.last_fetched_epoch.max(NO_EPOCH),
             leader_only: self.leader_only,
         };
-        let found = match self.reader {
+        let local_read = match self.reader {
             Reader::Consumer { .. } => replica.read_or_wait(&request),
             Reader::Follower { .. } | Reader::Repair => replica.read(&request),
         };
-        if let Reader::Follower { replica_id, .. } = self.reader
-            && let Err(error) = replica.check_replica(replica_id)
-        {
-            replica.check_leader(request.current_leader_epoch)?;
-            return Err(if request.current_leader_epoch == NO_EPOCH {
-                ReplicaError::NotLeader
-            } else {
-                error
-            });
+        if let Reader::Follower { replica_id, .. } = self.reader {
+            check_follower(replica, replica_id, request.current_leader_epoch)?;
         }
-        let mut result = match found {
-            Ok(found) => PartitionResult::new(found),
+
+        let mut result = match local_read {
+            Ok(records) => PartitionResult::new(records),
             Err(ReplicaError::Read(ReadError::Tiered)) => {
                 self.read_remote(replica, &options, read)?
             }
@@ -295,22 +307,17 @@ impl ReadPlan {
             }
             Err(error) => return Err(error),
         };
+
+        // As in Kafka, the list of aborted transactions is null if the first batch does not fit.
         if result.read.first_batch_too_large && max_bytes > 0 {
             result.read.aborted = None;
         }
+
         if let Reader::Consumer {
-            location: Some(Location { rack, listener }),
+            location: Some(location),
         } = &self.reader
         {
-            result.preferred_replica =
-                replica.preferred_replica(rack, listener, partition.fetch_offset);
-            if result.preferred_replica.is_some() {
-                (
-                    result.read.slice,
-                    result.read.new_batch,
-                    result.read.downloaded,
-                ) = (None, None, None);
-            }
+            redirect_to_rack(&mut result, replica, location, partition.fetch_offset);
         }
 
         Ok(result)
@@ -328,30 +335,69 @@ impl ReadPlan {
             error,
             ..PartitionResult::new(replica.log().empty_result(options))
         };
+
+        // Followers do not fetch tiered records. This error makes them skip to the local log.
         if matches!(self.reader, Reader::Follower { .. }) {
             return Ok(without_records(ErrorCode::OffsetMovedToTieredStorage));
         }
+
         let reader = RemoteReader {
             response_bytes: read.remote_bytes,
             records_max: None,
         };
-        let found = replica.read_remote(options, reader);
+        let remote_read = replica.read_remote(options, reader);
         read.awaits_remote |= matches!(
-            found,
+            remote_read,
             Err(ReplicaError::RemotePending | ReplicaError::Remote(_))
         );
-        match found {
+
+        let is_repair = matches!(self.reader, Reader::Repair);
+        match remote_read {
+            Ok(records) => Ok(PartitionResult::new(records)),
+            Err(ReplicaError::RemotePending) if !is_repair => Ok(without_records(ErrorCode::None)),
             // For a repair, a response without records or with another error would mean that this
             // replica does not have them.
-            Err(ReplicaError::RemotePending) if !self.reader.is_broker() => {
-                Ok(without_records(ErrorCode::None))
-            }
-            Err(ReplicaError::Remote(_)) if self.reader.is_broker() => {
-                Err(ReplicaError::RemotePending)
-            }
-            Err(error) if matches!(self.reader, Reader::Repair) => missing_for_repair(error),
-            found => found.map(PartitionResult::new),
+            Err(ReplicaError::Remote(_)) if is_repair => Err(ReplicaError::RemotePending),
+            Err(error) if is_repair => missing_for_repair(error),
+            Err(error) => Err(error),
         }
+    }
+}
+
+/// Rejects the fetch of a broker that is not a replica of the partition. Errors of the leadership
+/// and of the leader epoch take precedence.
+fn check_follower(
+    replica: &Partition,
+    follower_id: i32,
+    leader_epoch: i32,
+) -> Result<(), ReplicaError> {
+    let Err(error) = replica.check_replica(follower_id) else {
+        return Ok(());
+    };
+
+    replica.check_leader(leader_epoch)?;
+    if leader_epoch == NO_EPOCH {
+        Err(ReplicaError::NotLeader)
+    } else {
+        Err(error)
+    }
+}
+
+/// Refers a consumer to a replica in its rack, if there is a suitable one. The consumer then gets
+/// no records from this broker (KIP-392).
+fn redirect_to_rack(
+    result: &mut PartitionResult,
+    replica: &Partition,
+    location: &Location,
+    fetch_offset: i64,
+) {
+    result.preferred_replica =
+        replica.preferred_replica(&location.rack, &location.listener, fetch_offset);
+
+    if result.preferred_replica.is_some() {
+        result.read.slice = None;
+        result.read.new_batch = None;
+        result.read.downloaded = None;
     }
 }
 
@@ -363,6 +409,7 @@ fn missing_for_repair(error: ReplicaError) -> Result<PartitionResult, ReplicaErr
         ReplicaError::Read(error) => error.next_readable_offset(),
         _ => None,
     };
+
     let mut result = PartitionResult::failed(error.code());
     result.read.log_start_offset = next_offset.ok_or(error)?;
     Ok(result)
@@ -390,6 +437,7 @@ mod tests {
         let mut node = TestNode::new(1);
         let lone = || partition(&[NODE_ID], &[NODE_ID]);
         node.create_topic("t", TOPIC_ID, vec![lone(), lone(), lone()]);
+
         for index in [1, 2] {
             let partition = node.partition(index);
             partition
@@ -401,9 +449,13 @@ mod tests {
 
     fn plan(node: &TestNode, max_bytes: usize, wants: &[(i32, i64, i32)]) -> ReadPlan {
         let partitions = wants.iter().map(|(index, offset, bytes)| {
-            let (topic, index) = (TopicKey::Id(TOPIC_ID), *index);
-            FetchPartition::new(PartitionKey { topic, index }, *offset, *bytes)
+            let key = PartitionKey {
+                topic: TopicKey::Id(TOPIC_ID),
+                index: *index,
+            };
+            FetchPartition::new(key, *offset, *bytes)
         });
+
         ReadPlan {
             partitions: Arc::new(partitions.collect()),
             replicas: wants
@@ -428,6 +480,7 @@ mod tests {
         let node = node();
         let whole = batch(10).size_bytes();
         let half = whole as i32 / 2;
+
         /// Maximum response size; index, offset and limit of each partition; expected bytes of each
         /// partition.
         type Case<'a> = (usize, &'a [(i32, i64, i32)], &'a [usize]);
@@ -448,6 +501,7 @@ mod tests {
             ),
             (1 << 20, &[(2, 10, 1 << 20), (1, 10, 1 << 20)], &[0, 0]),
         ];
+
         for (max_bytes, wants, expected) in cases {
             let read = read_blocking(&plan(&node, *max_bytes, wants), None);
             let bytes: Vec<_> = read
@@ -466,8 +520,10 @@ mod tests {
         let node = node();
         let plan = plan(&node, 1 << 20, &[(1, 0, 1 << 20), (2, 0, 1 << 20)]);
         let expected = 2 * batch(10).size_bytes();
+
         node.partition(2).log().release();
         assert!(plan.read(None, Blocking::Forbidden).would_block);
+
         for blocking in [Blocking::Allowed, Blocking::Forbidden] {
             let read = plan.read(None, blocking);
             assert!(!read.would_block);
@@ -482,12 +538,14 @@ mod tests {
             leader: 2,
             ..PartitionChangeRecord::default()
         });
+
         let plan = plan(
             &node,
             1 << 20,
             &[(0, 0, 100), (1, 11, 100), (2, 0, 1 << 20)],
         );
         let read = read_blocking(&plan, None);
+
         let errors: Vec<_> = read
             .partitions
             .iter()
@@ -515,11 +573,13 @@ mod tests {
                 .unwrap();
         }
         assert!(node.damage_log(1, batch(10).size_bytes() as u64 + 30));
+
         let plan = ReadPlan {
             reader: Reader::Repair,
             bound: ReadBound::LogEnd,
             ..plan(&node, 1 << 20, &[(0, 10, 1 << 20), (1, 11, 1 << 20)])
         };
+
         let results = read_blocking(&plan, None).partitions.into_iter();
         let found: Vec<_> = results
             .map(|result| (result.error, result.read.log_start_offset))
@@ -540,10 +600,12 @@ mod tests {
         node.create_topic("t", TOPIC_ID, vec![led]);
         node.set_config("t", "leader.replication.throttled.replicas", "0:1");
         node.set_broker_config("leader.replication.throttled.rate", "100");
+
         let appended =
             node.partition(0)
                 .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
         appended.unwrap();
+
         let read = |replica_id| {
             let plan = ReadPlan {
                 reader: Reader::Follower {
@@ -553,11 +615,13 @@ mod tests {
                 bound: ReadBound::LogEnd,
                 ..plan(&node, 1 << 20, &[(0, 0, 1 << 20)])
             };
+
             let read = read_blocking(&plan, None);
             plan.record_metrics(&read);
             assert!(!read.must_respond);
             read.bytes > 0
         };
+
         assert!(read(3), "before anything has been sent");
         assert!(!read(3));
         assert!(read(2));
@@ -573,8 +637,10 @@ mod tests {
             fenced: false,
             ..RegisterBrokerRecord::default()
         })]);
+
         let led = || partition(&[NODE_ID, 2], &[NODE_ID, 2]);
         node.create_topic("t", TOPIC_ID, vec![led(), led()]);
+
         for index in [0, 1] {
             let partition = node.partition(index);
             partition
@@ -604,8 +670,10 @@ mod tests {
     fn progress_is_recorded_by_its_own_step_and_not_by_a_read() {
         let node = leader();
         let plan = follower_plan(&node, 2, 200, &[(0, 10, 1 << 20)]);
+
         let mut read = read_blocking(&plan, None);
         assert_eq!(node.partition(0).log().high_watermark(), 0);
+
         plan.record_follower_progress(&mut read, [0]);
         assert_eq!(node.partition(0).log().high_watermark(), 10);
         assert_eq!(read.partitions[0].read.high_watermark, 0);
@@ -618,6 +686,7 @@ mod tests {
     #[test]
     fn an_invalid_fetch_records_no_progress() {
         let node = leader();
+
         // Replica id, broker epoch, current leader epoch, last fetched epoch, fetch offset, and the
         // expected error.
         for case in [
@@ -634,6 +703,7 @@ mod tests {
             let partition = &mut Arc::make_mut(&mut plan.partitions)[0];
             partition.current_leader_epoch = leader_epoch;
             partition.last_fetched_epoch = last_fetched_epoch;
+
             let mut read = read_blocking(&plan, None);
             plan.record_follower_progress(&mut read, [0]);
             assert_eq!(
@@ -654,12 +724,15 @@ mod tests {
                 .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
         second.unwrap();
         node.partition(0).log().release();
+
         let plan = follower_plan(&node, 2, 200, &[(0, 10, 1 << 20), (1, 10, 1 << 20)]);
         let mut first = plan.read(None, Blocking::Forbidden);
         plan.record_follower_progress(&mut first, 0..2);
         assert!(first.would_block);
+
         assert_eq!(high_watermarks(), [0, 10]);
         assert_eq!(first.unaccepted(), [0]);
+
         plan.record_follower_progress(&mut read_blocking(&plan, None), first.unaccepted());
         assert_eq!(high_watermarks(), [10, 10]);
     }
@@ -667,11 +740,10 @@ mod tests {
     #[test]
     fn new_batches_are_sent_from_memory_if_nothing_else_is_requested() {
         let mut node = node();
-        let (led, reader) = (
-            node.partition(0),
-            WaitingReader::new(ReadBound::HighWatermark),
-        );
+        let led = node.partition(0);
+        let reader = WaitingReader::new(ReadBound::HighWatermark);
         let _registration = led.register_reader(&reader);
+
         let append = |records| {
             let appended = led.append_blocking(batch(records), AppendOrigin::Client, Acks::All, 0);
             appended.unwrap();
@@ -685,10 +757,13 @@ mod tests {
             let [partition] = <[_; 1]>::try_from(read.partitions).unwrap();
             partition.read
         };
+
         let first = append(4);
         let second = append(3);
+
         let sent = read(&node, 0, 4, 1 << 20, &second);
-        let (slice, in_memory) = (sent.slice.unwrap(), sent.new_batch.unwrap());
+        let slice = sent.slice.unwrap();
+        let in_memory = sent.new_batch.unwrap();
         let mut in_file = vec![0; slice.len];
         slice
             .file
@@ -699,10 +774,12 @@ mod tests {
             [&in_memory.header_bytes()[..], &in_memory.body].concat()
         );
         assert_eq!(read(&node, 0, 0, 1, &first).new_batch, Some(first.batch));
+
         // The new batch is not used: the log contains more than this batch, or the batch belongs to
         // another partition.
         assert!(read(&node, 0, 0, 1 << 20, &second).new_batch.is_none());
         assert!(read(&node, 1, 4, 1 << 20, &second).new_batch.is_none());
+
         // In a new leader epoch, the batch in memory is not used either, because another leader may
         // have truncated it in the meantime.
         node.change(PartitionChangeRecord {
@@ -721,6 +798,7 @@ mod tests {
             read_blocking(&committed, None).partitions[0].read.aborted,
             None
         );
+
         committed.bound = ReadBound::LastStable;
         assert_eq!(
             read_blocking(&committed, None).partitions[0].read.aborted,

@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use ottla_base::{ErrorCode, FileSlice};
-use ottla_storage::AbortedRange;
 use ottla_storage::batch::{HEADER_BYTES, ValidBatch};
 use ottla_wire::messages::FetchPartition;
 use ottla_wire::{Body, Chunk, ResponseWriter};
@@ -38,34 +37,43 @@ pub fn encode(
     node_endpoints: &[Endpoint],
 ) -> Body {
     let mut out = ResponseWriter::new(version >= FLEXIBLE_FROM);
+
     // The throttle time.
     out.i32(0);
     if version >= SESSIONS_FROM {
         out.i16(session.error.code());
         out.i32(session.session_id);
     }
-    let all = partitions.iter().zip(results);
-    let mut included: SmallVec<[(&FetchPartition, &mut PartitionResult); 4]> =
-        all.filter(|(_, result)| !result.is_unchanged).collect();
+
+    let mut included: SmallVec<[(&FetchPartition, &mut PartitionResult); 4]> = partitions
+        .iter()
+        .zip(results)
+        .filter(|(_, result)| !result.is_unchanged)
+        .collect();
     let is_same_topic = |(one, _): &(&FetchPartition, _), (other, _): &(&FetchPartition, _)| {
         one.key.topic == other.key.topic
     };
+
     out.length(included.chunk_by(is_same_topic).count());
     for topic in included.chunk_by_mut(is_same_topic) {
         if let Some((first, _)) = topic.first() {
             out.topic(&first.key.topic, version >= TOPIC_IDS_FROM);
         }
+
         out.length(topic.len());
         for (partition, result) in topic {
             write_partition(&mut out, version, partition.key.index, result);
         }
+
         out.tags(0);
     }
+
     if version >= NODE_ENDPOINTS_FROM {
         partition_lookup::write_endpoints(&mut out, node_endpoints)
     } else {
         out.tags(0)
     }
+
     out.finish()
 }
 
@@ -75,26 +83,31 @@ fn write_partition(
     index: i32,
     result: &mut PartitionResult,
 ) {
-    out.i32(index);
-    out.i16(match result.error {
+    let error = match result.error {
         ErrorCode::KafkaStorageError if version < STORAGE_ERROR_FROM => {
-            ErrorCode::NotLeaderOrFollower.code()
+            ErrorCode::NotLeaderOrFollower
         }
-        error => error.code(),
-    });
+        error => error,
+    };
+
+    out.i32(index);
+    out.i16(error.code());
     out.i64(result.read.high_watermark);
     out.i64(result.read.last_stable_offset);
     if version >= LOG_START_FROM {
         out.i64(result.read.log_start_offset);
     }
+
     write_aborted(out, result);
     if version >= PREFERRED_REPLICA_FROM {
         out.i32(result.preferred_replica.unwrap_or(-1));
     }
+
     match result.read.downloaded.take() {
         Some(batches) => write_downloaded(out, batches),
         None => write_records(out, result.read.slice.take(), result.read.new_batch.take()),
     }
+
     if version >= FLEXIBLE_FROM {
         write_partition_tags(out, result.read.diverging_epoch, result.current_leader);
     }
@@ -111,23 +124,23 @@ fn write_aborted(out: &mut ResponseWriter, result: &PartitionResult) {
             _ => out.null(),
         };
     };
+
     out.length(aborted.len());
-    for AbortedRange {
-        producer_id,
-        first_offset,
-    } in aborted
-    {
-        out.i64(*producer_id);
-        out.i64(*first_offset);
+    for transaction in aborted {
+        out.i64(transaction.producer_id);
+        out.i64(transaction.first_offset);
         out.tags(0);
     }
 }
 
+/// Writes records from remote storage, which are in memory.
 pub fn write_downloaded(out: &mut ResponseWriter, batches: Bytes) {
     out.length(batches.len());
     out.records(Chunk::Bytes(batches));
 }
 
+/// Writes the records in a range of a segment file. `new_batch` is set if that range is a batch
+/// that is still in memory.
 pub fn write_records(
     out: &mut ResponseWriter,
     records: Option<FileSlice>,
@@ -135,18 +148,20 @@ pub fn write_records(
 ) {
     out.length(records.as_ref().map_or(0, |slice| slice.len));
     let Some(slice) = records else { return };
+
     let Some(batch) = new_batch else {
         return out.records(Chunk::File(slice));
     };
+
     // The leader has changed fields of the header, such as the base offset, since it received the
     // batch.
     out.bytes(&batch.header_bytes());
-    let behind_header = FileSlice {
+    let body_in_file = FileSlice {
         position: slice.position + HEADER_BYTES as u64,
         len: batch.body.len(),
         ..slice
     };
-    out.records(Chunk::New(batch.body, behind_header));
+    out.records(Chunk::New(batch.body, body_in_file));
 }
 
 fn write_partition_tags(
@@ -155,12 +170,15 @@ fn write_partition_tags(
     current_leader: Option<(i32, i32)>,
 ) {
     out.tags(usize::from(diverging_epoch.is_some()) + usize::from(current_leader.is_some()));
+
     if let Some((epoch, end_offset)) = diverging_epoch {
+        // The size covers both numbers and the empty tagged fields of the structure.
         out.tag(0, 4 + 8 + 1);
         out.i32(epoch);
         out.i64(end_offset);
         out.tags(0);
     }
+
     if let Some(leader) = current_leader {
         partition_lookup::write_leader(out, 1, leader);
     }
@@ -175,7 +193,7 @@ mod tests {
     use kafka_protocol::messages::FetchResponse;
     use kafka_protocol::protocol::{Decodable, StrBytes};
     use ottla_base::Uuid;
-    use ottla_storage::ReadResult;
+    use ottla_storage::{AbortedRange, ReadResult};
     use ottla_wire::{PartitionKey, TopicKey};
 
     use super::*;
@@ -217,6 +235,7 @@ mod tests {
             };
             FetchPartition::new(PartitionKey { topic, index }, 0, 0)
         };
+
         let read = ReadResult {
             high_watermark: 9,
             last_stable_offset: 8,
@@ -239,6 +258,7 @@ mod tests {
             is_unchanged: true,
             ..empty.clone()
         };
+
         let endpoint = Endpoint {
             id: 1,
             host: StrBytes::from_static_str("here"),
@@ -250,6 +270,7 @@ mod tests {
             error: ErrorCode::None,
             session_id: 77,
         };
+
         let partitions = [
             partition(1, 4),
             partition(3, 1),
@@ -268,6 +289,7 @@ mod tests {
             assert!(bytes.is_empty(), "version {version}");
             assert_eq!(read.session_id, if version >= 7 { 77 } else { 0 });
             assert_eq!(read.responses.len(), 2);
+
             let [full, empty] = read.responses[0].partitions.as_slice() else {
                 panic!()
             };
@@ -290,6 +312,7 @@ mod tests {
                 full.preferred_read_replica.0,
                 if version >= 11 { 13 } else { -1 }
             );
+
             if version >= 12 {
                 assert_eq!(
                     (full.diverging_epoch.epoch, full.diverging_epoch.end_offset),
@@ -303,6 +326,7 @@ mod tests {
                     (1, 5)
                 );
             }
+
             assert_eq!(empty.error_code, ErrorCode::NotLeaderOrFollower.code());
             assert!(empty.aborted_transactions.is_none());
             assert_eq!(empty.records.as_deref(), Some(b"".as_slice()));

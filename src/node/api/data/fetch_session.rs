@@ -61,6 +61,9 @@ impl LastResponse {
         let has_moved = self.high_watermark != result.read.high_watermark
             || self.log_start_offset != result.read.log_start_offset;
         let is_error = result.error != ErrorCode::None;
+        let is_referral =
+            result.read.diverging_epoch.is_some() || result.preferred_replica.is_some();
+
         self.high_watermark = if is_error {
             -1
         } else {
@@ -68,8 +71,7 @@ impl LastResponse {
         };
         self.log_start_offset = result.read.log_start_offset;
         self.has_records = result.read.records_bytes() > 0;
-        let is_referral =
-            result.read.diverging_epoch.is_some() || result.preferred_replica.is_some();
+
         has_moved || is_error || self.has_records || is_referral
     }
 }
@@ -82,12 +84,14 @@ pub struct FetchSession {
     is_from_follower: bool,
     /// Expected epoch of the next request.
     epoch: i32,
+
     /// Active partitions in fetch order, without duplicates. Shared with the fetches in progress,
     /// so an incremental fetch without changes does not copy them.
     partitions: Arc<Vec<FetchPartition>>,
     /// Last response for each of the active partitions.
     responses: Vec<LastResponse>,
     idle: IdlePartitions,
+
     /// The fetch of this session that is waiting for records, if it has many partitions or idle
     /// ones. The next fetch of the session ends a large one, so there is at most one, even if
     /// several connections use the session.
@@ -99,6 +103,7 @@ impl FetchSession {
         self.partitions.len() + self.idle.len()
     }
 
+    /// Adds formerly idle partitions at the end of the active ones.
     fn activate(&mut self, partitions: Vec<SessionPartition>) {
         for (partition, last) in partitions {
             Arc::make_mut(&mut self.partitions).push(partition);
@@ -109,13 +114,13 @@ impl FetchSession {
     /// Activates the idle partitions that the request contains or forgets, and those that must be
     /// read again.
     fn activate_for(&mut self, request: &FetchRequest, now_ms: i64) {
-        let keys = request.partitions.iter().map(|partition| &partition.key);
+        let requested = request.partitions.iter().map(|partition| &partition.key);
+        let named = requested.chain(&request.forgotten);
+
         let mut partitions = self.idle.take_changed();
-        partitions.extend(
-            keys.chain(&request.forgotten)
-                .filter_map(|key| self.idle.take(key)),
-        );
+        partitions.extend(named.filter_map(|key| self.idle.take(key)));
         partitions.extend(self.idle.take_expired(now_ms));
+
         self.activate(partitions);
     }
 
@@ -125,13 +130,18 @@ impl FetchSession {
         &mut self,
         mut is_kept: impl FnMut(&mut IdlePartitions, usize, SessionPartition) -> bool,
     ) {
+        // `responses` is rebuilt, so that it stays parallel to `partitions`.
         let mut responses = std::mem::take(&mut self.responses).into_iter().enumerate();
         Arc::make_mut(&mut self.partitions).retain(|partition| {
-            let kept = responses.next().filter(|(index, last)| {
-                is_kept(&mut self.idle, *index, (partition.clone(), *last))
-            });
-            self.responses.extend(kept.map(|(_, last)| last));
-            kept.is_some()
+            let Some((index, last)) = responses.next() else {
+                return false;
+            };
+
+            let stays_active = is_kept(&mut self.idle, index, (partition.clone(), last));
+            if stays_active {
+                self.responses.push(last);
+            }
+            stays_active
         });
     }
 
@@ -146,39 +156,52 @@ impl FetchSession {
         if busy == 0 || busy == self.partitions.len() {
             return;
         }
+
         let partitions = Arc::unwrap_or_clone(std::mem::take(&mut self.partitions));
         let all = partitions.into_iter().zip(self.responses.drain(..));
         let (busy, others): (Vec<_>, Vec<_>) = all.partition(|(_, last)| last.has_records);
+
         let (partitions, responses) = others.into_iter().chain(busy).unzip();
-        (self.partitions, self.responses) = (Arc::new(partitions), responses);
+        self.partitions = Arc::new(partitions);
+        self.responses = responses;
     }
 }
 
 /// Adds partitions at the end of the list, or replaces their parameters in place.
 fn merge(partitions: &mut Vec<FetchPartition>, changes: Vec<FetchPartition>) {
-    let mut positions: Option<HashMap<PartitionKey, usize>> =
-        (changes.len() > SEARCHED_MAX).then(|| {
-            let known = partitions.iter().enumerate();
-            known.map(|(at, known)| (known.key.clone(), at)).collect()
-        });
+    let mut positions = (changes.len() > SEARCHED_MAX).then(|| positions_by_key(partitions));
+
     for change in changes {
-        let at = match &mut positions {
-            Some(positions) => *positions
-                .entry(change.key.clone())
-                .or_insert(partitions.len()),
-            None => {
-                let known = partitions.iter().position(|known| known.key == change.key);
-                known.unwrap_or(partitions.len())
-            }
+        // A new partition gets the position after the last one.
+        let end = partitions.len();
+        let position = match &mut positions {
+            Some(positions) => *positions.entry(change.key.clone()).or_insert(end),
+            None => partitions
+                .iter()
+                .position(|partition| partition.key == change.key)
+                .unwrap_or(end),
         };
-        match partitions.get_mut(at) {
-            Some(known) => {
-                let key = known.key.clone();
-                *known = FetchPartition { key, ..change };
-            }
+
+        match partitions.get_mut(position) {
+            Some(existing) => replace_parameters(existing, change),
             None => push_detached(partitions, change),
         }
     }
+}
+
+fn positions_by_key(partitions: &[FetchPartition]) -> HashMap<PartitionKey, usize> {
+    partitions
+        .iter()
+        .enumerate()
+        .map(|(position, partition)| (partition.key.clone(), position))
+        .collect()
+}
+
+/// Replaces everything except the key, because the key of `change` may reference the request.
+#[inline]
+fn replace_parameters(existing: &mut FetchPartition, change: FetchPartition) {
+    let key = existing.key.clone();
+    *existing = FetchPartition { key, ..change };
 }
 
 /// Adds a partition with a copy of its topic name. A session outlives the request, and a reference
@@ -201,8 +224,10 @@ pub struct FetchContext {
     session: SessionUse,
 }
 
+/// How a fetch relates to a session.
 #[derive(Clone)]
 enum SessionUse {
+    /// A fetch without a session.
     None,
     /// A full fetch. The response may create a session.
     Create {
@@ -243,11 +268,8 @@ pub fn open(
         }
         return Ok(open_full(request));
     }
-    if request
-        .partitions
-        .iter()
-        .any(|partition| has_long_name(&partition.key))
-    {
+
+    if contains_long_name(&request) {
         // The client repeats the request as a full fetch.
         cache.remove(request.session_id);
         return Err(ErrorCode::FetchSessionIdNotFound);
@@ -256,29 +278,41 @@ pub fn open(
     let session = cache
         .get(request.session_id)
         .ok_or(ErrorCode::FetchSessionIdNotFound)?;
+
     let mut locked = session.lock();
     continue_session(&mut locked, request, now_ms)?;
-    let (id, epoch, has_idle) = (locked.id, locked.epoch, locked.idle.len() > 0);
+    let id = locked.id;
+    let epoch = locked.epoch;
+    let has_idle = locked.idle.len() > 0;
     let partitions = locked.partitions.clone();
     drop(locked);
+
+    // A session ends when the client has removed its last partition.
     if partitions.is_empty() && !has_idle {
         cache.remove(id);
-        let session = SessionUse::None;
         return Ok(FetchContext {
             partitions,
-            session,
+            session: SessionUse::None,
         });
     }
+
     cache.touch(&session, now_ms);
-    let session = SessionUse::Continue {
-        session,
-        epoch,
-        has_idle,
-    };
     Ok(FetchContext {
         partitions,
-        session,
+        session: SessionUse::Continue {
+            session,
+            epoch,
+            has_idle,
+        },
     })
+}
+
+#[inline]
+fn contains_long_name(request: &FetchRequest) -> bool {
+    request
+        .partitions
+        .iter()
+        .any(|partition| has_long_name(&partition.key))
 }
 
 /// Returns whether the name is too long for a topic. Sessions do not keep such names: each response
@@ -293,36 +327,32 @@ fn merge_by_topic(requested: &[FetchPartition]) -> Vec<FetchPartition> {
     let mut merged: Vec<FetchPartition> = Vec::new();
     let mut positions: HashMap<TopicKey, HashMap<i32, usize>> = HashMap::new();
 
-    for of_topic in requested.chunk_by(|one, next| one.key.topic == next.key.topic) {
-        let positions = positions.entry(of_topic[0].key.topic.clone()).or_default();
-        for partition in of_topic.iter().cloned() {
-            let at = *positions.entry(partition.key.index).or_insert(merged.len());
-            match merged.get_mut(at) {
-                Some(known) => {
-                    let key = known.key.clone();
-                    *known = FetchPartition { key, ..partition };
-                }
+    for topic in requested.chunk_by(|one, next| one.key.topic == next.key.topic) {
+        let positions = positions.entry(topic[0].key.topic.clone()).or_default();
+        for partition in topic.iter().cloned() {
+            let position = *positions.entry(partition.key.index).or_insert(merged.len());
+            match merged.get_mut(position) {
+                Some(existing) => replace_parameters(existing, partition),
                 None => merged.push(partition),
             }
         }
     }
+
     merged
 }
 
+/// Returns the context of a full fetch, which lists all of its partitions. A session is created
+/// only with the response.
 fn open_full(request: FetchRequest) -> FetchContext {
-    if request
-        .partitions
-        .iter()
-        .any(|partition| has_long_name(&partition.key))
-    {
+    if contains_long_name(&request) {
         return FetchContext {
             partitions: Arc::new(merge_by_topic(&request.partitions)),
             session: SessionUse::None,
         };
     }
 
-    let is_last = request.session_epoch == FINAL_EPOCH;
-    let session = if is_last {
+    let is_sessionless = request.session_epoch == FINAL_EPOCH;
+    let session = if is_sessionless {
         SessionUse::None
     } else {
         SessionUse::Create {
@@ -330,7 +360,8 @@ fn open_full(request: FetchRequest) -> FetchContext {
             is_from_follower: request.is_from_follower(),
         }
     };
-    let partitions = if is_last && request.partitions.len() <= 1 {
+
+    let partitions = if is_sessionless && request.partitions.len() <= 1 {
         // A single partition cannot have duplicates.
         request.partitions
     } else {
@@ -338,12 +369,14 @@ fn open_full(request: FetchRequest) -> FetchContext {
         merge(&mut partitions, request.partitions);
         partitions
     };
+
     FetchContext {
         partitions: Arc::new(partitions),
         session,
     }
 }
 
+/// Applies the changes of an incremental fetch to its session, and advances the epoch.
 fn continue_session(
     session: &mut FetchSession,
     request: FetchRequest,
@@ -355,28 +388,34 @@ fn continue_session(
     if session.uses_topic_ids != request.uses_topic_ids {
         return Err(ErrorCode::FetchSessionTopicIdError);
     }
+
     if session.idle.len() > 0 {
         session.activate_for(&request, now_ms);
     }
     session.rotate();
+
     if !request.partitions.is_empty() {
         merge(Arc::make_mut(&mut session.partitions), request.partitions);
-        session
-            .responses
-            .resize(session.partitions.len(), LastResponse::NONE);
+        let count = session.partitions.len();
+        session.responses.resize(count, LastResponse::NONE);
     }
+
     if !request.forgotten.is_empty() {
-        let forgotten = request
+        let forgotten: HashSet<PartitionKey> = request
             .forgotten
             .into_iter()
-            .filter(|key| !has_long_name(key));
-        let forgotten: HashSet<PartitionKey> = forgotten.collect();
+            .filter(|key| !has_long_name(key))
+            .collect();
         session.retain(|_, _, (partition, _)| !forgotten.contains(&partition.key));
     }
+
     session.epoch = next_epoch(session.epoch);
+
+    // The new epoch supersedes a fetch of this session that is still waiting.
     if let Some(waiting) = session.waiting.upgrade() {
         waiting.wake();
     }
+
     Ok(())
 }
 
@@ -396,7 +435,9 @@ impl FetchContext {
         let SessionUse::Continue { session, epoch, .. } = &self.session else {
             return None;
         };
-        Some(session.lock()).filter(|session| session.epoch == *epoch)
+
+        let session = session.lock();
+        (session.epoch == *epoch).then_some(session)
     }
 
     /// Registers the waiting fetch, so that the next fetch of the session and changes of idle
@@ -414,8 +455,13 @@ impl FetchContext {
         if !self.has_idle() {
             return None;
         }
+
         let mut session = self.current_session()?;
-        let changed = Some(session.idle.take_changed()).filter(|changed| !changed.is_empty())?;
+        let changed = session.idle.take_changed();
+        if changed.is_empty() {
+            return None;
+        }
+
         session.activate(changed);
         Some(Self {
             partitions: session.partitions.clone(),
@@ -430,6 +476,7 @@ impl FetchContext {
         if response.results.iter().all(is_busy) {
             return;
         }
+
         if let Some(mut session) = self.current_session() {
             session.retain(|idle, index, partition| !idle.add(partition, response, index));
         }
@@ -453,21 +500,30 @@ impl FetchContext {
         now_ms: i64,
     ) -> SessionResponse {
         match &self.session {
-            SessionUse::Create {
+            SessionUse::None => SessionResponse::NONE,
+
+            &SessionUse::Create {
                 uses_topic_ids,
                 is_from_follower,
-            } if results.len() == self.partitions.len() && may_keep(*is_from_follower, results) => {
-                // Sessions of followers evict those of consumers, and any client can send a replica
-                // id.
+            } => {
+                let is_throttled = results.len() != self.partitions.len();
+                if is_throttled || !may_keep(is_from_follower, results) {
+                    return SessionResponse::NONE;
+                }
+
+                // Sessions of followers evict those of consumers. Any client can send a replica id,
+                // so a follower must also have passed the authorization.
                 let is_privileged =
-                    *is_from_follower && results.iter().any(|result| !is_denied(result));
-                let create = |id| self.new_session(id, *uses_topic_ids, *is_from_follower, results);
+                    is_from_follower && results.iter().any(|result| !is_denied(result));
+                let create = |id| self.new_session(id, uses_topic_ids, is_from_follower, results);
+                let session_id = cache.create(is_privileged, self.partitions.len(), now_ms, create);
+
                 SessionResponse {
                     error: ErrorCode::None,
-                    session_id: cache.create(is_privileged, self.partitions.len(), now_ms, create),
+                    session_id,
                 }
             }
-            SessionUse::None | SessionUse::Create { .. } => SessionResponse::NONE,
+
             SessionUse::Continue { session, epoch, .. } => {
                 let mut session = session.lock();
                 let response = respond_incremental(&mut session, *epoch, results);
@@ -497,6 +553,7 @@ impl FetchContext {
             last.has_records = false;
             last
         });
+
         FetchSession {
             id,
             uses_topic_ids,
@@ -530,12 +587,15 @@ fn is_denied(result: &PartitionResult) -> bool {
     result.error == ErrorCode::TopicAuthorizationFailed
 }
 
+/// Stores the results in the session, and marks those that have not changed since the last
+/// response.
 fn respond_incremental(
     session: &mut FetchSession,
     epoch: i32,
     results: &mut Vec<PartitionResult>,
 ) -> SessionResponse {
     let session_id = session.id;
+
     // Another request has used the session in the meantime, so this one is a duplicate.
     if session.epoch != epoch {
         results.clear();
@@ -544,10 +604,12 @@ fn respond_incremental(
             session_id,
         };
     }
+
     // Only the fetch with the current epoch changes the partitions of a session.
     for (last, result) in session.responses.iter_mut().zip(results) {
         result.is_unchanged = !last.update(result);
     }
+
     SessionResponse {
         error: ErrorCode::None,
         session_id,
@@ -576,14 +638,15 @@ mod tests {
     }
 
     fn request(session_id: i32, session_epoch: i32, partitions: &[(i32, i64)]) -> FetchRequest {
-        let partitions = partitions.iter();
+        let partitions = partitions
+            .iter()
+            .map(|(index, offset)| FetchPartition::new(key(*index), *offset, 1 << 20))
+            .collect();
         FetchRequest {
             session_id,
             session_epoch,
             uses_topic_ids: true,
-            partitions: partitions
-                .map(|(index, offset)| FetchPartition::new(key(*index), *offset, 1 << 20))
-                .collect(),
+            partitions,
             ..FetchRequest::default()
         }
     }
@@ -602,8 +665,9 @@ mod tests {
     }
 
     fn fetched(context: &FetchContext) -> Vec<(i32, i64)> {
-        let partitions = context.partitions.iter();
-        partitions
+        context
+            .partitions
+            .iter()
             .map(|partition| (partition.key.index, partition.fetch_offset))
             .collect()
     }
@@ -637,6 +701,7 @@ mod tests {
     fn incremental_fetches_return_only_changes() {
         let cache = FetchSessionCache::new(1000);
         let id = opened(&cache);
+
         // For each request: the partition data, and whether the response includes each partition.
         let mut failed = result(-1, false);
         failed.error = ErrorCode::NotLeaderOrFollower;
@@ -651,6 +716,7 @@ mod tests {
             ([result(5, false), result(6, false)], [false, true]),
             ([trimmed, result(6, false)], [true, false]),
         ];
+
         for (epoch, (results, expected)) in (1..).zip(steps) {
             let context = open(&cache, request(id, epoch, &[]), 0).unwrap();
             let (response, included) = respond(&context, &cache, results, 0);
@@ -682,6 +748,7 @@ mod tests {
             .rev()
             .map(|index| (index, 9))
             .collect();
+
         let context = open(&cache, request(id, 1, &changes), 0).unwrap();
         let (added, known) = changes.split_at(changes.len() - 2);
         let expected: Vec<_> = known.iter().rev().chain(added).copied().collect();
@@ -692,6 +759,7 @@ mod tests {
     fn a_fetch_without_changes_does_not_copy_the_partitions() {
         let cache = FetchSessionCache::new(1000);
         let id = opened(&cache);
+
         let first = open(&cache, request(id, 1, &[]), 0).unwrap();
         respond(&first, &cache, &[result(6, false), result(5, false)], 0);
         let second = open(&cache, request(id, 2, &[]), 0).unwrap();
@@ -703,6 +771,7 @@ mod tests {
         let cache = FetchSessionCache::new(1000);
         let id = opened(&cache);
         let error = |request| open(&cache, request, 0).err();
+
         assert_eq!(
             error(request(id + 1, 1, &[])),
             Some(ErrorCode::FetchSessionIdNotFound)
@@ -715,6 +784,7 @@ mod tests {
             error(request(id, 2, &[])),
             Some(ErrorCode::InvalidFetchSessionEpoch)
         );
+
         let by_name = FetchRequest {
             uses_topic_ids: false,
             ..request(id, 1, &[])
@@ -729,6 +799,7 @@ mod tests {
         let id = opened(&cache);
         let slow = open(&cache, request(id, 1, &[]), 0).unwrap();
         let _next = open(&cache, request(id, 2, &[]), 0).unwrap();
+
         let (response, included) = respond(&slow, &cache, &[result(9, true), result(9, true)], 0);
         assert_eq!(response.error, ErrorCode::InvalidFetchSessionEpoch);
         assert!(included.is_empty());
@@ -738,8 +809,10 @@ mod tests {
     fn a_full_fetch_closes_the_session_it_names() {
         let cache = FetchSessionCache::new(1000);
         let id = opened(&cache);
+
         let closed = open(&cache, request(id, FINAL_EPOCH, &[(0, 5), (0, 6)]), 0).unwrap();
         assert_eq!(fetched(&closed), [(0, 6)]);
+
         let (response, _) = respond(&closed, &cache, &[result(5, false)], 0);
         assert_eq!(response.session_id, NO_SESSION);
         assert_eq!(cache.stats().sessions, 0);
@@ -756,11 +829,13 @@ mod tests {
         const LATER: i64 = 120_001;
         // The only slot is in one of eight shards, so only every eighth new session can use it.
         let cache = FetchSessionCache::new(1);
+
         let create = |is_follower, partitions: i64, now_ms| {
             let wants: Vec<_> = (0..partitions as i32)
                 .map(|partition| (partition, 0))
                 .collect();
             let results = vec![result(0, false); wants.len()];
+
             let mut id = NO_SESSION;
             for _ in 0..8 {
                 let full = FetchRequest {
@@ -772,25 +847,33 @@ mod tests {
             }
             id
         };
+
         let first = create(false, 3, 0);
         assert_ne!(first, NO_SESSION);
         assert_eq!(
             create(false, 9, 1),
             NO_SESSION,
-            "the young are not driven out by their like"
+            "a young session is not replaced by one of the same kind"
         );
+
         let use_it = open(&cache, request(first, 1, &[]), LATER).unwrap();
         assert_eq!(fetched(&use_it).len(), 3);
-        assert_eq!(create(false, 2, LATER), NO_SESSION, "nor by the smaller");
+        assert_eq!(
+            create(false, 2, LATER),
+            NO_SESSION,
+            "a smaller session replaces none"
+        );
+
         let second = create(false, 4, LATER);
-        assert_ne!(second, NO_SESSION, "but the larger take their place");
+        assert_ne!(second, NO_SESSION, "a larger session replaces an old one");
         let follower = create(true, 1, LATER + 1);
-        assert_ne!(follower, NO_SESSION, "and a follower that of any consumer");
+        assert_ne!(follower, NO_SESSION, "a follower replaces any consumer");
+
         assert_eq!(create(false, 50, LATER + 2), NO_SESSION);
         assert_ne!(
             create(false, 1, LATER + 2 + LATER),
             NO_SESSION,
-            "who is not used at all goes first"
+            "an unused session is evicted first"
         );
         assert_eq!(cache.stats().sessions, 1);
     }
@@ -811,13 +894,16 @@ mod tests {
                 ..request(id, epoch, &[])
             }
         };
+
         let cache = FetchSessionCache::new(8);
         let opened = open(&cache, named(0, 0, 0), 0).unwrap();
         let id = respond(&opened, &cache, &[result(0, false)], 0)
             .0
             .session_id;
+
         let added = open(&cache, named(id, 1, 1), 0).unwrap();
         assert_eq!(fetched(&added).len(), 2);
+
         drop((opened, added));
         assert!(cache.stats().sessions == 1 && frame.is_unique());
     }
@@ -828,17 +914,20 @@ mod tests {
         let cache = FetchSessionCache::new(1000);
         let wants: Vec<_> = (0..MANY).map(|partition| (partition, 0)).collect();
         let results = vec![result(0, false); wants.len()];
+
         let ids = (0..20).map(|_| {
             let context = open(&cache, request(0, 0, &wants), 0).unwrap();
             respond(&context, &cache, &results, 0).0.session_id
         });
         let ids: Vec<i32> = ids.filter(|id| *id != NO_SESSION).collect();
         assert!((1..=10).contains(&ids.len()), "{}", ids.len());
+
         // If a session grows beyond the partition limit, it is removed, and its client must create
         // a new one.
         let more: Vec<_> = (MANY..2 * MANY).map(|partition| (partition, 0)).collect();
         open(&cache, request(ids[0], 1, &more), 0).unwrap();
         assert_eq!(cache.stats().sessions, ids.len() - 1);
+
         // The removed session has freed a slot for a new one.
         assert_ne!(opened(&cache), NO_SESSION);
     }
@@ -865,6 +954,7 @@ mod tests {
                 TOPIC_ID,
                 vec![in_sync.clone(), in_sync, replicated(&[NODE_ID])],
             );
+
             let mut follower = Self {
                 node,
                 cache: FetchSessionCache::new(1000),
@@ -872,6 +962,7 @@ mod tests {
                 epoch: INITIAL_EPOCH,
                 now_ms: 0,
             };
+
             assert_eq!(follower.fetch(&[(0, 0), (1, 0), (2, 0)]), [0, 1, 2]);
             assert_eq!(follower.fetch(&[]), [0, 1, 2]);
             follower
@@ -890,6 +981,7 @@ mod tests {
                 partition.current_leader_epoch =
                     self.node.partition(partition.key.index).leader_epoch();
             }
+
             self.epoch += 1;
             open(&self.cache, request, self.now_ms).unwrap()
         }
@@ -913,9 +1005,11 @@ mod tests {
                 leader_only: true,
                 max_bytes: 1 << 20,
             };
+
             let mut read = plan.read(None, Blocking::Allowed);
             plan.record_follower_progress(&mut read, 0..indexes.len());
             let mut results = read.partitions;
+
             self.session_id = context
                 .respond(&self.cache, &mut results, self.now_ms)
                 .session_id;
@@ -925,6 +1019,7 @@ mod tests {
                 results: &results,
                 expiry_ms: self.now_ms + Self::IDLE_MAX_MS,
             });
+
             indexes.sort_unstable();
             indexes
         }
@@ -940,6 +1035,7 @@ mod tests {
     fn followers_skip_partitions_until_they_change() {
         let mut follower = Follower::new();
         assert_eq!(follower.fetch(&[]), [2], "the follower is not in this ISR");
+
         follower.append(1);
         assert_eq!(follower.fetch(&[]), [1, 2]);
         assert_eq!(
@@ -947,6 +1043,7 @@ mod tests {
             [1, 2],
             "the follower lacks the records"
         );
+
         assert_eq!(follower.fetch(&[(1, 10)]), [1, 2]);
         assert_eq!(
             follower.fetch(&[]),
@@ -955,6 +1052,7 @@ mod tests {
         );
         assert_eq!(follower.fetch(&[]), [2]);
         assert_eq!(follower.fetch(&[(0, 0)]), [0, 2]);
+
         follower.node.lead_by(2);
         for _ in 0..2 {
             assert_eq!(follower.fetch(&[]), [0, 2], "errors are repeated");
@@ -966,6 +1064,7 @@ mod tests {
         let mut follower = Follower::new();
         follower.now_ms = Follower::IDLE_MAX_MS - 1;
         assert_eq!(follower.fetch(&[]), [2]);
+
         follower.now_ms += 1;
         assert_eq!(follower.fetch(&[]), [0, 1, 2]);
         assert_eq!(follower.fetch(&[]), [2]);
@@ -974,9 +1073,11 @@ mod tests {
     #[test]
     fn an_append_to_an_idle_partition_wakes_the_waiting_fetch() {
         let mut follower = Follower::new();
-        let (context, reader) = (follower.open(&[]), WaitingReader::new(ReadBound::LogEnd));
+        let context = follower.open(&[]);
+        let reader = WaitingReader::new(ReadBound::LogEnd);
         context.set_waiting_reader(&reader);
         assert!(context.with_changed().is_none());
+
         follower.append(0);
         let new_batch = reader.woken().now_or_never().flatten().unwrap();
         assert_eq!(new_batch.partition.partition, 0);
@@ -991,6 +1092,7 @@ mod tests {
         let watch = |result| {
             partition.watch_for_follower(&Arc::default(), 2, partition.leader_epoch(), &result)
         };
+
         let outdated = read().unwrap();
         follower.append(0);
         assert!(watch(outdated).is_none());

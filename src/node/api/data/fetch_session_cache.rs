@@ -25,6 +25,7 @@ const SHARDS: usize = 8;
 /// Maximum number of partitions in all sessions. They take up to 60 MB. Even the largest clients
 /// use less than an eighth of that.
 const PARTITIONS_MAX: usize = 400_000;
+/// Number of consecutive session ids that belong to each shard.
 const SHARD_ID_RANGE: i32 = i32::MAX / SHARDS as i32;
 /// Idle time after which a session can be evicted, and minimum age for being replaced by a more
 /// valuable one.
@@ -32,12 +33,14 @@ const EVICTION_MS: i64 = 120_000;
 
 pub struct FetchSessionCache {
     shards: Vec<CachePadded<Mutex<Shard>>>,
+    /// New sessions go to the shards in turn.
     next_shard: AtomicUsize,
     random: RandomState,
 }
 
 #[derive(Default)]
 struct Shard {
+    /// Maximum number of sessions.
     slots: usize,
     sessions: HashMap<i32, Entry>,
     evictions: u64,
@@ -60,6 +63,14 @@ struct Entry {
     last_used_ms: i64,
 }
 
+/// The value of a session for eviction. The fields are compared in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Worth {
+    is_privileged: bool,
+    partition_count: usize,
+    id: i32,
+}
+
 impl FetchSessionCache {
     pub fn new(slots: usize) -> Self {
         let shard = |index: usize| {
@@ -70,6 +81,7 @@ impl FetchSessionCache {
                 ..Shard::default()
             })
         };
+
         Self {
             shards: (0..SHARDS).map(shard).map(CachePadded::new).collect(),
             next_shard: AtomicUsize::new(0),
@@ -78,20 +90,20 @@ impl FetchSessionCache {
     }
 
     pub fn get(&self, id: i32) -> Option<Arc<Mutex<FetchSession>>> {
-        Some(self.shard(id)?.lock().sessions.get(&id)?.session.clone())
+        let shard = self.shard(id)?.lock();
+        let entry = shard.sessions.get(&id)?;
+        Some(entry.session.clone())
     }
 
     pub fn stats(&self) -> SessionStats {
         let mut stats = SessionStats::default();
-        for shard in self.shards.iter().map(|shard| shard.lock()) {
+        for shard in &self.shards {
+            let shard = shard.lock();
             stats.sessions += shard.sessions.len();
-            stats.partitions += shard
-                .sessions
-                .values()
-                .map(|entry| entry.partition_count)
-                .sum::<usize>();
+            stats.partitions += shard.partition_count();
             stats.evictions += shard.evictions;
         }
+
         stats
     }
 
@@ -101,21 +113,27 @@ impl FetchSessionCache {
         }
     }
 
-    /// Records the last use and the current size of a session.
+    /// Records the last use and the current size of a session. Removes the session if it has
+    /// outgrown the partition limit of its shard.
     pub fn touch(&self, session: &Arc<Mutex<FetchSession>>, now_ms: i64) {
         let (id, partition_count) = {
             let session = session.lock();
             (session.id, session.len())
         };
-        let Some(mut shard) = self.shard(id).map(|shard| shard.lock()) else {
+
+        let Some(shard) = self.shard(id) else {
             return;
         };
+        let mut shard = shard.lock();
+
         let Some(entry) = shard.sessions.get_mut(&id) else {
             return;
         };
+
         let has_grown = partition_count > entry.partition_count;
         entry.last_used_ms = now_ms;
         entry.partition_count = partition_count;
+
         if has_grown && !shard.has_capacity_for(0) {
             shard.sessions.remove(&id);
         }
@@ -134,10 +152,12 @@ impl FetchSessionCache {
         let Some(shard) = self.shards.get(index) else {
             return NO_SESSION;
         };
+
         let mut shard = shard.lock();
         if !shard.evict_for(is_privileged, partition_count, now_ms) {
             return NO_SESSION;
         }
+
         let id = self.unused_session_id(index, &shard);
         let entry = Entry {
             session: Arc::new(Mutex::new(create(id))),
@@ -147,6 +167,7 @@ impl FetchSessionCache {
             last_used_ms: now_ms,
         };
         shard.sessions.insert(id, entry);
+
         id
     }
 
@@ -154,48 +175,57 @@ impl FetchSessionCache {
     /// another client.
     fn unused_session_id(&self, shard_index: usize, shard: &Shard) -> i32 {
         let base = shard_index as i32 * SHARD_ID_RANGE;
-        let mut seed = 0u64;
+        let mut attempt = 0u64;
         loop {
-            let random = self.random.hash_one((
-                shard.sessions.len(),
-                self.next_shard.load(Ordering::Relaxed),
-                seed,
-            ));
+            let next_shard = self.next_shard.load(Ordering::Relaxed);
+            let random = self
+                .random
+                .hash_one((shard.sessions.len(), next_shard, attempt));
+
             let id = base + (random % SHARD_ID_RANGE as u64) as i32;
             if id != NO_SESSION && !shard.sessions.contains_key(&id) {
                 return id;
             }
-            seed += 1;
+            attempt += 1;
         }
     }
 
     fn shard(&self, id: i32) -> Option<&CachePadded<Mutex<Shard>>> {
-        usize::try_from(id / SHARD_ID_RANGE)
-            .ok()
-            .and_then(|index| self.shards.get(index))
+        let index = usize::try_from(id / SHARD_ID_RANGE).ok()?;
+        self.shards.get(index)
     }
 }
 
 impl Shard {
+    /// Evicts sessions until a new one with these properties fits. Returns false if it does not.
     fn evict_for(&mut self, is_privileged: bool, partition_count: usize, now_ms: i64) -> bool {
         if partition_count > PARTITIONS_MAX / SHARDS {
             return false;
         }
+
         while self.sessions.len() >= self.slots || !self.has_capacity_for(partition_count) {
-            let victim = self.victim(is_privileged, partition_count, now_ms);
-            if victim.and_then(|id| self.sessions.remove(&id)).is_none() {
+            let Some(id) = self.victim(is_privileged, partition_count, now_ms) else {
                 return false;
-            }
+            };
+            self.sessions.remove(&id);
             self.evictions += 1;
         }
+
         true
     }
 
-    fn has_capacity_for(&self, partition_count: usize) -> bool {
-        let partitions = self.sessions.values().map(|entry| entry.partition_count);
-        partitions.sum::<usize>() + partition_count <= PARTITIONS_MAX / SHARDS
+    fn partition_count(&self) -> usize {
+        self.sessions
+            .values()
+            .map(|entry| entry.partition_count)
+            .sum()
     }
 
+    fn has_capacity_for(&self, partition_count: usize) -> bool {
+        self.partition_count() + partition_count <= PARTITIONS_MAX / SHARDS
+    }
+
+    /// Returns the id of the session that a new one with these properties may replace.
     fn victim(&self, is_privileged: bool, partition_count: usize, now_ms: i64) -> Option<i32> {
         let (oldest_id, oldest) = self
             .sessions
@@ -204,17 +234,29 @@ impl Shard {
         if now_ms - oldest.last_used_ms > EVICTION_MS {
             return Some(*oldest_id);
         }
-        let worth = |id: &i32, entry: &Entry| (entry.is_privileged, entry.partition_count, *id);
-        self.sessions
+
+        let is_replaceable = |entry: &Entry| {
+            let is_old = now_ms - entry.created_ms > EVICTION_MS;
+            // A follower can replace a consumer's session of any age.
+            is_old || (is_privileged && !entry.is_privileged)
+        };
+        let least = self
+            .sessions
             .iter()
-            .filter(|(_, entry)| {
-                let has_lived = now_ms - entry.created_ms > EVICTION_MS;
-                // A follower can replace a consumer's session of any age.
-                has_lived || (is_privileged && !entry.is_privileged)
+            .filter(|(_, entry)| is_replaceable(entry))
+            .map(|(id, entry)| Worth {
+                is_privileged: entry.is_privileged,
+                partition_count: entry.partition_count,
+                id: *id,
             })
-            .map(|(id, entry)| worth(id, entry))
-            .min()
-            .filter(|least| (is_privileged, partition_count, 0) >= *least)
-            .map(|(_, _, id)| id)
+            .min()?;
+
+        // The new session has no id yet, so it loses against an otherwise equal one.
+        let new = Worth {
+            is_privileged,
+            partition_count,
+            id: NO_SESSION,
+        };
+        (new >= least).then_some(least.id)
     }
 }

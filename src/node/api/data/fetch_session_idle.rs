@@ -20,6 +20,8 @@ use super::fetch_session::LastResponse;
 /// A partition of a session, with its last response.
 pub(super) type SessionPartition = (FetchPartition, LastResponse);
 
+/// The idle partitions of one session. While a partition is idle, it reports its changes to
+/// `watcher`.
 #[derive(Debug, Default)]
 pub(super) struct IdlePartitions {
     partitions: HashMap<TopicIdPartition, (SessionPartition, Registration)>,
@@ -56,24 +58,30 @@ impl IdlePartitions {
         index: usize,
     ) -> bool {
         let (request, _) = &partition;
-        let (Some(id), Some(Ok(replica)), Some(result)) = (
-            id_of(&request.key),
-            response.replicas.get(index),
-            response.results.get(index),
-        ) else {
+        let Some(id) = id_of(&request.key) else {
             return false;
         };
+        let Some(Ok(replica)) = response.replicas.get(index) else {
+            return false;
+        };
+        let Some(result) = response.results.get(index) else {
+            return false;
+        };
+
         let has_everything =
             result.is_accepted() && result.read.log_end_offset == request.fetch_offset;
         if !has_everything {
             return false;
         }
+
         let epoch = request.current_leader_epoch;
         let Some(registration) =
             replica.watch_for_follower(&self.watcher, response.replica_id, epoch, &result.read)
         else {
             return false;
         };
+
+        // All partitions expire together, at the time of the one that became idle first.
         if self.partitions.is_empty() {
             self.expiry_ms = response.expiry_ms;
         }
@@ -81,17 +89,21 @@ impl IdlePartitions {
         true
     }
 
+    /// Removes a partition if it is idle.
     pub fn take(&mut self, key: &PartitionKey) -> Option<SessionPartition> {
-        self.partitions
-            .remove(&id_of(key)?)
-            .map(|(partition, _)| partition)
+        let id = id_of(key)?;
+        let (partition, _registration) = self.partitions.remove(&id)?;
+        Some(partition)
     }
 
     /// Removes the partitions that have changed.
     pub fn take_changed(&mut self) -> Vec<SessionPartition> {
         let changed = self.watcher.take_changed();
-        let removed = changed.iter().filter_map(|id| self.partitions.remove(id));
-        removed.map(|(partition, _)| partition).collect()
+        changed
+            .iter()
+            .filter_map(|id| self.partitions.remove(id))
+            .map(|(partition, _)| partition)
+            .collect()
     }
 
     /// Removes all partitions if they have been idle for too long.
@@ -99,6 +111,7 @@ impl IdlePartitions {
         if now_ms < self.expiry_ms {
             return Vec::new();
         }
+
         self.partitions
             .drain()
             .map(|(_, (partition, _))| partition)

@@ -2,7 +2,7 @@
 //!
 //! | timestamp | since version | result |
 //! |---|---|---|
-//! | -1 latest | 1 | last stable offset, high watermark or log end offset, depending on the client |
+//! | -1 latest | 1 | last stable offset, high watermark or log end offset, by type of client |
 //! | -2 earliest | 1 | log start offset |
 //! | -4 earliest local | 8 | first offset on the disk |
 //! | -3 max timestamp | 7 | offset of the local record with the largest timestamp |
@@ -44,7 +44,10 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// Replica ids of consumers, and of debugging tools that can read any replica.
 const CONSUMER: i32 = -1;
 const DEBUGGING: i32 = -2;
+
 const READ_COMMITTED: i8 = 1;
+
+/// First versions with leader epochs, and with the error OFFSET_NOT_AVAILABLE.
 const LEADER_EPOCH_FROM: i16 = 4;
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 
@@ -59,28 +62,31 @@ pub fn handle(ctx: &Ctx, mut request: ListOffsetsRequest) -> MaybeReady<ListOffs
     let lookup = Lookup::new(ctx, &mut request);
     let topics = request.topics;
     let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+
     if partitions <= IMMEDIATE_PARTITIONS_MAX
         && let Some(response) = lookup.try_respond(&topics)
     {
         return MaybeReady::Now(response);
     }
+
     MaybeReady::later(Arc::new(lookup).respond_waiting(topics))
 }
 
 /// An offset with the timestamp and leader epoch of its record; −1 if unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Found {
+struct ListedOffset {
     timestamp: i64,
     offset: i64,
     leader_epoch: i32,
 }
 
-const NOTHING: Found = Found {
+const NO_OFFSET: ListedOffset = ListedOffset {
     timestamp: -1,
     offset: -1,
     leader_epoch: -1,
 };
 
+/// The parameters of a request that apply to all of its partitions.
 struct Lookup {
     ctx: Ctx,
     image: Arc<Image>,
@@ -101,6 +107,14 @@ struct CheckedTopic<'a> {
     duplicates: Option<&'a HashSet<i32>>,
 }
 
+/// A lookup by timestamp that may need remote storage.
+struct TieredLookup {
+    /// Positions of the topic and of the partition in the response.
+    position: (usize, usize),
+    partition: Arc<Partition>,
+    requested: ListOffsetsPartition,
+}
+
 impl Lookup {
     /// Removes the repeated partitions from the request, so that the response has each of them
     /// once.
@@ -110,9 +124,13 @@ impl Lookup {
         for topic in &mut request.topics {
             let seen = seen.entry(topic.name.clone()).or_default();
             let is_repeated =
-                |wanted: &mut ListOffsetsPartition| !seen.insert(wanted.partition_index);
-            let repeated = topic.partitions.extract_if(.., is_repeated);
-            let repeated = Vec::from_iter(repeated.map(|wanted| wanted.partition_index));
+                |requested: &mut ListOffsetsPartition| !seen.insert(requested.partition_index);
+            let repeated: Vec<i32> = topic
+                .partitions
+                .extract_if(.., is_repeated)
+                .map(|requested| requested.partition_index)
+                .collect();
+
             if !repeated.is_empty() {
                 duplicates
                     .entry(topic.name.clone())
@@ -134,19 +152,23 @@ impl Lookup {
     /// Responds without blocking. Returns `None` if data of a partition is not in memory or must be
     /// decompressed.
     fn try_respond(&self, topics: &[ListOffsetsTopic]) -> Option<ListOffsetsResponse> {
-        let topics = topics.iter().map(|topic| {
+        let mut responses = Vec::with_capacity(topics.len());
+        for topic in topics {
             let checked = self.check_topic(&topic.name);
-            let partitions = topic.partitions.iter().map(|wanted| {
-                let found = match self.partition(&topic.name, wanted, checked) {
-                    Ok(partition) => self.find(&partition, wanted, Blocking::Forbidden)?,
+
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for requested in &topic.partitions {
+                let found = match self.partition(&topic.name, requested, checked) {
+                    Ok(partition) => self.find(&partition, requested, Blocking::Forbidden)?,
                     Err(error) => Err(error),
                 };
-                Some(self.partition_response(wanted.partition_index, found))
-            });
-            let topic = ListOffsetsTopicResponse::default().with_name(topic.name.clone());
-            Some(topic.with_partitions(partitions.collect::<Option<_>>()?))
-        });
-        Some(ListOffsetsResponse::default().with_topics(topics.collect::<Option<_>>()?))
+                partitions.push(self.partition_response(requested.partition_index, found));
+            }
+
+            responses.push(topic_response(topic.name.clone(), partitions));
+        }
+
+        Some(ListOffsetsResponse::default().with_topics(responses))
     }
 
     /// Like [`Self::try_respond`], but waits for the disk, for decompression and for remote
@@ -156,117 +178,135 @@ impl Lookup {
         self: Arc<Self>,
         topics: Vec<ListOffsetsTopic>,
     ) -> ListOffsetsResponse {
-        let (mut responses, mut tiered) = (Vec::with_capacity(topics.len()), Vec::new());
+        let mut responses = Vec::with_capacity(topics.len());
+        let mut tiered = Vec::new();
+
         for topic in topics {
             let checked = self.check_topic(&topic.name);
+
             let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for wanted in topic.partitions {
+            for requested in topic.partitions {
                 tokio::task::yield_now().await;
-                let index = wanted.partition_index;
-                let found = match self.partition(&topic.name, &wanted, checked) {
-                    Ok(partition)
-                        if wanted.timestamp >= 0 && partition.log().config().remote.is_some() =>
-                    {
-                        tiered.push(((responses.len(), partitions.len()), partition, wanted));
+
+                let index = requested.partition_index;
+                let found = match self.partition(&topic.name, &requested, checked) {
+                    Ok(partition) if may_need_remote(&partition, &requested) => {
+                        let position = (responses.len(), partitions.len());
+                        tiered.push(TieredLookup {
+                            position,
+                            partition,
+                            requested,
+                        });
+                        // The result of the lookup replaces this error if it arrives in time.
                         Err(ErrorCode::RequestTimedOut)
                     }
-                    Ok(partition) => self.clone().find_waiting(partition, wanted).await,
+                    Ok(partition) => self.clone().find_waiting(partition, requested).await,
                     Err(error) => Err(error),
                 };
                 partitions.push(self.partition_response(index, found));
             }
-            responses.push(
-                ListOffsetsTopicResponse::default()
-                    .with_partitions(partitions)
-                    .with_name(topic.name),
-            );
+
+            responses.push(topic_response(topic.name, partitions));
         }
+
         let mut lookups = Vec::with_capacity(tiered.len());
-        for (position, partition, wanted) in tiered {
-            lookups.push(
-                self.find_tiered(partition, wanted)
-                    .map(move |response| (position, response)),
-            );
+        for TieredLookup {
+            position,
+            partition,
+            requested,
+        } in tiered
+        {
+            let lookup = self.find_tiered(partition, requested);
+            lookups.push(lookup.map(move |response| (position, response)));
         }
+
         let mut lookups = stream::iter(lookups).buffer_unordered(TIERED_LOOKUPS_MAX);
         let deadline = Instant::now() + self.tiered_timeout();
-        while let Ok(Some(((topic, partition), response))) =
-            timeout_at(deadline, lookups.next()).await
-        {
-            if let Some(entry) = responses
-                .get_mut(topic)
-                .and_then(|topic| topic.partitions.get_mut(partition))
+        while let Ok(Some((position, response))) = timeout_at(deadline, lookups.next()).await {
+            let (topic_index, partition_index) = position;
+            if let Some(topic) = responses.get_mut(topic_index)
+                && let Some(entry) = topic.partitions.get_mut(partition_index)
             {
                 *entry = response;
             }
         }
+
         ListOffsetsResponse::default().with_topics(responses)
     }
 
     fn tiered_timeout(&self) -> Duration {
-        let timeout_ms = match self.timeout_ms {
-            timeout_ms @ 1.. => timeout_ms.into(),
-            _ => {
-                (self.ctx.node.replicas.config()).get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS)
-            }
+        let timeout_ms = if self.timeout_ms > 0 {
+            i64::from(self.timeout_ms)
+        } else {
+            let config = self.ctx.node.replicas.config();
+            config.get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS)
         };
+
         Duration::from_millis(timeout_ms.min(i32::MAX.into()).unsigned_abs())
     }
 
+    /// Looks up a timestamp in a partition with tiered storage, in remote storage if necessary.
     async fn find_tiered(
         &self,
         partition: Arc<Partition>,
-        wanted: ListOffsetsPartition,
+        requested: ListOffsetsPartition,
     ) -> ListOffsetsPartitionResponse {
-        let found = match self.find(&partition, &wanted, Blocking::Forbidden) {
+        let found = match self.find(&partition, &requested, Blocking::Forbidden) {
             Some(found) => found,
             None => {
-                let found = partition.offset_for_timestamp(wanted.timestamp).await;
-                self.find_with(&partition, &wanted, |_| found)
+                let record = partition.offset_for_timestamp(requested.timestamp).await;
+                self.find_with(&partition, &requested, |_| record)
                     .map_err(|error| error.code())
             }
         };
-        self.partition_response(wanted.partition_index, found)
+
+        self.partition_response(requested.partition_index, found)
     }
 
+    /// Like [`Self::find`], but repeats the lookup as a cold read if it would block.
     async fn find_waiting(
         self: Arc<Self>,
         partition: Arc<Partition>,
-        wanted: ListOffsetsPartition,
-    ) -> Result<Found, ErrorCode> {
-        if let Some(found) = self.find(&partition, &wanted, Blocking::Forbidden) {
+        requested: ListOffsetsPartition,
+    ) -> Result<ListedOffset, ErrorCode> {
+        if let Some(found) = self.find(&partition, &requested, Blocking::Forbidden) {
             return found;
         }
+
         let looked_up = partition.clone();
         let find = move |_: &Log| {
             self.ctx
-                .run_timed(|| self.find(&looked_up, &wanted, Blocking::Allowed))
+                .run_timed(|| self.find(&looked_up, &requested, Blocking::Allowed))
         };
-        let found = partition.cold_read(find).await;
-        found
-            .flatten()
-            .unwrap_or(Err(ErrorCode::UnknownServerError))
+
+        match partition.cold_read(find).await {
+            Some(Some(found)) => found,
+            _ => Err(ErrorCode::UnknownServerError),
+        }
     }
 
     fn check_topic(&self, topic: &TopicName) -> CheckedTopic<'_> {
+        let is_allowed = self
+            .ctx
+            .authorize(Operation::Describe, Resource::Topic, topic);
         CheckedTopic {
-            is_allowed: self
-                .ctx
-                .authorize(Operation::Describe, Resource::Topic, topic),
+            is_allowed,
             duplicates: self.duplicates.get(topic),
         }
     }
 
+    /// Validates the entry of a partition in the request, and returns the local replica.
     fn partition(
         &self,
         topic: &TopicName,
-        wanted: &ListOffsetsPartition,
+        requested: &ListOffsetsPartition,
         checked: CheckedTopic<'_>,
     ) -> Result<Arc<Partition>, ErrorCode> {
         if !checked.is_allowed {
             return Err(ErrorCode::TopicAuthorizationFailed);
         }
-        let index = wanted.partition_index;
+
+        let index = requested.partition_index;
         let is_isolation_unknown =
             self.replica_id == CONSUMER && !matches!(self.isolation_level, 0 | READ_COMMITTED);
         let is_duplicate = checked
@@ -275,39 +315,42 @@ impl Lookup {
         if is_isolation_unknown || is_duplicate {
             return Err(ErrorCode::InvalidRequest);
         }
-        if !is_supported(wanted.timestamp, self.ctx.api_version) {
+
+        if !is_supported(requested.timestamp, self.ctx.api_version) {
             return Err(ErrorCode::UnsupportedVersion);
         }
+
         partition_lookup::by_name(&self.ctx, &self.image, topic, index)
     }
 
-    /// Returns `None` if blocking is forbidden and the look-up would block.
+    /// Returns `None` if blocking is forbidden and the lookup would block.
     fn find(
         &self,
         partition: &Partition,
-        wanted: &ListOffsetsPartition,
+        requested: &ListOffsetsPartition,
         blocking: Blocking,
-    ) -> Option<Result<Found, ErrorCode>> {
-        match self.find_with(partition, wanted, |log| {
-            by_time(log, wanted.timestamp, blocking)
-        }) {
+    ) -> Option<Result<ListedOffset, ErrorCode>> {
+        let search = |log: &Log| search_local_log(log, requested.timestamp, blocking);
+        match self.find_with(partition, requested, search) {
             Err(error) if error.would_block() => None,
             found => Some(found.map_err(|error| error.code())),
         }
     }
 
-    /// Calls `by_time` if the request needs a record.
+    /// Returns the offset for a timestamp or a special value. Calls `search` if that needs the
+    /// timestamps of records.
     fn find_with(
         &self,
         partition: &Partition,
-        wanted: &ListOffsetsPartition,
-        by_time: impl FnOnce(&Log) -> Result<Option<FoundTimestamp>, ReplicaError>,
-    ) -> Result<Found, ReplicaError> {
+        requested: &ListOffsetsPartition,
+        search: impl FnOnce(&Log) -> Result<Option<FoundTimestamp>, ReplicaError>,
+    ) -> Result<ListedOffset, ReplicaError> {
         if self.replica_id == DEBUGGING {
-            partition.check_epoch(wanted.current_leader_epoch)?;
+            partition.check_epoch(requested.current_leader_epoch)?;
         } else {
-            partition.check_leader(wanted.current_leader_epoch)?;
+            partition.check_leader(requested.current_leader_epoch)?;
         }
+
         let log = partition.log();
         let is_consumer = self.replica_id == CONSUMER;
         let available = if is_consumer {
@@ -320,48 +363,35 @@ impl Lookup {
             (true, READ_COMMITTED) => log.last_stable_offset(),
             (true, _) => log.high_watermark(),
         };
-        match wanted.timestamp {
+
+        match requested.timestamp {
             LATEST => {
                 available?;
-                Ok(Found {
+                Ok(ListedOffset {
                     timestamp: -1,
                     offset: bound,
                     leader_epoch: partition.leader_epoch(),
                 })
             }
-            EARLIEST => Ok(at(&log, log.log_start_offset())),
-            EARLIEST_LOCAL => Ok(at(&log, log.local_start_offset())),
-            LATEST_TIERED if log.tiered_end() > log.log_start_offset() => {
-                Ok(at(&log, log.tiered_end() - 1))
-            }
-            EARLIEST_PENDING_UPLOAD if log.config().remote.is_some() => {
-                let offset = log.tiered_end().max(log.local_start_offset());
-                Ok(if offset < log.high_watermark() {
-                    at(&log, offset)
-                } else {
-                    NOTHING
-                })
-            }
-            LATEST_TIERED => {
-                // Like Kafka, returns the last copied offset even after its deletion.
-                let copied_end = partition.remote_stats().map_or(0, |stats| stats.copied_end);
-                Ok(Found {
-                    offset: copied_end.min(log.tiered_end()) - 1,
-                    ..NOTHING
-                })
-            }
-            EARLIEST_PENDING_UPLOAD => Ok(NOTHING),
+            EARLIEST => Ok(with_epoch(&log, log.log_start_offset())),
+            EARLIEST_LOCAL => Ok(with_epoch(&log, log.local_start_offset())),
+            LATEST_TIERED => Ok(latest_tiered(partition, &log)),
+            EARLIEST_PENDING_UPLOAD => Ok(earliest_pending_upload(&log)),
             _ => {
-                if let Some(found) = by_time(&log)?.filter(|found| found.offset < bound) {
-                    return Ok(Found {
-                        timestamp: found.timestamp,
-                        offset: found.offset,
-                        leader_epoch: found.leader_epoch,
+                if let Some(record) = search(&log)?
+                    && record.offset < bound
+                {
+                    return Ok(ListedOffset {
+                        timestamp: record.timestamp,
+                        offset: record.offset,
+                        leader_epoch: record.leader_epoch,
                     });
                 }
+
                 // Records at or after `bound` are invisible to this client. If the high watermark
                 // of a new leader still lags, the result is an error instead.
-                available.map(|()| NOTHING)
+                available?;
+                Ok(NO_OFFSET)
             }
         }
     }
@@ -369,21 +399,22 @@ impl Lookup {
     fn partition_response(
         &self,
         index: i32,
-        found: Result<Found, ErrorCode>,
+        found: Result<ListedOffset, ErrorCode>,
     ) -> ListOffsetsPartitionResponse {
         let version = self.ctx.api_version;
         let (error, found) = match found {
             Ok(found) => (ErrorCode::None, found),
             Err(ErrorCode::OffsetNotAvailable) if version < OFFSET_NOT_AVAILABLE_FROM => {
-                (ErrorCode::LeaderNotAvailable, NOTHING)
+                (ErrorCode::LeaderNotAvailable, NO_OFFSET)
             }
-            Err(error) => (error, NOTHING),
+            Err(error) => (error, NO_OFFSET),
         };
         let leader_epoch = if version >= LEADER_EPOCH_FROM {
             found.leader_epoch
         } else {
             -1
         };
+
         ListOffsetsPartitionResponse::default()
             .with_partition_index(index)
             .with_error_code(error.code())
@@ -391,6 +422,20 @@ impl Lookup {
             .with_offset(found.offset)
             .with_leader_epoch(leader_epoch)
     }
+}
+
+fn topic_response(
+    name: TopicName,
+    partitions: Vec<ListOffsetsPartitionResponse>,
+) -> ListOffsetsTopicResponse {
+    ListOffsetsTopicResponse::default()
+        .with_name(name)
+        .with_partitions(partitions)
+}
+
+/// Returns whether this is a lookup by timestamp in a partition with tiered storage.
+fn may_need_remote(partition: &Partition, requested: &ListOffsetsPartition) -> bool {
+    requested.timestamp >= 0 && partition.log().config().remote.is_some()
 }
 
 /// Returns whether this version supports the timestamp. Negative timestamps are special values that
@@ -406,15 +451,43 @@ fn is_supported(timestamp: i64, version: i16) -> bool {
     }
 }
 
-fn at(log: &Log, offset: i64) -> Found {
-    Found {
+/// Returns an offset with its leader epoch, and without a timestamp.
+fn with_epoch(log: &Log, offset: i64) -> ListedOffset {
+    ListedOffset {
         timestamp: -1,
         offset,
         leader_epoch: log.epoch_of(offset).unwrap_or(-1),
     }
 }
 
-fn by_time(
+fn latest_tiered(partition: &Partition, log: &Log) -> ListedOffset {
+    if log.tiered_end() > log.log_start_offset() {
+        return with_epoch(log, log.tiered_end() - 1);
+    }
+
+    // Like Kafka, returns the last copied offset even after its deletion.
+    let copied_end = partition.remote_stats().map_or(0, |stats| stats.copied_end);
+    ListedOffset {
+        offset: copied_end.min(log.tiered_end()) - 1,
+        ..NO_OFFSET
+    }
+}
+
+fn earliest_pending_upload(log: &Log) -> ListedOffset {
+    if log.config().remote.is_none() {
+        return NO_OFFSET;
+    }
+
+    let offset = log.tiered_end().max(log.local_start_offset());
+    if offset < log.high_watermark() {
+        with_epoch(log, offset)
+    } else {
+        NO_OFFSET
+    }
+}
+
+/// Finds the record for a timestamp or for [`MAX_TIMESTAMP`] in the local segments.
+fn search_local_log(
     log: &Log,
     timestamp: i64,
     blocking: Blocking,

@@ -1,4 +1,7 @@
-//! Produce, Fetch and other APIs for the records of partitions. One file per API.
+//! Produce, Fetch and other APIs for the records of partitions.
+//!
+//! Each API has one file. Produce and Fetch have further files with their name as a prefix, which
+//! the documentation of [`produce`] and [`fetch`] introduces.
 
 pub mod alter_replica_log_dirs;
 pub mod delete_records;

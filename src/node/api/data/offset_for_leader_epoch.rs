@@ -13,6 +13,9 @@ use super::partition_lookup;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, MaybeReady};
 
+/// Leader epoch and end offset in the response if the epoch is unknown or there is an error.
+const UNDEFINED: (i32, i64) = (-1, -1);
+
 pub fn handle(
     ctx: &Ctx,
     request: OffsetForLeaderEpochRequest,
@@ -20,6 +23,7 @@ pub fn handle(
     let image = ctx.image();
     // Brokers can query any topic.
     let is_broker = ctx.allows_on_cluster(Operation::ClusterAction);
+
     let topics = request.topics.into_iter().map(|topic| {
         let is_allowed =
             is_broker || ctx.authorize(Operation::Describe, Resource::Topic, &topic.topic);
@@ -31,13 +35,16 @@ pub fn handle(
             };
             partition_response(partition.partition, found)
         });
+
         OffsetForLeaderTopicResult::default()
             .with_partitions(partitions.collect())
             .with_topic(topic.topic)
     });
+
     MaybeReady::Now(OffsetForLeaderEpochResponse::default().with_topics(topics.collect()))
 }
 
+/// Returns the largest leader epoch up to the requested one, with its end offset.
 fn end_offset(
     ctx: &Ctx,
     image: &Image,
@@ -55,9 +62,10 @@ fn partition_response(
     found: Result<Option<(i32, i64)>, ErrorCode>,
 ) -> EpochEndOffset {
     let (error, (epoch, end_offset)) = match found {
-        Ok(found) => (ErrorCode::None, found.unwrap_or((-1, -1))),
-        Err(error) => (error, (-1, -1)),
+        Ok(found) => (ErrorCode::None, found.unwrap_or(UNDEFINED)),
+        Err(error) => (error, UNDEFINED),
     };
+
     EpochEndOffset::default()
         .with_partition(partition)
         .with_error_code(error.code())

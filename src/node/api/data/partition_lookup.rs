@@ -43,17 +43,15 @@ pub fn by_id(
 
 /// Returns a partition of a topic that has already been looked up.
 pub fn of_topic(ctx: &Ctx, topic: &Topic, partition: i32) -> Result<Arc<Partition>, ErrorCode> {
-    let topic_id = topic.id;
     if !topic.partitions.contains_key(&partition) {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
-    ctx.node
-        .replicas
-        .find(&TopicIdPartition {
-            topic_id,
-            partition,
-        })
-        .map_err(|error| error.code())
+
+    let id = TopicIdPartition {
+        topic_id: topic.id,
+        partition,
+    };
+    ctx.node.replicas.find(&id).map_err(|error| error.code())
 }
 
 /// The leader of a partition, and its endpoint on the listener of the request (KIP-951).
@@ -73,6 +71,7 @@ pub fn leader_hint(ctx: &Ctx, topic: &TopicKey, partition: i32) -> Option<Leader
         TopicKey::Id(id) => image.topics.by_id(*id),
     }?;
     let state = topic.partitions.get(&partition)?;
+
     let endpoint = endpoints::broker(ctx, &image, state.leader);
     Some(LeaderHint {
         leader_id: state.leader,
@@ -88,17 +87,18 @@ pub fn hint_after(
     topic: &TopicKey,
     partition: i32,
 ) -> Option<LeaderHint> {
-    let is_elsewhere = matches!(
-        error,
-        ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
-    );
-    is_elsewhere.then(|| leader_hint(ctx, topic, partition))?
+    match error {
+        ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch => {
+            leader_hint(ctx, topic, partition)
+        }
+        _ => None,
+    }
 }
 
 /// Adds an endpoint unless the response already contains it.
 pub fn add_endpoint(endpoints: &mut Vec<Endpoint>, endpoint: Option<Endpoint>) {
     if let Some(endpoint) = endpoint
-        && !endpoints.iter().any(|known| known.id == endpoint.id)
+        && !endpoints.iter().any(|listed| listed.id == endpoint.id)
     {
         endpoints.push(endpoint);
     }
@@ -106,6 +106,7 @@ pub fn add_endpoint(endpoints: &mut Vec<Endpoint>, endpoint: Option<Endpoint>) {
 
 /// Writes leader id and leader epoch as a tagged field of a partition.
 pub fn write_leader(out: &mut ResponseWriter, tag: u32, (leader_id, leader_epoch): (i32, i32)) {
+    // The size covers both numbers and the empty tagged fields of the structure.
     out.tag(tag, 4 + 4 + 1);
     out.i32(leader_id);
     out.i32(leader_epoch);
@@ -118,6 +119,7 @@ pub fn write_endpoints(out: &mut ResponseWriter, endpoints: &[Endpoint]) {
     if endpoints.is_empty() {
         return out.tags(0);
     }
+
     out.tags(1);
     out.tagged(0, |out| {
         out.length(endpoints.len());

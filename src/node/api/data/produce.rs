@@ -1,5 +1,10 @@
 //! Produce, versions 3-13: appends batches to logs.
 //!
+//! This file looks up the partitions, and validates and appends their batches.
+//! [`super::produce_completion`] then waits for fsync and replication, and
+//! [`super::produce_response`] encodes the results. [`super::produce_partition`] has the state of
+//! each partition on that way.
+//!
 //! Requests of a connection are appended to each partition in order. After a request with a
 //! producer id, the next one starts only when the response has been written, because a producer
 //! snapshot has only the last batch (decision 3). Other requests do not delay the next one while
@@ -44,6 +49,8 @@ use crate::{Ctx, MaybeReady, Response};
 pub(super) const ACKS_NONE: i16 = 0;
 const ACKS_LEADER: i16 = 1;
 pub(super) const ACKS_ALL: i16 = -1;
+
+/// First version that may contain batches with zstd compression.
 const ZSTD_FROM: i16 = 7;
 /// A compressed batch of a few hundred bytes can have this many invalid records. Further batches
 /// report only their first.
@@ -55,11 +62,12 @@ pub fn handle(ctx: &Ctx, mut request: ProduceRequest) -> MaybeReady<Response> {
     let transactional_id = request.transactional_id.take();
     let transactional_id = transactional_id.as_deref();
     let mut produce = Produce::prepare(ctx, request, transactional_id);
-    let Some((verification, check)) =
-        transactional_id.and_then(|id| produce.verify_locally(ctx, id))
-    else {
+
+    let unfinished = transactional_id.and_then(|id| produce.verify_locally(ctx, id));
+    let Some((verification, check)) = unfinished else {
         return produce.append(ctx);
     };
+
     let ctx = ctx.clone();
     MaybeReady::exclusive(async move {
         let verified = verification.complete(check).await;
@@ -74,6 +82,7 @@ pub(super) struct Produce {
     pub timeout_ms: i32,
     /// Whether a batch has a producer id.
     pub is_idempotent: bool,
+
     pub partitions: SmallVec<[ProducePartition; 1]>,
     /// Errors of discarded entries, by the position of their partition. They replace its result in
     /// the response.
@@ -97,44 +106,56 @@ impl Produce {
             record_errors_left: RECORD_ERRORS_MAX,
         };
         let image = ctx.node.image.load();
-        let mut topic = Err(ErrorCode::UnknownTopicOrPartition);
-        // The batch header, not the request, determines whether a batch is transactional.
-        let mut has_transactional = false;
-        let mut has_unknown_magic = false;
-        let acks = match request.acks {
+        let acks_flag = match request.acks {
             ACKS_NONE => ClientFlags::ACKS_NONE,
             ACKS_LEADER => ClientFlags::ACKS_LEADER,
             _ => ClientFlags::ACKS_ALL,
         };
+
+        let mut topic = Err(ErrorCode::UnknownTopicOrPartition);
+        // The batch header, not the request, determines whether a batch is transactional.
+        let mut has_transactional = false;
+        let mut has_unknown_magic = false;
+
         for mut data in request.partitions {
-            let before = produce.partitions.last();
-            if before.is_none_or(|before| before.topic != data.topic) {
-                topic = writable(ctx, &image, &data.topic);
+            // Adjacent partitions of a topic share its lookup and its authorization.
+            let previous = produce.partitions.last();
+            if previous.is_none_or(|previous| previous.topic != data.topic) {
+                topic = writable_topic(ctx, &image, &data.topic);
             }
+
             let framed = only_batch(&mut data.records);
             // As in Kafka, the request fails as a whole only before its first transactional batch.
             has_unknown_magic |=
                 !has_transactional && matches!(framed, Err(ValidationError::Corrupt));
+
             let header = framed.as_ref().ok().copied();
             has_transactional |= header.is_some_and(|header| header.is_transactional());
             produce.is_idempotent |= header.is_some_and(|header| header.has_producer_id());
-            let summary = header.as_ref().map(|header| BatchSummary::of(header, acks));
+            let summary = header
+                .as_ref()
+                .map(|header| BatchSummary::of(header, acks_flag));
+
             let pending = topic.and_then(|topic| {
                 produce.pending_batch(ctx, topic, data.index, data.records, header)
             });
+            let state = match pending {
+                Ok(pending) => State::Pending(pending),
+                Err(code) => State::Failed(match framed {
+                    // The error of the framing is more specific than this code.
+                    Err(error) if code == ErrorCode::InvalidRecord => refused(error, -1),
+                    _ => code.into(),
+                }),
+            };
+
             produce.partitions.push(ProducePartition {
                 topic: data.topic,
                 index: data.index,
-                state: match pending {
-                    Ok(pending) => State::Pending(pending),
-                    Err(code) => State::Failed(match framed {
-                        Err(error) if code == ErrorCode::InvalidRecord => refused(error, -1),
-                        _ => code.into(),
-                    }),
-                },
+                state,
                 summary: summary.unwrap_or_default(),
             });
         }
+
         produce.merge_repetitions();
 
         let may_write = |id: &str| ctx.authorize(Operation::Write, Resource::TransactionalId, id);
@@ -146,6 +167,7 @@ impl Produce {
         } else if has_transactional && !transactional_id.is_some_and(may_write) {
             produce.fail_all(ErrorCode::TransactionalIdAuthorizationFailed, None);
         }
+
         produce
     }
 
@@ -153,6 +175,8 @@ impl Produce {
         matches!(self.acks, ACKS_NONE | ACKS_LEADER | ACKS_ALL)
     }
 
+    /// Runs the checks of a partition that need only the header of its batch. `header` is `None` if
+    /// the records are not exactly one batch.
     fn pending_batch(
         &self,
         ctx: &Ctx,
@@ -161,10 +185,13 @@ impl Produce {
         batch: Bytes,
         header: Option<BatchHeader>,
     ) -> Result<PendingBatch, ErrorCode> {
+        // An unknown partition is reported first. Other errors of the lookup follow the errors of
+        // the request.
         let partition = partition_lookup::of_topic(ctx, topic, index);
         if matches!(partition, Err(ErrorCode::UnknownTopicOrPartition)) {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
+
         let header = header.ok_or(ErrorCode::InvalidRecord)?;
         // As in Kafka, an error of the transaction verification takes precedence.
         if !self.has_valid_acks() && !is_of_transaction(&header) {
@@ -173,17 +200,20 @@ impl Produce {
         if is_internal_topic(&topic.name) && ctx.client_id() != ADMIN_CLIENT_ID {
             return Err(ErrorCode::InvalidTopicException);
         }
+
         let partition = partition?;
         partition
             .check_leader(NO_EPOCH)
             .map_err(|error| error.code())?;
+
         if header.codec() == Ok(Codec::Zstd) && ctx.api_version < ZSTD_FROM {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
+
         Ok(PendingBatch {
             partition,
             batch,
-            transactional: Some(header).filter(is_of_transaction),
+            transactional: is_of_transaction(&header).then_some(header),
             origin: AppendOrigin::Client,
         })
     }
@@ -201,19 +231,23 @@ impl Produce {
             let Some((pending, header)) = partition.state.transactional() else {
                 continue;
             };
-            let found = (header.producer_id, header.producer_epoch);
-            if *producer.get_or_insert(found) != found {
+
+            let batch_producer = (header.producer_id, header.producer_epoch);
+            let first_producer = *producer.get_or_insert(batch_producer);
+            if batch_producer != first_producer {
                 self.fail_all(
                     ErrorCode::InvalidProducerIdMapping,
                     Some("Transactional records contained more than one producer ID"),
                 );
                 return None;
             }
+
             targets.push(Target {
                 partition: pending.partition.clone(),
                 base_sequence: header.base_sequence,
             });
         }
+
         let (producer_id, producer_epoch) = producer?;
         let verification = Verification {
             node: ctx.node.clone(),
@@ -223,6 +257,7 @@ impl Produce {
             support: Support::of_produce(ctx.api_version),
             targets,
         };
+
         match verification.check_locally().into_final_results() {
             Ok(verified) => {
                 self.set_verified(verified, verification.support);
@@ -235,11 +270,12 @@ impl Produce {
     /// Stores the results of the verification, which are in the order of its targets.
     fn set_verified(&mut self, verified: Vec<Verified>, support: Support) {
         let has_valid_acks = self.has_valid_acks();
-        let states = self
+        let targets = self
             .partitions
             .iter_mut()
-            .map(|partition| &mut partition.state);
-        let targets = states.filter(|state| state.transactional().is_some());
+            .map(|partition| &mut partition.state)
+            .filter(|state| state.transactional().is_some());
+
         for (state, verified) in targets.zip(verified) {
             match verified {
                 Ok(_) if !has_valid_acks => {
@@ -256,6 +292,7 @@ impl Produce {
         }
     }
 
+    /// Replaces the state of all partitions with this error.
     fn fail_all(&mut self, code: ErrorCode, message: Option<&str>) {
         self.malformed_repetitions.clear();
         for partition in &mut self.partitions {
@@ -268,10 +305,14 @@ impl Produce {
 
     /// Appends all batches in order and completes the request.
     fn append(mut self, ctx: &Ctx) -> MaybeReady<Response> {
-        let (permits, now_ms) = (&ctx.node.cpu_permits, ctx.now_ms());
+        let permits = &ctx.node.cpu_permits;
+        let now_ms = ctx.now_ms();
         if permits.try_run_steps(|budget| self.append_next(budget, now_ms)) {
             return self.complete(ctx);
         }
+
+        // A batch needs a long validation, and no permit is free. The request waits for one. It
+        // runs alone, so that no later request is appended before it.
         let ctx = ctx.clone();
         MaybeReady::exclusive(async move {
             let now_ms = ctx.now_ms();
@@ -279,6 +320,7 @@ impl Produce {
                 while self.append_next(&mut WorkBudget::unlimited(), now_ms) == Step::More {}
                 self
             });
+
             match appended.await {
                 Some(produce) => produce.complete(&ctx).ready().await,
                 None => Response::close("produce request was cancelled"),
@@ -291,6 +333,7 @@ impl Produce {
         let Some(ProducePartition { state, .. }) = self.partitions.get_mut(self.next) else {
             return Step::Done;
         };
+
         if let State::Pending(pending) = &*state {
             let partition = &pending.partition;
             *state = match validate(
@@ -317,6 +360,7 @@ impl Produce {
                 }
             };
         }
+
         self.next += 1;
         if self.next < self.partitions.len() {
             Step::More
@@ -327,7 +371,7 @@ impl Produce {
 }
 
 /// Returns the topic if it exists and the client may write to it.
-fn writable<'a>(ctx: &Ctx, image: &'a Image, key: &TopicKey) -> Result<&'a Topic, ErrorCode> {
+fn writable_topic<'a>(ctx: &Ctx, image: &'a Image, key: &TopicKey) -> Result<&'a Topic, ErrorCode> {
     let (topic, name) = match key {
         TopicKey::Name(name) => (image.topics.by_name(name), name.as_str()),
         TopicKey::Id(id) => {
@@ -335,12 +379,16 @@ fn writable<'a>(ctx: &Ctx, image: &'a Image, key: &TopicKey) -> Result<&'a Topic
             (Some(topic), &*topic.name)
         }
     };
+
+    // The permission is checked first, so that the error does not reveal whether a name exists.
     if !ctx.authorize(Operation::Write, Resource::Topic, name) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    topic
-        .map(|topic| &**topic)
-        .ok_or(ErrorCode::UnknownTopicOrPartition)
+
+    match topic {
+        Some(topic) => Ok(topic),
+        None => Err(ErrorCode::UnknownTopicOrPartition),
+    }
 }
 
 /// Producers do not handle coordinator errors in Produce responses. They get an error that makes
@@ -356,6 +404,7 @@ fn unverified(code: ErrorCode, support: Support) -> Failure {
         }
         other => other,
     };
+
     Failure {
         message: Some(format!("transaction verification failed: {code:?}")),
         ..client_code.into()
@@ -366,6 +415,7 @@ fn is_of_transaction(header: &BatchHeader) -> bool {
     header.is_transactional() && header.has_producer_id()
 }
 
+/// Converts the error of a batch's validation to the result of its partition.
 fn refused(error: ValidationError, log_start_offset: i64) -> Failure {
     let code = match &error {
         ValidationError::Corrupt => ErrorCode::CorruptMessage,
@@ -381,6 +431,7 @@ fn refused(error: ValidationError, log_start_offset: i64) -> Failure {
         // Validation was postponed and has not run.
         ValidationError::Postponed => ErrorCode::RequestTimedOut,
     };
+
     match error {
         ValidationError::InvalidRecord { errors, message }
         | ValidationError::InvalidTimestamp { errors, message } => Failure {

@@ -12,8 +12,10 @@ use tokio::time::Instant;
 use super::produce::{ACKS_ALL, ACKS_NONE, Produce};
 use super::produce_partition::{BatchSummary, ProducePartition, State};
 use super::{partition_lookup, produce_response};
+use crate::endpoints::Endpoint;
 use crate::{Ctx, MaybeReady, Response};
 
+/// First version that tells clients the current leader after an error (KIP-951).
 const LEADER_HINT_FROM: i16 = 10;
 
 impl Produce {
@@ -31,21 +33,26 @@ impl Produce {
         let is_exclusive = self.is_idempotent;
         let future = Box::pin(async move {
             self.wait_appended().await;
+
             let timeout = Duration::from_millis(u64::try_from(self.timeout_ms).unwrap_or(0));
             let deadline = Instant::now() + timeout;
             self.sync().await;
+
             if self.acks == ACKS_ALL && self.is_waiting() {
                 self.copy_topic_names();
                 self.wait_committed(deadline).await;
             }
+
             self.response(&ctx)
         });
+
         MaybeReady::Later {
             future,
             is_exclusive,
         }
     }
 
+    /// Completes a request with acks=0. A failure closes the connection.
     fn no_response(&self, ctx: &Ctx) -> Response {
         let mut response = Response::none();
         for partition in &self.partitions {
@@ -82,14 +89,16 @@ impl Produce {
     /// Runs the required fsyncs of all partitions in parallel. If a disk fails, its partitions get
     /// an error.
     async fn sync(&mut self) {
-        let settle = |entry: &mut ProducePartition| {
+        // All fsyncs are started before the first one is awaited.
+        let start_sync = |entry: &mut ProducePartition| {
             let (partition, info) = entry.state.appended()?;
             Some(partition.sync_if_required(info))
         };
-        let settling: Vec<_> = self.partitions.iter_mut().map(settle).collect();
-        for (entry, settling) in self.partitions.iter_mut().zip(settling) {
-            if let Some(settling) = settling
-                && let Err(error) = settling.await
+        let syncs: Vec<_> = self.partitions.iter_mut().map(start_sync).collect();
+
+        for (entry, sync) in self.partitions.iter_mut().zip(syncs) {
+            if let Some(sync) = sync
+                && let Err(error) = sync.await
             {
                 entry.state = State::Failed(error.code().into());
             }
@@ -115,15 +124,15 @@ impl Produce {
     /// Copies the topic names. They reference the request, which would stay in memory with its
     /// records until the batches are replicated.
     fn copy_topic_names(&mut self) {
-        for of_topic in self
-            .partitions
-            .chunk_by_mut(|one, next| one.topic == next.topic)
-        {
-            let TopicKey::Name(name) = &of_topic[0].topic else {
+        let is_same_topic =
+            |one: &ProducePartition, next: &ProducePartition| one.topic == next.topic;
+        for entries in self.partitions.chunk_by_mut(is_same_topic) {
+            let TopicKey::Name(name) = &entries[0].topic else {
                 continue;
             };
+
             let copy = TopicKey::Name(StrBytes::from_string(name.to_string()));
-            for entry in of_topic {
+            for entry in entries {
                 entry.topic = copy.clone();
             }
         }
@@ -147,20 +156,17 @@ impl Produce {
         let Some(counters) = ctx.counters() else {
             return;
         };
+
         for entry in &self.partitions {
             match &entry.state {
                 State::Appended(partition, info) if info.duplicate => {
                     counters.record_duplicate(partition.id().topic_id);
                 }
                 State::Appended(partition, info) => {
+                    let topic_id = partition.id().topic_id;
                     let records = (info.last_offset - info.first_offset + 1) as u64;
                     let BatchSummary { bytes, settings } = entry.summary;
-                    counters.record_write(
-                        partition.id().topic_id,
-                        u64::from(bytes),
-                        records,
-                        settings,
-                    );
+                    counters.record_write(topic_id, u64::from(bytes), records, settings);
                 }
                 State::Failed(failure) => ctx.record_write_error(&entry.topic, failure.code),
                 State::Pending(_) | State::Queued(..) => {}
@@ -168,17 +174,39 @@ impl Produce {
         }
     }
 
+    /// Builds the response from the final states of the partitions, and updates the metrics.
     fn response(&mut self, ctx: &Ctx) -> Response {
         self.record_writes(ctx);
         self.report_malformed_repetitions();
         if self.acks == ACKS_NONE {
             return self.no_response(ctx);
         }
+
+        let endpoints = self.handle_failures(ctx);
+        let body = produce_response::encode(&self.partitions, &endpoints, ctx.api_version);
+
+        // After an idempotent request, the next one starts only when this response has been
+        // written.
+        let then = if self.is_idempotent {
+            Next::Mute(0)
+        } else {
+            Next::Continue
+        };
+        Response {
+            body: Some(body),
+            then,
+        }
+    }
+
+    /// Counts the failures, and adds the current leader to those of partitions that another broker
+    /// leads. Returns the endpoints of these leaders.
+    fn handle_failures(&mut self, ctx: &Ctx) -> Vec<Endpoint> {
         let mut endpoints = Vec::new();
         for partition in &mut self.partitions {
             let State::Failed(failure) = &mut partition.state else {
                 continue;
             };
+
             failure.record(ctx);
             if failure.code == ErrorCode::NotLeaderOrFollower
                 && ctx.api_version >= LEADER_HINT_FROM
@@ -189,19 +217,7 @@ impl Produce {
                 partition_lookup::add_endpoint(&mut endpoints, hint.endpoint);
             }
         }
-
-        Response {
-            body: Some(produce_response::encode(
-                &self.partitions,
-                &endpoints,
-                ctx.api_version,
-            )),
-            then: if self.is_idempotent {
-                Next::Mute(0)
-            } else {
-                Next::Continue
-            },
-        }
+        endpoints
     }
 }
 
@@ -234,10 +250,11 @@ mod tests {
             summary: BatchSummary::default(),
         });
         assert!(!request.is_unique());
+
         produce.copy_topic_names();
+
         assert!(request.is_unique());
-        assert!(
-            matches!(&produce.partitions[0].topic, TopicKey::Name(name) if name.as_str() == "aaaaaaa")
-        );
+        let topic = &produce.partitions[0].topic;
+        assert!(matches!(topic, TopicKey::Name(name) if name.as_str() == "aaaaaaa"));
     }
 }

@@ -13,6 +13,7 @@ use ottla_wire::TopicKey;
 use crate::Ctx;
 use crate::event_counts::InvalidRecords;
 
+/// The entry of one partition in a Produce request.
 pub(super) struct ProducePartition {
     pub topic: TopicKey,
     pub index: i32,
@@ -59,6 +60,7 @@ pub(super) struct PendingBatch {
 }
 
 impl State {
+    /// Returns the state after an append has been submitted to the partition.
     pub fn submitted(
         partition: Arc<Partition>,
         job: SubmittedJob<Result<AppendInfo, ReplicaError>>,
@@ -113,9 +115,11 @@ impl Failure {
     pub fn record(&self, ctx: &Ctx) {
         let meters = &ctx.node.meters;
         meters.failures.record_error(ctx.api_key, self.code);
+
         if let Some(reason) = self.invalid {
             meters.events.record_invalid(reason, 1);
         }
+
         let without_key = self
             .record_errors
             .iter()
@@ -146,7 +150,8 @@ impl From<ErrorCode> for Failure {
 /// missing batches may have been deleted.
 fn not_appended(error: &ReplicaError, log_start_offset: i64) -> Failure {
     tracing::debug!(%error, "produce failed");
-    let is_producers = matches!(
+
+    let is_producer_error = matches!(
         error,
         ReplicaError::Append(
             AppendError::InvalidProducerEpoch(_)
@@ -154,8 +159,13 @@ fn not_appended(error: &ReplicaError, log_start_offset: i64) -> Failure {
                 | AppendError::InvalidTxnState(_)
         )
     );
+
     Failure {
-        log_start_offset: if is_producers { log_start_offset } else { -1 },
+        log_start_offset: if is_producer_error {
+            log_start_offset
+        } else {
+            -1
+        },
         ..error.code().into()
     }
 }

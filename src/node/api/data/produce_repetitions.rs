@@ -30,17 +30,23 @@ impl Produce {
         let positions = merged_positions(&entries);
 
         for (entry, position) in entries.into_iter().zip(positions) {
-            let Some(kept) = self.partitions.get_mut(position) else {
+            let Some(merged) = self.partitions.get_mut(position) else {
                 self.partitions.push(entry);
                 continue;
             };
+
             match entry.state {
+                // A malformed entry does not replace an earlier one, but its error is reported.
                 State::Failed(failure) if is_malformed(&failure) => {
                     self.malformed_repetitions.insert(position, failure);
                 }
                 state => {
-                    kept.summary = entry.summary;
-                    if let State::Failed(failure) = mem::replace(&mut kept.state, state)
+                    merged.summary = entry.summary;
+                    let replaced = mem::replace(&mut merged.state, state);
+
+                    // The first entry may have been malformed. The error of a later one takes
+                    // precedence.
+                    if let State::Failed(failure) = replaced
                         && is_malformed(&failure)
                     {
                         self.malformed_repetitions
@@ -67,9 +73,10 @@ impl Produce {
 fn may_have_repetitions(entries: &[ProducePartition]) -> bool {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let mut fingerprints = SmallVec::<[u64; 64]>::with_capacity(entries.len());
-    for of_topic in entries.chunk_by(|one, next| one.topic == next.topic) {
-        let topic_hash = hasher.hash_one(&of_topic[0].topic);
-        let indexes = of_topic
+
+    for topic in entries.chunk_by(|one, next| one.topic == next.topic) {
+        let topic_hash = hasher.hash_one(&topic[0].topic);
+        let indexes = topic
             .iter()
             .map(|entry| u64::from(entry.index.cast_unsigned()));
         fingerprints.extend(indexes.map(|index| topic_hash.wrapping_add(index)));
@@ -82,19 +89,20 @@ fn may_have_repetitions(entries: &[ProducePartition]) -> bool {
 /// Returns for each entry the position of its partition among the distinct partitions, in request
 /// order.
 fn merged_positions(entries: &[ProducePartition]) -> Vec<usize> {
-    let mut known: HashMap<TopicKey, HashMap<i32, usize>> = HashMap::new();
+    let mut by_topic: HashMap<TopicKey, HashMap<i32, usize>> = HashMap::new();
     let mut distinct = 0;
     let mut positions = Vec::with_capacity(entries.len());
 
     // A topic name may be long, so it is not hashed for each partition.
-    for of_topic in entries.chunk_by(|one, next| one.topic == next.topic) {
-        let known = known.entry(of_topic[0].topic.clone()).or_default();
-        for entry in of_topic {
-            let position = *known.entry(entry.index).or_insert(distinct);
+    for topic in entries.chunk_by(|one, next| one.topic == next.topic) {
+        let by_index = by_topic.entry(topic[0].topic.clone()).or_default();
+        for entry in topic {
+            let position = *by_index.entry(entry.index).or_insert(distinct);
             distinct = usize::max(distinct, position + 1);
             positions.push(position);
         }
     }
+
     positions
 }
 

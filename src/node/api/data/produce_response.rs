@@ -25,17 +25,21 @@ pub(super) fn encode(
 ) -> Body {
     let mut out = ResponseWriter::new(version >= FLEXIBLE_FROM);
     let topics = || partitions.chunk_by(|one, next| one.topic == next.topic);
+
     out.length(topics().count());
     for partitions in topics() {
         if let Some(first) = partitions.first() {
             out.topic(&first.topic, version >= TOPIC_IDS_FROM);
         }
+
         out.length(partitions.len());
         for partition in partitions {
             write_partition(&mut out, partition, version);
         }
+
         out.tags(0);
     }
+
     out.throttle_time();
     partition_lookup::write_endpoints(&mut out, endpoints);
     out.finish()
@@ -48,17 +52,23 @@ fn write_partition(out: &mut ResponseWriter, partition: &ProducePartition, versi
         // The response is sent although the append has not run yet.
         State::Pending(_) | State::Queued(..) => (ErrorCode::RequestTimedOut, None, None),
     };
+
     out.i32(partition.index);
     out.i16(error.code());
     out.i64(appended.map_or(-1, |info| info.first_offset));
     out.i64(appended.map_or(-1, |info| info.log_append_time_ms));
+
     if version >= LOG_START_FROM {
-        let log_start_offset = failure.map_or(-1, |failure| failure.log_start_offset);
-        out.i64(appended.map_or(log_start_offset, |info| info.log_start_offset));
+        let log_start_offset = match appended {
+            Some(info) => info.log_start_offset,
+            None => failure.map_or(-1, |failure| failure.log_start_offset),
+        };
+        out.i64(log_start_offset);
     }
     if version >= RECORD_ERRORS_FROM {
         write_errors(out, failure);
     }
+
     match failure.and_then(|failure| failure.current_leader) {
         Some(leader) => {
             out.tags(1);
@@ -68,6 +78,7 @@ fn write_partition(out: &mut ResponseWriter, partition: &ProducePartition, versi
     }
 }
 
+/// Writes the errors of individual records, and the error message of the partition.
 fn write_errors(out: &mut ResponseWriter, failure: Option<&Failure>) {
     let errors = failure.map_or(&[][..], |failure| &failure.record_errors);
     out.length(errors.len());
@@ -76,6 +87,7 @@ fn write_errors(out: &mut ResponseWriter, failure: Option<&Failure>) {
         out.text(Some(&error.message));
         out.tags(0);
     }
+
     out.text(failure.and_then(|failure| failure.message.as_deref()));
 }
 
@@ -129,6 +141,7 @@ mod tests {
             current_leader: (version >= LEADER_HINT_FROM).then_some((17, 18)),
             invalid: None,
         };
+
         let (_node, partition) = TestNode::with_leader();
         let states = [
             (1, State::Appended(partition, info)),
@@ -157,6 +170,7 @@ mod tests {
                 .with_base_offset(-1)
                 .with_log_append_time_ms(-1)
         };
+
         let mut refused = failed(1, ErrorCode::NotLeaderOrFollower)
             .with_log_start_offset(15)
             .with_record_errors(vec![
@@ -170,6 +184,7 @@ mod tests {
                 .with_leader_id(BrokerId(17))
                 .with_leader_epoch(18);
         }
+
         let topic_response = |n: u128, partitions| {
             let response = TopicProduceResponse::default().with_partition_responses(partitions);
             match topic(n, version) {
@@ -186,7 +201,8 @@ mod tests {
     #[test]
     fn every_version_is_written_as_the_generated_type_writes_it() {
         for version in 3..=13 {
-            let (mut endpoints, mut expected) = (Vec::new(), generated(version));
+            let mut endpoints = Vec::new();
+            let mut expected = generated(version);
             if version >= LEADER_HINT_FROM {
                 endpoints.push(Endpoint {
                     id: 17,
@@ -203,6 +219,7 @@ mod tests {
                         .with_rack(Some(StrBytes::from_static_str("r"))),
                 ];
             }
+
             let mut body = encode(&partitions(version), &endpoints, version);
             expected.throttle_time_ms = 12_345;
             ThrottleField::Since(0).set(&mut body, version, 12_345);
@@ -211,6 +228,7 @@ mod tests {
                 .iter()
                 .flat_map(|chunk| chunk.memory().unwrap().to_vec())
                 .collect();
+
             let mut bytes = BytesMut::new();
             expected.encode(&mut bytes, version).unwrap();
             assert_eq!(written, bytes, "version {version}");
