@@ -38,7 +38,11 @@ pub(crate) const SYNC_ALL_FROM: usize = 32;
 /// Maximum number of files that a change of a log has open at the same time.
 const FILES_PER_CHANGE_MAX: usize = 8;
 
+/// Number of bytes that [`Disk::write_copy`] reads and writes at a time.
 const COPY_CHUNK_BYTES: usize = 1 << 20;
+
+/// Suffix of the file that [`Disk::replace`] writes before it renames it.
+const TEMPORARY_SUFFIX: &str = ".tmp";
 
 /// Type of a disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -55,6 +59,7 @@ pub enum DiskOp {
 
 /// Injects errors into disk operations in tests.
 pub trait Faults: Send + Sync {
+    /// Called before each operation. If it returns an error, the operation fails with that error.
     fn before(&self, op: DiskOp, path: &Path) -> io::Result<()>;
 
     /// Replaces the result of [`Disk::free_and_total_bytes`].
@@ -68,10 +73,12 @@ pub struct Disk {
     root: PathBuf,
     offline: AtomicBool,
     faults: Option<Arc<dyn Faults>>,
+
     /// Callback that closes idle files when the file descriptor limit is reached.
     release_files: OnceLock<Hook>,
     on_offline: OnceLock<Hook>,
     on_damage: OnceLock<Hook>,
+
     pub(crate) log_changes: LogChanges,
     pub(crate) quarantined: ArcSwap<Vec<QuarantinedFile>>,
     pub(crate) run_recorder: ArcSwapOption<RunRecorder>,
@@ -121,11 +128,13 @@ impl Disk {
     }
 
     pub(crate) fn report_damage(&self) {
-        self.on_damage.get().inspect(|notify| notify());
+        if let Some(notify) = self.on_damage.get() {
+            notify();
+        }
     }
 
-    /// Removes the proof of this process or of the previous one, because the page cache may have
-    /// dropped writes.
+    /// Empties `.lock`, so that the next start does not rely on the record of this run or of the
+    /// previous one. The page cache may have dropped writes.
     pub(crate) fn revoke_last_run(&self) {
         self.run_recorder.store(None);
         if let Some(lock) = self.lock_file.get().and_then(Weak::upgrade) {
@@ -165,6 +174,7 @@ impl Disk {
             .map_err(StorageError::io("open", path))
     }
 
+    /// Opens a file. If there are no file descriptors, closes idle files and tries once more.
     fn open_with(&self, options: &OpenOptions, path: &Path) -> io::Result<File> {
         match options.open(path) {
             Err(error) if is_out_of_descriptors(&error) => {
@@ -177,9 +187,9 @@ impl Disk {
 
     /// Frees file descriptors: see [`LogDirs::close_idle_files`](crate::LogDirs::close_idle_files).
     pub fn close_idle_files(&self) {
-        self.release_files
-            .get()
-            .inspect(|release_files| release_files());
+        if let Some(release_files) = self.release_files.get() {
+            release_files();
+        }
     }
 
     /// Writes all of `parts` at `position`. `path` is only evaluated for error messages.
@@ -191,17 +201,30 @@ impl Disk {
         parts: &mut [IoSlice<'_>],
     ) -> Result<()> {
         self.check()?;
+
         let injected = match &self.faults {
             None => Ok(()),
             Some(faults) => faults.before(DiskOp::Write, &path()),
         };
         injected
             .and_then(|()| write_all_at(file, position, parts))
-            .map_err(|source| {
-                let error = StorageError::io("write to", &path())(source);
-                if error.is_disk_full() { tracing::error!(log_dir = %self.root.display(), "log directory is full; rejecting writes until space is available") } else { self.go_offline(&error) }
-                error
-            })
+            .map_err(|source| self.write_failed(&path(), source))
+    }
+
+    /// Returns the error of a failed write, and takes the directory offline unless the disk is only
+    /// full.
+    #[cold]
+    fn write_failed(&self, path: &Path, source: io::Error) -> StorageError {
+        let error = StorageError::io("write to", path)(source);
+        if error.is_disk_full() {
+            tracing::error!(
+                log_dir = %self.root.display(),
+                "log directory is full; rejecting writes until space is available"
+            );
+        } else {
+            self.go_offline(&error);
+        }
+        error
     }
 
     pub fn truncate(&self, file: &File, path: &Path, len: u64) -> Result<()> {
@@ -219,11 +242,14 @@ impl Disk {
         self.run(DiskOp::Sync, "sync", path, || file.sync_data())
     }
 
-    /// Renames a file or directory. The new name may need space on a full disk. It is taken from
-    /// the reserve, if there is one, because topics are renamed before they are deleted. A file
-    /// that is renamed for deletion is otherwise removed.
+    /// Renames a file or directory.
+    ///
+    /// The new name may need space. On a full disk, that space is taken from the reserve, because a
+    /// topic is renamed before it is deleted. Without a reserve, a file that is being renamed for
+    /// deletion is removed at once.
     pub fn rename(&self, from: &Path, to: &Path) -> Result<()> {
         self.check()?;
+
         let ends_with = |path: &Path, suffix| path.to_string_lossy().ends_with(suffix);
         while let Err(error) = self
             .inject(DiskOp::Rename, from)
@@ -235,7 +261,7 @@ impl Disk {
                     return self.remove(from);
                 }
                 // For the caller, this is the same as a failed write to the temporary file.
-                io::ErrorKind::StorageFull if ends_with(from, ".tmp") => {
+                io::ErrorKind::StorageFull if ends_with(from, TEMPORARY_SUFFIX) => {
                     return Err(StorageError::io("rename", from)(error));
                 }
                 _ => return Err(self.failed(DiskOp::Rename, "rename", from, error)),
@@ -264,15 +290,16 @@ impl Disk {
     /// Syncs a directory, which makes created, renamed and removed names durable.
     pub fn sync_dir(&self, path: &Path) -> Result<()> {
         self.run(DiskOp::SyncDir, "sync", path, || {
-            self.open_with(OpenOptions::new().read(true), path)?
-                .sync_all()
+            let dir = self.open_with(OpenOptions::new().read(true), path)?;
+            dir.sync_all()
         })
     }
 
     /// Syncs the complete file system, which is faster than syncing many files individually.
     pub fn sync_all(&self) -> Result<()> {
         self.run(DiskOp::SyncAll, "sync", &self.root, || {
-            platform::sync_file_system(&self.open_with(OpenOptions::new().read(true), &self.root)?)
+            let root = self.open_with(OpenOptions::new().read(true), &self.root)?;
+            platform::sync_file_system(&root)
         })
     }
 
@@ -289,25 +316,32 @@ impl Disk {
         bytes: &[u8],
         durability: Durability,
     ) -> Result<()> {
-        let temporary = with_suffix(path, ".tmp");
+        let temporary = with_suffix(path, TEMPORARY_SUFFIX);
         let file = self.overwrite(&temporary, bytes)?;
         if durability == Durability::Unsynced {
             return self.rename(&temporary, path);
         }
+
         self.sync(&file, &temporary)?;
         self.rename(&temporary, path)?;
-        path.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
+        if let Some(parent) = path.parent() {
+            self.sync_dir(parent)?;
+        }
+        Ok(())
     }
 
     /// Creates a file or replaces its content. This is neither atomic nor synced.
     pub(crate) fn overwrite(&self, path: &Path, bytes: &[u8]) -> Result<File> {
         let file = self.create(path)?;
+
         // After a truncation to zero, ext4 starts to write the file when it is closed
         // (`auto_da_alloc`). For new files, that would be one disk write for each partition that is
         // created.
-        if !file.metadata().is_ok_and(|metadata| metadata.len() == 0) {
+        let is_empty = file.metadata().is_ok_and(|metadata| metadata.len() == 0);
+        if !is_empty {
             self.truncate(&file, path, 0)?;
         }
+
         self.write_at(&file, &|| path.to_owned(), 0, &mut [IoSlice::new(bytes)])?;
         Ok(file)
     }
@@ -315,97 +349,120 @@ impl Disk {
     /// Writes the content of `source` from position `start` on to a synced file at `path`.
     /// Unreadable sectors become invalid bytes. A failure leaves no file.
     pub(crate) fn write_copy(&self, source: &File, start: u64, path: &Path) -> Result<()> {
-        let copy = || {
-            let (file, mut chunk, mut copied) =
-                (self.overwrite(path, &[])?, vec![0; COPY_CHUNK_BYTES], 0);
-            loop {
-                let read = read_around_bad_sectors(source, &mut chunk, start + copied);
-                let len = read.map_err(StorageError::io("read the original of", path))?;
-                if len == 0 {
-                    // Retention uses this time for records without a timestamp.
-                    let dated = source
-                        .metadata()
-                        .and_then(|source| file.set_modified(source.modified()?));
-                    dated.map_err(StorageError::io("date", path))?;
-                    return self.sync(&file, path);
-                }
-                self.write_at(
-                    &file,
-                    &|| path.to_owned(),
-                    copied,
-                    &mut [IoSlice::new(&chunk[..len])],
-                )?;
-                copied += len as u64;
+        let copied = self.copy_and_sync(source, start, path);
+        if copied.is_err() {
+            drop(self.remove(path));
+        }
+        copied
+    }
+
+    /// Like [`Disk::write_copy`], but a failure may leave a partial file.
+    fn copy_and_sync(&self, source: &File, start: u64, path: &Path) -> Result<()> {
+        let file = self.overwrite(path, &[])?;
+
+        let mut chunk = vec![0; COPY_CHUNK_BYTES];
+        let mut position = 0;
+        loop {
+            let len = read_around_bad_sectors(source, &mut chunk, start + position)
+                .map_err(StorageError::io("read the original of", path))?;
+            if len == 0 {
+                break;
             }
-        };
-        copy().inspect_err(|_| drop(self.remove(path)))
+
+            let parts = &mut [IoSlice::new(&chunk[..len])];
+            self.write_at(&file, &|| path.to_owned(), position, parts)?;
+            position += len as u64;
+        }
+
+        // Retention uses the modification time for records without a timestamp.
+        source
+            .metadata()
+            .and_then(|original| file.set_modified(original.modified()?))
+            .map_err(StorageError::io("date", path))?;
+        self.sync(&file, path)
     }
 
     /// Checks that `bytes` can be written and several files can be opened, before a change that
     /// must not fail halfway. Uses a temporary file at `path`. If the disk is full, it deletes
     /// files of the quarantine until the check succeeds.
     pub(crate) fn check_resources(&self, path: &Path, bytes: usize) -> Result<()> {
-        let check = || {
-            let file = self.create(path)?;
-            let others: Result<Vec<File>> =
-                (1..FILES_PER_CHANGE_MAX).map(|_| self.open(path)).collect();
-            let zeros = vec![0; bytes];
-            let parts = &mut [IoSlice::new(&zeros)];
-            let written = others.and_then(|_| self.write_at(&file, &|| path.to_owned(), 0, parts));
-            self.remove(path).and(written)
-        };
-        match check() {
+        let probe = || self.probe_resources(path, bytes);
+        match probe() {
             Err(error) if error.is_disk_full() && !self.quarantined_files().is_empty() => {
-                self.evict(|_| check().is_err_and(|error| error.is_disk_full()))?;
-                check()
+                self.evict(|_| probe().is_err_and(|error| error.is_disk_full()))?;
+                probe()
             }
-            checked => checked,
+            probed => probed,
         }
+    }
+
+    /// Opens a temporary file [`FILES_PER_CHANGE_MAX`] times, writes `bytes` zeros to it, and
+    /// removes it.
+    fn probe_resources(&self, path: &Path, bytes: usize) -> Result<()> {
+        let file = self.create(path)?;
+        let descriptors: Result<Vec<File>> =
+            (1..FILES_PER_CHANGE_MAX).map(|_| self.open(path)).collect();
+
+        let zeros = vec![0; bytes];
+        let parts = &mut [IoSlice::new(&zeros)];
+        let written = descriptors.and_then(|_| self.write_at(&file, &|| path.to_owned(), 0, parts));
+
+        self.remove(path)?;
+        written
     }
 
     /// Fails if a write of `bytes` would leave too little space for appends. Deletes files of the
     /// quarantine if that is sufficient.
     pub fn check_free_space(&self, bytes: u64) -> Result<()> {
-        let missing_bytes = || {
-            let space = self.free_and_total_bytes();
-            space.map_or(0, |(free, _)| (bytes + bytes / 4).saturating_sub(free))
+        let missing_bytes = || match self.free_and_total_bytes() {
+            Some((free_bytes, _)) => (bytes + bytes / 4).saturating_sub(free_bytes),
+            None => 0,
         };
+
         if missing_bytes() > 0 {
             self.evict(|quarantined_bytes| (1..=quarantined_bytes).contains(&missing_bytes()))?;
         }
-        match missing_bytes() {
-            0 => Ok(()),
-            _ => Err(StorageError::io("write to", &self.root)(
-                io::ErrorKind::StorageFull.into(),
-            )),
+
+        if missing_bytes() > 0 {
+            let source = io::ErrorKind::StorageFull.into();
+            return Err(StorageError::io("write to", &self.root)(source));
         }
+        Ok(())
     }
 
     /// Returns the available space and the size of the file system, or `None` if they are unknown.
     /// Blocks.
     pub fn free_and_total_bytes(&self) -> Option<(u64, u64)> {
-        if let Some(injected) = self
-            .faults
-            .as_ref()
-            .and_then(|faults| faults.free_and_total_bytes())
+        if let Some(faults) = &self.faults
+            && let Some(injected) = faults.free_and_total_bytes()
         {
             return Some(injected);
         }
+
         let space = platform::disk_space(&self.root).ok()?;
         Some((space.usable_bytes, space.total_bytes))
     }
 
     /// Takes the directory offline: all later changes are rejected.
     pub fn go_offline(&self, cause: &StorageError) {
-        if !self.offline.swap(true, Ordering::AcqRel) {
-            self.revoke_last_run();
-            tracing::error!(log_dir = %self.root.display(), %cause, "log directory failed and is offline");
-            if let Some(callback) = self.on_offline.get() {
-                callback();
-            }
+        let was_offline = self.offline.swap(true, Ordering::AcqRel);
+        if was_offline {
+            return;
+        }
+
+        self.revoke_last_run();
+        tracing::error!(
+            log_dir = %self.root.display(),
+            %cause,
+            "log directory failed and is offline"
+        );
+        if let Some(callback) = self.on_offline.get() {
+            callback();
         }
     }
 
+    /// Runs a disk operation, unless the directory is offline. `action` is the verb for the error
+    /// message.
     fn run<T>(
         &self,
         op: DiskOp,
@@ -414,12 +471,16 @@ impl Disk {
         act: impl FnOnce() -> io::Result<T>,
     ) -> Result<T> {
         self.check()?;
-        let done = self.inject(op, path).and_then(|()| act());
-        done.map_err(|source| self.failed(op, action, path, source))
+        self.inject(op, path)
+            .and_then(|()| act())
+            .map_err(|source| self.failed(op, action, path, source))
     }
 
     fn inject(&self, op: DiskOp, path: &Path) -> io::Result<()> {
-        self.faults.as_ref().map_or(Ok(()), |f| f.before(op, path))
+        match &self.faults {
+            Some(faults) => faults.before(op, path),
+            None => Ok(()),
+        }
     }
 
     /// Returns the error of a failed operation, and takes the directory offline if necessary.
@@ -430,8 +491,10 @@ impl Disk {
         path: &Path,
         source: io::Error,
     ) -> StorageError {
-        let (is_exhausted, is_dead) = (is_out_of_descriptors(&source), is_dead(&source));
+        let is_exhausted = is_out_of_descriptors(&source);
+        let is_dead = is_dead(&source);
         let error = StorageError::io(action, path)(source);
+
         // A failure to create or open a file, or an interrupted removal, does not affect existing
         // data. After any other error, data may be lost, so the directory goes offline.
         let is_harmless = matches!(op, DiskOp::Create)
@@ -441,6 +504,7 @@ impl Disk {
         if !is_harmless || is_dead {
             self.go_offline(&error);
         }
+
         error
     }
 }
@@ -475,7 +539,9 @@ fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
 }
 
 fn write_all_at(file: &File, mut position: u64, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
+    // Skip empty parts. Their write would return 0, which counts as a failure.
     IoSlice::advance_slices(&mut parts, 0);
+
     while !parts.is_empty() {
         let offset = i64::try_from(position).map_err(io::Error::other)?;
         match nix::sys::uio::pwritev(file, parts, offset) {
@@ -484,7 +550,7 @@ fn write_all_at(file: &File, mut position: u64, mut parts: &mut [IoSlice<'_>]) -
                 position += written as u64;
                 IoSlice::advance_slices(&mut parts, written);
             }
-            Err(nix::errno::Errno::EINTR) => {}
+            Err(Errno::EINTR) => {}
             Err(errno) => return Err(errno.into()),
         }
     }
@@ -503,8 +569,10 @@ mod tests {
         faults.set(DiskOp::Sync, Errno::EIO);
         let disk = Disk::with_faults(dir.path(), faults);
         let path = dir.path().join("file");
+
         assert!(disk.replace(&path, b"x").is_err());
         assert!(disk.is_offline());
+
         assert!(matches!(
             disk.replace(&path, b"x"),
             Err(StorageError::Offline(_))
@@ -519,7 +587,9 @@ mod tests {
         faults.set(DiskOp::Write, Errno::ENOSPC);
         let disk = Disk::with_faults(dir.path(), faults.clone());
         let path = dir.path().join("file");
+
         assert!(disk.replace(&path, b"x").unwrap_err().is_disk_full());
+
         faults.clear();
         disk.replace(&path, b"again").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"again");
@@ -531,9 +601,11 @@ mod tests {
         let disk = Disk::new(dir.path());
         let path = dir.path().join("file");
         let file = disk.create(&path).unwrap();
+
         let mut parts = [IoSlice::new(b"ab"), IoSlice::new(b""), IoSlice::new(b"cd")];
         disk.write_at(&file, &|| path.clone(), 1, &mut parts)
             .unwrap();
+
         assert_eq!(fs::read(&path).unwrap(), b"\0abcd");
     }
 }

@@ -11,8 +11,8 @@ use super::quarantined_file::{QuarantinedFile, children, describe};
 use crate::error::Result;
 use crate::names::QUARANTINE_DIR_NAME;
 
-/// The quarantine yields to the logs if less than this, and less than a twentieth of the file
-/// system, is free.
+/// Files of the quarantine are deleted if the free space is below this limit, and also below a
+/// twentieth of the file system.
 const FREE_BYTES_MIN: u64 = 4 << 30;
 
 /// Limits of the quarantine of one log directory.
@@ -37,11 +37,16 @@ impl Disk {
             .iter()
             .filter(|file| now_ms.saturating_sub(file.added_ms) > limits.retention_ms);
         self.delete_quarantined(expired.map(|file| file.path.as_path()))?;
-        self.evict(|total_bytes| {
-            let is_almost_full = |(free, size): (u64, u64)| free < FREE_BYTES_MIN.min(size / 20);
-            total_bytes > limits.retention_bytes
-                || self.free_and_total_bytes().is_some_and(is_almost_full)
-        })
+
+        self.evict(|total_bytes| total_bytes > limits.retention_bytes || self.is_almost_full())
+    }
+
+    /// Returns whether the logs need the space of the quarantine. Blocks.
+    fn is_almost_full(&self) -> bool {
+        self.free_and_total_bytes()
+            .is_some_and(|(free_bytes, total_bytes)| {
+                free_bytes < FREE_BYTES_MIN.min(total_bytes / 20)
+            })
     }
 
     /// Deletes files while `is_due` returns true for the size of all files. It takes the oldest
@@ -49,23 +54,33 @@ impl Disk {
     /// displace the files of the others. Blocks.
     pub(crate) fn evict(&self, is_due: impl Fn(u64) -> bool) -> Result<()> {
         let files = self.quarantined_files();
+
+        // The total size and the files of each partition.
         let mut partitions: BTreeMap<_, (u64, Vec<_>)> = BTreeMap::new();
         for file in files.iter().rev() {
             let (bytes, newest_first) = partitions.entry(&file.partition).or_default();
             *bytes += file.size_bytes;
             newest_first.push((file.size_bytes, file.path.as_path()));
         }
-        let mut largest: BinaryHeap<_> = partitions.into_values().collect();
+
+        let mut largest_first: BinaryHeap<_> = partitions.into_values().collect();
         let mut total_bytes = files.iter().map(|file| file.size_bytes).sum();
-        self.delete_quarantined(std::iter::from_fn(|| {
-            let (bytes, mut newest_first) = largest.pop().filter(|_| is_due(total_bytes))?;
+
+        // The iterator is lazy, so `is_due` sees the space that the previous deletion has freed.
+        let next_to_delete = || {
+            let (partition_bytes, mut newest_first) = largest_first.pop()?;
+            if !is_due(total_bytes) {
+                return None;
+            }
+
             let (size_bytes, path) = newest_first.pop()?;
             total_bytes -= size_bytes;
             if !newest_first.is_empty() {
-                largest.push((bytes - size_bytes, newest_first));
+                largest_first.push((partition_bytes - size_bytes, newest_first));
             }
             Some(path)
-        }))
+        };
+        self.delete_quarantined(std::iter::from_fn(next_to_delete))
     }
 
     /// Deletes files of the quarantine. Takes each path after the previous file is deleted. Blocks.
@@ -79,19 +94,25 @@ impl Disk {
             tracing::info!(path = %path.display(), "deleted a file of the quarantine");
             is_changed = true;
         }
+
         if is_changed {
             self.list_quarantine();
         }
         Ok(())
     }
 
+    /// Removes a file, and the directories that it leaves empty.
     fn remove_quarantined(&self, path: &Path) -> Result<()> {
         let dir = path.parent().unwrap_or(path);
         let added = dir.metadata().and_then(|dir| dir.modified());
         self.remove(path)?;
-        // The removal must not extend the retention of the other files. Only empty directories can
-        // be removed.
+
+        // The modification time of the directory is the time at which its files were added. Restore
+        // it, so that the removal does not extend the retention of the other files.
         drop(added.and_then(|added| File::open(dir)?.set_modified(added)));
+
+        // These are the directories of the operation, of the partition and of the quarantine. The
+        // removal fails at the first one that is not empty.
         drop(dir.ancestors().take(3).try_for_each(fs::remove_dir));
         Ok(())
     }
@@ -99,11 +120,13 @@ impl Disk {
     /// Reads the directory, and publishes its files. Ignores those that Apache Kafka creates in a
     /// stray partition.
     pub(crate) fn list_quarantine(&self) -> Arc<Vec<QuarantinedFile>> {
-        let operations = children(&self.root().join(QUARANTINE_DIR_NAME))
-            .flat_map(|partition| children(&partition));
-        let paths = operations.flat_map(|operation| children(&operation));
-        let mut files: Vec<_> = paths.filter_map(describe).collect();
+        let mut files: Vec<_> = children(&self.root().join(QUARANTINE_DIR_NAME))
+            .flat_map(|partition| children(&partition))
+            .flat_map(|operation| children(&operation))
+            .filter_map(describe)
+            .collect();
         files.sort_by(|a, b| (a.added_ms, &a.path).cmp(&(b.added_ms, &b.path)));
+
         let files = Arc::new(files);
         self.quarantined.store(Arc::clone(&files));
         files

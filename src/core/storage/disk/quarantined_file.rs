@@ -28,19 +28,28 @@ pub(crate) fn children(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     paths.into_iter()
 }
 
+/// Describes the file at `path`. Returns `None` unless it is in the directory of an operation,
+/// inside that of a partition.
 pub(crate) fn describe(path: PathBuf) -> Option<QuarantinedFile> {
-    let operation = path.parent()?;
-    let PartitionDirName::Current(partition) =
-        PartitionDirName::parse(file_name(operation.parent()?))?
+    let operation_dir = path.parent()?;
+    let partition_dir = operation_dir.parent()?;
+    let PartitionDirName::Current(partition) = PartitionDirName::parse(file_name(partition_dir))?
     else {
         return None;
     };
-    let added = operation.metadata().ok()?.modified().ok()?;
+
+    // A hard link has the times of the original segment, so the directory tells when the file was
+    // added.
+    let added = operation_dir.metadata().ok()?.modified().ok()?;
+    let since_epoch = added.duration_since(UNIX_EPOCH).ok()?;
+    let (_, reason) = file_name(operation_dir).split_once('-')?;
+    let metadata = path.metadata().ok().filter(fs::Metadata::is_file)?;
+
     Some(QuarantinedFile {
         partition,
-        reason: file_name(operation).split_once('-')?.1.to_owned(),
-        size_bytes: path.metadata().ok().filter(fs::Metadata::is_file)?.len(),
-        added_ms: i64::try_from(added.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?,
+        reason: reason.to_owned(),
+        size_bytes: metadata.len(),
+        added_ms: i64::try_from(since_epoch.as_millis()).ok()?,
         path,
     })
 }

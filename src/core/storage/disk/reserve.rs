@@ -31,6 +31,7 @@ impl Disk {
             .create(true)
             .truncate(false)
             .open(&path)?;
+
         let mut len = file.metadata()?.len();
         while len < RESERVE_BYTES {
             len = RESERVE_BYTES.min(len + STEP_BYTES);
@@ -85,15 +86,18 @@ mod tests {
             [RESERVE_FILE, "t-0", "t-0.1-delete"].map(|name| dir.path().join(name));
         let disk = Disk::with_faults(dir.path(), Arc::new(FullDirectory(reserve.clone())));
         assert!(!disk.release_reserve());
+
         disk.create_dir(reserve.parent().unwrap()).unwrap();
         disk.create_dir(&from).unwrap();
         disk.fill_reserve().unwrap();
         assert!(fs::metadata(&reserve).unwrap().blocks() * 512 >= RESERVE_BYTES);
+
         disk.rename(&from, &to).unwrap();
         assert_eq!(
             fs::metadata(&reserve).unwrap().len(),
             RESERVE_BYTES - STEP_BYTES
         );
+
         disk.fill_reserve().unwrap();
         assert_eq!(fs::metadata(&reserve).unwrap().len(), RESERVE_BYTES);
     }

@@ -19,10 +19,12 @@ impl RunEntry {
     }
 }
 
-/// Writes the file for the next process. Failures are ignored, because that process can do without
-/// a proof.
+/// Writes the file for the next process. Failures are ignored, because that process can also start
+/// without the entries.
 pub(crate) struct RunRecorder {
+    /// The `.lock` file.
     lock: Arc<File>,
+    /// Length of the file, which is the position of the next new entry.
     len: AtomicU64,
 }
 

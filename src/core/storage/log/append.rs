@@ -18,8 +18,13 @@ use crate::error::{Result, StorageError};
 use crate::producer_state::{AppendOrigin, BatchMark, Marker, ProducerError};
 use crate::segment::{Segment, SegmentLimits};
 
-/// Headers of batches, and the bytes of these batches.
-type Batches<'a> = (&'a [BatchHeader], &'a [u8]);
+/// Consecutive batches that were fetched from the leader.
+#[derive(Clone, Copy)]
+struct Batches<'a> {
+    headers: &'a [BatchHeader],
+    /// Starts with the batch of the first header.
+    bytes: &'a [u8],
+}
 
 /// Result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,16 +104,22 @@ impl Log {
             });
         }
         let marker = marker_of(&batch)?;
+
         let mut writer = self.lock_writer();
-        self.prepare_append(&mut writer)
-            .inspect_err(|_| writer.record_failed_write(&batch.header, now_ms))?;
+        if let Err(error) = self.prepare_append(&mut writer) {
+            writer.record_failed_write(&batch.header, now_ms);
+            return Err(error);
+        }
+
+        // An earlier failed write takes precedence over the result of the producer checks.
         let checked = writer.check_producer(&config, &batch.header, marker, origin);
         if writer.follows_failed_write(&batch.header, &checked, now_ms) {
             return Err(AppendError::AfterFailedWrite);
         }
-        if let Some(first_time) = checked? {
-            return Ok(self.duplicate(&config, &first_time, leader_epoch));
+        if let Some(original) = checked? {
+            return Ok(self.duplicate_info(&config, &original, leader_epoch));
         }
+
         let end = self.offsets.end();
         batch.assign_offsets(end.offset, leader_epoch);
         let segment = self.segment_for(
@@ -118,18 +129,23 @@ impl Log {
             &batch.header,
             now_ms,
         );
-        let head = batch.header_bytes();
-        let mut parts = [IoSlice::new(&head), IoSlice::new(&batch.body)];
+
+        // The header is encoded again, because it has changed. The body is written as it was
+        // received.
+        let header_bytes = batch.header_bytes();
+        let mut parts = [IoSlice::new(&header_bytes), IoSlice::new(&batch.body)];
         let limits = SegmentLimits::of(&config);
         let headers = std::slice::from_ref(&batch.header);
-        segment
-            .and_then(|segment| {
-                self.write_batches(&mut writer, limits, &segment, headers, marker, &mut parts)
-            })
-            .inspect_err(|_| writer.record_failed_write(&batch.header, now_ms))?;
+        let written = segment.and_then(|segment| {
+            self.write_batches(&mut writer, limits, &segment, headers, marker, &mut parts)
+        });
+        if let Err(error) = written {
+            writer.record_failed_write(&batch.header, now_ms);
+            return Err(error.into());
+        }
 
         writer.forget_failed_write(batch.header.producer_id);
-        Ok(self.appended(&config, &batch.header))
+        Ok(self.append_info(&config, &batch.header))
     }
 
     /// Appends batches fetched from the leader. They must start at the log end offset. Successive
@@ -146,14 +162,17 @@ impl Log {
     ) -> Result<AppendInfo, AppendError> {
         let mut headers = check_replicated(batches)?;
         self.check_first_message_set(&headers, batches)?;
+
         // The checksum does not cover the offset. Appending a batch whose offset is too high would
         // skip the next ones.
         if !headers.is_sorted_by(|previous, next| previous.next_offset() <= next.base_offset) {
             return Err(BatchError::OffsetsOutOfOrder.into());
         }
+
         let config = self.config.load();
         let mut writer = self.lock_writer();
         self.prepare_append(&mut writer)?;
+
         // Later batches were written by a leader with a later epoch than the one that this follower
         // knows. The follower must learn about that epoch first (KAFKA-20130).
         let is_known = |header: &&BatchHeader| header.leader_epoch <= leader_epoch;
@@ -162,24 +181,31 @@ impl Log {
         let Some(first) = headers.first() else {
             return Ok(self.nothing_appended());
         };
+
         if self.is_epoch_reset(first.leader_epoch) && first.base_offset >= self.log_end_offset() {
             self.reset_epochs(first.leader_epoch, first.base_offset)?;
         }
         if self.precedes_removed_epoch(first.leader_epoch) {
             self.epochs.purge_removed()?;
         }
-        let mut rest = (headers.as_slice(), batches);
-        while !rest.0.is_empty() {
-            match self.append_with_offsets(&mut writer, &config, rest, now_ms) {
-                Ok(others) => rest = others,
-                Err(_) if rest.0.len() < headers.len() => break,
+
+        let mut remaining = Batches {
+            headers: &headers,
+            bytes: batches,
+        };
+        while !remaining.headers.is_empty() {
+            match self.append_with_offsets(&mut writer, &config, remaining, now_ms) {
+                Ok(unwritten) => remaining = unwritten,
+                // An earlier write has succeeded, and the caller must learn about it.
+                Err(_) if remaining.headers.len() < headers.len() => break,
                 Err(error) => return Err(error),
             }
         }
-        let last = headers.iter().rev().nth(rest.0.len()).unwrap_or(first);
+
+        let last_appended = headers.iter().rev().nth(remaining.headers.len());
         Ok(AppendInfo {
             first_offset: first.base_offset,
-            ..self.appended(&config, last)
+            ..self.append_info(&config, last_appended.unwrap_or(first))
         })
     }
 
@@ -192,9 +218,8 @@ impl Log {
         batches: &[u8],
     ) -> Result<(), AppendError> {
         let log_end = self.log_end_offset();
-        if log_end == self.local_start_offset()
-            && headers.first().is_some_and(|first| first.magic < 2)
-        {
+        let is_empty = log_end == self.local_start_offset();
+        if is_empty && headers.first().is_some_and(|first| first.magic < 2) {
             let found = AnyBatch::parse(batches)?.first_offset(batches);
             if found < log_end {
                 return Err(AppendError::NotAtLogEnd { found, log_end });
@@ -208,13 +233,12 @@ impl Log {
         &self,
         writer: &mut Writer,
         config: &LogConfig,
-        (headers, bytes): Batches<'a>,
+        Batches { headers, bytes }: Batches<'a>,
         now_ms: i64,
     ) -> Result<Batches<'a>, AppendError> {
-        let (first, end) = (
-            headers.first().ok_or(BatchError::Truncated)?,
-            self.offsets.end(),
-        );
+        let first = headers.first().ok_or(BatchError::Truncated)?;
+        let end = self.offsets.end();
+
         // A batch may start after the log end offset, because compaction on the leader leaves gaps,
         // but never before it.
         if first.base_offset < end.offset {
@@ -223,42 +247,50 @@ impl Log {
                 log_end: end.offset,
             });
         }
+
         let first_bytes = bytes
             .get(..first.size_bytes())
             .ok_or(BatchError::Truncated)?;
         let marker = Marker::of(first, first_bytes)?;
         let segment = self.segment_for(writer, config, first.size_bytes() as u64, first, now_ms)?;
-        let (mut count, mut size_bytes) = (1, first.size_bytes());
+
+        // Add the following batches to the write, as long as they fit into this segment.
+        let mut count = 1;
+        let mut size_bytes = first.size_bytes();
         for (previous, next) in headers.iter().zip(headers.iter().skip(1)) {
             let total_bytes = size_bytes + next.size_bytes();
-            if !may_share_write(previous, next)
-                || !fits_without_roll(
-                    writer,
-                    config,
-                    &segment,
-                    (count + 1, total_bytes as u64),
-                    next,
-                    now_ms,
-                )?
-            {
+            if !may_share_write(previous, next) {
                 break;
             }
-            (count, size_bytes) = (count + 1, total_bytes);
+            let fits = fits_without_roll(
+                writer,
+                config,
+                &segment,
+                count + 1,
+                total_bytes as u64,
+                next,
+                now_ms,
+            )?;
+            if !fits {
+                break;
+            }
+
+            count += 1;
+            size_bytes = total_bytes;
         }
+
         let (headers, other_headers) = headers.split_at(count);
         let (bytes, other_bytes) = bytes
             .split_at_checked(size_bytes)
             .ok_or(BatchError::Truncated)?;
         let parts = &mut [IoSlice::new(bytes)];
-        self.write_batches(
-            writer,
-            SegmentLimits::of(config),
-            &segment,
-            headers,
-            marker,
-            parts,
-        )?;
-        Ok((other_headers, other_bytes))
+        let limits = SegmentLimits::of(config);
+        self.write_batches(writer, limits, &segment, headers, marker, parts)?;
+
+        Ok(Batches {
+            headers: other_headers,
+            bytes: other_bytes,
+        })
     }
 
     /// Writes batches of one leader epoch and updates indexes, producer state and offsets. A batch
@@ -273,9 +305,10 @@ impl Log {
         marker: Option<Marker>,
         parts: &mut [IoSlice<'_>],
     ) -> Result<()> {
-        let (Some(first), Some(last)) = (headers.first(), headers.last()) else {
+        let Some(first) = headers.first() else {
             return Ok(());
         };
+        let last = headers.last().unwrap_or(first);
         debug_assert!(
             first.base_offset >= self.log_end_offset(),
             "an append must not start before the log end offset"
@@ -286,29 +319,32 @@ impl Log {
                 .all(|header| header.leader_epoch == first.leader_epoch),
             "the batches of one write must have the same leader epoch"
         );
+
         self.record_epoch(first);
-        let start = segment.size_bytes();
+
+        let start_position = segment.size_bytes();
         let aborted = writer.producers().aborted_by(first, marker);
+        let batches = headers.iter().copied().map(AnyBatch::Current);
         let written = segment
-            .append(
-                parts,
-                headers.iter().copied().map(AnyBatch::Current),
-                limits,
-            )
-            .and_then(|()| aborted.map_or(Ok(()), |txn| segment.txn_index().append(&txn)));
+            .append(parts, batches, limits)
+            .and_then(|()| match aborted {
+                Some(txn) => segment.txn_index().append(&txn),
+                None => Ok(()),
+            });
         if let Err(error) = written {
-            if let Err(also) = segment.undo_append(start, first.base_offset, &self.damage.ranges())
-            {
-                self.disk().go_offline(&also);
-            }
+            self.undo_write(segment, start_position, first.base_offset);
             return Err(error);
         }
+
         for header in headers {
             writer.apply(header, marker);
             if header.is_transactional() {
                 self.offsets.publish_first_unstable(writer.producers());
             }
         }
+
+        // Publish the log end last, so that readers find the bytes and the open transactions before
+        // it.
         let position = segment.size_bytes();
         self.offsets.set_end(End {
             offset: last.next_offset(),
@@ -322,6 +358,18 @@ impl Log {
         Ok(())
     }
 
+    /// Removes the bytes and index entries of a failed write. If that fails, too, the log directory
+    /// goes offline.
+    #[cold]
+    fn undo_write(&self, segment: &Segment, start_position: u64, first_offset: i64) {
+        if let Err(error) = segment.undo_append(start_position, first_offset, &self.damage.ranges())
+        {
+            self.disk().go_offline(&error);
+        }
+    }
+
+    /// Fails if the log is closed or offline. After a truncation, first lowers the checkpoint
+    /// entries, which recovery would otherwise apply to the new records.
     #[inline]
     fn prepare_append(&self, writer: &mut Writer) -> Result<(), AppendError> {
         if self.is_closed() {
@@ -341,13 +389,15 @@ impl Log {
         }
     }
 
-    fn appended(&self, config: &LogConfig, header: &BatchHeader) -> AppendInfo {
+    /// Describes the append of the batch with this header.
+    fn append_info(&self, config: &LogConfig, header: &BatchHeader) -> AppendInfo {
         let last_offset = header.last_offset();
         let log_append_time_ms = match header.timestamp_type() {
             TimestampType::LogAppendTime => header.max_timestamp,
             TimestampType::CreateTime => header::NO_TIMESTAMP,
         };
         let unflushed = last_offset + 1 - self.recovery_point();
+
         AppendInfo {
             first_offset: header.base_offset,
             last_offset,
@@ -359,26 +409,28 @@ impl Log {
         }
     }
 
-    fn duplicate(
+    /// Describes the `original` batch of a duplicate.
+    fn duplicate_info(
         &self,
         config: &LogConfig,
-        first_time: &BatchMark,
+        original: &BatchMark,
         leader_epoch: i32,
     ) -> AppendInfo {
         AppendInfo {
-            first_offset: first_time.first_offset(),
-            last_offset: first_time.last_offset,
-            log_append_time_ms: first_time.timestamp_ms,
+            first_offset: original.first_offset(),
+            last_offset: original.last_offset,
+            log_append_time_ms: original.timestamp_ms,
             log_start_offset: self.log_start_offset(),
             duplicate: true,
             leader_epoch,
             // Acknowledging the duplicate also acknowledges the original batch, which may not be
             // synced yet.
-            flush_due: first_time.last_offset >= self.recovery_point()
+            flush_due: original.last_offset >= self.recovery_point()
                 && config.flush_messages < i64::MAX,
         }
     }
 
+    /// Describes an empty append at the log end.
     fn nothing_appended(&self) -> AppendInfo {
         let end = self.log_end_offset();
         AppendInfo {
@@ -425,12 +477,13 @@ fn marker_of(batch: &ValidBatch) -> Result<Option<Marker>, BatchError> {
     if !batch.header.is_control() || !batch.header.has_producer_id() {
         return Ok(None);
     }
+
     let whole = [batch.header_bytes().as_slice(), &batch.body].concat();
     Marker::of(&batch.header, &whole)
 }
 
-/// Returns the headers of the complete batches. A fetch response may end with a partial batch,
-/// which is ignored.
+/// Verifies the checksums of the complete batches, and returns their headers. A fetch response may
+/// end with a partial batch, which is ignored.
 fn check_replicated(mut bytes: &[u8]) -> Result<Vec<BatchHeader>, BatchError> {
     let mut headers = Vec::new();
     loop {
@@ -441,9 +494,11 @@ fn check_replicated(mut bytes: &[u8]) -> Result<Vec<BatchHeader>, BatchError> {
         let Some((batch, rest)) = bytes.split_at_checked(header.size_bytes()) else {
             break;
         };
+
         if !header.crc_is_valid(batch) {
             return Err(BatchError::BadCrc);
         }
+
         headers.push(match header {
             AnyBatch::Current(header) => header,
             AnyBatch::Legacy(message) => message.as_batch_header(),

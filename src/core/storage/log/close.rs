@@ -14,6 +14,7 @@ impl Log {
         if self.seal()? {
             self.sync_sealed()?;
         }
+
         self.release();
         self.mark_damaged_segments()
     }
@@ -22,9 +23,10 @@ impl Log {
     /// necessary.
     pub(crate) fn seal(&self) -> Result<bool> {
         self.close_for_appends();
-        if self.is_deleted() || self.is_as_closed() {
+        if self.is_deleted() || self.is_complete_and_synced() {
             return Ok(false);
         }
+
         let mut writer = self.lock_writer();
         self.write_snapshot(&mut writer, self.log_end_offset())?;
         if let Some(active) = self.segments.active() {
@@ -40,6 +42,7 @@ impl Log {
             active.sync(true)?;
         }
         self.flush()?;
+
         self.epochs.persist(end, Durability::Synced)?;
         self.sync_snapshot(end)?;
         self.dir.sync_new_dir()?;
@@ -69,12 +72,16 @@ impl Log {
         let is_intact = self.damaged_ranges().is_empty()
             && self.suspected_gaps().is_none()
             && !self.gaps.has_uncompared();
-        (is_intact && segments.len() > 1).then(|| hash_of(self.identity.topic_id, &segments))
+        if !is_intact || segments.len() <= 1 {
+            return None;
+        }
+
+        Some(hash_of(self.identity.topic_id, &segments))
     }
 
     /// Returns whether the files are already complete and synced, which is the case for most logs
     /// of a large node.
-    fn is_as_closed(&self) -> bool {
+    fn is_complete_and_synced(&self) -> bool {
         let end = self.log_end_offset();
         self.dir.is_synced()
             && self.lock_writer().snapshot_offset() >= end

@@ -21,14 +21,18 @@ const UNLINK_RETRY_MS: i64 = 2_000;
 /// Callback for new deferred work.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
+/// Queue of the disk operations that logs leave to a background thread.
 #[derive(Default)]
 pub struct DeferredIo {
     lists: Mutex<Lists>,
 }
 
+/// The pending work for all disks.
 #[derive(Default)]
 struct Lists {
+    /// Logs whose new directory is not synced yet.
     dirs_to_sync: Vec<Weak<Log>>,
+    /// Logs that have rolled, with one entry for each roll.
     flushes: Vec<Weak<Log>>,
     unlinks: Vec<Unlink>,
     /// Logs whose checkpoint entries may be above their end.
@@ -36,6 +40,7 @@ struct Lists {
     wake: Option<Wake>,
 }
 
+/// A file or directory that is scheduled for deletion.
 struct Unlink {
     due_ms: i64,
     delay_ms: i64,
@@ -60,7 +65,9 @@ impl DeferredIo {
     /// created, so that they share one sync. Continuous syncs of the file system would delay those
     /// of the metadata log.
     pub fn start_dir_syncs(&self) {
-        if !self.lists.lock().dirs_to_sync.is_empty() {
+        let has_new_dirs = !self.lists.lock().dirs_to_sync.is_empty();
+        if has_new_dirs {
+            // The directories are already in the list, so this only calls `wake`.
             self.add(|_| {});
         }
     }
@@ -84,6 +91,7 @@ impl DeferredIo {
         if paths.is_empty() {
             return;
         }
+
         self.add(|lists| {
             lists.unlinks.extend(paths.into_iter().map(|path| Unlink {
                 due_ms: now_ms.saturating_add(delay_ms),
@@ -112,11 +120,12 @@ impl DeferredIo {
     /// Returns the time at which the next file of a disk must be deleted.
     pub fn next_unlink_ms(&self, disk: &Arc<Disk>) -> Option<i64> {
         let lists = self.lists.lock();
-        let unlinks = lists
+        lists
             .unlinks
             .iter()
-            .filter(|unlink| Arc::ptr_eq(&unlink.disk, disk));
-        unlinks.map(|unlink| unlink.due_ms).min()
+            .filter(|unlink| Arc::ptr_eq(&unlink.disk, disk))
+            .map(|unlink| unlink.due_ms)
+            .min()
     }
 
     /// Syncs the new directories and rolled segments of a disk, and lowers its checkpoints. Blocks.
@@ -126,27 +135,26 @@ impl DeferredIo {
         let dirs_to_sync = take_for_disk(&mut lists.dirs_to_sync, disk);
         let mut flushes = take_for_disk(&mut lists.flushes, disk);
         drop(lists);
-        truncated.iter().for_each(|log| log.try_lower_checkpoints());
+
+        for log in &truncated {
+            log.try_lower_checkpoints();
+        }
+
         if let Err(error) = sync_dirs(dirs_to_sync.clone()) {
             tracing::error!(%error, "failed to sync new directories");
             if error.is_transient() {
-                dirs_to_sync.iter().for_each(|log| self.sync_dir_later(log));
+                for log in &dirs_to_sync {
+                    self.sync_dir_later(log);
+                }
             }
         }
+
         // A flush covers all rolled segments of its log. Repeating it for each roll would delay the
         // other logs.
         let mut seen = HashSet::new();
         flushes.retain(|log| seen.insert(Arc::as_ptr(log)));
         for log in flushes {
-            if let Err(error) = log.flush_rolled()
-                && !(error.is_not_found() && log.is_deleted())
-            {
-                tracing::error!(partition = %log.topic_partition(), %error, "failed to sync rolled segment");
-            }
-            if let Err(error) = log.replace_missing_open_files() {
-                tracing::error!(partition = %log.topic_partition(), %error, "failed to replace missing files");
-            }
-            log.release_rolled();
+            flush_and_release_rolled(&log);
         }
     }
 
@@ -159,13 +167,17 @@ impl DeferredIo {
             unlink.due_ms <= now_ms && Arc::ptr_eq(&unlink.disk, disk)
         };
         let unlinks: Vec<_> = self.lists.lock().unlinks.extract_if(.., is_due).collect();
+
         for unlink in unlinks {
             let removed = if unlink.path.is_dir() {
                 unlink.disk.remove_dir_all(&unlink.path)
             } else {
                 unlink.disk.remove(&unlink.path)
             };
-            unlink.log.upgrade().inspect(|log| log.release());
+            if let Some(log) = unlink.log.upgrade() {
+                log.release();
+            }
+
             if let Err(error) = removed {
                 tracing::warn!(path = %unlink.path.display(), %error, "failed to delete file");
                 if error.is_transient() || error.is_removal_interrupted() {
@@ -175,6 +187,7 @@ impl DeferredIo {
         }
     }
 
+    /// Changes the lists, and then calls the callback for new work without holding the lock.
     fn add(&self, put: impl FnOnce(&mut Lists)) {
         let wake = {
             let mut lists = self.lists.lock();
@@ -187,6 +200,29 @@ impl DeferredIo {
     }
 }
 
+/// Syncs the completed segments of a log and closes their files. Failures are only logged.
+fn flush_and_release_rolled(log: &Log) {
+    if let Err(error) = log.flush_rolled()
+        && !(error.is_not_found() && log.is_deleted())
+    {
+        tracing::error!(
+            partition = %log.topic_partition(),
+            %error,
+            "failed to sync rolled segment"
+        );
+    }
+
+    // If another process has removed an open file, closing it would lose its content.
+    if let Err(error) = log.replace_missing_open_files() {
+        tracing::error!(
+            partition = %log.topic_partition(),
+            %error,
+            "failed to replace missing files"
+        );
+    }
+    log.release_rolled();
+}
+
 /// Takes the logs of a disk from a list. Also removes dropped logs from it.
 fn take_for_disk(list: &mut Vec<Weak<Log>>, disk: &Arc<Disk>) -> Vec<Arc<Log>> {
     let mut taken = Vec::new();
@@ -195,7 +231,8 @@ fn take_for_disk(list: &mut Vec<Weak<Log>>, disk: &Arc<Disk>) -> Vec<Arc<Log>> {
             taken.push(log);
             false
         }
-        other => other.is_some(),
+        Some(_) => true,
+        None => false,
     });
     taken
 }
@@ -204,20 +241,22 @@ fn take_for_disk(list: &mut Vec<Weak<Log>>, disk: &Arc<Disk>) -> Vec<Arc<Log>> {
 /// there are many.
 fn sync_dirs(mut logs: Vec<Arc<Log>>) -> Result<()> {
     logs.retain(|log| !log.partition_dir().is_synced());
-    match &*logs {
-        [first, ..] if logs.len() >= SYNC_ALL_FROM => {
-            first.partition_dir().disk.sync_all()?;
-            logs.iter()
-                .for_each(|log| log.partition_dir().mark_synced());
+
+    if logs.len() >= SYNC_ALL_FROM
+        && let Some(first) = logs.first()
+    {
+        first.partition_dir().disk.sync_all()?;
+        for log in &logs {
+            log.partition_dir().mark_synced();
         }
-        _ => {
-            for log in &logs {
-                match log.partition_dir().sync_new_dir() {
-                    // The log was deleted in the meantime.
-                    Err(error) if error.is_not_found() => {}
-                    other => other?,
-                }
-            }
+        return Ok(());
+    }
+
+    for log in &logs {
+        match log.partition_dir().sync_new_dir() {
+            // The log was deleted in the meantime.
+            Err(error) if error.is_not_found() => {}
+            synced => synced?,
         }
     }
     Ok(())

@@ -14,6 +14,7 @@
 #![deny(clippy::indexing_slicing)]
 
 use std::io::IoSlice;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_base::FileSlice;
@@ -45,27 +46,23 @@ pub enum BatchComparison {
 }
 
 /// A batch and its segment.
-type Located = (Arc<Segment>, PositionedBatch);
-
-/// Returns whether the checkpoint starts the epoch of a batch with that batch, or starts after it
-/// because of an epoch reset. `previous_offset` is the first offset of the batch before it.
-fn is_confirmed(checkpointed: &[EpochStart], batch: EpochStart, previous_offset: i64) -> bool {
-    match checkpointed
-        .iter()
-        .rfind(|entry| entry.start_offset <= batch.start_offset)
-    {
-        Some(entry) => entry.epoch == batch.epoch && entry.start_offset > previous_offset,
-        None => !checkpointed.is_empty(),
-    }
+struct LocatedBatch {
+    segment: Arc<Segment>,
+    positioned: PositionedBatch,
 }
 
-/// Returns whether a batch may be the last one before an epoch reset: the next batch has a lower
-/// epoch, which the checkpoint starts after this batch. A damaged last batch of an epoch looks the
-/// same.
-fn may_precede_reset(checkpointed: &[EpochStart], batch: EpochStart, next_epoch: i32) -> bool {
-    let starts_later =
-        |entry: &EpochStart| entry.epoch == next_epoch && entry.start_offset > batch.start_offset;
-    batch.epoch > next_epoch && checkpointed.iter().any(starts_later)
+impl LocatedBatch {
+    fn epoch(&self) -> i32 {
+        self.positioned.batch.leader_epoch()
+    }
+
+    fn first_offset(&self) -> i64 {
+        self.positioned.first_offset()
+    }
+
+    fn next_offset(&self) -> i64 {
+        self.positioned.batch.next_offset()
+    }
 }
 
 impl Log {
@@ -76,16 +73,22 @@ impl Log {
             return Ok(false);
         }
         blocking.check()?;
+
+        // The epochs can only change at the start of an entry, so compare the batches on both sides
+        // of each start. The cache says nothing about the batches before a reset.
         let entries = self.epoch_entries();
         let boundaries = entries
             .iter()
             .flat_map(|entry| [entry.start_offset - 1, entry.start_offset]);
         let reset = self.epoch_reset(&entries)?;
         for offset in boundaries.chain([self.local_start_offset()]) {
-            if Some(offset) >= reset && !self.has_cached_epoch(offset)? {
-                return self.rebuild_epochs(&entries).map(|()| true);
+            let is_covered = reset.is_none_or(|reset| offset >= reset);
+            if is_covered && !self.has_cached_epoch(offset)? {
+                self.rebuild_epochs(&entries)?;
+                return Ok(true);
             }
         }
+
         self.epochs.mark_verified();
         Ok(false)
     }
@@ -96,11 +99,12 @@ impl Log {
             return Ok(None);
         };
 
-        let previous = self.batch_from(first.start_offset - 1)?;
-        let is_reset = previous.is_some_and(|(_, previous)| {
-            previous.first_offset() < first.start_offset
-                && previous.batch.leader_epoch() > first.epoch
-        });
+        let Some(previous) = self.batch_from(first.start_offset - 1)? else {
+            return Ok(None);
+        };
+
+        let is_reset =
+            previous.first_offset() < first.start_offset && previous.epoch() > first.epoch;
         Ok(is_reset.then_some(first.start_offset))
     }
 
@@ -120,25 +124,26 @@ impl Log {
         }
 
         blocking.check()?;
-        let Some((_, found)) = self.batch_from(last_offset)? else {
+        let Some(local) = self.batch_from(last_offset)? else {
             return Ok(BatchComparison::Undecided);
         };
-        let (first_offset, local_epoch) = (found.first_offset(), found.batch.leader_epoch());
+        let first_offset = local.first_offset();
 
         // Compaction may have removed the batch after the replica has copied it.
         let is_removed = first_offset > last_offset;
         let agrees = if is_removed {
             cached.is_none()
         } else {
-            local_epoch == epoch
+            local.epoch() == epoch
         };
-        Ok(if agrees {
-            BatchComparison::Agrees
-        } else if cached.is_some() || local_epoch == NO_LEADER_EPOCH {
-            BatchComparison::Undecided
+
+        if agrees {
+            Ok(BatchComparison::Agrees)
+        } else if cached.is_some() || local.epoch() == NO_LEADER_EPOCH {
+            Ok(BatchComparison::Undecided)
         } else {
-            BatchComparison::Differs { first_offset }
-        })
+            Ok(BatchComparison::Differs { first_offset })
+        }
     }
 
     /// Corrects the provably damaged epochs in a read, which a follower would take for an epoch
@@ -150,20 +155,19 @@ impl Log {
         blocking: Blocking,
     ) -> Result<(), ReadError> {
         blocking.check()?;
-        let mut walk = BatchIter::headers(
-            &slice.file,
-            slice.position,
-            slice.position + slice.len as u64,
-        );
+
+        let end = slice.position + slice.len as u64;
+        let mut walk = BatchIter::headers(&slice.file, slice.position, end);
         let mut previous_epoch = NO_LEADER_EPOCH;
 
         // A slice can end with a partial batch, which followers ignore.
-        while let Some(Ok(found)) = walk.next_header() {
-            let epoch = found.batch.leader_epoch();
-            if epoch != previous_epoch && self.has_wrong_epoch(found.first_offset(), epoch) {
+        while let Some(Ok(positioned)) = walk.next_header() {
+            let offset = positioned.first_offset();
+            let epoch = positioned.batch.leader_epoch();
+            if epoch != previous_epoch && self.has_wrong_epoch(offset, epoch) {
                 // The cache may be wrong instead. It is verified only once.
                 self.verify_epochs(i32::MIN, blocking)?;
-                self.correct_from_neighbours(found.first_offset())?;
+                self.correct_from_neighbours(offset)?;
             }
             previous_epoch = epoch;
         }
@@ -174,17 +178,18 @@ impl Log {
     /// in the log and in the cache. Blocks.
     fn correct_from_neighbours(&self, offset: i64) -> Result<()> {
         let truncations = self.truncations();
-        let (Some(wrong), Some(epoch)) = (self.batch_from(offset)?, self.epoch_of(offset)) else {
+        let Some(batch) = self.batch_from(offset)? else {
             return Ok(());
         };
-        if wrong.1.batch.leader_epoch() == epoch {
+        let Some(epoch) = self.epoch_of(offset) else {
+            return Ok(());
+        };
+        if batch.epoch() == epoch {
             return Ok(());
         }
 
-        for neighbour in [offset - 1, wrong.1.batch.next_offset()] {
-            let stored = self
-                .batch_from(neighbour)?
-                .map(|(_, found)| found.batch.leader_epoch());
+        for neighbour in [offset - 1, batch.next_offset()] {
+            let stored = self.batch_from(neighbour)?.map(|batch| batch.epoch());
             if stored != Some(epoch) || self.epoch_of(neighbour) != Some(epoch) {
                 return Ok(());
             }
@@ -195,9 +200,9 @@ impl Log {
         let segments = self.segments.load();
         let is_current = segments
             .iter()
-            .any(|segment| Arc::ptr_eq(segment, &wrong.0));
+            .any(|segment| Arc::ptr_eq(segment, &batch.segment));
         if is_current && self.truncations() == truncations {
-            self.correct_epoch(&wrong, epoch)?;
+            self.correct_epoch(&batch, epoch)?;
         }
         Ok(())
     }
@@ -210,7 +215,13 @@ impl Log {
     /// Replaces the cache and its file by one entry. Without the file, a recovery could take the
     /// next batch for damage. Blocks.
     pub(super) fn reset_epochs(&self, epoch: i32, start_offset: i64) -> Result<()> {
-        tracing::info!(partition = %self.topic_partition(), offset = start_offset, epoch, "leader epochs of the copied log start again");
+        tracing::info!(
+            partition = %self.topic_partition(),
+            offset = start_offset,
+            epoch,
+            "leader epochs of the copied log start again"
+        );
+
         let first = EpochStart {
             epoch,
             start_offset,
@@ -225,11 +236,12 @@ impl Log {
         let mut start = self.log_end_offset();
         if self.latest_epoch() > Some(epoch)
             && let Some(last) = self.batch_from(start - 1)?
-            && self.epoch_of(last.1.first_offset() - 1) <= Some(epoch)
+            && self.epoch_of(last.first_offset() - 1) <= Some(epoch)
         {
             self.correct_epoch(&last, epoch)?;
-            start = last.1.first_offset().max(self.log_start_offset());
+            start = last.first_offset().max(self.log_start_offset());
         }
+
         self.assign_epoch(epoch, start);
         Ok(())
     }
@@ -270,166 +282,272 @@ impl Log {
 
     /// Returns false if the first batch from `offset` on has another epoch than the cache.
     fn has_cached_epoch(&self, offset: i64) -> Result<bool> {
-        Ok(self.batch_from(offset)?.is_none_or(|(_, found)| {
-            let epoch = found.batch.leader_epoch();
-            epoch < 0 || self.epoch_of(offset.max(found.first_offset())) == Some(epoch)
-        }))
+        let Some(batch) = self.batch_from(offset)? else {
+            return Ok(true);
+        };
+
+        let epoch = batch.epoch();
+        Ok(epoch < 0 || self.epoch_of(offset.max(batch.first_offset())) == Some(epoch))
     }
 
     /// Returns the first batch from `offset` on, or `None` if the offset is outside the log or the
     /// segment is damaged.
-    fn batch_from(&self, offset: i64) -> Result<Option<Located>> {
-        let find = || {
-            let (segments, damaged_ranges) = (self.segments.load(), self.damage.ranges());
-            for segment in segments.iter().skip(index_of(&segments, offset)) {
-                if let Some(found) = segment.find(
-                    offset,
-                    segment.size_bytes(),
-                    &damaged_ranges,
-                    Blocking::Allowed,
-                )? {
-                    return Ok(Some((Arc::clone(segment), found)));
-                }
-            }
-            Ok(None)
-        };
+    fn batch_from(&self, offset: i64) -> Result<Option<LocatedBatch>> {
         if !(self.local_start_offset()..self.log_end_offset()).contains(&offset) {
             return Ok(None);
         }
-        retry_if_deleted(find, StorageError::is_not_found).or_else(|error| {
-            if error.is_damage() {
-                Ok(None)
-            } else {
-                Err(error)
+
+        match retry_if_deleted(|| self.find_batch(offset), StorageError::is_not_found) {
+            Err(error) if error.is_damage() => Ok(None),
+            result => result,
+        }
+    }
+
+    /// A single attempt of [`Log::batch_from`].
+    fn find_batch(&self, offset: i64) -> Result<Option<LocatedBatch>> {
+        let segments = self.segments.load();
+        let damaged_ranges = self.damage.ranges();
+
+        for segment in segments.iter().skip(index_of(&segments, offset)) {
+            let end = segment.size_bytes();
+            let first = segment.find(offset, end, &damaged_ranges, Blocking::Allowed)?;
+            if let Some(positioned) = first {
+                let segment = Arc::clone(segment);
+                return Ok(Some(LocatedBatch {
+                    segment,
+                    positioned,
+                }));
             }
-        })
+        }
+        Ok(None)
     }
 
     /// Reads the whole log, and replaces the cache and its file. `checkpointed` are the entries
     /// that no recovery has changed. Blocks.
     pub(super) fn rebuild_epochs(&self, checkpointed: &[EpochStart]) -> Result<()> {
-        tracing::warn!(partition = %self.topic_partition(), "rebuilding the leader epoch checkpoint from the batches");
-        let (truncations, end) = (self.truncations(), self.log_end_offset());
+        tracing::warn!(
+            partition = %self.topic_partition(),
+            "rebuilding the leader epoch checkpoint from the batches"
+        );
+
+        // The batches are read without the lock, so a truncation can make the result outdated.
+        let truncations = self.truncations();
+        let end = self.log_end_offset();
         self.check_segments(0..end)?;
-        let (mut found, mut damaged) = (Vec::<EpochStart>::new(), Vec::new());
-        let mut contradicting = Vec::new();
-        let mut previous_offset = -1;
-        let mut add = |batch: Located, next_epoch: i32| {
-            let (mut epoch, start_offset) = (batch.1.batch.leader_epoch(), batch.1.first_offset());
-            let previous = found.last().map_or(0, |last| last.epoch);
-            let stored = EpochStart {
-                epoch,
-                start_offset,
-            };
-            let is_ambiguous = may_precede_reset(checkpointed, stored, next_epoch);
-            // Only a reset starts the same epoch twice.
-            let precedes_reset = is_ambiguous && previous == next_epoch;
-            let is_intact = precedes_reset || is_confirmed(checkpointed, stored, previous_offset);
-            previous_offset = start_offset;
-
-            if !is_intact && previous <= next_epoch && !(previous..=next_epoch).contains(&epoch) {
-                epoch = self
-                    .epoch_of(start_offset)
-                    .unwrap_or(0)
-                    .clamp(previous, next_epoch);
-                if !is_ambiguous {
-                    damaged.push((batch, epoch));
-                }
-            } else if contradicting.len() < 2
-                && self.epoch_of(start_offset).is_some_and(|old| old != epoch)
-            {
-                contradicting.push(start_offset..batch.1.batch.next_offset());
-            }
-
-            // An epoch reset. The earlier entries would contradict the batches that precede it.
-            if epoch < previous {
-                found.clear();
-            }
-            if found.is_empty() || epoch != previous {
-                found.push(EpochStart {
-                    epoch,
-                    start_offset,
-                });
-            }
-        };
-        let mut pending = None;
-        for segment in self
-            .segments()
-            .iter()
-            .filter(|segment| segment.size_bytes() > 0)
-        {
-            let file = segment.open_log()?;
-            let mut walk =
-                segment.walk_headers(&file, 0, segment.size_bytes(), &self.damage.ranges());
-            while let Some(next) = walk.next_header() {
-                let next = next.map_err(|error| segment.walk_failed(error))?;
-                if next.batch.leader_epoch() >= 0
-                    && next.first_offset() < end
-                    && let Some(batch) = pending.replace((Arc::clone(segment), next))
-                {
-                    add(batch, next.batch.leader_epoch());
-                }
-            }
-        }
-        pending.into_iter().for_each(|last| add(last, i32::MAX));
-        self.add_unreadable_epochs(&mut found);
+        let mut rebuild = self.read_epochs(checkpointed, end)?;
+        self.add_unreadable_epochs(&mut rebuild.entries);
 
         let _writer = self.lock_writer();
-        if self.truncations() == truncations {
-            damaged
-                .iter()
-                .try_for_each(|(batch, epoch)| self.correct_epoch(batch, *epoch))?;
-            let written = self
-                .epochs
-                .change(|epochs| epochs.replace(self.log_start_offset()..end, found));
-            self.epochs.mark_verified();
-            written?;
-            // At the boundary between two epochs, either the cache or a single batch was wrong. The
-            // repair fetches that batch again.
-            if let [offsets] = contradicting.as_slice() {
-                self.request_rewrite(offsets.clone());
-            }
+        if self.truncations() != truncations {
+            return Ok(());
+        }
+
+        for (batch, epoch) in &rebuild.corrections {
+            self.correct_epoch(batch, *epoch)?;
+        }
+
+        // The cache in memory is correct even if its file could not be written.
+        let written = self
+            .epochs
+            .change(|epochs| epochs.replace(self.log_start_offset()..end, rebuild.entries));
+        self.epochs.mark_verified();
+        written?;
+
+        // At the boundary between two epochs, either the cache or a single batch was wrong. The
+        // repair fetches that batch again.
+        if let [offsets] = rebuild.contradicting.as_slice() {
+            self.request_rewrite(offsets.clone());
         }
         Ok(())
     }
 
+    /// Derives the leader epochs from the intact batches before the offset `end`. Blocks.
+    fn read_epochs<'a>(
+        &'a self,
+        checkpointed: &'a [EpochStart],
+        end: i64,
+    ) -> Result<EpochRebuild<'a>> {
+        let mut rebuild = EpochRebuild::new(self, checkpointed);
+
+        // A batch is added only when the epoch of the next one is known.
+        let mut pending = None;
+        let segments = self.segments();
+        for segment in segments.iter().filter(|segment| segment.size_bytes() > 0) {
+            let file = segment.open_log()?;
+            let mut walk =
+                segment.walk_headers(&file, 0, segment.size_bytes(), &self.damage.ranges());
+            while let Some(positioned) = walk.next_header() {
+                let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
+                let epoch = positioned.batch.leader_epoch();
+                if epoch < 0 || positioned.first_offset() >= end {
+                    continue;
+                }
+
+                let segment = Arc::clone(segment);
+                if let Some(previous) = pending.replace(LocatedBatch {
+                    segment,
+                    positioned,
+                }) {
+                    rebuild.add(previous, epoch);
+                }
+            }
+        }
+
+        if let Some(last) = pending {
+            rebuild.add(last, i32::MAX);
+        }
+        Ok(rebuild)
+    }
+
     /// Adds the cached epochs of damaged and remote batches. Without them, followers would truncate
     /// their intact copies.
-    fn add_unreadable_epochs(&self, found: &mut Vec<EpochStart>) {
+    fn add_unreadable_epochs(&self, entries: &mut Vec<EpochStart>) {
         let damaged_ranges = self.damaged_ranges();
+        let cached = self.epoch_entries();
+
+        for entry in entries.iter_mut() {
+            let is_cached = cached.iter().any(|cached| cached.epoch == entry.epoch);
+            if !is_cached {
+                entry.start_offset = epoch_start(&damaged_ranges, entry.start_offset);
+            }
+        }
+
         let is_damaged = |offset| {
             damaged_ranges
                 .iter()
                 .any(|range| (range.first_offset..range.next_offset).contains(&offset))
         };
-        let old = self.epoch_entries();
-        for new in found
-            .iter_mut()
-            .filter(|new| old.iter().all(|old| old.epoch != new.epoch))
-        {
-            new.start_offset = epoch_start(&damaged_ranges, new.start_offset);
-        }
         let remote = self.log_start_offset()..self.local_start_offset();
         let is_unreadable = |offset| is_damaged(offset) || remote.contains(&offset);
-        found.extend(old.iter().filter(|old| is_unreadable(old.start_offset)));
-        found.sort_by_key(|entry| entry.start_offset);
+        entries.extend(
+            cached
+                .iter()
+                .filter(|entry| is_unreadable(entry.start_offset)),
+        );
+        entries.sort_by_key(|entry| entry.start_offset);
     }
 
     /// Overwrites the leader epoch of a batch. The log must not be truncated meanwhile.
-    fn correct_epoch(&self, (segment, batch): &Located, epoch: i32) -> Result<()> {
-        tracing::warn!(partition = %self.topic_partition(), offset = batch.first_offset(), epoch, "correcting the damaged leader epoch of a batch");
-        let (file, path, bytes) = (
-            segment.open_log()?,
-            segment.log().path(),
-            epoch.to_be_bytes(),
+    fn correct_epoch(&self, batch: &LocatedBatch, epoch: i32) -> Result<()> {
+        tracing::warn!(
+            partition = %self.topic_partition(),
+            offset = batch.first_offset(),
+            epoch,
+            "correcting the damaged leader epoch of a batch"
         );
-        let position = batch.position + EPOCH_AT;
-        self.disk().write_at(
-            &file,
-            &|| path.clone(),
-            position,
-            &mut [IoSlice::new(&bytes)],
-        )?;
+
+        let file = batch.segment.open_log()?;
+        let path = batch.segment.log().path();
+        let position = batch.positioned.position + EPOCH_AT;
+        let bytes = epoch.to_be_bytes();
+        let parts = &mut [IoSlice::new(&bytes)];
+
+        self.disk()
+            .write_at(&file, &|| path.clone(), position, parts)?;
         self.disk().sync(&file, &path)
     }
+}
+
+/// Builds the entries of the leader epoch cache from the batches, in offset order.
+struct EpochRebuild<'a> {
+    log: &'a Log,
+    /// The entries of `leader-epoch-checkpoint` that no recovery has changed.
+    checkpointed: &'a [EpochStart],
+    /// First offset of the last added batch, or −1.
+    previous_offset: i64,
+
+    entries: Vec<EpochStart>,
+    /// The batches whose epoch is damaged, each with its correct epoch.
+    corrections: Vec<(LocatedBatch, i32)>,
+    /// Offsets of the batches that seem intact but contradict the cache. Only a single one is
+    /// repaired, so the list ends after two.
+    contradicting: Vec<Range<i64>>,
+}
+
+impl<'a> EpochRebuild<'a> {
+    fn new(log: &'a Log, checkpointed: &'a [EpochStart]) -> Self {
+        Self {
+            log,
+            checkpointed,
+            previous_offset: -1,
+            entries: Vec::new(),
+            corrections: Vec::new(),
+            contradicting: Vec::new(),
+        }
+    }
+
+    /// Adds a batch. `next_epoch` is the epoch of the batch after it, or `i32::MAX`.
+    fn add(&mut self, batch: LocatedBatch, next_epoch: i32) {
+        let start_offset = batch.first_offset();
+        let previous_epoch = self.entries.last().map_or(0, |last| last.epoch);
+        let epoch = self.checked_epoch(batch, previous_epoch, next_epoch);
+        self.previous_offset = start_offset;
+
+        // A lower epoch is an epoch reset. The earlier entries would contradict the batches that
+        // precede it.
+        if epoch < previous_epoch {
+            self.entries.clear();
+        }
+        if self.entries.is_empty() || epoch != previous_epoch {
+            self.entries.push(EpochStart {
+                epoch,
+                start_offset,
+            });
+        }
+    }
+
+    /// Returns the epoch of a batch, or the most likely one if it contradicts both neighbours.
+    /// Records whether the batch needs a correction or a repair.
+    fn checked_epoch(&mut self, batch: LocatedBatch, previous_epoch: i32, next_epoch: i32) -> i32 {
+        let stored = EpochStart {
+            epoch: batch.epoch(),
+            start_offset: batch.first_offset(),
+        };
+        let is_ambiguous = may_precede_reset(self.checkpointed, stored, next_epoch);
+        // Only a reset starts the same epoch twice.
+        let precedes_reset = is_ambiguous && previous_epoch == next_epoch;
+        let is_intact =
+            precedes_reset || is_confirmed(self.checkpointed, stored, self.previous_offset);
+
+        let plausible = previous_epoch..=next_epoch;
+        let contradicts_neighbours = !plausible.is_empty() && !plausible.contains(&stored.epoch);
+        if !is_intact && contradicts_neighbours {
+            let cached = self.log.epoch_of(stored.start_offset).unwrap_or(0);
+            let epoch = cached.clamp(previous_epoch, next_epoch);
+            if !is_ambiguous {
+                self.corrections.push((batch, epoch));
+            }
+            return epoch;
+        }
+
+        if self.contradicting.len() < 2
+            && let Some(cached) = self.log.epoch_of(stored.start_offset)
+            && cached != stored.epoch
+        {
+            self.contradicting
+                .push(stored.start_offset..batch.next_offset());
+        }
+        stored.epoch
+    }
+}
+
+/// Returns whether the checkpoint starts the epoch of a batch with that batch, or starts after it
+/// because of an epoch reset. `previous_offset` is the first offset of the batch before it.
+fn is_confirmed(checkpointed: &[EpochStart], batch: EpochStart, previous_offset: i64) -> bool {
+    let covering = checkpointed
+        .iter()
+        .rfind(|entry| entry.start_offset <= batch.start_offset);
+    match covering {
+        Some(entry) => entry.epoch == batch.epoch && entry.start_offset > previous_offset,
+        None => !checkpointed.is_empty(),
+    }
+}
+
+/// Returns whether a batch may be the last one before an epoch reset: the next batch has a lower
+/// epoch, which the checkpoint starts after this batch. A damaged last batch of an epoch looks the
+/// same.
+fn may_precede_reset(checkpointed: &[EpochStart], batch: EpochStart, next_epoch: i32) -> bool {
+    let starts_later =
+        |entry: &EpochStart| entry.epoch == next_epoch && entry.start_offset > batch.start_offset;
+    batch.epoch > next_epoch && checkpointed.iter().any(starts_later)
 }

@@ -44,18 +44,22 @@ impl Log {
     /// progress.
     pub fn extent_at(&self, offset: i64) -> SegmentExtent {
         let _writer = self.lock_writer();
+
         let segments = self.segments.load();
         let index = index_of(&segments, offset);
-        let extent = segments.get(index).and_then(|segment| {
-            let (size_bytes, end_offset) = self.extent_of(segment)?;
-            Some(SegmentExtent {
-                offsets: segment.base_offset()..end_offset,
-                size_bytes,
-                is_closed: index + 1 < segments.len(),
-                segment: Arc::downgrade(segment),
-                truncations: self.truncations(),
-            })
-        });
-        extent.unwrap_or_default()
+        let Some(segment) = segments.get(index) else {
+            return SegmentExtent::default();
+        };
+        let Some((size_bytes, end_offset)) = self.extent_of(segment) else {
+            return SegmentExtent::default();
+        };
+
+        SegmentExtent {
+            offsets: segment.base_offset()..end_offset,
+            size_bytes,
+            is_closed: index + 1 < segments.len(),
+            segment: Arc::downgrade(segment),
+            truncations: self.truncations(),
+        }
     }
 }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use super::Log;
 use super::scan::{find_damage, merge};
-use crate::batch_iter::{BatchIter, DamagedRange, HEADER_CHUNK_BYTES};
+use crate::batch_iter::{BatchIter, DamagedRange, HEADER_CHUNK_BYTES, PositionedBatch};
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
@@ -27,6 +27,7 @@ use crate::segment::{Segment, index_of};
 
 /// Maximum number of bytes that are read at a time.
 const CHUNK_BYTES_MAX: u64 = 256 << 10;
+
 /// File in the partition directory with the base offsets of the segments that startup must recover,
 /// one per line. Apache Kafka ignores it.
 pub(super) const DAMAGED_SEGMENTS_FILE_NAME: &str = "damaged-segments";
@@ -87,6 +88,8 @@ impl Log {
         self.check_read(offset, max_bytes, true, blocking)
     }
 
+    /// Checks the batches of a read in the segment in which it starts. With `recheck`, also checks
+    /// those that were checked before.
     fn check_read(
         &self,
         offset: i64,
@@ -117,25 +120,31 @@ impl Log {
     /// offsets of the batches. Blocks, and takes the lock of the log.
     pub(crate) fn check_segments(&self, offsets: Range<i64>) -> Result<()> {
         let segments = self.segments.load_full();
-        let from_first = segments.iter().skip(index_of(&segments, offsets.start));
-        from_first
-            .take_while(|segment| segment.base_offset() < offsets.end)
-            .filter(|segment| segment.integrity().has_unchecked_batches())
-            .try_for_each(|segment| {
-                self.check_before_read(segment.base_offset(), usize::MAX, Blocking::Allowed)
-            })
+        let overlapping = segments
+            .iter()
+            .skip(index_of(&segments, offsets.start))
+            .take_while(|segment| segment.base_offset() < offsets.end);
+
+        for segment in overlapping {
+            if segment.integrity().has_unchecked_batches() {
+                self.check_before_read(segment.base_offset(), usize::MAX, Blocking::Allowed)?;
+            }
+        }
+        Ok(())
     }
 
     /// Searches the segments before `end` for damage, including those that are already checked.
     /// Blocks.
     pub(crate) fn recheck_segments_before(&self, end: i64) -> Result<()> {
         let segments = self.segments.load_full();
-        let mut before = segments
+        segments
             .iter()
-            .take_while(|segment| segment.base_offset() < end);
-        before.try_for_each(|segment| self.record_damage(segment))
+            .take_while(|segment| segment.base_offset() < end)
+            .try_for_each(|segment| self.record_damage(segment))
     }
 
+    /// Checks the part of a read that is in `segment`. If that fails, scans the segment for damaged
+    /// ranges.
     fn check_segment(
         &self,
         segment: &Segment,
@@ -144,23 +153,10 @@ impl Log {
         recheck: bool,
         blocking: Blocking,
     ) -> Result<Outcome> {
-        let integrity = segment.integrity();
-        if !recheck && !integrity.has_unchecked_batches() {
-            let is_in_segment = offset < integrity.checked_end_offset()
-                || segment
-                    .find(
-                        offset,
-                        segment.size_bytes(),
-                        &self.damage.ranges(),
-                        blocking,
-                    )?
-                    .is_some();
-            return Ok(if is_in_segment {
-                Outcome::Checked
-            } else {
-                Outcome::NotInSegment
-            });
+        if !recheck && !segment.integrity().has_unchecked_batches() {
+            return self.outcome_without_check(segment, offset, blocking);
         }
+
         match self.check_batches(segment, offset, max_bytes, recheck, blocking) {
             Err(error) if error.is_damage() => {
                 blocking.check()?;
@@ -168,6 +164,24 @@ impl Log {
                 Ok(Outcome::Retry)
             }
             outcome => outcome,
+        }
+    }
+
+    /// Returns the outcome for a segment whose batches are all checked.
+    fn outcome_without_check(
+        &self,
+        segment: &Segment,
+        offset: i64,
+        blocking: Blocking,
+    ) -> Result<Outcome> {
+        if offset < segment.integrity().checked_end_offset() {
+            return Ok(Outcome::Checked);
+        }
+
+        let size = segment.size_bytes();
+        match segment.find(offset, size, &self.damage.ranges(), blocking)? {
+            Some(_) => Ok(Outcome::Checked),
+            None => Ok(Outcome::NotInSegment),
         }
     }
 
@@ -184,79 +198,85 @@ impl Log {
         let Some((size, end_offset)) = self.extent_of(segment) else {
             return Ok(Outcome::Retry);
         };
-        let (file, damaged_ranges) = (segment.open_log_with(blocking)?, self.damage_in(segment));
+
+        let file = segment.open_log_with(blocking)?;
+        let damaged_ranges = self.damage_in(segment);
         let headers = segment.batches_after(&file, offset - 1, size, &damaged_ranges, blocking)?;
         let start = headers.position();
         if !recheck && let Some(outcome) = previous_outcome(segment, headers, offset, max_bytes)? {
             return Ok(outcome);
         }
-        // A batch can be much larger than `max_bytes`, and a Fetch request can contain many
-        // partitions.
+
+        // Even a small read may take long: a batch can be much larger than `max_bytes`, and a Fetch
+        // request can contain many partitions.
         blocking.check()?;
-        let wanted = max_bytes.min(size.saturating_sub(start));
+        let wanted_bytes = max_bytes.min(size.saturating_sub(start));
         let chunk_bytes =
-            usize::try_from(wanted.min(CHUNK_BYTES_MAX)).unwrap_or(0) + HEADER_CHUNK_BYTES;
+            usize::try_from(wanted_bytes.min(CHUNK_BYTES_MAX)).unwrap_or(0) + HEADER_CHUNK_BYTES;
         let is_end_damaged = damaged_ranges
             .iter()
             .any(|range| range.next_offset >= end_offset);
         let mut walk =
             BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_damage(damaged_ranges);
-        let damaged = |what: &str| StorageError::corrupt(&segment.log().path(), what);
+
+        let corrupt = |what: &str| StorageError::corrupt(&segment.log().path(), what);
         // Only a scan shows whether the batch after an offset gap is in order. One scan covers all
         // gaps.
         let suspects_gaps = || self.is_uncompacted() && segment.integrity().suspects_offset_gap();
-        let (mut next_offset, mut read_end) = (segment.base_offset(), None);
+
+        let mut next_offset = segment.base_offset();
+        // The position at which the read ends. It is known once the walk has reached `offset`.
+        let mut read_end = None;
         loop {
+            // An offset that is too high is only detected by the header of the following batch, so
+            // the walk continues for one header after the read.
             let position = walk.position();
-            // An offset that is too high is only detected by the header of the following batch.
             let is_after_read = read_end.is_some_and(|end| position >= end);
-            let next = if is_after_read {
-                walk.next_header()
-            } else {
-                walk.next_complete()
-                    .map(|found| found.map(|(positioned, _)| positioned))
-            };
-            let Some(positioned) = next
-                .transpose()
-                .map_err(|error| segment.walk_failed(error))?
-            else {
+            let Some(positioned) = next_batch(segment, &mut walk, is_after_read)? else {
                 break;
             };
-            let follows_gap =
-                positioned.first_offset() > next_offset && (position > start || start == 0);
-            if positioned.first_offset() < next_offset
-                || positioned.batch.next_offset() > end_offset
-                || (follows_gap && suspects_gaps())
-            {
-                return Err(damaged("the offsets of its batches are out of order"));
+
+            let first_offset = positioned.first_offset();
+            let is_in_order =
+                first_offset >= next_offset && positioned.batch.next_offset() <= end_offset;
+            // If the walk starts at an index entry, the offset before its first batch is unknown.
+            let follows_gap = first_offset > next_offset && (position > start || start == 0);
+            if !is_in_order || (follows_gap && suspects_gaps()) {
+                return Err(corrupt("the offsets of its batches are out of order"));
             }
+
             if is_after_read {
                 segment.integrity().raise_checked_end_offset(next_offset);
                 segment.integrity().add_checked(start..position);
                 return Ok(Outcome::Checked);
             }
+
             next_offset = positioned.batch.next_offset();
             // A follower rejects a batch with a wrong epoch, and would otherwise wait for the
             // scrubber.
-            let (first, epoch) = (positioned.first_offset(), positioned.batch.leader_epoch());
-            if recheck && self.has_wrong_epoch(first, epoch) {
-                self.request_rewrite(first..next_offset);
+            if recheck && self.has_wrong_epoch(first_offset, positioned.batch.leader_epoch()) {
+                self.request_rewrite(first_offset..next_offset);
             }
             if read_end.is_none() && next_offset > offset {
                 read_end = Some(position.saturating_add(max_bytes));
             }
         }
-        if next_offset < end_offset
-            && !is_end_damaged
-            && segment.indexes_refer_to(next_offset, end_offset)?
-        {
-            return Err(damaged("its last batches are missing"));
+
+        // The walk has reached the end of the file.
+        let ends_early = next_offset < end_offset && !is_end_damaged;
+        if ends_early && segment.indexes_refer_to(next_offset, end_offset)? {
+            return Err(corrupt("its last batches are missing"));
         }
+
         segment.integrity().raise_checked_end_offset(next_offset);
         segment.integrity().add_checked(start..u64::MAX);
-        Ok(read_end.map_or(Outcome::NotInSegment, |_| Outcome::Checked))
+        match read_end {
+            Some(_) => Ok(Outcome::Checked),
+            None => Ok(Outcome::NotInSegment),
+        }
     }
 
+    /// Returns the known damaged ranges of a segment.
     pub(super) fn damage_in(&self, segment: &Segment) -> Vec<DamagedRange> {
         self.damage.in_segment(segment.base_offset())
     }
@@ -271,14 +291,18 @@ impl Log {
     pub(super) fn extent_of(&self, segment: &Segment) -> Option<(u64, i64)> {
         // Read the log end before the segment list, which then contains the next segment if the log
         // has rolled.
-        let (end, segments) = (self.offsets.end(), self.segments.load());
+        let end = self.offsets.end();
+        let segments = self.segments.load();
+
         let index = index_of(&segments, segment.base_offset());
         if !std::ptr::eq(Arc::as_ptr(segments.get(index)?), segment) {
             return None;
         }
+
         if end.segment_base == segment.base_offset() {
             return Some((end.position, end.offset));
         }
+
         // During a truncation, the log end may still refer to a removed segment.
         let end_offset = segments
             .get(index + 1)
@@ -296,21 +320,27 @@ impl Log {
         let file = path
             .file_name()
             .and_then(|name| FileKind::parse(name.to_str()?));
-        if file.is_some() && error.is_not_found() {
+        let Some((kind, base)) = file else {
+            return Ok(false);
+        };
+
+        if error.is_not_found() {
             blocking.check()?;
             return self.replace_missing_files();
         }
-        let Some((kind, base)) = file.filter(|_| error.is_damage()) else {
+        if !error.is_damage() {
             return Ok(false);
-        };
+        }
+
         blocking.check()?;
-        let known = self.damaged_ranges();
+        let previous_ranges = self.damaged_ranges();
         if kind == FileKind::Log {
             self.rescan(base)?;
         }
-        if self.damaged_ranges() != known {
+        if self.damaged_ranges() != previous_ranges {
             return Ok(true);
         }
+
         // The batches are intact, so an index has led the lookup to a wrong position.
         let segments = self.segments.load();
         let segment = segments
@@ -334,24 +364,31 @@ impl Log {
         if !recheck && !segment.integrity().has_unchecked_batches() {
             return Ok(());
         }
+
         let writer = self.lock_writer();
-        let (truncations, extent) = (self.truncations(), self.extent_of(segment));
+        let truncations = self.truncations();
+        let extent = self.extent_of(segment);
         drop(writer);
         let Some((size, end_offset)) = extent else {
             return Ok(());
         };
-        let found = find_damage(segment, size, end_offset, self.is_uncompacted());
+
+        // Appends continue during the scan. Its error counts only if the segment is unchanged,
+        // because a removal or a truncation can also make it fail.
+        let scanned = find_damage(segment, size, end_offset, self.is_uncompacted());
         let _writer = self.lock_writer();
         if self.extent_of(segment).is_none() || self.truncations() != truncations {
             return Ok(());
         }
+
         let mut damaged_ranges = self.damage.ranges().to_vec();
-        merge(&mut damaged_ranges, segment, found?);
+        merge(&mut damaged_ranges, segment, scanned?);
         self.set_damaged_ranges(damaged_ranges);
         segment.integrity().add_checked(0..u64::MAX);
         Ok(())
     }
 
+    /// Sets [`was_skipped`](super::state::Damage::was_skipped), also for the next start.
     pub(super) fn record_skipped_damage(&self) {
         if self.damage.record_skipped() {
             self.try_mark_damaged_segments();
@@ -373,7 +410,11 @@ impl Log {
         if !self.is_closed()
             && let Err(error) = self.mark_damaged_segments()
         {
-            tracing::warn!(partition = %self.topic_partition(), %error, "failed to write the list of damaged segments");
+            tracing::warn!(
+                partition = %self.topic_partition(),
+                %error,
+                "failed to write the list of damaged segments"
+            );
         }
     }
 
@@ -386,6 +427,19 @@ impl Log {
         if self.is_deleted() {
             return Ok(());
         }
+
+        let lines = self.damaged_segments_lines();
+        let path = self.dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
+        if !lines.is_empty() {
+            self.disk().replace(&path, lines.concat().as_bytes())?;
+        } else if path.exists() {
+            self.disk().remove(&path)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the lines of [`DAMAGED_SEGMENTS_FILE_NAME`], each with its line break.
+    fn damaged_segments_lines(&self) -> Vec<String> {
         let bases: BTreeSet<i64> = self
             .damage
             .ranges()
@@ -396,29 +450,38 @@ impl Log {
         if !lines.is_empty() && self.damage.was_skipped() {
             lines.push(format!("{SKIPPED_DAMAGE_LINE}\n"));
         }
+
         let active_base = self
             .segments
             .load()
             .last()
             .map_or(0, |active| active.base_offset());
         for &base in bases.range(..active_base) {
-            lines.push(format!(
-                "{SIZE_PREFIX}{base}:{}\n",
-                file_bytes(&self.dir, base)
-            ));
+            let size_bytes = file_bytes(&self.dir, base);
+            lines.push(format!("{SIZE_PREFIX}{base}:{size_bytes}\n"));
         }
+
         for Range { start, end } in self.damage.remaining_unsynced() {
             lines.push(format!("{UNSYNCED_PREFIX}{start}..{end}\n"));
         }
-
-        let path = self.dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
-        if !lines.is_empty() {
-            self.disk().replace(&path, lines.concat().as_bytes())?;
-        } else if path.exists() {
-            self.disk().remove(&path)?;
-        }
-        Ok(())
+        lines
     }
+}
+
+/// Returns the next batch of a walk through `segment`. Verifies its checksum unless
+/// `is_header_only`.
+fn next_batch(
+    segment: &Segment,
+    walk: &mut BatchIter<'_>,
+    is_header_only: bool,
+) -> Result<Option<PositionedBatch>> {
+    let next = if is_header_only {
+        walk.next_header().transpose()
+    } else {
+        let complete = walk.next_complete().transpose();
+        complete.map(|batch| batch.map(|(positioned, _)| positioned))
+    };
+    next.map_err(|error| segment.walk_failed(error))
 }
 
 /// Returns the outcome for a read whose batches are all checked already, otherwise `None`.
@@ -434,9 +497,11 @@ fn previous_outcome(
     if !is_checked_to(start + 1) {
         return Ok(None);
     }
+
     while let Some(positioned) = headers.next_header() {
         let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
         if positioned.batch.last_offset() >= offset {
+            // A read returns its first batch completely, even if that exceeds `max_bytes`.
             let end = positioned
                 .position
                 .saturating_add(max_bytes)
@@ -444,6 +509,7 @@ fn previous_outcome(
             return Ok(is_checked_to(end).then_some(Outcome::Checked));
         }
     }
+
     Ok(is_checked_to(u64::MAX).then_some(Outcome::NotInSegment))
 }
 
@@ -480,11 +546,13 @@ fn file_bytes(partition_dir: &PartitionDir, base: i64) -> u64 {
     path.metadata().map_or(0, |file| file.len())
 }
 
+/// Parses a line with [`SIZE_PREFIX`] into the base offset and the size.
 fn parse_size(line: &str) -> Option<(i64, u64)> {
     let (base, bytes) = line.strip_prefix(SIZE_PREFIX)?.split_once(':')?;
     Some((base.parse().ok()?, bytes.parse().ok()?))
 }
 
+/// Parses a line with [`UNSYNCED_PREFIX`].
 fn parse_unsynced(line: &str) -> Option<Range<i64>> {
     let (start, end) = line.strip_prefix(UNSYNCED_PREFIX)?.split_once("..")?;
     Some(start.parse().ok()?..end.parse().ok()?)

@@ -18,6 +18,15 @@ const UNFINISHED_INDEX_SUFFIX: &str = "index.tmp";
 /// Suffix of a snapshot of the metadata log that was being written or fetched.
 const UNFINISHED_SNAPSHOT_SUFFIX: &str = ".checkpoint.part";
 
+/// Suffixes of all files that an interrupted change can leave.
+const LEFTOVER_SUFFIXES: [&str; 5] = [
+    DELETED_SUFFIX,
+    CLEANED_SUFFIX,
+    SWAP_SUFFIX,
+    UNFINISHED_INDEX_SUFFIX,
+    UNFINISHED_SNAPSHOT_SUFFIX,
+];
+
 /// Completes interrupted deletions and replacements, and returns the names of the remaining files.
 pub(super) fn finish_interrupted_changes(
     partition_dir: &PartitionDir,
@@ -25,90 +34,82 @@ pub(super) fn finish_interrupted_changes(
 ) -> Result<Vec<String>> {
     let dir = partition_dir.path();
     let names = file_names(&dir)?;
-    let is_remnant = |name: &&String| {
-        [
-            DELETED_SUFFIX,
-            CLEANED_SUFFIX,
-            SWAP_SUFFIX,
-            UNFINISHED_INDEX_SUFFIX,
-            UNFINISHED_SNAPSHOT_SUFFIX,
-        ]
-        .iter()
-        .any(|s| name.ends_with(s))
-    };
+
     // Usually there is nothing to complete. Return early then, because a start with ten thousand
     // logs must not sync ten thousand directories.
-    if !names.iter().any(|name| is_remnant(&name)) {
+    if !names.iter().any(|name| is_leftover(name)) {
         return Ok(names);
     }
+
     // After a crash of the process, the names that decide what is removed may not be durable yet.
     partition_dir.disk.sync_dir(&dir)?;
+
+    remove_incomplete_swaps(partition_dir, &names)?;
     remove_unfinished(partition_dir, &names)?;
     remove_outdated_swap(partition_dir, quarantine)?;
-    let replacements: Vec<(String, i64)> = file_names(&dir)?
-        .into_iter()
-        .filter_map(|name| base_of(&name, SWAP_SUFFIX).map(|base| (name, base)))
-        .collect();
-    for (name, base) in &replacements {
-        if name.contains(FileKind::Log.suffix()) {
-            remove_replaced(partition_dir, quarantine, *base, &dir.join(name))?;
-        }
-    }
-    for (name, _) in &replacements {
-        if let Some(plain) = name.strip_suffix(SWAP_SUFFIX) {
-            partition_dir
-                .disk
-                .rename(&dir.join(name), &dir.join(plain))?;
-        }
-    }
+    finish_swaps(partition_dir, quarantine)?;
+
     partition_dir.disk.sync_dir(&dir)?;
     file_names(&dir)
 }
 
-fn base_of(name: &str, suffix: &str) -> Option<i64> {
-    FileKind::parse(name.strip_suffix(suffix)?).map(|(_, base)| base)
+fn is_leftover(name: &str) -> bool {
+    LEFTOVER_SUFFIXES
+        .iter()
+        .any(|suffix| name.ends_with(suffix))
 }
 
-fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<()> {
-    // `.cleaned` files mean that a compaction was interrupted before all its files were renamed to
-    // `.swap`. Its `.swap` files, which have the same or a later base offset, are therefore
-    // incomplete and must be removed as well.
+/// Returns the type and the base offset of a segment file whose name ends with `suffix`.
+fn parse_suffixed(name: &str, suffix: &str) -> Option<(FileKind, i64)> {
+    FileKind::parse(name.strip_suffix(suffix)?)
+}
+
+fn base_of(name: &str, suffix: &str) -> Option<i64> {
+    parse_suffixed(name, suffix).map(|(_, base)| base)
+}
+
+/// Removes the `.swap` files of a compaction that was interrupted before it had renamed all its
+/// `.cleaned` files. They have the same or a later base offset than these.
+///
+/// They must be removed before the `.cleaned` files: after another crash, a `.swap` file without a
+/// `.cleaned` one would count as complete.
+fn remove_incomplete_swaps(partition_dir: &PartitionDir, names: &[String]) -> Result<()> {
     let first_unfinished = names
         .iter()
         .filter_map(|name| base_of(name, CLEANED_SUFFIX))
         .min();
-    let is_incomplete = |name: &&String| {
-        base_of(name, SWAP_SUFFIX)
-            .is_some_and(|base| first_unfinished.is_some_and(|min| base >= min))
+    let Some(first_unfinished) = first_unfinished else {
+        return Ok(());
     };
-    // Remove them first: after another crash, a `.swap` file without a `.cleaned` one would count
-    // as complete.
-    for name in names.iter().filter(is_incomplete) {
-        partition_dir
-            .disk
-            .remove(&partition_dir.path().join(name))?;
-        partition_dir.disk.sync_dir(&partition_dir.path())?;
-    }
+
+    let dir = partition_dir.path();
     for name in names {
-        let is_unfinished = name.ends_with(UNFINISHED_INDEX_SUFFIX)
-            || name.ends_with(UNFINISHED_SNAPSHOT_SUFFIX)
-            || base_of(name, CLEANED_SUFFIX).is_some();
-        let is_deleted = name.ends_with(DELETED_SUFFIX);
+        if base_of(name, SWAP_SUFFIX).is_some_and(|base| base >= first_unfinished) {
+            partition_dir.disk.remove(&dir.join(name))?;
+            partition_dir.disk.sync_dir(&dir)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the files that were still being written, and those that were renamed for deletion.
+fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<()> {
+    let disk = &partition_dir.disk;
+    for name in names {
         // If a deletion was interrupted after the `.log` file, the indexes must not remain, or that
         // file would count as lost.
-        if let Some((FileKind::Log, base)) =
-            name.strip_suffix(DELETED_SUFFIX).and_then(FileKind::parse)
+        if let Some((FileKind::Log, base)) = parse_suffixed(name, DELETED_SUFFIX)
             && !partition_dir.file(FileKind::Log, base).exists()
             && !names.contains(&(FileKind::OffsetIndex.file_name(base) + DELETED_SUFFIX))
         {
-            partition_dir
-                .disk
-                .remove(&partition_dir.file(FileKind::OffsetIndex, base))?;
+            disk.remove(&partition_dir.file(FileKind::OffsetIndex, base))?;
         }
-        if is_unfinished || is_deleted {
-            partition_dir
-                .disk
-                .remove(&partition_dir.path().join(name))?;
+
+        let is_unfinished = name.ends_with(UNFINISHED_INDEX_SUFFIX)
+            || name.ends_with(UNFINISHED_SNAPSHOT_SUFFIX)
+            || base_of(name, CLEANED_SUFFIX).is_some();
+        if is_unfinished || name.ends_with(DELETED_SUFFIX) {
+            disk.remove(&partition_dir.path().join(name))?;
         }
     }
     Ok(())
@@ -118,27 +119,51 @@ fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<(
 /// directory may have brought them back after a later compaction. If they are from a crash instead,
 /// no old segment is removed yet, and the replacement is repeated.
 fn remove_outdated_swap(partition_dir: &PartitionDir, quarantine: Quarantine<'_>) -> Result<()> {
-    let (names, swaps) = (
-        file_names(&partition_dir.path())?,
-        partition_dir.with_suffix(SWAP_SUFFIX),
-    );
-    let files = names
+    let swap_logs: Vec<_> = file_names(&partition_dir.path())?
         .iter()
-        .filter_map(|name| FileKind::parse(name.strip_suffix(SWAP_SUFFIX)?));
-    let logs: Vec<_> = files.filter(|(kind, _)| *kind == FileKind::Log).collect();
-    // The segments of a repair replace the old ones together.
-    let [(_, base)] = logs[..] else {
+        .filter_map(|name| parse_suffixed(name, SWAP_SUFFIX))
+        .filter(|(kind, _)| *kind == FileKind::Log)
+        .collect();
+    // Several `.log.swap` files are from a repair, whose segments replace the old ones together.
+    let [(_, base)] = swap_logs[..] else {
         return Ok(());
     };
-    let (current, swap) = (
-        partition_dir.file(FileKind::Log, base),
-        swaps.file(FileKind::Log, base),
-    );
-    if current.exists() && next_offset(&current, base)? > next_offset(&swap, base)? {
-        quarantine.link(Reason::Recovery, [swap])?;
-        for kind in FileKind::ALL.into_iter().rev() {
-            partition_dir.disk.remove(&swaps.file(kind, base))?;
-            partition_dir.disk.sync_dir(&partition_dir.path())?;
+
+    let swap_dir = partition_dir.with_suffix(SWAP_SUFFIX);
+    let current = partition_dir.file(FileKind::Log, base);
+    let swap = swap_dir.file(FileKind::Log, base);
+    let is_outdated = current.exists() && next_offset(&current, base)? > next_offset(&swap, base)?;
+    if !is_outdated {
+        return Ok(());
+    }
+
+    quarantine.link(Reason::Recovery, [swap])?;
+    for kind in FileKind::ALL.into_iter().rev() {
+        partition_dir.disk.remove(&swap_dir.file(kind, base))?;
+        partition_dir.disk.sync_dir(&partition_dir.path())?;
+    }
+    Ok(())
+}
+
+/// Removes the segments that the `.swap` files replace, and then gives these their final names.
+fn finish_swaps(partition_dir: &PartitionDir, quarantine: Quarantine<'_>) -> Result<()> {
+    let dir = partition_dir.path();
+    let swaps: Vec<(String, i64)> = file_names(&dir)?
+        .into_iter()
+        .filter_map(|name| base_of(&name, SWAP_SUFFIX).map(|base| (name, base)))
+        .collect();
+
+    for (name, base) in &swaps {
+        if name.contains(FileKind::Log.suffix()) {
+            remove_replaced(partition_dir, quarantine, *base, &dir.join(name))?;
+        }
+    }
+
+    for (name, _) in &swaps {
+        if let Some(final_name) = name.strip_suffix(SWAP_SUFFIX) {
+            partition_dir
+                .disk
+                .rename(&dir.join(name), &dir.join(final_name))?;
         }
     }
     Ok(())
@@ -154,9 +179,11 @@ fn remove_replaced(
     let offsets = base..next_offset(swap, base)?;
     let mut replaced = segment_files(&file_names(&partition_dir.path())?);
     replaced.retain(|(kind, other)| offsets.contains(other) && *kind != FileKind::Snapshot);
+
     let path = |(kind, other): &(FileKind, i64)| partition_dir.file(*kind, *other);
     let logs = replaced.iter().filter(|(kind, _)| *kind == FileKind::Log);
     quarantine.link(Reason::Recovery, logs.map(path))?;
+
     replaced
         .iter()
         .try_for_each(|file| partition_dir.disk.remove(&path(file)))
@@ -169,9 +196,11 @@ fn next_offset(path: &Path, base: i64) -> Result<i64> {
         .metadata()
         .map_err(StorageError::io("read", path))?
         .len();
+
     let mut walk = BatchIter::headers(&file, 0, size);
-    let batches = std::iter::from_fn(|| walk.next_header()?.ok());
-    Ok(batches.fold(base.saturating_add(1), |end, positioned| {
-        end.max(positioned.batch.next_offset())
-    }))
+    let mut end = base.saturating_add(1);
+    while let Some(Ok(positioned)) = walk.next_header() {
+        end = end.max(positioned.batch.next_offset());
+    }
+    Ok(end)
 }

@@ -10,12 +10,11 @@ use crate::reads::list;
 
 /// Returns the base offsets of all files of one type.
 pub(super) fn offsets_of(partition_dir: &PartitionDir, kind: FileKind) -> Result<BTreeSet<i64>> {
-    Ok(bases_of(
-        &segment_files(&file_names(&partition_dir.path())?),
-        kind,
-    ))
+    let names = file_names(&partition_dir.path())?;
+    Ok(bases_of(&segment_files(&names), kind))
 }
 
+/// Returns the type and the base offset of each file that belongs to a segment.
 pub(super) fn segment_files(names: &[String]) -> BTreeSet<(FileKind, i64)> {
     names
         .iter()
@@ -23,19 +22,21 @@ pub(super) fn segment_files(names: &[String]) -> BTreeSet<(FileKind, i64)> {
         .collect()
 }
 
-pub(super) fn bases_of(names: &BTreeSet<(FileKind, i64)>, of: FileKind) -> BTreeSet<i64> {
-    names
+/// Returns the base offsets of the `files` of one type.
+pub(super) fn bases_of(files: &BTreeSet<(FileKind, i64)>, wanted: FileKind) -> BTreeSet<i64> {
+    files
         .iter()
-        .filter(|(kind, _)| *kind == of)
+        .filter(|(kind, _)| *kind == wanted)
         .map(|(_, base)| *base)
         .collect()
 }
 
+/// Returns the sorted names in a directory, except those that are not UTF-8.
 pub(super) fn file_names(dir: &Path) -> Result<Vec<String>> {
-    let names = list(dir)?
+    let mut names: Vec<_> = list(dir)?
         .into_iter()
-        .map(|entry| entry.file_name().into_string());
-    let mut names: Vec<_> = names.flatten().collect();
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .collect();
     names.sort();
     Ok(names)
 }

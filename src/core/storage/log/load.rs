@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
 use ottla_base::ids;
@@ -54,28 +55,33 @@ pub struct UnrecoveredLog {
 }
 
 impl UnrecoveredLog {
+    /// Completes interrupted changes of the directory, and lists its files. Reads no segment
+    /// otherwise.
     pub(crate) fn open(
         partition_dir: Arc<PartitionDir>,
         identity: LogIdentity,
         config: Arc<LogConfig>,
         now_ms: i64,
     ) -> Result<Self> {
-        let names =
-            finish_interrupted_changes(&partition_dir, quarantine_of(&partition_dir, &identity))?;
+        let quarantine = quarantine_of(&partition_dir, &identity);
+        let names = finish_interrupted_changes(&partition_dir, quarantine)?;
+
         let files = segment_files(&names);
-        let limits = SegmentLimits::of(&config);
         let bases = bases_of(&files, FileKind::Log);
-        let of_segments = files.iter().filter(|(kind, _)| *kind != FileKind::Snapshot);
-        let orphans = of_segments
+        let snapshots = bases_of(&files, FileKind::Snapshot);
+        let orphans = files
+            .iter()
+            .filter(|(kind, base)| *kind != FileKind::Snapshot && !bases.contains(base))
             .map(|(_, base)| *base)
-            .filter(|base| !bases.contains(base))
             .collect();
+
+        let limits = SegmentLimits::of(&config);
         let open = |base: &i64| {
             let exists = |kind| files.contains(&(kind, *base));
             Arc::new(Segment::open(&partition_dir, *base, limits, now_ms, exists))
         };
         let segments = bases.iter().map(open).collect();
-        let snapshots = bases_of(&files, FileKind::Snapshot);
+
         Ok(Self {
             identity,
             dir: partition_dir,
@@ -102,99 +108,145 @@ impl UnrecoveredLog {
     /// Recovers the log if necessary and makes it available.
     pub(crate) fn recover(
         mut self,
-        mut known: Checkpointed,
+        mut checkpointed: Checkpointed,
         deferred_io: Arc<DeferredIo>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
         let mut marked = self.marked_damage()?;
-        let (mut epochs, has_invalid_epochs) = self.load_epochs()?;
+        let (epochs, has_invalid_epochs) = self.load_epochs()?;
         let checkpointed_epochs = Arc::clone(epochs.entries());
-        let checkpointed_start = known.log_start;
-        known.log_start = self.confirmed_log_start(&known, &epochs);
-        let to_scan = &mut marked.segments;
-        to_scan.extend(self.restore_lost_files(&known, &epochs, now_ms)?);
-        let missing = self.resolve_overlaps(&known, now_ms)?;
-        to_scan.extend(self.restore_start(&known, checkpointed_start, &epochs, now_ms)?);
+        let unconfirmed_start = checkpointed.log_start;
+        checkpointed.log_start = self.confirmed_log_start(&checkpointed, &epochs);
+
+        // Complete the segment list. The segments that stand for lost files are marked, so that
+        // recovery reports their offsets as damaged.
+        let lost = self.restore_lost_files(&checkpointed, &epochs, now_ms)?;
+        marked.segments.extend(lost);
+        let gaps = self.resolve_overlaps(&checkpointed, now_ms)?;
+        let placeholder = self.restore_start(&checkpointed, unconfirmed_start, &epochs, now_ms)?;
+        marked.segments.extend(placeholder);
+
+        let recovered = self.recover_segments(epochs, &marked, &checkpointed, now_ms)?;
+        let snapshots = if recovered.may_have_removed {
+            offsets_of(&self.dir, FileKind::Snapshot)?
+        } else {
+            std::mem::take(&mut self.snapshots)
+        };
+
+        let log = self.build(recovered, &checkpointed, deferred_io, now_ms);
+        if let Some(cleaned_to) = checkpointed.cleaned_to {
+            log.restore_cleaned_offset(cleaned_to);
+        }
+        log.load_producers(snapshots)?;
+        if has_invalid_epochs || log.contradicts_last_batch(&checkpointed_epochs)? {
+            log.rebuild_epochs(&checkpointed_epochs)?;
+        }
+
+        log.record_gaps_between_segments(gaps);
+        log.record_damage_at_start(&marked.unsynced);
+        if !log.damaged_ranges().is_empty() || !marked.segments.is_empty() {
+            log.try_mark_damaged_segments();
+        }
+
+        log.release();
+        Ok(log)
+    }
+
+    /// Runs the [`Recovery`], makes sure that there is an active segment, and determines the start
+    /// and the end of the log.
+    fn recover_segments(
+        &self,
+        mut epochs: EpochCache,
+        marked: &MarkedDamage,
+        checkpointed: &Checkpointed,
+        now_ms: i64,
+    ) -> Result<Recovered> {
         let quarantine = quarantine_of(&self.dir, &self.identity);
-        let mut recovery = Recovery::new(&self.dir, quarantine, &self.config, &mut epochs, known);
+        let mut recovery = Recovery::new(
+            &self.dir,
+            quarantine,
+            &self.config,
+            &mut epochs,
+            *checkpointed,
+        );
         recovery.has_skipped_damage = marked.has_skipped_damage;
         let mut segments = recovery.run(self.segments.clone(), &marked.segments)?;
-        let (mut damaged_ranges, mut end_offset) = (recovery.damaged_ranges, recovery.end_offset);
-        let (mut is_as_found, has_skipped_damage) =
-            (!recovery.may_have_removed, recovery.has_skipped_damage);
-        self.warn_of_short_log(end_offset, &known);
-        if end_offset < known.log_start {
+        let Recovery {
+            mut damaged_ranges,
+            mut end_offset,
+            mut may_have_removed,
+            has_skipped_damage,
+            ..
+        } = recovery;
+
+        self.warn_of_short_log(end_offset, checkpointed);
+        if end_offset < checkpointed.log_start {
             self.remove_all(std::mem::take(&mut segments))?;
             damaged_ranges.clear();
-            is_as_found = false;
+            may_have_removed = true;
         }
+
         if segments.is_empty() {
-            end_offset = known.log_start;
+            end_offset = checkpointed.log_start;
         }
-        segments.extend(
-            self.new_active_segment(&segments, &damaged_ranges, end_offset, now_ms)?
-                .map(Arc::new),
-        );
+        let active = self.new_active_segment(&segments, &damaged_ranges, end_offset, now_ms)?;
+        segments.extend(active.map(Arc::new));
+
+        // Only a tiered log can start before its first segment.
         let first_base = segments.first().map_or(0, |first| first.base_offset());
-        let local_start = known.log_start.max(first_base);
-        let log_start = self.config.remote.map_or(local_start, |_| known.log_start);
+        let local_start = checkpointed.log_start.max(first_base);
+        let log_start = if self.config.remote.is_some() {
+            checkpointed.log_start
+        } else {
+            local_start
+        };
         let removed_epoch = epochs.confine(log_start, end_offset);
-        let recovered = Recovered {
+
+        Ok(Recovered {
             segments,
             has_skipped_damage: has_skipped_damage && !damaged_ranges.is_empty(),
             damaged_ranges,
             marked_segments: marked.segments.clone(),
+            may_have_removed,
             epochs,
             removed_epoch,
             log_start,
             local_start,
             end_offset,
-        };
-        let snapshots = if is_as_found {
-            std::mem::take(&mut self.snapshots)
-        } else {
-            offsets_of(&self.dir, FileKind::Snapshot)?
-        };
-        let log = self.build(recovered, &known, deferred_io, now_ms);
-        known
-            .cleaned_to
-            .inspect(|offset| log.restore_cleaned_offset(*offset));
-        log.load_producers(snapshots)?;
-        if has_invalid_epochs || log.contradicts_last_batch(&checkpointed_epochs)? {
-            log.rebuild_epochs(&checkpointed_epochs)?;
-        }
-        log.record_gaps_between_segments(missing);
-        log.record_damage_at_start(&marked.unsynced);
-        if !log.damaged_ranges().is_empty() || !marked.segments.is_empty() {
-            log.try_mark_damaged_segments();
-        }
-        log.release();
-        Ok(log)
+        })
     }
 
-    fn warn_of_short_log(&self, end_offset: i64, known: &Checkpointed) {
+    fn warn_of_short_log(&self, end_offset: i64, checkpointed: &Checkpointed) {
         let partition = &self.identity.topic_partition;
-        if end_offset < known.recovery_point {
-            tracing::warn!(%partition, end_offset, recovery_point = known.recovery_point,
-                "log ends before its recovery point; synced records may be lost");
+        if end_offset < checkpointed.recovery_point {
+            tracing::warn!(
+                %partition,
+                end_offset,
+                recovery_point = checkpointed.recovery_point,
+                "log ends before its recovery point; synced records may be lost"
+            );
         }
-        if end_offset < known.log_start {
-            tracing::warn!(%partition, end_offset, log_start = known.log_start,
-                "log end offset is below the log start offset; starting an empty log");
+        if end_offset < checkpointed.log_start {
+            tracing::warn!(
+                %partition,
+                end_offset,
+                log_start = checkpointed.log_start,
+                "log end offset is below the log start offset; starting an empty log"
+            );
         }
     }
 
     /// Moves segments to the quarantine.
     fn remove_all(&self, segments: Segments) -> Result<()> {
         let quarantine = quarantine_of(&self.dir, &self.identity);
-        quarantine.link(
-            Reason::Recovery,
-            segments.iter().map(|segment| segment.log().path()),
-        )?;
+        let paths = segments.iter().map(|segment| segment.log().path());
+        quarantine.link(Reason::Recovery, paths)?;
+
         for segment in segments {
             segment.mark_deleted()?;
         }
-        finish_interrupted_changes(&self.dir, quarantine).map(drop)
+        finish_interrupted_changes(&self.dir, quarantine)?;
+        Ok(())
     }
 
     /// The metadata log has its own repair, which runs before the log is loaded.
@@ -203,16 +255,21 @@ impl UnrecoveredLog {
     }
 
     /// See [`Overlaps::resolve`].
-    fn resolve_overlaps(&mut self, known: &Checkpointed, now_ms: i64) -> Result<Vec<Range<i64>>> {
+    fn resolve_overlaps(
+        &mut self,
+        checkpointed: &Checkpointed,
+        now_ms: i64,
+    ) -> Result<Vec<Range<i64>>> {
         let is_unchanged = |hash| hash == hash_of(self.identity.topic_id, &self.segments);
-        if self.is_metadata_log() || known.segments_hash.is_some_and(is_unchanged) {
+        if self.is_metadata_log() || checkpointed.segments_hash.is_some_and(is_unchanged) {
             return Ok(Vec::new());
         }
+
         let overlaps = Overlaps {
             dir: &self.dir,
             quarantine: quarantine_of(&self.dir, &self.identity),
             limits: SegmentLimits::of(&self.config),
-            is_uncompacted: known.is_uncompacted(&self.config),
+            is_uncompacted: checkpointed.is_uncompacted(&self.config),
             now_ms,
         };
         overlaps.resolve(&mut self.segments)
@@ -223,34 +280,40 @@ impl UnrecoveredLog {
     /// their copies. See [`Log::missing_start`].
     fn restore_start(
         &mut self,
-        known: &Checkpointed,
-        checkpointed_start: i64,
+        checkpointed: &Checkpointed,
+        unconfirmed_start: i64,
         epochs: &EpochCache,
         now_ms: i64,
     ) -> Result<Option<i64>> {
         let Some(first_epoch) = epochs.entries().first() else {
             return Ok(None);
         };
-        let (start, first) = (
-            first_epoch.start_offset.max(checkpointed_start),
-            self.segments.first(),
-        );
-        let end = match first {
+
+        let start = first_epoch.start_offset.max(unconfirmed_start);
+        let first_segment = self.segments.first();
+        let end = match first_segment {
             Some(first) => first.base_offset(),
-            None if known.clean_shutdown => known.recovery_point,
+            None if checkpointed.clean_shutdown => checkpointed.recovery_point,
             None => start,
         };
         if start >= end || self.config.remote.is_some() || self.is_metadata_log() {
             return Ok(None);
         }
-        tracing::warn!(partition = %self.identity.topic_partition, offsets = ?start..end,
-            "first segments are missing; searching the other replicas for their records");
-        let placeholder =
-            match Segment::create(&self.dir, start, SegmentLimits::of(&self.config), now_ms) {
-                Err(error) if error.is_disk_full() => return Ok(None),
-                created => created?,
-            };
-        first.map_or(Ok(()), |first| placeholder.date_like(first))?;
+
+        tracing::warn!(
+            partition = %self.identity.topic_partition,
+            offsets = ?start..end,
+            "first segments are missing; searching the other replicas for their records"
+        );
+        let limits = SegmentLimits::of(&self.config);
+        let placeholder = match Segment::create(&self.dir, start, limits, now_ms) {
+            Err(error) if error.is_disk_full() => return Ok(None),
+            created => created?,
+        };
+        if let Some(first) = first_segment {
+            placeholder.date_like(first)?;
+        }
+
         self.segments.insert(0, Arc::new(placeholder));
         Ok(Some(start))
     }
@@ -261,7 +324,7 @@ impl UnrecoveredLog {
     /// Removes the indexes of segments that the log does not need.
     fn restore_lost_files(
         &mut self,
-        known: &Checkpointed,
+        checkpointed: &Checkpointed,
         epochs: &EpochCache,
         now_ms: i64,
     ) -> Result<Vec<i64>> {
@@ -271,49 +334,65 @@ impl UnrecoveredLog {
             .map_or(0, |first| first.start_offset);
         // The repair of the metadata log removes `.log` files and leaves their indexes.
         let is_metadata_log = self.is_metadata_log();
+
         let mut lost = Vec::new();
         for base in self.orphans.iter().rev().copied() {
-            let at = self
+            let index = self
                 .segments
                 .partition_point(|segment| segment.base_offset() < base);
-            let previous = at
+            let previous = index
                 .checked_sub(1)
                 .and_then(|previous| self.segments.get(previous));
+            let next = self.segments.get(index);
+
+            // Compaction may have merged the records into the previous segment.
             let is_merged =
                 previous.is_some_and(|previous| previous.next_offset().is_ok_and(|end| end > base));
-            let end = self
-                .segments
-                .get(at)
-                .map_or(known.recovery_point, |next| next.base_offset());
-            let indexes = [FileKind::OffsetIndex, FileKind::TimeIndex].map(|kind| {
-                self.dir
-                    .file(kind, base)
-                    .metadata()
-                    .and_then(|file| file.modified())
-            });
-            if let [Ok(_), Ok(modified)] = indexes
-                && !is_merged
-                && !is_metadata_log
-                && end > base.max(log_start)
-            {
-                let segment =
-                    Segment::create(&self.dir, base, SegmentLimits::of(&self.config), now_ms)?;
-                // Retention uses this time for a segment without records.
-                let dated = segment.open_log()?.set_modified(modified);
-                dated.map_err(StorageError::io("date", &segment.log().path()))?;
-                self.segments.insert(at, Arc::new(segment));
-                lost.push(base);
-            } else {
-                for kind in [
-                    FileKind::OffsetIndex,
-                    FileKind::TimeIndex,
-                    FileKind::TxnIndex,
-                ] {
-                    self.dir.disk.remove(&self.dir.file(kind, base))?;
+            let end = next.map_or(checkpointed.recovery_point, |next| next.base_offset());
+            let is_needed = !is_merged && !is_metadata_log && end > base.max(log_start);
+
+            match self.indexes_modified(base) {
+                Some(modified) if is_needed => {
+                    let segment = self.create_lost_segment(base, modified, now_ms)?;
+                    self.segments.insert(index, Arc::new(segment));
+                    lost.push(base);
                 }
+                _ => self.remove_indexes(base)?,
             }
         }
         Ok(lost)
+    }
+
+    /// Returns the modification time of the time index at `base`, or `None` if that or the offset
+    /// index is missing.
+    fn indexes_modified(&self, base: i64) -> Option<SystemTime> {
+        let modified = |kind| self.dir.file(kind, base).metadata()?.modified();
+        match [FileKind::OffsetIndex, FileKind::TimeIndex].map(modified) {
+            [Ok(_), Ok(modified)] => Some(modified),
+            _ => None,
+        }
+    }
+
+    /// Creates an empty `.log` file with the modification time `modified`, which retention uses for
+    /// a segment without records.
+    fn create_lost_segment(&self, base: i64, modified: SystemTime, now_ms: i64) -> Result<Segment> {
+        let segment = Segment::create(&self.dir, base, SegmentLimits::of(&self.config), now_ms)?;
+        segment
+            .open_log()?
+            .set_modified(modified)
+            .map_err(StorageError::io("date", &segment.log().path()))?;
+        Ok(segment)
+    }
+
+    fn remove_indexes(&self, base: i64) -> Result<()> {
+        for kind in [
+            FileKind::OffsetIndex,
+            FileKind::TimeIndex,
+            FileKind::TxnIndex,
+        ] {
+            self.dir.disk.remove(&self.dir.file(kind, base))?;
+        }
+        Ok(())
     }
 
     /// Returns a new segment at `end_offset` if the log has none, or if its last one ends with
@@ -340,6 +419,7 @@ impl UnrecoveredLog {
         if !self.has_file(epoch_cache::FILE_NAME) {
             return Ok((EpochCache::empty(Arc::clone(&self.dir)), false));
         }
+
         match EpochCache::load(Arc::clone(&self.dir)) {
             Err(error) if error.is_damage() => {
                 let partition = &self.identity.topic_partition;
@@ -353,23 +433,29 @@ impl UnrecoveredLog {
     /// Returns the lower of the checkpointed log start offset and the start of the first leader
     /// epoch, because a damaged checkpoint would delete records on all replicas. DeleteRecords
     /// writes the epochs, so an unsynced log without them starts at 0.
-    fn confirmed_log_start(&self, known: &Checkpointed, epochs: &EpochCache) -> i64 {
+    fn confirmed_log_start(&self, checkpointed: &Checkpointed, epochs: &EpochCache) -> i64 {
         let confirmed = match epochs.entries().first() {
-            Some(first) => known.log_start.min(first.start_offset),
-            None if known.recovery_point > 0 => known.log_start,
+            Some(first) => checkpointed.log_start.min(first.start_offset),
+            None if checkpointed.recovery_point > 0 => checkpointed.log_start,
             None => 0,
         };
-        if confirmed < known.log_start {
-            tracing::warn!(partition = %self.identity.topic_partition, checkpointed = known.log_start, confirmed,
-                "log start offset contradicts the leader epoch checkpoint; using the lower offset");
+
+        if confirmed < checkpointed.log_start {
+            tracing::warn!(
+                partition = %self.identity.topic_partition,
+                checkpointed = checkpointed.log_start,
+                confirmed,
+                "log start offset contradicts the leader epoch checkpoint; using the lower offset"
+            );
         }
         confirmed
     }
 
+    /// Assembles the log. Its producer state is not loaded yet.
     fn build(
         self,
         parts: Recovered,
-        known: &Checkpointed,
+        checkpointed: &Checkpointed,
         deferred_io: Arc<DeferredIo>,
         now_ms: i64,
     ) -> Arc<Log> {
@@ -377,15 +463,17 @@ impl UnrecoveredLog {
         let offsets = Offsets::new(
             parts.log_start,
             parts.local_start,
-            known.high_watermark,
+            checkpointed.high_watermark,
             end,
         );
 
         // Recovery has rebuilt the indexes of all segments after the trusted ones, and they are not
         // synced yet.
-        let first_rebuilt = parts.segments.get(trusted_count(&parts.segments, known));
+        let first_rebuilt = parts
+            .segments
+            .get(trusted_count(&parts.segments, checkpointed));
         let indexed_point = first_rebuilt.map_or(end.segment_base, |segment| segment.base_offset());
-        let recovery_point = known.recovery_point_at(end.offset);
+        let recovery_point = checkpointed.recovery_point_at(end.offset);
         let flush_state = FlushState::new(
             recovery_point,
             indexed_point,
@@ -393,7 +481,7 @@ impl UnrecoveredLog {
             now_ms,
         );
 
-        let unsynced_offsets = parts.synced_end(known, &self.config)..end.offset;
+        let unsynced_offsets = parts.synced_end(checkpointed, &self.config)..end.offset;
         let unchecked_end = parts.unchecked_end();
         let damage = Damage::new(
             parts.damaged_ranges,
@@ -401,7 +489,7 @@ impl UnrecoveredLog {
             unsynced_offsets,
             unchecked_end,
         );
-        let has_lost_end = end.offset < known.recovery_point;
+        let has_lost_end = end.offset < checkpointed.recovery_point;
 
         Arc::new_cyclic(|me| Log {
             identity: self.identity,
@@ -430,9 +518,13 @@ struct Recovered {
     /// Base offsets of the segments whose damage was known before the recovery.
     marked_segments: BTreeSet<i64>,
     has_skipped_damage: bool,
+    /// Whether segments or producer snapshots may have been removed since the files were listed.
+    may_have_removed: bool,
+
     epochs: EpochCache,
     /// See [`EpochCache::confine`].
     removed_epoch: Option<i32>,
+
     log_start: i64,
     local_start: i64,
     end_offset: i64,
@@ -440,13 +532,15 @@ struct Recovered {
 
 impl Recovered {
     /// Returns the offset below which the records are known to be synced.
-    fn synced_end(&self, known: &Checkpointed, config: &LogConfig) -> i64 {
-        if known.clean_shutdown {
+    fn synced_end(&self, checkpointed: &Checkpointed, config: &LogConfig) -> i64 {
+        if checkpointed.clean_shutdown {
             return i64::MAX;
         }
-        let checkpointed = match config.flush_messages {
-            1 => known.recovery_point.max(known.high_watermark),
-            _ => known.recovery_point,
+
+        // If each batch is synced, the high watermark covers only synced records.
+        let synced_end = match config.flush_messages {
+            1 => checkpointed.recovery_point.max(checkpointed.high_watermark),
+            _ => checkpointed.recovery_point,
         };
 
         // A backup of a running node can have copied the checkpoints after the segment.
@@ -456,19 +550,18 @@ impl Recovered {
                 && !self.marked_segments.contains(&range.segment_base)
                 && is_missing_end(&self.segments, range)
         });
-        missing_end.map_or(checkpointed, |range| range.first_offset.min(checkpointed))
+        missing_end.map_or(synced_end, |range| range.first_offset.min(synced_end))
     }
 
     /// Returns the end offset of the last segment that was loaded without recovery.
     fn unchecked_end(&self) -> i64 {
         let is_unchecked = |segment: &Arc<Segment>| segment.integrity().has_unchecked_batches();
-        self.segments
-            .iter()
-            .rposition(is_unchecked)
-            .map_or(0, |last| {
-                let next = self.segments.get(last + 1);
-                next.map_or(self.end_offset, |next| next.base_offset())
-            })
+        let Some(last) = self.segments.iter().rposition(is_unchecked) else {
+            return 0;
+        };
+
+        let next = self.segments.get(last + 1);
+        next.map_or(self.end_offset, |next| next.base_offset())
     }
 }
 
@@ -479,11 +572,14 @@ fn quarantine_of<'a>(dir: &'a PartitionDir, identity: &'a LogIdentity) -> Quaran
     }
 }
 
+/// Returns whether the last damaged range is in the last segment and reaches the log end.
 fn ends_with_damage(segments: &Segments, damaged_ranges: &[DamagedRange], end_offset: i64) -> bool {
-    let last = segments.last().zip(damaged_ranges.last());
-    last.is_some_and(|(segment, range)| {
-        range.segment_base == segment.base_offset() && range.next_offset == end_offset
-    })
+    match (segments.last(), damaged_ranges.last()) {
+        (Some(segment), Some(range)) => {
+            range.segment_base == segment.base_offset() && range.next_offset == end_offset
+        }
+        _ => false,
+    }
 }
 
 /// Returns whether the file of `range` only ends early, after an intact batch or inside the next

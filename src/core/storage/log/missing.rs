@@ -5,12 +5,13 @@
 
 use std::ops::{Range, RangeInclusive};
 use std::os::unix::fs::MetadataExt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::Log;
 use super::scan::{damaged, merge};
 use super::state::Writer;
 use crate::batch::AnyBatch;
+use crate::batch_iter::DamagedRange;
 use crate::disk::{Durability, with_suffix};
 use crate::error::{Result, StorageError};
 use crate::names::DELETED_SUFFIX;
@@ -21,6 +22,15 @@ use crate::segment::{Segment, index_of};
 
 /// Changes of a directory within this time may have the same modification time.
 const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(2);
+
+/// The offset gaps of a segment.
+#[derive(Default)]
+struct SegmentGaps {
+    /// The gaps after the last batch from which compaction has removed records.
+    gaps: Vec<Range<i64>>,
+    /// Whether the segment has such a batch.
+    is_compacted: bool,
+}
 
 impl Log {
     /// Replaces the missing files of all segments, and returns whether there were any. A file that
@@ -33,10 +43,6 @@ impl Log {
     /// Like [`Log::replace_missing_files`], only for open segments, whose content is lost when they
     /// are closed.
     pub fn replace_missing_open_files(&self) -> Result<bool> {
-        let is_unlinked = |file: &LazyFile| {
-            let open = file.open(Blocking::Forbidden);
-            open.is_ok_and(|open| open.metadata().is_ok_and(|open| open.nlink() == 0))
-        };
         self.replace_missing_files_of(|segment| {
             segment.log().is_open() && is_unlinked(segment.log())
         })
@@ -50,27 +56,34 @@ impl Log {
             .metadata()
             .and_then(|dir| dir.modified())
             .ok();
-        if !self.damage.is_dir_checked(modified) {
-            let is_final = |time: &std::time::SystemTime| {
-                time.elapsed().is_ok_and(|age| age > TIMESTAMP_RESOLUTION)
-            };
-            let modified = modified.filter(is_final);
-            self.replace_missing_files()?;
-            self.damage.set_dir_checked(modified);
+        if self.damage.is_dir_checked(modified) {
+            return Ok(());
         }
+
+        // A recent time is not remembered, because the next change of the directory could have the
+        // same one.
+        let is_final =
+            |time: &SystemTime| time.elapsed().is_ok_and(|age| age > TIMESTAMP_RESOLUTION);
+        let modified = modified.filter(is_final);
+
+        self.replace_missing_files()?;
+        self.damage.set_dir_checked(modified);
         Ok(())
     }
 
+    /// Like [`Log::replace_missing_files`], for the segments for which `is_selected` returns true.
     fn replace_missing_files_of(&self, is_selected: impl Fn(&Segment) -> bool) -> Result<bool> {
         let is_affected = |segment: &Segment| is_selected(segment) && segment.has_missing_file();
         if !self.segments().iter().any(|segment| is_affected(segment)) {
             return Ok(false);
         }
+
         // The broker itself removes and renames files only under this lock.
         let writer = self.lock_writer();
         if self.is_closed() || !self.dir.path().exists() {
             return Ok(false);
         }
+
         if !self.dir.path().join(partition_metadata::FILE_NAME).exists() {
             partition_metadata::write(
                 self.disk(),
@@ -79,47 +92,70 @@ impl Log {
                 Durability::Synced,
             )?;
         }
+
+        // Start with the last segment, because each one may take its modification time from the
+        // next one.
         let segments = self.segments();
-        // Each segment may need the time of the next one.
         for (index, segment) in segments.iter().enumerate().rev() {
             if is_affected(segment) {
                 let next = segments.get(index + 1).map(|next| &**next);
                 self.replace_files(&writer, segment, next)?;
             }
         }
+
         self.disk().sync_dir(&self.dir.path())?;
         Ok(true)
     }
 
+    /// Replaces the missing files of one segment. `next` is the segment after it.
     fn replace_files(
         &self,
         _writer: &Writer,
         segment: &Segment,
         next: Option<&Segment>,
     ) -> Result<()> {
-        let (log, aborts) = (segment.log(), segment.txn_index().file());
-        tracing::error!(segment = %log.path().display(), "files of a segment were removed by another process");
-        if !segment.txn_index().is_empty() && !aborts.exists() && !self.write_again(aborts)? {
-            aborts.open_or_create()?;
+        let log_file = segment.log();
+        let txn_file = segment.txn_index().file();
+        tracing::error!(
+            segment = %log_file.path().display(),
+            "files of a segment were removed by another process"
+        );
+
+        let lacks_txn_index = !segment.txn_index().is_empty() && !txn_file.exists();
+        if lacks_txn_index && !self.write_again(txn_file)? {
+            txn_file.open_or_create()?;
             segment.reject_txn_index();
         }
-        if !log.exists() && !self.write_again(log)? {
-            // A sparse file of the same size keeps all positions valid, and the repair compares the
-            // size with the fetched batches.
-            let (file, size) = (log.open_or_create()?, segment.size_bytes());
-            self.disk().truncate(&file, &log.path(), size)?;
-            if let Some(next) = next {
-                segment.date_like(next)?;
-            }
-            if let Some((_, end_offset)) = self.extent_of(segment).filter(|_| size > 0) {
-                let mut damaged_ranges = self.damage.ranges().to_vec();
-                damaged_ranges.retain(|range| range.segment_base != segment.base_offset());
-                let lost = damaged(segment, 0..size, segment.base_offset()..end_offset);
-                merge(&mut damaged_ranges, segment, vec![lost]);
-                self.set_damaged_ranges(damaged_ranges);
-            }
+
+        if !log_file.exists() && !self.write_again(log_file)? {
+            self.replace_lost_log_file(segment, next)?;
         }
+
         segment.replace_missing_indexes()
+    }
+
+    /// Replaces a `.log` file whose content is lost, and records all its offsets as damaged.
+    /// Requires the lock of the log.
+    fn replace_lost_log_file(&self, segment: &Segment, next: Option<&Segment>) -> Result<()> {
+        // A sparse file of the same size keeps all positions valid, and the repair compares the
+        // size with the fetched batches.
+        let file = segment.log().open_or_create()?;
+        let size = segment.size_bytes();
+        self.disk().truncate(&file, &segment.log().path(), size)?;
+        if let Some(next) = next {
+            segment.date_like(next)?;
+        }
+
+        if size > 0
+            && let Some((_, end_offset)) = self.extent_of(segment)
+        {
+            let mut damaged_ranges = self.damage.ranges().to_vec();
+            damaged_ranges.retain(|range| range.segment_base != segment.base_offset());
+            let lost = damaged(segment, 0..size, segment.base_offset()..end_offset);
+            merge(&mut damaged_ranges, segment, vec![lost]);
+            self.set_damaged_ranges(damaged_ranges);
+        }
+        Ok(())
     }
 
     /// Copies the content of a removed file to its path. Returns false if the file is not open.
@@ -128,9 +164,12 @@ impl Log {
         let Ok(open) = file.open(Blocking::Forbidden) else {
             return Ok(false);
         };
+
+        // After a crash, both Ottla and Apache Kafka remove files with this suffix.
         let temporary = with_suffix(&file.path(), DELETED_SUFFIX);
         self.disk().write_copy(&open, 0, &temporary)?;
         self.disk().rename(&temporary, &file.path())?;
+
         file.close();
         Ok(true)
     }
@@ -139,22 +178,23 @@ impl Log {
     /// damage, returns the first offset of a gap that startup has found between two segments, until
     /// the repair has examined it.
     pub fn missing_segment(&self) -> Option<Range<i64>> {
-        let (damaged_ranges, segments, start) = (
-            self.damage.ranges(),
-            self.segments.load(),
-            self.local_start_offset(),
-        );
+        let damaged_ranges = self.damage.ranges();
+        let segments = self.segments.load();
+        let start = self.local_start_offset();
+
         if damaged_ranges.is_empty() && self.gaps.has_gap_between_segments() {
             let first = start.max(*self.suspected_gaps()?.start());
             return Some(first..first + 1);
         }
-        let whole = damaged_ranges.iter().find(|range| {
+
+        let covers_segment = |range: &&DamagedRange| {
             let segment = segments.get(index_of(&segments, range.segment_base));
             range.position == 0
                 && range.next_offset > start
                 && segment.is_some_and(|segment| segment.size_bytes() == range.end)
-        });
-        whole.map(|range| range.first_offset.max(start)..range.next_offset)
+        };
+        let range = damaged_ranges.iter().find(covers_segment)?;
+        Some(range.first_offset.max(start)..range.next_offset)
     }
 
     /// Returns whether the log ended before its checkpointed recovery point at startup. Its last
@@ -167,7 +207,9 @@ impl Log {
     /// had them. Their segments were removed with the indexes while the broker was stopped,
     /// possibly on purpose.
     pub fn missing_start(&self) -> Option<Range<i64>> {
-        let (segments, damaged_ranges) = (self.segments.load(), self.damage.ranges());
+        let segments = self.segments.load();
+        let damaged_ranges = self.damage.ranges();
+
         let first = segments.first().filter(|first| first.is_placeholder())?;
         let range = damaged_ranges
             .first()
@@ -179,14 +221,20 @@ impl Log {
     /// Blocks.
     pub fn skip_missing_start(&self, offset: i64, now_ms: i64) -> Result<()> {
         let writer = self.lock_writer();
-        let Some(missing) = self.missing_start().filter(|_| !self.is_closed()) else {
+        let Some(missing) = self.missing_start() else {
             return Ok(());
         };
+        if self.is_closed() {
+            return Ok(());
+        }
+
         let offset = offset.min(missing.end);
         self.offsets.raise_high_watermark(offset);
         if offset < missing.end {
             return self.raise_log_start(&writer, offset);
         }
+
+        // All missing offsets are skipped, so the placeholder can be removed.
         self.remove_oldest(&writer, false, 1, now_ms)
     }
 
@@ -211,24 +259,28 @@ impl Log {
     /// Suspects the offsets that startup has found `missing` between segments, unless compaction or
     /// known damage explains them.
     pub(super) fn suspect_missing_segments(&self, missing: &[Range<i64>]) {
-        let (damaged_ranges, offsets) = (
-            self.damaged_ranges(),
-            self.local_start_offset()..self.log_end_offset(),
-        );
-        for missing in missing
-            .iter()
-            .filter(|missing| Some(missing.start) >= self.cleaned_to())
-        {
-            if offsets.contains(&(missing.end - 1))
-                && damaged_ranges
-                    .iter()
-                    .all(|range| range.next_offset != missing.end)
-            {
-                tracing::warn!(partition = %self.topic_partition(), offsets = ?missing, "log has an offset gap between two segments");
-                self.gaps
-                    .suspect_between_segments(missing.start.max(offsets.start));
-                self.disk().report_damage();
+        let damaged_ranges = self.damaged_ranges();
+        let local_offsets = self.local_start_offset()..self.log_end_offset();
+
+        for gap in missing {
+            let is_compacted = self
+                .cleaned_to()
+                .is_some_and(|cleaned_to| gap.start < cleaned_to);
+            let is_damaged = damaged_ranges
+                .iter()
+                .any(|range| range.next_offset == gap.end);
+            if is_compacted || is_damaged || !local_offsets.contains(&(gap.end - 1)) {
+                continue;
             }
+
+            tracing::warn!(
+                partition = %self.topic_partition(),
+                offsets = ?gap,
+                "log has an offset gap between two segments"
+            );
+            self.gaps
+                .suspect_between_segments(gap.start.max(local_offsets.start));
+            self.disk().report_damage();
         }
     }
 
@@ -238,20 +290,25 @@ impl Log {
     /// Stops at the last segment that appears compacted. The records of earlier gaps could return
     /// without their tombstones and transaction markers.
     pub fn gaps_between_segments(&self, offset: i64) -> Result<Vec<Range<i64>>> {
-        let (segments, mut gaps) = (self.segments(), Vec::new());
+        let segments = self.segments();
+        let mut between = Vec::new();
+
         for segment in segments.iter().skip(index_of(&segments, offset)).rev() {
-            let (mut inner, is_compacted) = self.offset_gaps_of(segment)?;
+            let SegmentGaps {
+                mut gaps,
+                is_compacted,
+            } = self.offset_gaps_of(segment)?;
             let end_offset = segment.next_offset()?;
-            gaps.extend(
-                inner
-                    .pop_if(|gap| gap.start >= end_offset)
-                    .map(|gap| end_offset..gap.end),
-            );
-            if is_compacted || !inner.is_empty() {
+            if let Some(gap) = gaps.pop_if(|gap| gap.start >= end_offset) {
+                between.push(end_offset..gap.end);
+            }
+
+            // The remaining gaps are inside the segment.
+            if is_compacted || !gaps.is_empty() {
                 break;
             }
         }
-        Ok(gaps)
+        Ok(between)
     }
 
     /// Turns one of [`Log::gaps_between_segments`] into a damaged range, unless the log has changed
@@ -259,14 +316,16 @@ impl Log {
     pub fn record_gap_as_damage(&self, gap: Range<i64>) -> Result<()> {
         let _writer = self.lock_writer();
         let segments = self.segments();
+
         if let Some(segment) = segments.get(index_of(&segments, gap.start))
             && let Some((size, end_offset)) = self.extent_of(segment)
             && (segment.next_offset()?..end_offset) == gap
         {
-            let (mut all, mut own) = (self.damage.ranges().to_vec(), self.damage_in(segment));
-            own.push(damaged(segment, size..size, gap));
-            merge(&mut all, segment, own);
-            self.set_damaged_ranges(all);
+            let mut damaged_ranges = self.damage.ranges().to_vec();
+            let mut in_segment = self.damage_in(segment);
+            in_segment.push(damaged(segment, size..size, gap));
+            merge(&mut damaged_ranges, segment, in_segment);
+            self.set_damaged_ranges(damaged_ranges);
         }
         Ok(())
     }
@@ -288,12 +347,14 @@ impl Log {
     /// have been their tombstones.
     pub fn last_offset_gaps(&self, offsets: Range<i64>) -> Result<Vec<Range<i64>>, StorageError> {
         let segments = self.segments();
-        let from_first = segments.iter().skip(index_of(&segments, offsets.start));
-        for segment in from_first
+        let newest_first = segments
+            .iter()
+            .skip(index_of(&segments, offsets.start))
             .rev()
-            .filter(|segment| segment.base_offset() < offsets.end)
-        {
-            let (gaps, is_compacted) = self.offset_gaps_of(segment)?;
+            .filter(|segment| segment.base_offset() < offsets.end);
+
+        for segment in newest_first {
+            let SegmentGaps { gaps, is_compacted } = self.offset_gaps_of(segment)?;
             if is_compacted || !gaps.is_empty() {
                 return Ok(gaps);
             }
@@ -301,21 +362,24 @@ impl Log {
         Ok(Vec::new())
     }
 
-    /// Returns the offset gaps of a segment after its last batch that lacks records, and whether it
-    /// has such a batch.
-    fn offset_gaps_of(&self, segment: &Segment) -> Result<(Vec<Range<i64>>, bool)> {
-        let (mut gaps, mut is_compacted) = (Vec::new(), false);
+    /// Finds the offset gaps of a segment by reading its batch headers. Blocks.
+    fn offset_gaps_of(&self, segment: &Segment) -> Result<SegmentGaps> {
         let Some((size, end_offset)) = self.extent_of(segment) else {
-            return Ok((gaps, is_compacted));
+            return Ok(SegmentGaps::default());
         };
+
         let file = segment.open_log()?;
         let mut walk = segment.walk_headers(&file, 0, size, &[]);
+
+        let mut gaps = Vec::new();
+        let mut is_compacted = false;
         let mut expected = segment.base_offset().max(self.local_start_offset());
         while let Some(next) = walk.next_header() {
             let batch = next.map_err(|error| segment.walk_failed(error))?.batch;
             // The header of a compressed message set of magic 0 or 1 has no first offset.
             if let AnyBatch::Current(header) = batch {
-                if header.record_count <= header.last_offset_delta {
+                let lacks_records = header.record_count <= header.last_offset_delta;
+                if lacks_records {
                     gaps.clear();
                     is_compacted = true;
                 } else if header.base_offset > expected {
@@ -324,7 +388,18 @@ impl Log {
             }
             expected = expected.max(batch.next_offset());
         }
-        gaps.extend((expected < end_offset).then_some(expected..end_offset));
-        Ok((gaps, is_compacted))
+
+        if expected < end_offset {
+            gaps.push(expected..end_offset);
+        }
+        Ok(SegmentGaps { gaps, is_compacted })
     }
+}
+
+/// Returns whether a file is open, but has no name any more.
+fn is_unlinked(file: &LazyFile) -> bool {
+    let Ok(open) = file.open(Blocking::Forbidden) else {
+        return false;
+    };
+    open.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
 }

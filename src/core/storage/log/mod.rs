@@ -200,12 +200,14 @@ impl Log {
         read(&self.config.load())
     }
 
+    /// Applies a changed configuration of the topic.
     pub fn set_config(&self, config: Arc<LogConfig>) {
         self.flush_state.set_flush_messages(config.flush_messages);
         if config.remote.is_none() {
             // The remote segments are deleted when tiered storage is disabled.
             self.offsets.set_tiered_end(0);
         }
+
         self.config.store(config);
         self.disk().log_changes.increment_revision();
     }
@@ -260,6 +262,7 @@ impl Log {
         if !is_settled {
             self.advance_last_stable_offset();
         }
+
         high_watermark
     }
 
@@ -268,20 +271,22 @@ impl Log {
     /// [`Log::advance_last_stable_offset`].
     pub fn lift_high_watermark(&self, to: i64) -> (i64, bool) {
         let to = to.min(self.log_end_offset());
-        let before = self.offsets.raise_high_watermark(to);
-        if to > before && self.checkpoints.exist() {
+        let previous = self.offsets.raise_high_watermark(to);
+        if to > previous && self.checkpoints.exist() {
             self.disk().log_changes.set_new_high_watermarks();
         }
+
         // Without open transactions, the last stable offset follows the high watermark and does not
         // need an update.
-        let is_settled = to <= before || self.offsets.is_stable();
-        (to.max(before), is_settled)
+        let is_settled = to <= previous || self.offsets.is_stable();
+        (to.max(previous), is_settled)
     }
 
     /// Advances the last stable offset past transactions whose markers are below the high
     /// watermark. Blocks while an append holds the lock of the log.
     pub fn advance_last_stable_offset(&self) {
-        self.settle(&mut self.lock_writer());
+        let mut writer = self.lock_writer();
+        self.settle(&mut writer);
     }
 
     /// Like [`Log::advance_last_stable_offset`]. Returns false if the lock is not available within
@@ -299,6 +304,8 @@ impl Log {
         self.append_lock.lock(self.disk())
     }
 
+    /// Forgets the transactions whose markers are below the high watermark, and publishes the
+    /// resulting limit of the last stable offset.
     fn settle(&self, writer: &mut Writer) {
         writer.on_high_watermark(self.high_watermark());
         self.offsets.publish_first_unstable(writer.producers());
@@ -338,15 +345,16 @@ impl Log {
         self.segments.load_full()
     }
 
+    /// Returns the known producers in the order of their ids. Takes the lock of the log.
     pub fn active_producers(&self) -> Vec<ProducerSummary> {
         let writer = self.lock_writer();
-        let mut all: Vec<_> = writer
+        let mut producers: Vec<_> = writer
             .producers()
             .entries()
             .map(ProducerSummary::from)
             .collect();
-        all.sort_unstable_by_key(|producer| producer.producer_id);
-        all
+        producers.sort_unstable_by_key(|producer| producer.producer_id);
+        producers
     }
 
     /// Removes expired producers and returns their number.
@@ -385,6 +393,7 @@ impl Log {
         &self.dir
     }
 
+    /// Rejects further appends, and waits for one that is in progress.
     pub(crate) fn close_for_appends(&self) {
         self.append_lock.close(self.disk());
     }

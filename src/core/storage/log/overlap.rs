@@ -20,6 +20,7 @@ use siphasher::sip::SipHasher13;
 
 use super::scan::Scan;
 use crate::batch::AnyBatch;
+use crate::batch::header::NO_LEADER_EPOCH;
 use crate::batch_iter::{BatchIter, PositionedBatch};
 use crate::disk::with_suffix;
 use crate::error::Result;
@@ -29,6 +30,8 @@ use crate::quarantine::{Quarantine, Reason};
 use crate::reads::Blocking;
 use crate::segment::{OFFSET_SPAN_MAX, Segment, SegmentLimits, Segments, index_of};
 
+/// Returns a hash of the base offsets and sizes of the segments, with which startup recognizes an
+/// unchanged log.
 pub(super) fn hash_of(topic_id: Uuid, segments: &Segments) -> i64 {
     let mut hasher = SipHasher13::new();
     hasher.write(topic_id.as_bytes());
@@ -39,6 +42,7 @@ pub(super) fn hash_of(topic_id: Uuid, segments: &Segments) -> i64 {
     hasher.finish().cast_signed()
 }
 
+/// Resolves the overlaps in the directory of one log.
 pub(super) struct Overlaps<'a> {
     pub dir: &'a Arc<PartitionDir>,
     pub quarantine: Quarantine<'a>,
@@ -53,7 +57,8 @@ impl Overlaps<'_> {
     /// ones. Reads the last batches of each segment but the active one. Can be interrupted and
     /// repeated.
     pub fn resolve(&self, segments: &mut Segments) -> Result<Vec<Range<i64>>> {
-        let (mut index, mut missing) = (0, Vec::new());
+        let mut missing = Vec::new();
+        let mut index = 0;
         while let Some([segment, later @ ..]) = segments.get(index..)
             && let Some(next_base) = later.first().map(|next| next.base_offset())
         {
@@ -67,6 +72,7 @@ impl Overlaps<'_> {
                 Some(end) if end < next_base => missing.push(end..next_base),
                 _ => {}
             }
+
             segment.release();
             index += 1;
         }
@@ -80,21 +86,28 @@ impl Overlaps<'_> {
         later: &[Arc<Segment>],
         next_base: i64,
     ) -> Result<Option<i64>> {
-        let confirm = || match segment.next_offset() {
+        match self.end_by_indexes_or_batches(segment, later, next_base) {
+            Err(error) if error.is_damage() => Ok(None),
+            end => end,
+        }
+    }
+
+    /// Like [`Self::confirmed_end`], but damage may also be an error. Reads the complete segment
+    /// only if the indexes do not confirm an overlap.
+    fn end_by_indexes_or_batches(
+        &self,
+        segment: &Segment,
+        later: &[Arc<Segment>],
+        next_base: i64,
+    ) -> Result<Option<i64>> {
+        match segment.next_offset() {
             Ok(end) if end <= next_base || segment.indexes_refer_to(next_base, end)? => {
                 Ok(Some(end))
             }
             Err(error) if !error.is_damage() => Err(error),
             // The indexes may be missing, or belong to an earlier version of the file.
             _ => self.end_by_batches(segment, later, next_base),
-        };
-        confirm().or_else(|error| {
-            if error.is_damage() {
-                Ok(None)
-            } else {
-                Err(error)
-            }
-        })
+        }
     }
 
     /// Verifies all batches. An offset from `next_base` on counts if the previous batch or a later
@@ -107,17 +120,23 @@ impl Overlaps<'_> {
     ) -> Result<Option<i64>> {
         let file = segment.open_log()?;
         let mut walk = BatchIter::batches(&file, 0, segment.size_bytes());
-        let (mut end, mut unconfirmed) = (segment.base_offset(), None);
+
+        let mut end = segment.base_offset();
+        let mut unconfirmed = None;
         while let Some(next) = walk.next_complete() {
             let (positioned, _) = next.map_err(|error| segment.walk_failed(error))?;
-            let (first, last) = (positioned.first_offset(), positioned.batch.last_offset());
+            let first = positioned.first_offset();
+            let last = positioned.batch.last_offset();
             if first < end || last - segment.base_offset() > OFFSET_SPAN_MAX {
                 return Ok(None);
             }
-            unconfirmed =
-                (last >= next_base && first > end && end <= next_base).then_some(positioned);
+
+            // A batch that skips offsets to reach the next segment may only have a damaged offset.
+            let skips_to_next_segment = first > end && end <= next_base && last >= next_base;
+            unconfirmed = skips_to_next_segment.then_some(positioned);
             end = positioned.batch.next_offset();
         }
+
         let is_confirmed = match unconfirmed {
             Some(last) => !self.is_uncompacted && has_original(later, &last)?,
             None => true,
@@ -135,59 +154,82 @@ impl Overlaps<'_> {
         later: &[Arc<Segment>],
         missing: &mut Vec<Range<i64>>,
     ) -> Result<Segments> {
-        let (covered, rest) =
-            later.split_at(later.partition_point(|later| later.base_offset() < end));
-        let epoch = last_epoch(segment, end)?;
+        let covered_count = later.partition_point(|later| later.base_offset() < end);
+        let (covered, rest) = later.split_at(covered_count);
+
         // The epochs of a log also decrease after a restore of older metadata, so a lower one alone
         // proves nothing.
+        let epoch = last_epoch(segment, end)?;
         let truncated_epochs = diverged_epoch(segment, covered)?.unwrap_or(epoch)..epoch;
-        let (mut truncated, mut remaining) = (Vec::new(), Vec::new());
-        for later in rest.iter().cloned() {
-            let is_truncated = !truncated_epochs.is_empty()
-                && find(&later, later.base_offset())?
-                    .is_some_and(|first| truncated_epochs.contains(&first.batch.leader_epoch()));
-            later.release();
-            if is_truncated {
-                &mut truncated
-            } else {
-                &mut remaining
-            }
-            .push(later);
-        }
+        let (truncated, mut remaining) = partition_by_first_epoch(rest, &truncated_epochs)?;
+
         let removed = || covered.iter().chain(&truncated);
         let bases: Vec<i64> = removed().map(|removed| removed.base_offset()).collect();
-        tracing::warn!(segment = %segment.log().path().display(), end_offset = end, covered = ?bases,
+        tracing::warn!(
+            segment = %segment.log().path().display(),
+            end_offset = end,
+            covered = ?bases,
             "segment overlaps later ones, probably after a copy of the log directory; moving them \
-             to the quarantine");
-        self.quarantine.link(
-            Reason::Overlap,
-            removed().map(|removed| removed.log().path()),
-        )?;
-        // After a crash, only the covered segments identify these.
+             to the quarantine"
+        );
+        let paths = removed().map(|removed| removed.log().path());
+        self.quarantine.link(Reason::Overlap, paths)?;
+
+        // Remove the truncated segments first. After a crash, only the covered ones identify them.
         self.remove(&truncated)?;
-        if let Some(last) = covered.last()
-            && remaining.first().is_none_or(|next| next.base_offset() > end)
-            && let Some(first) = first_intact(last, end)?
-            // A truncation has removed the batches of an earlier epoch.
-            && first.batch.leader_epoch() >= epoch
+
+        let has_segment_at_end = remaining
+            .first()
+            .is_some_and(|next| next.base_offset() <= end);
+        if !has_segment_at_end
+            && let Some(last) = covered.last()
+            && let Some(remainder) = self.keep_remainder(last, end, epoch, missing)?
         {
-            match self.copy_remainder(last, first.position, end) {
-                Ok(remainder) => {
-                    missing.extend((end < first.first_offset()).then(|| end..first.first_offset()));
-                    remaining.insert(0, remainder);
-                }
-                Err(error) if error.is_disk_full() => {
-                    tracing::warn!(segment = %last.log().path().display(), offset = end,
-                        "disk is full; the later batches of an overlapping segment are missing \
-                         from the log");
-                }
-                Err(error) => return Err(error),
-            }
+            remaining.insert(0, remainder);
         }
+
         self.remove(covered)?;
         Ok(remaining)
     }
 
+    /// Copies the batches of a covered segment from the offset `end` on to a new segment, and adds
+    /// a gap before them to `missing`. Returns `None` if no batch continues the log, which ends in
+    /// `epoch` there, or if the disk is full.
+    fn keep_remainder(
+        &self,
+        covered: &Segment,
+        end: i64,
+        epoch: i32,
+        missing: &mut Vec<Range<i64>>,
+    ) -> Result<Option<Arc<Segment>>> {
+        let Some(first) = first_intact(covered, end)? else {
+            return Ok(None);
+        };
+        // A truncation has removed the batches of an earlier epoch.
+        if first.batch.leader_epoch() < epoch {
+            return Ok(None);
+        }
+
+        let remainder = match self.copy_remainder(covered, first.position, end) {
+            Err(error) if error.is_disk_full() => {
+                tracing::warn!(
+                    segment = %covered.log().path().display(),
+                    offset = end,
+                    "disk is full; the later batches of an overlapping segment are missing from \
+                     the log"
+                );
+                return Ok(None);
+            }
+            copied => copied?,
+        };
+
+        if end < first.first_offset() {
+            missing.push(end..first.first_offset());
+        }
+        Ok(Some(remainder))
+    }
+
+    /// Deletes the files of the segments, and syncs the directory.
     fn remove(&self, segments: &[Arc<Segment>]) -> Result<()> {
         for segment in segments {
             // Indexes without their `.log` file would count as damage after a crash.
@@ -197,26 +239,51 @@ impl Overlaps<'_> {
                 FileKind::OffsetIndex,
                 FileKind::Log,
             ] {
-                self.dir
-                    .disk
-                    .remove(&self.dir.file(kind, segment.base_offset()))?;
+                let path = self.dir.file(kind, segment.base_offset());
+                self.dir.disk.remove(&path)?;
             }
         }
+
         self.dir.disk.sync_dir(&self.dir.path())
     }
 
     /// Copies the bytes from `position` on to a new segment at `base`.
     fn copy_remainder(&self, covered: &Segment, position: u64, base: i64) -> Result<Arc<Segment>> {
-        let (disk, path) = (&self.dir.disk, self.dir.file(FileKind::Log, base));
+        let disk = &self.dir.disk;
+        let path = self.dir.file(FileKind::Log, base);
+
         // After a crash, both Ottla and Apache Kafka remove files with this suffix.
         let temporary = with_suffix(&path, DELETED_SUFFIX);
         disk.write_copy(&*covered.open_log()?, position, &temporary)?;
         disk.rename(&temporary, &path)?;
         disk.sync_dir(&self.dir.path())?;
+
         let exists = |kind| self.dir.file(kind, base).exists();
         let remainder = Segment::open(self.dir, base, self.limits, self.now_ms, exists);
         Ok(Arc::new(remainder))
     }
+}
+
+/// Returns the segments whose first batch has one of the `epochs`, and the others.
+fn partition_by_first_epoch(
+    segments: &[Arc<Segment>],
+    epochs: &Range<i32>,
+) -> Result<(Segments, Segments)> {
+    let mut matching = Vec::new();
+    let mut others = Vec::new();
+    for segment in segments {
+        let is_matching = !epochs.is_empty()
+            && find(segment, segment.base_offset())?
+                .is_some_and(|first| epochs.contains(&first.batch.leader_epoch()));
+        segment.release();
+
+        if is_matching {
+            matching.push(Arc::clone(segment));
+        } else {
+            others.push(Arc::clone(segment));
+        }
+    }
+    Ok((matching, others))
 }
 
 /// Returns the first intact batch from `offset` on. Reads the complete segment.
@@ -227,9 +294,11 @@ fn first_intact(segment: &Segment, offset: i64) -> Result<Option<PositionedBatch
         end_offset: None,
         is_uncompacted: false,
     };
-    let (scanned, file) = (scan.run()?, segment.open_log()?);
+    let scanned = scan.run()?;
+
+    let file = segment.open_log()?;
     let mut walk =
-        BatchIter::headers(&file, 0, scanned.end.0).skipping_damage(scanned.damaged_ranges);
+        BatchIter::headers(&file, 0, scanned.end.position).skipping_damage(scanned.damaged_ranges);
     while let Some(next) = walk.next_header() {
         let next = next.map_err(|error| segment.walk_failed(error))?;
         if next.first_offset() >= offset {
@@ -258,25 +327,34 @@ fn diverged_epoch(segment: &Segment, covered: &[Arc<Segment>]) -> Result<Option<
 /// Returns the leader epoch of the batch that ends at `end`, or −1 if it cannot be found.
 fn last_epoch(segment: &Segment, end: i64) -> Result<i32> {
     let last = find(segment, end - 1)?;
-    Ok(last.map_or(-1, |last| last.batch.leader_epoch()))
+    Ok(last.map_or(NO_LEADER_EPOCH, |last| last.batch.leader_epoch()))
 }
 
 /// Returns whether one of `segments` has the batch, or the batch from which compaction has made it.
 fn has_original(segments: &[Arc<Segment>], compacted: &PositionedBatch) -> Result<bool> {
     let offset = compacted.first_offset();
-    let segment = segments.get(index_of(segments, offset));
-    let found = segment.map_or(Ok(None), |segment| find(segment, offset))?;
-    Ok(match (found.map(|found| found.batch), compacted.batch) {
-        (Some(AnyBatch::Current(original)), AnyBatch::Current(compacted)) => {
-            (original.base_offset, original.last_offset_delta)
-                == (offset, compacted.last_offset_delta)
-                && (original.max_timestamp == compacted.max_timestamp
-                    || original.record_count > compacted.record_count)
+    let Some(segment) = segments.get(index_of(segments, offset)) else {
+        return Ok(false);
+    };
+    let Some(candidate) = find(segment, offset)? else {
+        return Ok(false);
+    };
+
+    match (candidate.batch, compacted.batch) {
+        (AnyBatch::Current(original), AnyBatch::Current(compacted)) => {
+            // Compaction keeps the offsets of a batch. It changes the maximum timestamp only by
+            // removing records.
+            let has_same_offsets = original.base_offset == offset
+                && original.last_offset_delta == compacted.last_offset_delta;
+            let has_matching_records = original.max_timestamp == compacted.max_timestamp
+                || original.record_count > compacted.record_count;
+            Ok(has_same_offsets && has_matching_records)
         }
-        _ => false,
-    })
+        _ => Ok(false),
+    }
 }
 
+/// Like [`Segment::find`], in the whole segment. Returns `None` for damage.
 fn find(segment: &Segment, offset: i64) -> Result<Option<PositionedBatch>> {
     match segment.find(offset, segment.size_bytes(), &[], Blocking::Allowed) {
         Err(error) if error.is_damage() => Ok(None),

@@ -29,8 +29,9 @@ impl Log {
     /// Returns the last offset and epoch of each known producer.
     pub(crate) fn last_records(&self) -> HashMap<i64, LastRecord> {
         let writer = self.lock_writer();
-        let entries = writer.producers().entries();
-        entries
+        writer
+            .producers()
+            .entries()
             .map(|entry| {
                 let last = LastRecord {
                     data_offset: entry.last_batch().map(|batch| batch.last_offset),
@@ -66,16 +67,23 @@ impl Log {
     /// Takes over the pending verifications of `from`, which this log replaces.
     pub fn move_verifications(&self, from: &Log) {
         let mut writer = self.lock_writer();
-        writer.swap_verifications(&mut from.lock_writer());
+        let mut from_writer = from.lock_writer();
+        writer.swap_verifications(&mut from_writer);
     }
 
     /// Ends the open transactions without records, and replaces the producer snapshot at the log
     /// end. `last_offsets` has the last transactional record of each producer.
     pub(crate) fn end_empty_transactions(&self, last_offsets: &HashMap<i64, i64>) -> Result<()> {
         let mut writer = self.lock_writer();
-        let has_records = |id, first| last_offsets.get(&id).is_some_and(|last| *last >= first);
+
+        let has_records = |producer_id, first_offset| {
+            last_offsets
+                .get(&producer_id)
+                .is_some_and(|last_offset| *last_offset >= first_offset)
+        };
         writer.retain_transactions(has_records);
         self.offsets.publish_first_unstable(writer.producers());
+
         let end = self.log_end_offset();
         self.write_producer_snapshot(end, writer.producers())?;
         self.sync_snapshot(end)
@@ -98,6 +106,8 @@ impl Log {
         self.build_producers(writer, &mut snapshots, offset)
     }
 
+    /// Replays the log up to `offset`, and replaces the producer state of `writer`. `snapshots` has
+    /// the offsets of the snapshots on disk.
     fn build_producers(
         &self,
         writer: &mut Writer,
@@ -112,17 +122,21 @@ impl Log {
             log_start: self.log_start_offset(),
             snapshots: &mut *snapshots,
         };
-        let mut newest = None;
+
+        // Write a snapshot at the start of each replayed segment, as a roll does.
+        let mut last_written = None;
         let mut producers = source.producers_at(offset, |base, producers| {
-            newest = Some(base);
+            last_written = Some(base);
             self.write_producer_snapshot(base, producers)
         })?;
-        let newest = newest.or_else(|| snapshots.range(..=offset).next_back().copied());
+        let newest = last_written.or_else(|| snapshots.range(..=offset).next_back().copied());
         writer.set_snapshot_offset(newest.unwrap_or(0));
+
         self.set_damaged_ranges(damaged_ranges);
         if producers.has_skipped_damage {
             self.record_skipped_damage();
         }
+
         producers.on_high_watermark(self.high_watermark());
         self.offsets.publish_first_unstable(&producers);
         writer.replace_producers(producers);
@@ -143,13 +157,13 @@ fn remove_stray_snapshots(
         .map(|segment| segment.base_offset())
         .collect();
     let newest = snapshots.range(..=end).next_back().copied();
+
     for offset in snapshots.clone() {
-        let is_of_last_stop =
+        let is_of_last_shutdown =
             Some(offset) == newest && bases.last().is_none_or(|last| offset > *last);
-        if !bases.contains(&offset) && !is_of_last_stop {
-            partition_dir
-                .disk
-                .remove(&partition_dir.file(FileKind::Snapshot, offset))?;
+        if !bases.contains(&offset) && !is_of_last_shutdown {
+            let path = partition_dir.file(FileKind::Snapshot, offset);
+            partition_dir.disk.remove(&path)?;
             snapshots.remove(&offset);
         }
     }

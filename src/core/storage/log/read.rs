@@ -33,6 +33,7 @@ pub enum ReadBound {
     LogEnd,
 }
 
+/// Reason for a failed read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error("offset {offset} is outside the range {log_start} to {log_end}")]
@@ -124,10 +125,12 @@ pub struct ReadResult {
     pub last_stable_offset: i64,
     pub log_start_offset: i64,
     pub log_end_offset: i64,
+
     /// The first batch exceeds `max_bytes` and was omitted.
     pub first_batch_too_large: bool,
     /// More data is available in later segments.
     pub has_more: bool,
+
     /// `Some`, possibly empty, only for [`ReadBound::LastStable`].
     pub aborted: Option<Vec<AbortedRange>>,
     /// Epoch and end offset at which the reader's log diverges from this one. Set by the partition.
@@ -153,6 +156,7 @@ impl ReadResult {
         }
     }
 
+    /// Returns the size of the records, whether they are local or downloaded.
     pub fn records_bytes(&self) -> usize {
         match &self.slice {
             Some(slice) => slice.len,
@@ -162,15 +166,17 @@ impl ReadResult {
 }
 
 /// Segment and positions of a read.
-struct Found {
+struct ReadSpan {
+    /// Index of `segment` in the segment list.
     index: usize,
     segment: Arc<Segment>,
     first: PositionedBatch,
+    /// Position up to which the reader may read, regardless of `max_bytes`.
     end: u64,
 }
 
-/// A position, with the segments to which it refers.
-type Located = (Guard<Arc<Segments>>, Found);
+/// A span, with the segment list to which its index refers.
+type Located = (Guard<Arc<Segments>>, ReadSpan);
 
 impl Log {
     /// Reads up to `max_bytes` from the batch that contains `offset`, below `bound`. Never skips a
@@ -178,17 +184,24 @@ impl Log {
     pub fn read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
         let is_gone =
             |error: &ReadError| matches!(error, ReadError::Storage(error) if error.is_not_found());
+
         let mut options = *options;
         loop {
             match retry_if_deleted(|| self.try_read(&options), is_gone) {
+                // A file was damaged or removed. Repeat the read now that the damage is known.
                 Err(ReadError::Storage(error))
                     if self.record_new_damage(&error, options.blocking)? => {}
+
+                // The read has skipped offsets that remote storage may have.
                 Ok(read)
                     if read.first_offset > options.offset
                         && self.may_be_remote(options.offset..read.first_offset) =>
                 {
                     return Err(ReadError::RemoteUnknown);
                 }
+
+                // The read has skipped offsets, possibly because of damage. Repeat it with
+                // verification.
                 Ok(read)
                     if read.first_offset > options.offset
                         && !options.verify
@@ -196,6 +209,7 @@ impl Log {
                 {
                     options.verify = true;
                 }
+
                 read => return read,
             }
         }
@@ -210,11 +224,13 @@ impl Log {
         segment.is_some_and(|segment| segment.integrity().distrust_index()) || self.is_uncompacted()
     }
 
+    /// A single attempt of [`Log::read`].
     fn try_read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
         let offset = options.offset;
         let mut result = self.empty_result(options);
         let end = self.offsets.end();
         self.check_range(offset, &end)?;
+
         let bound_offset = match options.bound {
             ReadBound::HighWatermark => result.high_watermark,
             ReadBound::LastStable => result.last_stable_offset,
@@ -223,30 +239,30 @@ impl Log {
         if offset >= bound_offset {
             return Ok(result);
         }
-        let Some((segments, found)) = self.locate_checked(options, bound_offset, &end)? else {
+
+        let Some((segments, span)) = self.locate_checked(options, bound_offset, &end)? else {
             return Ok(result);
         };
-        let first_bytes = found.first.batch.size_bytes();
+        let first_bytes = span.first.batch.size_bytes();
         if first_bytes > options.max_bytes && !options.min_one_batch {
             result.first_batch_too_large = true;
             return Ok(result);
         }
-        let available = usize::try_from(found.end - found.first.position).unwrap_or(usize::MAX);
-        let len = options.max_bytes.max(first_bytes).min(available);
+
+        let available_bytes = usize::try_from(span.end - span.first.position).unwrap_or(usize::MAX);
+        let len = options.max_bytes.max(first_bytes).min(available_bytes);
+        // The read probably has only one complete batch, so the next read starts after that one.
         if len < 2 * first_bytes {
-            found.segment.set_next_read(&found.first);
+            span.segment.set_next_read(&span.first);
         }
+
         if options.bound == ReadBound::LastStable {
-            let upper = upper_offset(&segments, &found, len as u64, end.offset, options.blocking)?;
-            result.aborted = Some(aborted(
-                &segments,
-                found.index,
-                offset,
-                upper,
-                options.blocking,
-            )?);
+            let upper = upper_offset(&segments, &span, len as u64, end.offset, options.blocking)?;
+            let aborted = aborted_ranges(&segments, span.index, offset, upper, options.blocking)?;
+            result.aborted = Some(aborted);
         }
-        result.first_offset = found.first.first_offset();
+
+        result.first_offset = span.first.first_offset();
         result.new_batch = options
             .new_batch
             .filter(|new| new.header.base_offset == result.first_offset && new.size_bytes() == len)
@@ -255,8 +271,8 @@ impl Log {
             .last()
             .is_some_and(|last| last.base_offset() > offset && last.base_offset() < bound_offset);
         result.slice = Some(FileSlice {
-            file: found.segment.open_log_with(options.blocking)?,
-            position: found.first.position,
+            file: span.segment.open_log_with(options.blocking)?,
+            position: span.first.position,
             len,
         });
         Ok(result)
@@ -270,8 +286,11 @@ impl Log {
         bound_offset: i64,
         end: &End,
     ) -> Result<Option<Located>, ReadError> {
-        let (offset, blocking) = (options.offset, options.blocking);
-        if options.max_bytes > 0 || options.min_one_batch {
+        let offset = options.offset;
+        let blocking = options.blocking;
+
+        let returns_records = options.max_bytes > 0 || options.min_one_batch;
+        if returns_records {
             if options.verify {
                 self.verify_before_read(offset, options.max_bytes, blocking)?;
             } else {
@@ -280,20 +299,24 @@ impl Log {
         }
         // The position of the bound is looked up as well.
         self.check_before_read(bound_offset, 0, blocking)?;
+
         let damaged_ranges = self.damage.ranges();
         let damage =
             first_unreadable(&damaged_ranges, options).filter(|damage| damage.start < bound_offset);
         let limit = damage.as_ref().map_or(bound_offset, |damage| damage.start);
+
         let segments = self.segments.load();
-        let mut found = None;
+        let mut span = None;
         if offset < limit {
-            found = locate(&segments, options, limit, end, &damaged_ranges)?;
+            span = locate(&segments, options, limit, end, &damaged_ranges)?;
         }
+
         // Retention may have removed the segment during the lookup. It advances the log start
         // offset before it removes files, so checking the offset again detects this.
         self.check_range(offset, end)?;
-        match (found, damage) {
-            (Some(found), _) => Ok(Some((segments, found))),
+
+        match (span, damage) {
+            (Some(span), _) => Ok(Some((segments, span))),
             // The offset is damaged, or compaction has removed all records between it and the
             // damage.
             (None, Some(damage)) => Err(ReadError::Corrupt {
@@ -304,10 +327,12 @@ impl Log {
         }
     }
 
+    /// Fails unless `offset` is in the local part of the log, or at its end.
     fn check_range(&self, offset: i64, end: &End) -> Result<(), ReadError> {
         if (self.local_start_offset()..=end.offset).contains(&offset) {
             return Ok(());
         }
+
         let log_start = self.log_start_offset();
         if (log_start..=end.offset).contains(&offset) && self.config.load().remote.is_some() {
             return Err(ReadError::Tiered);
@@ -343,7 +368,7 @@ impl Log {
     ) -> Result<Vec<AbortedRange>, StorageError> {
         let segments = self.segments.load_full();
         let index = index_of(&segments, from);
-        aborted(&segments, index, from, upper, Blocking::Allowed)
+        aborted_ranges(&segments, index, from, upper, Blocking::Allowed)
     }
 }
 
@@ -380,19 +405,24 @@ pub(super) fn retry_if_deleted<T, E>(
     }
 }
 
+/// Finds the first batch of a read, and the position at which the read must end. Returns `None` if
+/// there is no batch from the requested offset up to `bound_offset`.
 fn locate(
     segments: &Segments,
     options: &ReadOptions<'_>,
     bound_offset: i64,
     log_end: &End,
     damaged_ranges: &[DamagedRange],
-) -> Result<Option<Found>, StorageError> {
-    let (offset, blocking) = (options.offset, options.blocking);
+) -> Result<Option<ReadSpan>, StorageError> {
+    let offset = options.offset;
+    let blocking = options.blocking;
+
     // Compaction may have removed the end of a segment, so the batch may be in a later one.
     for (index, segment) in segments.iter().enumerate().skip(index_of(segments, offset)) {
         if segment.base_offset() >= bound_offset {
             return Ok(None);
         }
+
         let end = bound_position(
             segments,
             index,
@@ -408,19 +438,20 @@ fn locate(
         let Some(first) = first else {
             continue;
         };
-        // The position of the bound may be after a damaged range.
-        let range = damaged_ranges
+
+        // The position of the bound may be after a damaged range, at which the read must end.
+        let next_damage = damaged_ranges
             .iter()
             .filter(|range| {
                 range.segment_base == segment.base_offset() && range.position >= first.end()
             })
             .map(|range| range.position)
             .min();
-        return Ok(Some(Found {
+        return Ok(Some(ReadSpan {
             index,
             segment: Arc::clone(segment),
             first,
-            end: range.map_or(end, |range| range.min(end)),
+            end: next_damage.map_or(end, |position| position.min(end)),
         }));
     }
     Ok(None)
@@ -434,21 +465,26 @@ pub(super) fn last_batch(
     end: u64,
     log_end: &End,
 ) -> Result<Option<PositionedBatch>, StorageError> {
-    let (offset, last) = (options.offset, log_end.last);
-    if segment.base_offset() != log_end.segment_base || offset < last.offset || end <= last.position
-    {
+    let offset = options.offset;
+    let last = log_end.last;
+    let is_active = segment.base_offset() == log_end.segment_base;
+    if !is_active || offset < last.offset || end <= last.position {
         return Ok(None);
     }
-    let found = match options.new_batch {
+
+    let candidate = match options.new_batch {
         Some(new) if new.header.base_offset == last.offset => Some(PositionedBatch {
             batch: AnyBatch::Current(new.header),
             position: last.position,
         }),
         _ => segment.batch_at(last.position, end, options.blocking)?,
     };
+
     // After a truncation, a different batch may be at this position, so check its offsets.
-    Ok(found
-        .filter(|found| found.first_offset() == last.offset && found.batch.last_offset() >= offset))
+    let is_requested = |positioned: &PositionedBatch| {
+        positioned.first_offset() == last.offset && positioned.batch.last_offset() >= offset
+    };
+    Ok(candidate.filter(is_requested))
 }
 
 /// Returns the position in a segment up to which a reader with the limit `bound_offset` may read.
@@ -463,6 +499,8 @@ fn bound_position(
     let Some(segment) = segments.get(index) else {
         return Ok(0);
     };
+
+    // No lookup is needed if the bound is after the segment or at the log end.
     if let Some(next) = segments.get(index + 1)
         && next.base_offset() <= bound_offset
     {
@@ -471,6 +509,7 @@ fn bound_position(
     if bound_offset == log_end.offset && segment.base_offset() == log_end.segment_base {
         return Ok(log_end.position);
     }
+
     let size = segment.size_bytes();
     let bound = segment.find(bound_offset, size, damaged_ranges, blocking)?;
     Ok(bound.map_or(size, |batch| batch.position))
@@ -480,40 +519,39 @@ fn bound_position(
 /// aborted transactions. It need not be exact.
 fn upper_offset(
     segments: &Segments,
-    found: &Found,
+    span: &ReadSpan,
     len: u64,
     log_end_offset: i64,
     blocking: Blocking,
 ) -> Result<i64, StorageError> {
-    let end = found.first.position + len;
-    let index = found.segment.offset_index();
+    // The first index entry after the read is sufficient. Without one, the end of the segment is.
+    let end = span.first.position + len;
+    let index = span.segment.offset_index();
     let split = index.split_at(blocking, |entry| u64::from(entry.position) < end);
-    if let Some(entry) = found.segment.unless_truncated(split, blocking)?.after
-        && found.segment.is_valid_entry(entry, blocking)?
+    if let Some(entry) = span.segment.unless_truncated(split, blocking)?.after
+        && span.segment.is_valid_entry(entry, blocking)?
     {
         return Ok(entry.offset);
     }
-    Ok(segments
-        .get(found.index + 1)
-        .map_or(log_end_offset, |next| next.base_offset()))
+
+    let next = segments.get(span.index + 1);
+    Ok(next.map_or(log_end_offset, |next| next.base_offset()))
 }
 
-fn aborted(
+/// Like [`aborted_txns`], with only the fields of a Fetch response.
+fn aborted_ranges(
     segments: &Segments,
     first_segment: usize,
     from: i64,
     upper: i64,
     blocking: Blocking,
 ) -> Result<Vec<AbortedRange>, StorageError> {
-    Ok(
-        aborted_txns(segments, first_segment, from, upper, blocking)?
-            .iter()
-            .map(|txn| AbortedRange {
-                producer_id: txn.producer_id,
-                first_offset: txn.first_offset,
-            })
-            .collect(),
-    )
+    let txns = aborted_txns(segments, first_segment, from, upper, blocking)?;
+    let ranges = txns.iter().map(|txn| AbortedRange {
+        producer_id: txn.producer_id,
+        first_offset: txn.first_offset,
+    });
+    Ok(ranges.collect())
 }
 
 /// Returns the aborted transactions in a range. A transaction is indexed in the segment that
@@ -525,19 +563,21 @@ pub(crate) fn aborted_txns(
     upper: i64,
     blocking: Blocking,
 ) -> Result<Vec<AbortedTxn>, StorageError> {
-    let mut found = Vec::new();
+    let mut txns = Vec::new();
     for segment in segments.iter().skip(first_segment) {
-        match segment
+        let is_complete = match segment
             .txn_index()
-            .collect(from, upper, &mut found, blocking)
+            .collect(from, upper, &mut txns, blocking)
         {
             Err(error) if error.is_damage() => {
                 segment.reject_txn_index();
                 return Err(StorageError::WrongTxnIndex);
             }
-            Ok(false) => {}
-            is_complete => return is_complete.map(|_| found),
+            collected => collected?,
+        };
+        if is_complete {
+            break;
         }
     }
-    Ok(found)
+    Ok(txns)
 }

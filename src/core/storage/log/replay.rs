@@ -38,23 +38,15 @@ impl Source<'_> {
         at_segment: impl FnMut(i64, &ProducerState) -> Result<()>,
     ) -> Result<ProducerState> {
         let first_base = self.segments.first().map_or(0, |first| first.base_offset());
-        let mut producers = newest_snapshot(
-            self.dir,
-            self.snapshots,
-            first_base.min(self.log_start),
-            offset,
-        )?;
+        let start = first_base.min(self.log_start);
+        let mut producers = newest_snapshot(self.dir, self.snapshots, start, offset)?;
 
         // A producer whose batches are deleted can still send a retry (KIP-360). Its transaction
         // must not block the last stable offset, because compaction or damage may have removed the
         // marker. Its next batch in the log opens it again.
         if producers.end_offset() <= self.log_start {
-            self.advance(
-                &mut producers,
-                self.log_start.min(offset),
-                offset,
-                |_, _| Ok(()),
-            )?;
+            let deleted_end = self.log_start.min(offset);
+            self.advance(&mut producers, deleted_end, offset, |_, _| Ok(()))?;
             producers.retain_transactions(|_, _| false);
             producers.has_skipped_damage = false;
         }
@@ -73,12 +65,9 @@ impl Source<'_> {
         mut at_segment: impl FnMut(i64, &ProducerState) -> Result<()>,
     ) -> Result<()> {
         let from = producers.end_offset();
-        for (index, segment) in self
-            .segments
-            .iter()
-            .enumerate()
-            .skip(index_of(self.segments, from))
-        {
+        let segments = self.segments;
+
+        for (index, segment) in segments.iter().enumerate().skip(index_of(segments, from)) {
             // A snapshot at `offset` needs no replay, which would fail if the segment before it is
             // damaged.
             if segment.base_offset().max(from) >= offset {
@@ -87,12 +76,12 @@ impl Source<'_> {
             if segment.base_offset() > from {
                 at_segment(segment.base_offset(), producers)?;
             }
-            let end_offset = self
-                .segments
-                .get(index + 1)
-                .map_or(log_end, |next| next.base_offset());
+
+            let next = segments.get(index + 1);
+            let end_offset = next.map_or(log_end, |next| next.base_offset());
             self.replay(segment, end_offset, offset, producers)?;
         }
+
         producers.set_end_offset(offset);
         Ok(())
     }
@@ -107,37 +96,50 @@ impl Source<'_> {
         producers: &mut ProducerState,
     ) -> Result<()> {
         let size = segment.size_bytes();
-        let mut replay_rest = |damaged_ranges: &[DamagedRange]| {
-            let from = producers.end_offset();
-            let first = segment.find(from, size, damaged_ranges, Blocking::Allowed)?;
-            let start = first
-                .filter(|_| from > segment.base_offset())
-                .map_or(0, |first| first.position);
-            first.map_or(Ok(()), |_| {
-                replay_around(
-                    segment,
-                    start..size,
-                    until,
-                    damaged_ranges,
-                    producers,
-                    &mut Vec::new(),
-                )
-            })
-        };
         if !segment.integrity().has_unchecked_batches() {
-            match replay_rest(self.damaged_ranges) {
+            match replay_rest(segment, size, until, self.damaged_ranges, producers) {
+                // The segment was damaged after its check. The replay continues after the scan.
                 Err(error) if error.is_damage() => {}
                 replayed => return replayed,
             }
         }
-        merge(
-            self.damaged_ranges,
-            segment,
-            find_damage(segment, size, end_offset, false)?,
-        );
+
+        let scanned = find_damage(segment, size, end_offset, false)?;
+        merge(self.damaged_ranges, segment, scanned);
         segment.integrity().add_checked(0..u64::MAX);
-        replay_rest(self.damaged_ranges)
+
+        replay_rest(segment, size, until, self.damaged_ranges, producers)
     }
+}
+
+/// Applies the batches in the first `size` bytes of a segment, from the end of `producers` up to
+/// the offset `until`.
+fn replay_rest(
+    segment: &Segment,
+    size: u64,
+    until: i64,
+    damaged_ranges: &[DamagedRange],
+    producers: &mut ProducerState,
+) -> Result<()> {
+    let from = producers.end_offset();
+    let Some(first) = segment.find(from, size, damaged_ranges, Blocking::Allowed)? else {
+        return Ok(());
+    };
+
+    // A replay of the whole segment must also notice the damage before its first intact batch.
+    let start = if from > segment.base_offset() {
+        first.position
+    } else {
+        0
+    };
+    replay_around(
+        segment,
+        start..size,
+        until,
+        damaged_ranges,
+        producers,
+        &mut Vec::new(),
+    )
 }
 
 /// Returns the producer state at the start of the last of `segments`.
@@ -152,18 +154,23 @@ pub(super) fn at_last_segment(
     is_synced: bool,
     tiered_start: Option<i64>,
 ) -> Result<ProducerState> {
-    let base_of =
-        |segment: Option<&Arc<Segment>>| segment.map_or(0, |segment| segment.base_offset());
+    let first_base = segments.first().map_or(0, |first| first.base_offset());
+    let last_base = segments.last().map_or(0, |last| last.base_offset());
+
+    // The replay removes the later snapshots that are in this set.
     let mut snapshots = offsets_of(partition_dir, FileKind::Snapshot)?;
-    snapshots.retain(|offset| !is_synced || *offset <= base_of(segments.last()));
+    if is_synced {
+        snapshots.retain(|offset| *offset <= last_base);
+    }
+
     let mut source = Source {
         dir: partition_dir,
         segments,
         damaged_ranges,
-        log_start: base_of(segments.first()).min(tiered_start.unwrap_or(i64::MAX)),
+        log_start: first_base.min(tiered_start.unwrap_or(i64::MAX)),
         snapshots: &mut snapshots,
     };
-    source.producers_at(base_of(segments.last()), |_, _| Ok(()))
+    source.producers_at(last_base, |_, _| Ok(()))
 }
 
 /// Applies a batch to the producer state. Returns the transaction that it aborts. `bytes` is only
@@ -173,11 +180,14 @@ pub(super) fn apply_batch(
     header: &BatchHeader,
     bytes: &[u8],
 ) -> Option<AbortedTxn> {
-    let marker = Marker::of(header, bytes)
-        .inspect_err(
-            |error| tracing::warn!(offset = header.base_offset, %error, "skipped invalid control batch"),
-        )
-        .ok()?;
+    let marker = match Marker::of(header, bytes) {
+        Ok(marker) => marker,
+        Err(error) => {
+            tracing::warn!(offset = header.base_offset, %error, "skipped invalid control batch");
+            return None;
+        }
+    };
+
     let aborted = producers.aborted_by(header, marker);
     producers.apply(header, marker);
     aborted
@@ -196,12 +206,15 @@ pub(super) fn replay(
     if positions.is_empty() {
         return Ok(());
     }
-    let (file, failed) = (segment.open_log()?, |error| segment.walk_failed(error));
+
+    let file = segment.open_log()?;
+    let failed = |error| segment.walk_failed(error);
     let mut walk = BatchIter::headers(&file, positions.start, positions.end);
     while let Some(positioned) = walk.next_header().transpose().map_err(failed)?
         && positioned.batch.last_offset() < until
     {
         on_batch(&positioned)?;
+
         if let AnyBatch::Current(header) = positioned.batch {
             let needed_bytes = if header.is_control() {
                 header.size_bytes()
@@ -228,14 +241,18 @@ pub(super) fn replay_around(
     let is_ahead = |range: &&DamagedRange| {
         range.segment_base == segment.base_offset() && range.position >= start
     };
+
     for range in damaged_ranges.iter().filter(is_ahead) {
         let intact = positions.start..range.position;
         replay(segment, intact, until, producers, aborts, |_| Ok(()))?;
         if range.first_offset >= until {
             return Ok(());
         }
-        (positions.start, producers.has_skipped_damage) = (range.end, true);
+
+        positions.start = range.end;
+        producers.has_skipped_damage = true;
     }
+
     replay(segment, positions, until, producers, aborts, |_| Ok(()))
 }
 
@@ -257,16 +274,22 @@ fn newest_snapshot(
         if offset < start {
             break;
         }
+
         let bytes = std::fs::read(&path).map_err(StorageError::io("read", &path))?;
         match ProducerState::from_snapshot(&bytes, offset) {
             Ok(producers) => return Ok(producers),
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "discarded invalid producer snapshot");
+                tracing::warn!(
+                    path = %path.display(),
+                    %error,
+                    "discarded invalid producer snapshot"
+                );
                 partition_dir.disk.remove(&path)?;
                 snapshots.remove(&offset);
             }
         }
     }
+
     let mut producers = ProducerState::default();
     producers.set_end_offset(start);
     Ok(producers)

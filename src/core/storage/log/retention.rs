@@ -24,11 +24,14 @@ pub enum DeleteRecordsError {
     Storage(#[from] crate::error::StorageError),
 }
 
-/// Returns whether a segment exceeds the retention time of the disk. Blocks.
+/// Returns whether a segment exceeds the local retention time. Blocks.
 fn is_too_old(segment: &Segment, config: &LogConfig, now_ms: i64) -> Result<bool> {
     let (retention_ms, _) = config.local_retention();
+    if retention_ms < 0 {
+        return Ok(false);
+    }
+
     let newest_ms = match config.remote {
-        _ if retention_ms < 0 => return Ok(false),
         Some(remote) if !remote.is_copy_disabled => segment.newest_past_ms(now_ms)?,
         _ => segment.newest_ms(Blocking::Allowed)?,
     };
@@ -47,6 +50,7 @@ impl Log {
                 high_watermark,
             });
         }
+
         let writer = self.lock_writer();
         self.raise_log_start(&writer, offset)?;
         Ok(self.log_start_offset())
@@ -55,6 +59,7 @@ impl Log {
     /// Removes the segments that exceed the retention of the topic, and returns their number.
     pub fn apply_retention(&self, now_ms: i64) -> Result<u32> {
         let config = self.config();
+
         match self.replace_missing_files_if_changed() {
             // Retention must work on a full disk.
             Err(error) if error.is_disk_full() => {}
@@ -66,6 +71,7 @@ impl Log {
             Err(error) if error.is_not_found() => {}
             checked => checked?,
         }
+
         let mut writer = self.lock_writer();
         if self.is_closed() {
             return Ok(0);
@@ -74,26 +80,25 @@ impl Log {
             // Tiered storage may have been disabled.
             self.raise_log_start(&writer, self.local_start_offset())?;
         }
+
         let segments = self.segments.load_full();
-        let mut deletable = self.expired(&segments, &config, now_ms)?;
+        let mut deletable = self.count_expired(&segments, &config, now_ms)?;
         let needs_copies = self.needs_remote_copies(&config);
         if needs_copies {
             if deletable == segments.len() {
                 // The active segment can only be copied after a roll.
-                match self.roll(&mut writer, self.log_end_offset(), now_ms) {
-                    Err(error) if error.is_disk_full() => {}
-                    rolled => drop(rolled?),
+                if let Err(error) = self.roll(&mut writer, self.log_end_offset(), now_ms)
+                    && !error.is_disk_full()
+                {
+                    return Err(error);
                 }
             }
-            let (segments, end) = (
-                self.segments.load(),
-                self.tiered_end().max(self.log_start_offset()),
-            );
-            deletable = deletable.min(index_of(&segments, end));
+            deletable = deletable.min(self.count_without_pending_copy());
         }
         if deletable == 0 {
             return Ok(0);
         }
+
         if deletable == self.segments.load().len() {
             // A log always has an active segment, so create a new one before the old one is
             // removed.
@@ -103,6 +108,14 @@ impl Log {
         Ok(u32::try_from(deletable).unwrap_or(u32::MAX))
     }
 
+    /// Returns the number of oldest segments that need no remote copy any more: they have one, or
+    /// are below the log start offset.
+    fn count_without_pending_copy(&self) -> usize {
+        let segments = self.segments.load();
+        let end = self.tiered_end().max(self.log_start_offset());
+        index_of(&segments, end)
+    }
+
     /// Checks the maximum timestamps of the segments that appear to be expired. This may read
     /// complete segments, so it does not hold the lock of the log.
     fn check_expired_timestamps(&self, config: &LogConfig, now_ms: i64) -> Result<()> {
@@ -110,12 +123,14 @@ impl Log {
         if retention_ms < 0 || self.is_closed() {
             return Ok(());
         }
+
         let is_expired = |segment: &Segment| is_too_old(segment, config, now_ms);
         let segments = self.segments.load_full();
         for segment in segments.iter().filter(|segment| segment.size_bytes() > 0) {
             if is_expired(segment)? {
                 segment.check_largest_timestamp()?;
             }
+            // The check may have raised the timestamp.
             if !is_expired(segment)? {
                 break;
             }
@@ -125,31 +140,40 @@ impl Log {
 
     /// Returns the number of segments to remove. Counts from the oldest segment up to the first one
     /// that must be retained.
-    fn expired(&self, segments: &Segments, config: &LogConfig, now_ms: i64) -> Result<usize> {
-        let (log_start, high_watermark) = (self.log_start_offset(), self.high_watermark());
+    fn count_expired(&self, segments: &Segments, config: &LogConfig, now_ms: i64) -> Result<usize> {
+        let log_start = self.log_start_offset();
+        let high_watermark = self.high_watermark();
         let (_, retention_bytes) = config.local_retention();
-        let mut surplus_bytes =
-            u64::try_from(retention_bytes).map_or(0, |kept| self.size_bytes().saturating_sub(kept));
+        let mut surplus_bytes = match u64::try_from(retention_bytes) {
+            Ok(retention_bytes) => self.size_bytes().saturating_sub(retention_bytes),
+            // A negative value means no limit.
+            Err(_) => 0,
+        };
 
         let mut deletable = 0;
         for (index, segment) in segments.iter().enumerate() {
             let next = segments.get(index + 1);
             let end = next.map_or_else(|| self.log_end_offset(), |next| next.base_offset());
-            if end > high_watermark || (next.is_none() && segment.size_bytes() == 0) {
+            let is_empty_active = next.is_none() && segment.size_bytes() == 0;
+            if end > high_watermark || is_empty_active {
                 break;
             }
+
             let is_before_start = next.is_some_and(|next| next.base_offset() <= log_start);
             let is_too_old = is_too_old(segment, config, now_ms)?;
             let is_surplus = surplus_bytes > 0 && surplus_bytes >= segment.size_bytes();
             if !(is_before_start || is_too_old || is_surplus) {
                 break;
             }
+
             surplus_bytes = surplus_bytes.saturating_sub(segment.size_bytes());
             deletable += 1;
         }
         Ok(deletable)
     }
 
+    /// Removes the `count` oldest segments, unless no segment would remain. If remote storage
+    /// `has_copies` of them, the log start offset stays.
     pub(super) fn remove_oldest(
         &self,
         writer: &Writer,
@@ -161,6 +185,7 @@ impl Log {
         let Some((deletable, kept @ [first_kept, ..])) = segments.split_at_checked(count) else {
             return Ok(());
         };
+
         // Advance the start offsets before removing the files, so that readers do not access
         // missing segments.
         if has_copies {
@@ -169,6 +194,7 @@ impl Log {
         } else {
             self.raise_log_start(writer, first_kept.base_offset())?;
         }
+
         self.segments.set(kept.to_vec());
         self.retain_damaged_ranges(|range| range.segment_base >= first_kept.base_offset());
         self.discard(deletable, now_ms)
@@ -182,6 +208,7 @@ impl Log {
             self.deferred_io
                 .unlink_later(self.disk(), renamed, now_ms, delay_ms);
         }
+
         self.disk().sync_dir(&self.dir.path())
     }
 
@@ -190,11 +217,13 @@ impl Log {
         if !self.offsets.raise_log_start(to) {
             return Ok(());
         }
+
         let written = self.epochs.change(|epochs| epochs.truncate_from_start(to));
         self.offsets.publish_first_unstable(writer.producers());
         match written {
-            // If the disk is full, the next flush writes the epoch file. Records of DeleteRecords
-            // return after an earlier crash. Retention must work on a full disk to free space.
+            // Retention must work on a full disk to free space. The next flush then writes the
+            // epoch file. After a crash before that flush, the records that DeleteRecords has
+            // deleted are readable again.
             Err(error) if error.is_disk_full() => Ok(()),
             written => written,
         }

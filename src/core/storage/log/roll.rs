@@ -32,15 +32,15 @@ impl Log {
             Some(active) if !must_roll(writer, config, &active, size_bytes, header, now_ms)? => {
                 Ok(active)
             }
-            _ => self.roll(
-                writer,
-                self.log_end_offset().max(lowest_offset(header)),
-                now_ms,
-            ),
+            _ => {
+                let base_offset = self.log_end_offset().max(lowest_offset(header));
+                self.roll(writer, base_offset, now_ms)
+            }
         }
     }
 
-    /// Completes the active segment and starts a new one at `base_offset`.
+    /// Completes the active segment and starts a new one at `base_offset`, unless the active one
+    /// starts there.
     pub(super) fn roll(
         &self,
         writer: &mut Writer,
@@ -52,14 +52,16 @@ impl Log {
         {
             return Ok(active);
         }
+
         self.finish_active(writer, base_offset)?;
         self.create_segment(base_offset, now_ms)
     }
 
     /// Starts a new segment at the log end, unless the active one is empty.
     pub(crate) fn roll_now(&self, now_ms: i64) -> Result<()> {
-        self.roll(&mut self.lock_writer(), self.log_end_offset(), now_ms)
-            .map(drop)
+        let mut writer = self.lock_writer();
+        self.roll(&mut writer, self.log_end_offset(), now_ms)?;
+        Ok(())
     }
 
     /// Like [`Log::roll`], for removing all existing segments. If the disk is full, the active
@@ -70,9 +72,13 @@ impl Log {
             Err(error) if error.is_disk_full() => {}
             finished => finished?,
         }
-        self.create_segment(end, now_ms).map(drop)
+
+        self.create_segment(end, now_ms)?;
+        Ok(())
     }
 
+    /// Completes the files of the active segment, and writes the producer snapshot for the offset
+    /// `end`.
     fn finish_active(&self, writer: &mut Writer, end: i64) -> Result<()> {
         if let Some(active) = self.segments.active() {
             active.seal()?;
@@ -80,16 +86,16 @@ impl Log {
             // on when the segment was created.
             active.release_reserved()?;
         }
+
         self.write_snapshot(writer, end)
     }
 
+    /// Adds an empty active segment, and schedules the sync of the previous one.
     fn create_segment(&self, base_offset: i64, now_ms: i64) -> Result<Arc<Segment>> {
-        let segment = Arc::new(Segment::create(
-            &self.dir,
-            base_offset,
-            self.limits(),
-            now_ms,
-        )?);
+        let segment = Segment::create(&self.dir, base_offset, self.limits(), now_ms)?;
+        let segment = Arc::new(segment);
+
+        // Readers that see the new log end must find its segment in the list.
         self.segments.push(Arc::clone(&segment));
         self.offsets.set_end(End {
             offset: self.log_end_offset(),
@@ -97,15 +103,17 @@ impl Log {
             position: 0,
             last: LastBatch::UNKNOWN,
         });
+
         self.deferred_io.flush_later(self.me.clone());
         Ok(segment)
     }
 
-    /// Writes a producer snapshot for `offset`.
+    /// Writes a producer snapshot for `offset`, unless there is one for that or a later offset.
     pub(super) fn write_snapshot(&self, writer: &mut Writer, offset: i64) -> Result<()> {
         if writer.snapshot_offset() >= offset {
             return Ok(());
         }
+
         self.write_producer_snapshot(offset, writer.producers())?;
         writer.set_snapshot_offset(offset);
         Ok(())
@@ -118,9 +126,8 @@ impl Log {
         producers: &ProducerState,
     ) -> Result<()> {
         let path = self.dir.file(FileKind::Snapshot, offset);
-        self.disk()
-            .overwrite(&path, &producers.to_snapshot())
-            .map(drop)
+        self.disk().overwrite(&path, &producers.to_snapshot())?;
+        Ok(())
     }
 
     /// Syncs all records of the log. Blocks.
@@ -136,54 +143,69 @@ impl Log {
         }
     }
 
+    /// Syncs the segments that start before `offset`, and advances the recovery point. Blocks.
     fn flush_up_to(&self, offset: i64) -> Result<()> {
         if self.flush_state.is_flushed(offset, &self.offsets) {
             return Ok(());
         }
+
+        // The flush that held the lock may have synced these records, too.
         let _flushing = self.flush_state.lock();
         if self.flush_state.is_flushed(offset, &self.offsets) || self.is_deleted() {
             return Ok(());
         }
+
         // Startup does not accept records without their topic id.
         self.dir.sync_new_dir()?;
-        let from = self.recovery_point();
+
+        let recovery_point = self.recovery_point();
         // Read the log end before the segment list: if the log rolls in between, the list contains
         // one more segment, but always the one with this log end.
         let end = self.offsets.end();
         let segments = self.segments.load_full();
+
         // Sync only the segments before `offset`. Deferred I/O passes the base offset of the active
         // segment, which it does not sync.
-        let last = segments.partition_point(|segment| segment.base_offset() < offset);
-        let begin = from.min(self.flush_state.indexed_point());
-        let first = index_of(&segments, begin);
-        let mut indexed = begin;
-        for (index, segment) in segments.iter().enumerate().take(last).skip(first) {
+        let count = segments.partition_point(|segment| segment.base_offset() < offset);
+        let unsynced_from = recovery_point.min(self.flush_state.indexed_point());
+        let first = index_of(&segments, unsynced_from);
+        let mut indexed_point = unsynced_from;
+        for (index, segment) in segments.iter().enumerate().take(count).skip(first) {
             let next = segments.get(index + 1);
-            self.sync_segment(segment, next.is_some(), from)?;
-            indexed = next.unwrap_or(segment).base_offset();
+            self.sync_segment(segment, next.is_some(), recovery_point)?;
+            indexed_point = next.unwrap_or(segment).base_offset();
         }
-        let synced = match segments.get(last) {
+
+        let synced_end = match segments.get(count) {
             Some(next) => next.base_offset(),
             None => end.offset,
         };
         // Recovery does not read the synced batches again, so leader epochs must be durable before
         // the recovery point advances.
-        self.epochs.persist(synced, Durability::Synced)?;
-        self.flush_state.advance(indexed, synced);
+        self.epochs.persist(synced_end, Durability::Synced)?;
+        self.flush_state.advance(indexed_point, synced_end);
         Ok(())
     }
 
-    /// Syncs a segment. Its records below offset `from` are already synced.
-    fn sync_segment(&self, segment: &Segment, is_finished: bool, from: i64) -> Result<()> {
+    /// Syncs a segment, and its indexes if it `is_finished`. A segment that was never synced also
+    /// needs its producer snapshot and its name to be durable.
+    fn sync_segment(
+        &self,
+        segment: &Segment,
+        is_finished: bool,
+        recovery_point: i64,
+    ) -> Result<()> {
         match segment.sync(is_finished) {
             // Retention has removed the segment in the meantime, so there is nothing to sync.
             Err(error) if error.is_not_found() => return Ok(()),
-            other => other?,
+            synced => synced?,
         }
-        let is_new = segment.base_offset() >= from;
+
+        let is_new = segment.base_offset() >= recovery_point;
         if is_new {
             self.sync_snapshot(segment.base_offset())?;
         }
+
         // Completing the segment may have created an index file, so the directory must be synced.
         if is_new || is_finished {
             self.disk().sync_dir(&self.dir.path())?;
@@ -191,6 +213,7 @@ impl Log {
         Ok(())
     }
 
+    /// Syncs the producer snapshot for `offset`, if there is one.
     pub(super) fn sync_snapshot(&self, offset: i64) -> Result<()> {
         let path = self.dir.file(FileKind::Snapshot, offset);
         match self.disk().open(&path) {
@@ -232,7 +255,9 @@ impl Log {
     pub(crate) fn release_rolled(&self) {
         let _writer = self.lock_writer();
         if let Some((_active, rolled)) = self.segments.load().split_last() {
-            rolled.iter().for_each(|segment| segment.release());
+            for segment in rolled {
+                segment.release();
+            }
         }
     }
 
@@ -247,6 +272,7 @@ impl Log {
         if self.is_closed() {
             return Ok(());
         }
+
         let end = self.offsets.end();
         let old_end = writer.replace_previous_end(end.offset);
         for segment in self.segments.load().iter() {
@@ -258,10 +284,12 @@ impl Log {
             }
             segment.close_files_if_unused()?;
         }
+
         self.damage.raise_unchecked_end(old_end);
         Ok(())
     }
 
+    /// Returns whether the directory of the log was renamed for deletion.
     pub(crate) fn is_deleted(&self) -> bool {
         self.dir
             .path()
@@ -286,7 +314,8 @@ pub(super) fn fits_without_roll(
     writer: &Writer,
     config: &LogConfig,
     active: &Segment,
-    (count, size_bytes): (usize, u64),
+    count: usize,
+    size_bytes: u64,
     last: &BatchHeader,
     now_ms: i64,
 ) -> Result<bool> {
@@ -296,6 +325,8 @@ pub(super) fn fits_without_roll(
         && !must_roll(writer, config, active, size_bytes, last, now_ms)?)
 }
 
+/// Returns whether a write of `size_bytes` that ends with the batch `header` needs a new segment,
+/// because of its offsets, or the size, the indexes or the age of the active one.
 fn must_roll(
     writer: &Writer,
     config: &LogConfig,
@@ -309,6 +340,7 @@ fn must_roll(
     if header.last_offset() - active.base_offset() > OFFSET_SPAN_MAX {
         return Ok(true);
     }
+
     // The last entry of the time index is reserved for the maximum timestamp, which is added when
     // the segment is completed.
     let is_full = active.size_bytes() + size_bytes > config.segment_bytes()
@@ -317,6 +349,7 @@ fn must_roll(
     if is_full {
         return Ok(active.size_bytes() > 0);
     }
+
     let jitter_ms = writer.roll_jitter_ms(config);
     Ok(active.size_bytes() > 0
         && active.age_ms(now_ms, header.max_timestamp)? > config.roll_after_ms() - jitter_ms)

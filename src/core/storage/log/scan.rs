@@ -4,6 +4,10 @@
 //! have a damaged offset, be part of a record, or be at a position where the disk should not have
 //! written it. One rule decides: of the valid batches, the log consists of the largest sequence
 //! with increasing offsets. All other bytes are damaged.
+//!
+//! A [`Scan`] first groups the valid batches into runs, searching byte by byte for the next one
+//! after invalid bytes. It then chooses the runs of the log, and reports the bytes between them as
+//! damaged ranges.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -22,14 +26,17 @@ type Result<T> = std::result::Result<T, BatchIterError>;
 
 /// Number of bytes that are read at a time during the search for a valid batch.
 const SEARCH_CHUNK_BYTES: usize = 1 << 20;
+
 /// Maximum size of a damaged batch whose records are not searched: eight times the default of
 /// `max.message.bytes`.
 const SKIPPED_BYTES_MAX: usize = 8 << 20;
+
 /// A record may contain thousands of headers that each declare the rest of the segment. When the
 /// search has verified invalid batches of this multiple of the segment size, it ignores batches
 /// above [`LARGE_BATCH_BYTES`].
 const INVALID_BYTES_FACTOR_MAX: u64 = 8;
 const LARGE_BATCH_BYTES: u64 = 2 << 20;
+
 /// From this number of runs on, an offset gap no longer starts a new one. This limits the memory
 /// for compacted segments.
 const RUNS_MAX: usize = 1 << 18;
@@ -46,14 +53,17 @@ impl Run {
     /// Returns whether the damage before this run appears to have zeroed the high bytes of its
     /// offset.
     fn has_zeroed_offset(&self, next_offset: Option<i64>) -> bool {
-        let zeroed = |bytes: u32, next: i64| {
-            (next - (self.offsets.end - self.offsets.start)) % 256_i64.pow(bytes)
+        let Some(next_offset) = next_offset else {
+            return false;
         };
-        self.is_single_batch
-            && next_offset.is_some_and(|next| {
-                next > self.offsets.end
-                    && (1..4).any(|bytes| zeroed(bytes, next) == self.offsets.start)
-            })
+        if !self.is_single_batch || next_offset <= self.offsets.end {
+            return false;
+        }
+
+        // Compare the offset with the low bytes of the one that would directly precede the next
+        // run.
+        let expected_start = next_offset - (self.offsets.end - self.offsets.start);
+        (1..4).any(|low_bytes| expected_start % 256_i64.pow(low_bytes) == self.offsets.start)
     }
 }
 
@@ -68,12 +78,19 @@ pub(super) struct Scan<'a> {
     pub is_uncompacted: bool,
 }
 
+/// The position and the offset after a batch.
+#[derive(Clone, Copy)]
+pub(super) struct Boundary {
+    pub position: u64,
+    pub offset: i64,
+}
+
 /// Result of a [`Scan`].
 pub(super) struct Scanned {
     /// Damaged ranges before the last intact batch.
     pub damaged_ranges: Vec<DamagedRange>,
-    /// Position and offset after the last intact batch.
-    pub end: (u64, i64),
+    /// End of the last intact batch, or the start of the segment if there is none.
+    pub end: Boundary,
     /// Whether a batch after `end` has a valid checksum, although its offset does not fit.
     pub has_valid_tail: bool,
 }
@@ -85,49 +102,67 @@ impl Scan<'_> {
         let (runs, valid_end) = self
             .runs(&file)
             .map_err(|error| self.segment.walk_failed(error))?;
+
+        let mut damaged_ranges = Vec::new();
+        let mut end = Boundary {
+            position: 0,
+            offset: self.segment.base_offset(),
+        };
         let mut runs = largest_increasing(&runs).into_iter().peekable();
-        let (mut damaged_ranges, mut end) = (Vec::new(), (0, self.segment.base_offset()));
         while let Some(run) = runs.next() {
+            let next = runs.peek().copied();
+            let follows_damage = run.positions.start > end.position;
+            let skipped_offsets = run.offsets.start.abs_diff(end.offset);
+
             // No later batch confirms the offset of the last one. It cannot skip more offsets than
             // the damage before it has bytes.
-            let is_unconfirmed =
-                runs.peek().is_none() && run.is_single_batch && self.end_offset.is_none();
-            let skipped = run.offsets.start.abs_diff(end.1);
-            if is_unconfirmed && self.is_uncompacted && skipped > run.positions.start - end.0 {
+            let is_unconfirmed = next.is_none() && run.is_single_batch && self.end_offset.is_none();
+            if is_unconfirmed
+                && self.is_uncompacted
+                && skipped_offsets > run.positions.start - end.position
+            {
                 break;
             }
-            let next_offset = runs
-                .peek()
-                .map(|next| next.offsets.start)
-                .or(self.end_offset);
-            if run.positions.start > end.0 && run.has_zeroed_offset(next_offset) {
+
+            let next_offset = next.map(|next| next.offsets.start).or(self.end_offset);
+            if follows_damage && run.has_zeroed_offset(next_offset) {
                 continue;
             }
+
             // A misplaced write can leave valid batches with later offsets, so that only its end is
             // invalid.
-            let next_position = runs
-                .peek()
-                .map(|next| next.positions.start)
-                .or(self.end_offset.map(|_| self.size));
-            let is_misplaced =
-                self.is_uncompacted && skipped > 0 && next_position > Some(run.positions.end);
-            if run.positions.start > end.0 || is_misplaced {
-                let (positions, offsets) = (end.0..run.positions.start, end.1..run.offsets.start);
+            let precedes_damage = match next {
+                Some(next) => next.positions.start > run.positions.end,
+                None => self.end_offset.is_some() && self.size > run.positions.end,
+            };
+            let is_misplaced = self.is_uncompacted && skipped_offsets > 0 && precedes_damage;
+            if follows_damage || is_misplaced {
+                let positions = end.position..run.positions.start;
+                let offsets = end.offset..run.offsets.start;
                 damaged_ranges.push(damaged(self.segment, positions, offsets));
             }
-            end = (run.positions.end, run.offsets.end);
+
+            end = Boundary {
+                position: run.positions.end,
+                offset: run.offsets.end,
+            };
         }
+
         Ok(Scanned {
             damaged_ranges,
             end,
-            has_valid_tail: valid_end > end.0,
+            has_valid_tail: valid_end > end.position,
         })
     }
 
     /// Returns all valid batches whose offsets can be in this segment, and the position after the
     /// last valid batch.
     fn runs(&self, file: &File) -> Result<(Vec<Run>, u64)> {
-        let (mut runs, mut position, mut invalid_bytes, mut valid_end) = (Vec::new(), 0, 0, 0);
+        let mut runs = Vec::new();
+        let mut position = 0;
+        let mut valid_end = 0;
+        let mut invalid_bytes = 0;
+
         loop {
             let mut walk = BatchIter::batches(file, position, self.size).tolerating_read_errors();
             while let Some((positioned, bytes)) = none_if_invalid(walk.next_complete())? {
@@ -136,10 +171,12 @@ impl Scan<'_> {
                     self.add(&mut runs, &positioned, bytes);
                 }
             }
+
             let invalid = walk.position();
             if invalid == self.size {
                 return Ok((runs, valid_end));
             }
+
             // A header is trusted only if all bytes before it are intact.
             let expected = match runs.as_slice() {
                 [] if invalid == 0 => Some(self.segment.base_offset()),
@@ -153,6 +190,7 @@ impl Scan<'_> {
         }
     }
 
+    /// Appends a valid batch to the last run, or starts a new run with it.
     fn add(&self, runs: &mut Vec<Run>, positioned: &PositionedBatch, bytes: &[u8]) {
         // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before
         // the base offset.
@@ -160,40 +198,46 @@ impl Scan<'_> {
             .batch
             .first_offset(bytes)
             .max(self.segment.base_offset());
-        let (next, is_full) = (positioned.batch.next_offset(), runs.len() >= RUNS_MAX);
-        let before_last = runs
+        let next = positioned.batch.next_offset();
+        let is_full = runs.len() >= RUNS_MAX;
+        let end_before_last = runs
             .iter()
             .nth_back(1)
             .map_or(self.segment.base_offset(), |run| run.offsets.end);
+
         // The previous batch has a damaged offset if it follows an offset gap, and this batch
         // starts before its end.
         runs.pop_if(|last| {
-            let is_adjacent = last.is_single_batch && last.positions.end == positioned.position;
-            is_adjacent
-                && before_last < last.offsets.start
-                && (before_last + 1..last.offsets.end).contains(&first)
+            let is_previous_batch =
+                last.is_single_batch && last.positions.end == positioned.position;
+            let follows_gap = end_before_last < last.offsets.start;
+            is_previous_batch
+                && follows_gap
+                && (end_before_last + 1..last.offsets.end).contains(&first)
         });
-        // The file name confirms the first run.
-        let is_confirmed = |run: &&Run| {
-            run.positions.start == 0 && run.offsets.start == self.segment.base_offset()
-        };
-        if runs
-            .first()
-            .filter(is_confirmed)
-            .is_some_and(|run| first < run.offsets.end)
+
+        // The file name confirms the offsets of a run at the start of the file, so no later batch
+        // can replace it.
+        if let Some(run) = runs.first()
+            && run.positions.start == 0
+            && run.offsets.start == self.segment.base_offset()
+            && first < run.offsets.end
         {
             return;
         }
-        match runs.last_mut() {
+
+        let continues = |last: &Run| {
+            let is_adjacent = last.positions.end == positioned.position;
+            let is_consecutive = last.offsets.end == first || (is_full && last.offsets.end < first);
             // Split the run at the end offset of the previous run, which may be a misplaced copy of
             // its first batches.
-            Some(last)
-                if last.positions.end == positioned.position
-                    && first != before_last
-                    && (last.offsets.end == first || (is_full && last.offsets.end < first)) =>
-            {
-                (last.positions.end, last.offsets.end, last.is_single_batch) =
-                    (positioned.end(), next, false);
+            is_adjacent && is_consecutive && first != end_before_last
+        };
+        match runs.last_mut() {
+            Some(last) if continues(last) => {
+                last.positions.end = positioned.end();
+                last.offsets.end = next;
+                last.is_single_batch = false;
             }
             _ => runs.push(Run {
                 positions: positioned.position..positioned.end(),
@@ -203,11 +247,16 @@ impl Scan<'_> {
         }
     }
 
+    /// Returns whether the offsets of a batch can be in this segment.
     fn fits(&self, positioned: &PositionedBatch) -> bool {
-        let (base, last) = (self.segment.base_offset(), positioned.batch.last_offset());
-        (base..=last).contains(&positioned.first_offset())
-// Zeros that end inside a header leave a valid batch with offset 0.
-&& (positioned.first_offset() > 0 || positioned.position == 0)
+        let base = self.segment.base_offset();
+        let first = positioned.first_offset();
+        let last = positioned.batch.last_offset();
+
+        // Zeros that end inside a header leave a valid batch with offset 0.
+        let is_zeroed = first <= 0 && positioned.position > 0;
+        (base..=last).contains(&first)
+            && !is_zeroed
             && i32::try_from(last - base).is_ok()
             && self.end_offset.is_none_or(|end| last < end)
     }
@@ -221,44 +270,67 @@ impl Scan<'_> {
         expected: Option<i64>,
         invalid_bytes: &mut u64,
     ) -> Result<Option<u64>> {
-        let mut bytes = BatchIter::one(file, invalid, self.size).tolerating_read_errors();
-        let front_bytes = expected.map_or(HEADER_BYTES, |_| SKIPPED_BYTES_MAX);
-        let front = bytes.bytes_at(invalid, front_bytes)?;
-        let skipped = match AnyBatch::parse(front) {
+        let mut reader = BatchIter::one(file, invalid, self.size).tolerating_read_errors();
+        let front_bytes = if expected.is_some() {
+            SKIPPED_BYTES_MAX
+        } else {
+            HEADER_BYTES
+        };
+        let front = reader.bytes_at(invalid, front_bytes)?;
+
+        let skipped_bytes = match AnyBatch::parse(front) {
             // The search does not find messages of magic 0 and 1, because a compressed set may
-            // contain them verbatim.
-            Ok(AnyBatch::Legacy(message))
-                if self.is_valid_at(file, invalid + message.size_bytes() as u64)? =>
-            {
-                return Ok(Some(invalid + message.size_bytes() as u64));
+            // contain them verbatim. Only the position after this message is tried.
+            Ok(AnyBatch::Legacy(message)) => {
+                let next = invalid + message.size_bytes() as u64;
+                if self.is_valid_at(file, next)? {
+                    return Ok(Some(next));
+                }
+                None
             }
             Ok(AnyBatch::Current(header)) if Some(header.base_offset) == expected => {
                 damaged_size(&header, front)
             }
             _ => None,
         };
-        for start in (invalid + skipped.unwrap_or(1) as u64..self.size).step_by(SEARCH_CHUNK_BYTES)
-        {
-            let chunk = bytes.bytes_at(start, SEARCH_CHUNK_BYTES + HEADER_BYTES - 1)?;
-            let windows = (start..).zip(chunk.windows(HEADER_BYTES));
-            for (position, window) in
-                windows.filter(|(_, window)| window.get(header::MAGIC_AT) == Some(&2))
-            {
+
+        let from = invalid + skipped_bytes.unwrap_or(1) as u64;
+        self.search(file, &mut reader, from, invalid_bytes)
+    }
+
+    /// Tries each position from `from` on, and returns the first one with a valid batch of magic 2.
+    /// `invalid_bytes` is the total size of the candidates with a wrong checksum: see
+    /// [`INVALID_BYTES_FACTOR_MAX`].
+    fn search(
+        &self,
+        file: &File,
+        reader: &mut BatchIter<'_>,
+        from: u64,
+        invalid_bytes: &mut u64,
+    ) -> Result<Option<u64>> {
+        for start in (from..self.size).step_by(SEARCH_CHUNK_BYTES) {
+            // The chunks overlap, so that each header is complete in one of them.
+            let chunk = reader.bytes_at(start, SEARCH_CHUNK_BYTES + HEADER_BYTES - 1)?;
+            let with_magic = (start..)
+                .zip(chunk.windows(HEADER_BYTES))
+                .filter(|(_, window)| window.get(header::MAGIC_AT) == Some(&2));
+
+            for (position, window) in with_magic {
                 let Ok(batch) = AnyBatch::parse(window) else {
                     continue;
                 };
-                let (candidate, size_bytes) = (
-                    PositionedBatch { batch, position },
-                    batch.size_bytes() as u64,
-                );
-                let is_exhausted = size_bytes > LARGE_BATCH_BYTES
+                let candidate = PositionedBatch { batch, position };
+                let size_bytes = batch.size_bytes() as u64;
+                let is_too_expensive = size_bytes > LARGE_BATCH_BYTES
                     && *invalid_bytes > self.size * INVALID_BYTES_FACTOR_MAX;
-                if self.fits(&candidate) && candidate.end() <= self.size && !is_exhausted {
-                    if self.is_valid_at(file, position)? {
-                        return Ok(Some(position));
-                    }
-                    *invalid_bytes += size_bytes;
+                if !self.fits(&candidate) || candidate.end() > self.size || is_too_expensive {
+                    continue;
                 }
+
+                if self.is_valid_at(file, position)? {
+                    return Ok(Some(position));
+                }
+                *invalid_bytes += size_bytes;
             }
         }
         Ok(None)
@@ -270,31 +342,59 @@ impl Scan<'_> {
     }
 }
 
+/// A sequence of runs with increasing offsets.
+#[derive(Clone, Copy)]
+struct Sequence {
+    size_bytes: u64,
+    /// Index of the last run.
+    last: usize,
+}
+
 /// Returns the runs with increasing offsets that have the most bytes. Of two equal runs, the later
 /// one wins.
 fn largest_increasing(runs: &[Run]) -> Vec<&Run> {
-    // Size and last run of the best sequence for each end offset. Sizes increase with the offsets.
-    let mut best: BTreeMap<i64, (u64, usize)> = BTreeMap::new();
-    let mut previous = Vec::with_capacity(runs.len());
+    // The best sequence for each end offset. The sizes increase with the offsets.
+    let mut best: BTreeMap<i64, Sequence> = BTreeMap::new();
+    // For each run, the index of the run before it in its best sequence.
+    let mut predecessors = Vec::with_capacity(runs.len());
+
     for (index, run) in runs.iter().enumerate() {
-        let up_to = |offset| best.range(..=offset).next_back().map(|(_, found)| *found);
-        let before = up_to(run.offsets.start);
-        previous.push(before.map(|(_, index)| index));
-        let size = before.map_or(0, |(size, _)| size) + run.positions.end - run.positions.start;
-        if up_to(run.offsets.end).is_none_or(|(other, _)| other <= size) {
-            while let Some((&end, _)) = best
-                .range(run.offsets.end..)
-                .next()
-                .filter(|(_, (other, _))| *other <= size)
-            {
-                best.remove(&end);
-            }
-            best.insert(run.offsets.end, (size, index));
+        let best_up_to = |offset| {
+            best.range(..=offset)
+                .next_back()
+                .map(|(_, sequence)| *sequence)
+        };
+
+        // Append the run to the best sequence that ends before it.
+        let prefix = best_up_to(run.offsets.start);
+        predecessors.push(prefix.map(|prefix| prefix.last));
+        let prefix_bytes = prefix.map_or(0, |prefix| prefix.size_bytes);
+        let size_bytes = prefix_bytes + run.positions.end - run.positions.start;
+        if best_up_to(run.offsets.end).is_some_and(|other| other.size_bytes > size_bytes) {
+            continue;
         }
+
+        // The new sequence replaces those that end at the same or a later offset and are not
+        // larger.
+        while let Some((&end, other)) = best.range(run.offsets.end..).next()
+            && other.size_bytes <= size_bytes
+        {
+            best.remove(&end);
+        }
+        best.insert(
+            run.offsets.end,
+            Sequence {
+                size_bytes,
+                last: index,
+            },
+        );
     }
-    let last = best.last_key_value().map(|(_, (_, index))| *index);
-    let indexes = std::iter::successors(last, |index| *previous.get(*index)?);
-    let mut chosen: Vec<_> = indexes.filter_map(|index| runs.get(index)).collect();
+
+    // Follow the largest sequence back from its last run.
+    let last = best.last_key_value().map(|(_, sequence)| sequence.last);
+    let mut chosen: Vec<_> = std::iter::successors(last, |index| *predecessors.get(*index)?)
+        .filter_map(|index| runs.get(index))
+        .collect();
     chosen.reverse();
     chosen
 }
@@ -306,6 +406,7 @@ fn damaged_size(header: &BatchHeader, bytes: &[u8]) -> Option<usize> {
     if header.record_count <= 0 || header.last_offset_delta != header.record_count - 1 {
         return None;
     }
+
     let size_bytes = size_by_checksum(*header, bytes).unwrap_or(header.size_bytes());
     (size_bytes <= SKIPPED_BYTES_MAX).then_some(size_bytes)
 }
@@ -319,21 +420,27 @@ fn size_by_checksum(mut header: BatchHeader, bytes: &[u8]) -> Option<usize> {
             .try_into()
             .is_ok_and(|offset| later_offsets.contains(&i64::from_be_bytes(offset)))
     };
-    let windows = bytes
+    let possible_ends = bytes
         .windows(size_of::<i64>())
         .enumerate()
-        .skip(HEADER_BYTES);
-    let (mut digest, mut digested) = (Digest::new(CrcAlgorithm::Crc32Iscsi), header::CRC_FROM);
-    for (end, _) in windows.filter(|(_, window)| is_later_offset(window)) {
+        .skip(HEADER_BYTES)
+        .filter(|(_, window)| is_later_offset(window));
+
+    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+    let mut digested = header::CRC_FROM;
+    for (end, _) in possible_ends {
         digest.update(bytes.get(digested..end)?);
         digested = end;
-        if digest.finalize() == u64::from(header.crc) {
-            // A producer can make the checksum match in the middle of a record.
-            header.set_body_bytes(end - HEADER_BYTES);
-            let whole = [header.encode().as_slice(), bytes.get(HEADER_BYTES..end)?].concat();
-            let mut records = batch::records(&whole, DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
-            return records.all(|record| record.is_ok()).then_some(end);
+        if digest.finalize() != u64::from(header.crc) {
+            continue;
         }
+
+        // A producer can make the checksum match in the middle of a record, so the records must be
+        // complete, too.
+        header.set_body_bytes(end - HEADER_BYTES);
+        let whole = [header.encode().as_slice(), bytes.get(HEADER_BYTES..end)?].concat();
+        let mut records = batch::records(&whole, DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
+        return records.all(|record| record.is_ok()).then_some(end);
     }
     None
 }
@@ -353,7 +460,13 @@ pub(super) fn damaged(
     positions: Range<u64>,
     offsets: Range<i64>,
 ) -> DamagedRange {
-    tracing::error!(segment = %segment.log().path().display(), ?positions, ?offsets, "segment contains damaged records");
+    tracing::error!(
+        segment = %segment.log().path().display(),
+        ?positions,
+        ?offsets,
+        "segment contains damaged records"
+    );
+
     DamagedRange {
         segment_base: segment.base_offset(),
         position: positions.start,
@@ -383,8 +496,9 @@ pub(super) fn find_damage(
         end,
         ..
     } = scan.run()?;
-    if end.0 < size || segment.indexes_refer_to(end.1, end_offset)? {
-        damaged_ranges.push(damaged(segment, end.0..size, end.1..end_offset));
+
+    if end.position < size || segment.indexes_refer_to(end.offset, end_offset)? {
+        damaged_ranges.push(damaged(segment, end.position..size, end.offset..end_offset));
     }
     Ok(damaged_ranges)
 }
@@ -393,14 +507,13 @@ pub(super) fn find_damage(
 /// at `offset`. It includes the damaged batches before that one. With the previous epoch, they
 /// could be replaced by the records of a diverged replica.
 pub(super) fn epoch_start(damaged_ranges: &[DamagedRange], offset: i64) -> i64 {
-    let extend = |start, range: &DamagedRange| {
+    let mut start = offset;
+    for range in damaged_ranges.iter().rev() {
         if range.next_offset == start {
-            range.first_offset
-        } else {
-            start
+            start = range.first_offset;
         }
-    };
-    damaged_ranges.iter().rev().fold(offset, extend)
+    }
+    start
 }
 
 /// Replaces the ranges of a segment by the result of a scan. A lost end is kept, because a scan
@@ -408,24 +521,28 @@ pub(super) fn epoch_start(damaged_ranges: &[DamagedRange], offset: i64) -> i64 {
 pub(super) fn merge(
     damaged_ranges: &mut Vec<DamagedRange>,
     segment: &Segment,
-    mut found: Vec<DamagedRange>,
+    mut scanned: Vec<DamagedRange>,
 ) {
-    for old in damaged_ranges.extract_if(.., |range| range.segment_base == segment.base_offset()) {
-        match found
+    let is_in_segment = |range: &mut DamagedRange| range.segment_base == segment.base_offset();
+    for old in damaged_ranges.extract_if(.., is_in_segment) {
+        let touching = scanned
             .iter_mut()
-            .find(|new| new.position <= old.end && old.position <= new.end)
-        {
+            .find(|new| new.position <= old.end && old.position <= new.end);
+        match touching {
+            // A scan knows nothing about transactions, so the undecided ones are taken over.
             Some(new) => {
                 new.first_undecided_offset =
-                    new.first_undecided_offset.min(old.first_undecided_offset)
+                    new.first_undecided_offset.min(old.first_undecided_offset);
             }
-            None if old.position == old.end => found.push(old),
+            None if old.position == old.end => scanned.push(old),
             None => {}
         }
     }
-    if !found.is_empty() {
+
+    if !scanned.is_empty() {
         segment.integrity().distrust_index();
     }
-    damaged_ranges.append(&mut found);
+
+    damaged_ranges.append(&mut scanned);
     damaged_ranges.sort_by_key(|range| (range.segment_base, range.position));
 }

@@ -13,13 +13,17 @@ use crate::names::{CLEANED_SUFFIX, FileKind};
 use crate::segment::{Segment, SegmentLimits};
 use crate::txn_index::AbortedTxn;
 
+/// A new segment that is being written. It collects batches until the buffer is full.
 pub(crate) struct Output {
     segment: Segment,
     limits: SegmentLimits,
+
     /// Data of the next write. `batches` are the batches that it contains.
     buffer: Vec<u8>,
     batches: Vec<AnyBatch>,
+    /// Size from which the buffer is written.
     buffer_bytes: usize,
+
     bytes_written: u64,
 }
 
@@ -33,6 +37,7 @@ impl Output {
     ) -> Result<Self, CleanError> {
         let partition_dir = log.partition_dir().with_suffix(CLEANED_SUFFIX);
         Self::remove(log, base_offset)?;
+
         // The size of the segment does not change after compaction, so no disk space is
         // preallocated.
         let limits = SegmentLimits {
@@ -64,6 +69,7 @@ impl Output {
         self.segment.log().path()
     }
 
+    /// Appends an entry to the transaction index.
     pub fn push_aborted(&self, txn: &AbortedTxn) -> Result<(), CleanError> {
         Ok(self.segment.txn_index().append(txn)?)
     }
@@ -81,7 +87,11 @@ impl Output {
     /// Removes incomplete output, which would otherwise remain until the next start.
     pub fn discard(log: &Log, base_offset: i64) {
         if let Err(error) = Self::remove(log, base_offset) {
-            tracing::debug!(partition = %log.topic_partition(), %error, "failed to delete temporary segment files");
+            tracing::debug!(
+                partition = %log.topic_partition(),
+                %error,
+                "failed to delete temporary segment files"
+            );
         }
     }
 
@@ -100,23 +110,31 @@ impl Output {
         self.write()?;
         self.segment.seal()?;
         self.segment.sync(true)?;
+
         let path = self.segment.log().path();
-        let modified = last.open_log()?.metadata().and_then(|m| m.modified());
+        let modified = last
+            .open_log()?
+            .metadata()
+            .and_then(|metadata| metadata.modified());
         let file = self.segment.open_log()?;
         modified
             .and_then(|modified| file.set_modified(modified))
             .map_err(StorageError::io("date", &path))?;
+
         Ok(self.bytes_written)
     }
 
+    /// Writes the buffer, and returns its size.
     fn write(&mut self) -> Result<u64, CleanError> {
         if self.buffer.is_empty() {
             return Ok(0);
         }
+
         let written = self.buffer.len() as u64;
         let parts = &mut [IoSlice::new(&self.buffer)];
         self.segment
             .append(parts, self.batches.iter().copied(), self.limits)?;
+
         self.bytes_written += written;
         self.buffer.clear();
         self.batches.clear();

@@ -42,38 +42,64 @@ impl Log {
         now_ms: i64,
     ) -> Result<(), CleanError> {
         self.check_unchanged(old, truncations)?;
+
         // All names must be durable before the first rename, because a segment without a
         // transaction index is valid.
         self.disk().sync_dir(&self.dir.path())?;
+
         // Startup discards the `.swap` files after a `.cleaned` one, so the last rename commits all
         // segments.
-        let commit = |base: &i64| self.rename_files(*base, CLEANED_SUFFIX, SWAP_SUFFIX);
-        let renamed = bases.iter().rev().try_for_each(commit);
-        let synced = renamed.and_then(|()| self.disk().sync_dir(&self.dir.path()));
+        let committed = bases
+            .iter()
+            .rev()
+            .try_for_each(|base| self.rename_files(*base, CLEANED_SUFFIX, SWAP_SUFFIX))
+            .and_then(|()| self.disk().sync_dir(&self.dir.path()));
+
         let writer = self.lock_writer();
-        let pin = || old.iter().try_for_each(|segment| segment.pin());
-        let is_ready = self
-            .check_unchanged(old, truncations)
-            .and_then(|()| Ok(synced.and_then(|()| pin())?));
-        if let Err(error) = is_ready {
-            // Startup discards all `.swap` files once a `.cleaned` file exists. If they were
-            // removed one by one instead, a crash could leave the compacted indexes beside the old
-            // `.log` file. The caller removes the `.cleaned` files.
-            for base in bases {
-                self.rename_files(*base, SWAP_SUFFIX, CLEANED_SUFFIX)?;
-            }
-            self.disk().sync_dir(&self.dir.path())?;
+        if let Err(error) = self.prepare_swap(old, truncations, committed) {
+            self.revert_to_cleaned(bases)?;
             return Err(error);
         }
-        let set_aside = self.swap(&writer, old, bases, now_ms)?;
+        let old_files = self.swap(&writer, old, bases, now_ms)?;
         drop(writer);
+
         // Delete the old files even if there is no file descriptor for the sync. The `.swap` files
         // are durable.
         let synced = self.disk().sync_dir(&self.dir.path());
         let delay_ms = self.config.load().file_delete_delay_ms;
         self.deferred_io
-            .unlink_later(self.disk(), set_aside, now_ms, delay_ms);
+            .unlink_later(self.disk(), old_files, now_ms, delay_ms);
         Ok(synced?)
+    }
+
+    /// Opens the files of the `old` segments for their readers. Fails if the log has changed, or
+    /// else with the error of `committed`, the result of the renames to `.swap`. Requires the lock
+    /// of the log.
+    fn prepare_swap(
+        &self,
+        old: &[Arc<Segment>],
+        truncations: u64,
+        committed: Result<()>,
+    ) -> Result<(), CleanError> {
+        self.check_unchanged(old, truncations)?;
+        committed?;
+
+        for segment in old {
+            segment.pin()?;
+        }
+        Ok(())
+    }
+
+    /// Cancels a replacement by renaming its `.swap` files to `.cleaned`, which the caller of
+    /// [`Log::exchange_segments`] removes.
+    ///
+    /// Startup discards all `.swap` files once a `.cleaned` file exists. If they were removed one
+    /// by one instead, a crash could leave the compacted indexes beside the old `.log` file.
+    fn revert_to_cleaned(&self, bases: &[i64]) -> Result<()> {
+        for base in bases {
+            self.rename_files(*base, SWAP_SUFFIX, CLEANED_SUFFIX)?;
+        }
+        self.disk().sync_dir(&self.dir.path())
     }
 
     /// Like [`Log::exchange_segments`]. Deletes the files that the quarantine has `kept` of the old
@@ -87,6 +113,7 @@ impl Log {
         now_ms: i64,
     ) -> Result<(), CleanError> {
         let exchanged = self.exchange_segments(old, bases, truncations, now_ms);
+
         let is_unchanged = match exchanged {
             Ok(()) => false,
             Err(CleanError::Aborted) => true,
@@ -100,11 +127,10 @@ impl Log {
         };
         if is_unchanged {
             // After a failure, the links expire like other files of the quarantine.
-            drop(
-                self.disk()
-                    .delete_quarantined(kept.iter().map(PathBuf::as_path)),
-            );
+            let paths = kept.iter().map(PathBuf::as_path);
+            drop(self.disk().delete_quarantined(paths));
         }
+
         exchanged
     }
 
@@ -114,8 +140,8 @@ impl Log {
     pub(crate) fn remove_snapshots_before(&self, offset: i64) -> Result<()> {
         let _writer = self.lock_writer();
         for old in offsets_of(&self.dir, FileKind::Snapshot)?.range(..offset) {
-            self.disk()
-                .remove(&self.dir.file(FileKind::Snapshot, *old))?;
+            let path = self.dir.file(FileKind::Snapshot, *old);
+            self.disk().remove(&path)?;
         }
         Ok(())
     }
@@ -128,10 +154,11 @@ impl Log {
         bases: &[i64],
         now_ms: i64,
     ) -> Result<Vec<PathBuf>> {
-        let mut set_aside = Vec::new();
+        let mut old_files = Vec::new();
         for segment in old {
-            set_aside.extend(segment.mark_files_deleted(&FILES)?);
+            old_files.extend(segment.mark_files_deleted(&FILES)?);
         }
+
         let mut new = Vec::new();
         for base in bases {
             self.rename_files(*base, SWAP_SUFFIX, "")?;
@@ -142,15 +169,15 @@ impl Log {
             drop(segment.txn_index().sanity_check());
             new.push(Arc::new(segment));
         }
-        if self.segments.replace(old, new) {
-            let mut damaged_ranges = self.damage.ranges().to_vec();
-            damaged_ranges.retain(|range| {
+
+        let is_replaced = self.segments.replace(old, new);
+        if is_replaced {
+            self.retain_damaged_ranges(|range| {
                 old.iter()
                     .all(|segment| segment.base_offset() != range.segment_base)
             });
-            self.set_damaged_ranges(damaged_ranges);
         }
-        Ok(set_aside)
+        Ok(old_files)
     }
 
     /// Returns an error if segments in `old` were removed by retention, the log was truncated, or
@@ -187,14 +214,15 @@ impl Log {
     /// Applies the cleaner's checkpoint at startup. An offset after the log end would apply to the
     /// next appended records.
     pub(super) fn restore_cleaned_offset(&self, offset: i64) {
-        let is_valid = offset <= self.log_end_offset();
-        self.cleaning.set_cleaned_to(if is_valid {
+        let cleaned_to = if offset <= self.log_end_offset() {
             offset
         } else {
             self.log_start_offset()
-        });
+        };
+        self.cleaning.set_cleaned_to(cleaned_to);
     }
 
+    /// Replaces the suffix `from` by `to` in the names of the existing files of a segment.
     fn rename_files(&self, base_offset: i64, from: &str, to: &str) -> Result<()> {
         for kind in FILES {
             let plain = self.dir.file(kind, base_offset);

@@ -83,11 +83,17 @@ impl Log {
         if gaps.is_empty() {
             return Ok(());
         }
+
         let writer = self.lock_writer();
-        let (segments, tiered_end) = (self.segments(), self.tiered_end());
+        let segments = self.segments();
+        let tiered_end = self.tiered_end();
+
         let is_remote = |gap: &&Range<i64>| {
-            gap.start.max(self.local_start_offset()) < tiered_end
-                && Some(gap.end) > self.cleaned_to()
+            let starts_in_remote = gap.start.max(self.local_start_offset()) < tiered_end;
+            starts_in_remote
+                && self
+                    .cleaned_to()
+                    .is_none_or(|cleaned_to| gap.end > cleaned_to)
         };
         // A repair or a truncation may have put records without a remote copy into the gap.
         if let Some(gap) = gaps.iter().rfind(is_remote)
@@ -95,12 +101,16 @@ impl Log {
             && !self.is_closed()
             && last.next_offset()? <= tiered_end
         {
-            tracing::warn!(partition = %self.topic_partition(), offsets = ?gap,
+            tracing::warn!(
+                partition = %self.topic_partition(),
+                offsets = ?gap,
                 "log has an offset gap between two segments; serving the offsets up to its end \
-                 from remote storage");
+                 from remote storage"
+            );
             self.remove_oldest(&writer, true, before.len(), now_ms)?;
             self.offsets.raise_high_watermark(self.local_start_offset());
         }
+
         self.suspect_missing_segments(&gaps);
         self.gaps.clear_uncompared();
         Ok(())
@@ -122,6 +132,7 @@ impl Log {
         let Some([segment, next, ..]) = segments.get(index_of(&segments, offset)..) else {
             return Ok(None);
         };
+
         Ok(Some(SealedSegment {
             offsets: segment.base_offset()..next.base_offset(),
             size_bytes: segment.size_bytes(),
@@ -134,37 +145,35 @@ impl Log {
     /// Like [`Log::aborted_transactions`], with all fields of the index entries.
     pub fn aborted_entries(&self, from: i64, upper: i64) -> Result<Vec<AbortedTxn>> {
         let segments = self.segments.load_full();
-        aborted_txns(
-            &segments,
-            index_of(&segments, from),
-            from,
-            upper,
-            Blocking::Allowed,
-        )
+        let first_segment = index_of(&segments, from);
+        aborted_txns(&segments, first_segment, from, upper, Blocking::Allowed)
     }
 
     /// Returns the state at the start of the segment that contains `offset`. Fails if damaged
     /// batches affect it. Blocks.
     pub fn prefix_before(&self, offset: i64) -> Result<LogPrefix> {
         let segments = self.segments.load_full();
-        let up_to = segments
+        let up_to_segment = segments
             .get(..=index_of(&segments, offset))
             .unwrap_or_default();
         let mut damaged_ranges = self.damage.ranges().to_vec();
         let producers = at_last_segment(
             &self.dir,
-            up_to,
+            up_to_segment,
             &mut damaged_ranges,
             true,
             self.offsets.tiered_start(),
         )?;
-        if producers.has_skipped_damage
-            || (self.damage.was_skipped() && self.first_damaged_offset().is_some())
-        {
+
+        let is_incomplete = producers.has_skipped_damage
+            || (self.damage.was_skipped() && self.first_damaged_offset().is_some());
+        if is_incomplete {
             let what = "the producer state is incomplete until the damaged batches are repaired";
             return Err(StorageError::corrupt(&self.path(), what));
         }
-        let (end_offset, mut epochs) = (producers.end_offset(), self.epoch_entries());
+
+        let end_offset = producers.end_offset();
+        let mut epochs = self.epoch_entries();
         epochs.retain(|entry| entry.start_offset < end_offset);
         Ok(LogPrefix {
             end_offset,
@@ -180,6 +189,7 @@ impl Log {
         let path = self.dir.file(FileKind::Snapshot, prefix.end_offset);
         ProducerState::from_snapshot(&prefix.producer_snapshot, prefix.end_offset)
             .map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
+
         let log_start = log_start.min(prefix.end_offset);
         self.restart_with(prefix.end_offset, || {
             self.disk().replace(&path, &prefix.producer_snapshot)?;
@@ -205,15 +215,17 @@ impl Log {
         if offset <= self.log_start_offset() {
             return Ok(());
         }
+
         // Recovery may have removed the snapshot, or the disk may have damaged it.
         let path = self.dir.file(FileKind::Snapshot, offset);
-        if read_if_exists(&path)?
-            .is_none_or(|bytes| ProducerState::from_snapshot(&bytes, offset).is_err())
-        {
-            self.disk()
-                .replace(&path, &self.prefix_before(offset)?.producer_snapshot)?;
+        let is_valid = read_if_exists(&path)?
+            .is_some_and(|bytes| ProducerState::from_snapshot(&bytes, offset).is_ok());
+        if !is_valid {
+            let prefix = self.prefix_before(offset)?;
+            self.disk().replace(&path, &prefix.producer_snapshot)?;
         }
         self.sync_snapshot(offset)?;
+
         match self.epochs.persist(offset, Durability::Synced) {
             // Retention must work on a full disk. The next flush writes the file.
             Err(error) if error.is_disk_full() => Ok(()),

@@ -54,20 +54,21 @@ impl Log {
         if found.is_some_and(|found| found.timestamp == timestamp) {
             return Ok(found);
         }
-        let (damaged_ranges, next) = (
-            self.damage.ranges(),
-            found.map_or(self.log_end_offset(), |found| found.offset),
-        );
-        let before = damaged_ranges
+
+        let damaged_ranges = self.damage.ranges();
+        let next_offset = found.map_or(self.log_end_offset(), |found| found.offset);
+        let directly_before = damaged_ranges
             .iter()
-            .filter(|range| range.next_offset == next);
-        let damaged =
-            first_damaged_offset(before, self.local_start_offset()).map(|offset| FoundTimestamp {
-                offset,
-                timestamp,
-                leader_epoch: self.epoch_of(offset).unwrap_or(NO_LEADER_EPOCH),
-            });
-        Ok(damaged.or(found))
+            .filter(|range| range.next_offset == next_offset);
+        let Some(offset) = first_damaged_offset(directly_before, self.local_start_offset()) else {
+            return Ok(found);
+        };
+
+        Ok(Some(FoundTimestamp {
+            offset,
+            timestamp,
+            leader_epoch: self.epoch_of(offset).unwrap_or(NO_LEADER_EPOCH),
+        }))
     }
 
     /// Returns the first record with the maximum timestamp of the log.
@@ -88,6 +89,7 @@ impl Log {
         let segments = self.segments();
         let damaged_ranges = self.damaged_ranges();
         let mut last = None;
+
         for segment in segments.iter().skip(index_of(&segments, since.offset)) {
             let file = segment.open_log()?;
             let failed = |error| segment.walk_failed(error);
@@ -99,29 +101,35 @@ impl Log {
                 &damaged_ranges,
                 Blocking::Allowed,
             )?;
+
             while let Some(next) = walk.next_header().transpose().map_err(failed)? {
-                if let AnyBatch::Current(header) = next.batch
-                    && header.is_control()
-                    && header.producer_id == producer_id
-                    && let Ok(Some(marker)) = Marker::of(
-                        &header,
-                        walk.front(&next, header.size_bytes()).map_err(failed)?,
-                    )
-                {
+                let AnyBatch::Current(header) = next.batch else {
+                    continue;
+                };
+                if !header.is_control() || header.producer_id != producer_id {
+                    continue;
+                }
+
+                let bytes = walk.front(&next, header.size_bytes()).map_err(failed)?;
+                if let Ok(Some(marker)) = Marker::of(&header, bytes) {
                     last = (header.max_timestamp >= since_ms).then_some(marker.kind);
                 }
             }
         }
+
         Ok(last)
     }
 
+    /// Returns the first local record whose timestamp is at least `timestamp`. Skips damaged
+    /// ranges.
     fn find_timestamp(&self, timestamp: i64, blocking: Blocking) -> Result<Option<FoundTimestamp>> {
         let log_start = self.local_start_offset();
         for segment in self.segments.load_full().iter() {
             if segment.size_bytes() == 0 || segment.newest_ms(blocking)? < timestamp {
                 continue;
             }
-            let found = self.first_in(segment, timestamp, log_start, blocking)?;
+
+            let found = self.find_in_segment(segment, timestamp, log_start, blocking)?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -129,6 +137,7 @@ impl Log {
         Ok(None)
     }
 
+    /// A single attempt of [`Log::max_timestamp_offset`].
     fn find_max_timestamp(&self, blocking: Blocking) -> Result<Option<FoundTimestamp>> {
         let mut newest: Option<(i64, Arc<Segment>)> = None;
         for segment in self.segments.load_full().iter() {
@@ -140,15 +149,18 @@ impl Log {
                 newest = Some((timestamp, Arc::clone(segment)));
             }
         }
+
         match newest {
             Some((timestamp, segment)) if timestamp >= 0 => {
-                self.first_in(&segment, timestamp, self.local_start_offset(), blocking)
+                self.find_in_segment(&segment, timestamp, self.local_start_offset(), blocking)
             }
             _ => Ok(None),
         }
     }
 
-    fn first_in(
+    /// Returns the first record of a segment from `log_start` on whose timestamp is at least
+    /// `timestamp`.
+    fn find_in_segment(
         &self,
         segment: &Arc<Segment>,
         timestamp: i64,
@@ -164,14 +176,18 @@ impl Log {
         let floor = split
             .before
             .map_or(segment.base_offset(), |entry| entry.offset);
+
         // A batch that increases the maximum timestamp gets an entry in both indexes. All batches
         // that end before the next entry are therefore not newer than `floor`, and need not be read
         // even if thousands have the same timestamp.
-        let older = split.after.map_or(floor, |next| floor.max(next.offset - 1));
+        let last_older = split.after.map_or(floor, |next| floor.max(next.offset - 1));
+
         let file = segment.open_log_with(blocking)?;
         let damaged_ranges = self.damage.ranges();
-        let (from, end) = (older.max(log_start - 1), segment.size_bytes());
+        let from = last_older.max(log_start - 1);
+        let end = segment.size_bytes();
         let mut walk = segment.batches_after(&file, from, end, &damaged_ranges, blocking)?;
+
         while let Some(positioned) = walk.next_header() {
             let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
             if positioned.batch.max_timestamp() < timestamp
@@ -179,7 +195,8 @@ impl Log {
             {
                 continue;
             }
-            let found = record_at(
+
+            let found = find_in_batch(
                 segment,
                 &mut walk,
                 &positioned,
@@ -195,7 +212,8 @@ impl Log {
     }
 }
 
-fn record_at(
+/// Like [`Log::find_in_segment`], in the batch whose header `walk` has just returned.
+fn find_in_batch(
     segment: &Segment,
     walk: &mut BatchIter<'_>,
     positioned: &PositionedBatch,
@@ -203,32 +221,40 @@ fn record_at(
     log_start: i64,
     blocking: Blocking,
 ) -> Result<Option<FoundTimestamp>> {
-    let unread = |error| segment.walk_failed(error);
-    let damaged =
+    let failed = |error| segment.walk_failed(error);
+    let corrupt =
         |error: BatchError| StorageError::corrupt(&segment.log().path(), error.to_string());
-    let is_it = |offset: i64, time: i64| time >= timestamp && offset >= log_start;
-    let found = |(offset, timestamp): (i64, i64)| FoundTimestamp {
+    let is_match =
+        |offset: i64, record_timestamp: i64| record_timestamp >= timestamp && offset >= log_start;
+    let with_epoch = |(offset, timestamp): (i64, i64)| FoundTimestamp {
         offset,
         timestamp,
         leader_epoch: positioned.batch.leader_epoch(),
     };
+
+    // Try the first records of a large batch before all of it is read.
     let size = positioned.batch.size_bytes();
-    if size > FRONT_BYTES
-        && let Some(records) =
-            batch::records_of_front(walk.front(positioned, FRONT_BYTES).map_err(unread)?)
-                .map_err(damaged)?
-        && let Some(record) = records
-            .map_while(Result::ok)
-            .find(|record| is_it(record.offset, record.timestamp))
-    {
-        return Ok(Some(found((record.offset, record.timestamp))));
+    if size > FRONT_BYTES {
+        let front = walk.front(positioned, FRONT_BYTES).map_err(failed)?;
+        if let Some(records) = batch::records_of_front(front).map_err(corrupt)?
+            && let Some(record) = records
+                .map_while(Result::ok)
+                .find(|record| is_match(record.offset, record.timestamp))
+        {
+            return Ok(Some(with_epoch((record.offset, record.timestamp))));
+        }
     }
-    if !matches!(positioned.batch, AnyBatch::Current(header) if header.codec() == Ok(Codec::None)) {
-        // Decompression can take as long as a disk access, so it is allowed only on threads that
-        // may block.
+
+    // Decompression can take as long as a disk access, so it is allowed only on threads that may
+    // block.
+    let is_uncompressed =
+        matches!(positioned.batch, AnyBatch::Current(header) if header.codec() == Ok(Codec::None));
+    if !is_uncompressed {
         blocking.check()?;
     }
-    let whole = walk.front(positioned, size).map_err(unread)?;
-    let record = batch::find_record(whole, DECOMPRESSED_BATCH_BYTES_MAX, is_it).map_err(damaged)?;
-    Ok(record.map(found))
+
+    let whole = walk.front(positioned, size).map_err(failed)?;
+    let record =
+        batch::find_record(whole, DECOMPRESSED_BATCH_BYTES_MAX, is_match).map_err(corrupt)?;
+    Ok(record.map(with_epoch))
 }

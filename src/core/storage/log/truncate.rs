@@ -1,4 +1,10 @@
-//! Truncation of a follower's log that diverged from the leader.
+//! Truncation of a follower's log that diverged from the leader, and the restart of a log at
+//! another offset.
+//!
+//! The steps that may fail without harm come first: the check of the batches, the copy to the
+//! quarantine, and the check for disk space. The files then change under the flush lock and the
+//! append lock, and a failure takes the log directory offline. The checkpoint entries are lowered
+//! later, but before the next append.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -39,17 +45,10 @@ impl Log {
         keep: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
         if offset < self.log_end_offset() {
-            self.replace_missing_files()?;
-            // Retention may remove the segment during the check.
-            retry_if_deleted(
-                || {
-                    self.check_segments(offset..offset + 1)?;
-                    self.verify_before_read(offset, 1, Blocking::Allowed)
-                },
-                StorageError::is_not_found,
-            )?;
+            self.check_before_truncation(offset)?;
         }
         keep()?;
+
         let _no_flush = self.flush_state.lock();
         let mut writer = self.lock_writer();
         if offset >= self.log_end_offset() {
@@ -59,9 +58,24 @@ impl Log {
                 .epochs
                 .change(|epochs| epochs.truncate_from_end(self.log_end_offset()));
         }
+
         self.check_resources(offset)?;
         self.segments.count_truncation();
-        self.complete_or_offline(self.cut_to(&mut writer, offset))
+        let outcome = self.cut_to(&mut writer, offset);
+        self.complete_or_offline(outcome)
+    }
+
+    /// Finds any damage in the segment that contains `offset`, because the truncation relies on the
+    /// offsets of its batches. Blocks.
+    fn check_before_truncation(&self, offset: i64) -> Result<()> {
+        self.replace_missing_files()?;
+
+        let check = || {
+            self.check_segments(offset..offset + 1)?;
+            self.verify_before_read(offset, 1, Blocking::Allowed)
+        };
+        // Retention may remove the segment during the check.
+        retry_if_deleted(check, StorageError::is_not_found)
     }
 
     /// Adds the batches from `offset` on to the quarantine, if some of them may be committed. A
@@ -72,9 +86,9 @@ impl Log {
         if offset.max(self.local_start_offset()) >= committed_end {
             return Ok(());
         }
+
         let segments = self.segments();
-        let (kept, cut) =
-            segments.split_at(segments.partition_point(|segment| segment.base_offset() <= offset));
+        let (kept, cut) = split_after(&segments, offset);
         if let Some(last) = kept.last() {
             // The truncation of a damaged segment may start before the batch.
             let position = match last.find(offset, last.size_bytes(), &[], Blocking::Allowed) {
@@ -86,8 +100,10 @@ impl Log {
                     .copy(Reason::Truncation, last.log().path(), position)?;
             }
         }
-        let cut = cut.iter().map(|segment| segment.log().path());
-        self.quarantine().link(Reason::Truncation, cut).map(drop)
+
+        let paths = cut.iter().map(|segment| segment.log().path());
+        self.quarantine().link(Reason::Truncation, paths)?;
+        Ok(())
     }
 
     /// Fails if there is too little disk space or there are too few file descriptors to truncate at
@@ -98,6 +114,7 @@ impl Log {
         let last = segments
             .iter()
             .rfind(|segment| segment.base_offset() <= offset);
+
         // The indexes of the last remaining segment are copied.
         let index_bytes = last.map_or(0, |last| {
             last.offset_index().size_bytes() + last.time_index().size_bytes()
@@ -121,22 +138,28 @@ impl Log {
         if let Err(error) = &outcome
             && !self.is_closed()
         {
-            tracing::error!(name: "incomplete_truncation", partition = %self.topic_partition(), %error, "failed to complete a truncation");
+            tracing::error!(
+                name: "incomplete_truncation",
+                partition = %self.topic_partition(),
+                %error,
+                "failed to complete a truncation"
+            );
             self.disk().go_offline(error);
         }
         outcome
     }
 
+    /// Removes the segments after `offset`, and truncates the one that contains it.
     fn cut_to(&self, writer: &mut Writer, offset: i64) -> Result<()> {
         let segments = self.segments.load_full();
-        let kept = segments.partition_point(|segment| segment.base_offset() <= offset);
-        let (kept, cut) = segments.split_at_checked(kept).unwrap_or((&segments, &[]));
+        let (kept, cut) = split_after(&segments, offset);
         let Some(last) = kept.last() else {
             // The records before `offset` may be in remote storage. A follower gets their state
             // when it fetches from the log start.
             let start = offset.min(self.log_start_offset());
             return self.restart_at(writer, start, || Ok(start));
         };
+
         self.lower_bounds(offset);
         self.segments.set(kept.to_vec());
         self.unlink_now(cut)?;
@@ -145,10 +168,13 @@ impl Log {
             // segments, and recovery would skip the truncated one.
             self.disk().sync_dir(&self.dir.path())?;
         }
+
+        // The log ends before `offset` if that is inside a batch or a damaged range.
         let end = last.truncate_to(offset, &self.damage.ranges())?;
         self.lower_bounds(end);
         self.retain_damaged_ranges(|range| range.next_offset <= end);
         last.sync(true)?;
+
         self.finish_truncation(writer, end)
     }
 
@@ -173,11 +199,14 @@ impl Log {
     ) -> Result<()> {
         let _no_flush = self.flush_state.lock();
         let mut writer = self.lock_writer();
+
         self.check_resources(NO_SEGMENT)?;
         self.segments.count_truncation();
-        self.complete_or_offline(self.restart_at(&mut writer, offset, restore))
+        let outcome = self.restart_at(&mut writer, offset, restore);
+        self.complete_or_offline(outcome)
     }
 
+    /// The changes of [`Log::restart_with`], which require the flush lock and the append lock.
     fn restart_at(
         &self,
         writer: &mut Writer,
@@ -186,27 +215,32 @@ impl Log {
     ) -> Result<()> {
         let old = self.segments.load_full();
         self.lower_checkpointed_offsets(offset);
+
         // Remove the old files first, because the new segment may have the same name.
         self.unlink_now(&old)?;
         // The snapshot of the last shutdown belongs to no segment, and may have the offset of the
         // new one.
         for snapshot in offsets_of(&self.dir, FileKind::Snapshot)? {
-            self.disk()
-                .remove(&self.dir.file(FileKind::Snapshot, snapshot))?;
+            let path = self.dir.file(FileKind::Snapshot, snapshot);
+            self.disk().remove(&path)?;
         }
+
         // Sync before raising the offsets, so that a power failure cannot restore the old segments
         // or lose the topic id.
         self.disk().sync_dir(&self.dir.path())?;
         self.dir.sync_new_dir()?;
+
         // The leader epoch of the record before `offset` is unknown. If an old epoch were kept, the
         // leader would report a diverging epoch.
         self.epochs.clear_unpublished()?;
         let log_start = restore()?;
+
         self.offsets.reset_high_watermark(offset);
         self.flush_state.reset(offset);
         let segment = Arc::new(Segment::create(&self.dir, offset, self.limits(), 0)?);
         self.segments.set(vec![segment]);
         self.offsets.reset_start(log_start, offset);
+
         self.damage.clear_ranges();
         self.disk().log_changes.increment_revision();
         writer.set_snapshot_offset(offset);
@@ -214,17 +248,22 @@ impl Log {
         self.finish_truncation(writer, offset)
     }
 
+    /// Publishes `offset` as the log end, and adjusts the leader epochs, the producer state and the
+    /// checkpoints to it.
     fn finish_truncation(&self, writer: &mut Writer, offset: i64) -> Result<()> {
         debug_assert!(
             self.recovery_point() <= offset,
             "the recovery point must not exceed the log end offset after a truncation"
         );
+
         self.offsets.set_end(End::of(&self.segments.load(), offset));
         self.flush_state
             .reopen_segment(self.offsets.end().segment_base);
+
         self.epochs
             .change(|epochs| epochs.truncate_from_end(offset))?;
         self.rebuild_producers(writer, offset)?;
+
         self.try_mark_damaged_segments();
         self.disk().sync_dir(&self.dir.path())?;
         self.invalidate_checkpoints();
@@ -257,10 +296,17 @@ impl Log {
     /// Lowers the checkpoint entries after a truncation, so that the next append need not wait for
     /// it. After a failure, that append tries again. Blocks.
     pub fn try_lower_checkpoints(&self) {
-        if self.has_outdated_checkpoints()
-            && let Err(error) = self.lower_checkpoints(&self.lock_writer())
-        {
-            tracing::error!(partition = %self.topic_partition(), %error, "failed to write the checkpoints after a truncation");
+        if !self.has_outdated_checkpoints() {
+            return;
+        }
+
+        let writer = self.lock_writer();
+        if let Err(error) = self.lower_checkpoints(&writer) {
+            tracing::error!(
+                partition = %self.topic_partition(),
+                %error,
+                "failed to write the checkpoints after a truncation"
+            );
         }
     }
 
@@ -271,6 +317,7 @@ impl Log {
         self.checkpoints.lower()
     }
 
+    /// Lowers the offsets in memory from which the checkpoint entries are written.
     fn lower_checkpointed_offsets(&self, offset: i64) {
         self.offsets.lower_high_watermark(offset);
         self.flush_state.lower(offset);
@@ -285,15 +332,24 @@ impl Log {
         self.offsets.lower_end(offset);
     }
 
-    /// Remove the latest segments first, so that a crash leaves no gap.
+    /// Deletes the files of the segments without a delay. Starts with the latest one, so that a
+    /// crash leaves no gap.
     fn unlink_now(&self, segments: &[Arc<Segment>]) -> Result<()> {
         for segment in segments.iter().rev() {
             // Indexes without their `.log` file would count as damage after a crash.
             for kind in FileKind::ALL.into_iter().rev() {
-                self.disk()
-                    .remove(&self.dir.file(kind, segment.base_offset()))?;
+                let path = self.dir.file(kind, segment.base_offset());
+                self.disk().remove(&path)?;
             }
         }
         Ok(())
     }
+}
+
+/// Splits the segments into those that start at or before `offset`, and the later ones.
+pub(super) fn split_after(
+    segments: &[Arc<Segment>],
+    offset: i64,
+) -> (&[Arc<Segment>], &[Arc<Segment>]) {
+    segments.split_at(segments.partition_point(|segment| segment.base_offset() <= offset))
 }

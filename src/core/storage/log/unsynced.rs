@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 
 use super::Log;
 use super::append::AppendError;
+use super::truncate::split_after;
 use crate::batch::ValidBatch;
 use crate::batch::control::{EndTxn, end_txn_marker};
 use crate::batch_iter::DamagedRange;
@@ -29,20 +30,21 @@ impl Log {
     /// [`remaining_unsynced`](super::state::Damage::remaining_unsynced) of the previous run. Called
     /// at the end of recovery. Blocks.
     pub(super) fn record_damage_at_start(&self, earlier: &[Range<i64>]) {
-        let mut found = self.damaged_ranges().to_vec();
-        found.retain_mut(|range| {
+        let mut ranges = self.damaged_ranges().to_vec();
+        ranges.retain_mut(|range| {
             // A range with another end has grown into records that were synced since.
-            let same = earlier
+            let earlier_offsets = earlier
                 .iter()
                 .find(|offsets| offsets.end == range.next_offset);
-            let synced_end = same
+            let synced_end = earlier_offsets
                 .map_or(i64::MAX, |offsets| offsets.start)
                 .min(self.damage.unsynced_offsets().start);
 
+            // Only the unsynced part of the range is recorded.
             range.first_offset = range.first_offset.max(synced_end);
             range.next_offset >= synced_end && self.is_readable(range)
         });
-        self.damage.set_unsynced_ranges(found);
+        self.damage.set_unsynced_ranges(ranges);
     }
 
     /// Removes the damage that a power failure can have caused. The quarantine keeps the truncated
@@ -53,23 +55,8 @@ impl Log {
         high_watermark: i64,
         now_ms: i64,
     ) -> Result<(), AppendError> {
-        let start_offset = self.local_start_offset();
         let end_offset = self.log_end_offset();
-        let missing_start = self.missing_start();
-        let is_unsynced = |range: &&DamagedRange| {
-            // The repair advances the log start offset over these.
-            let is_missing_start = missing_start
-                .as_ref()
-                .is_some_and(|start| start.end == range.next_offset);
-            let is_deleted = range.first_offset < start_offset && range.next_offset <= start_offset;
-            self.damage.unsynced_offsets().contains(&range.first_offset)
-                && !is_missing_start
-                && !is_deleted
-        };
-        // A range that starts with synced records differs from its recorded part.
-        let mut found = self.damaged_ranges().to_vec();
-        found.retain(|range| self.damage.is_unsynced_range(range));
-        let dropped: Vec<_> = found.iter().filter(is_unsynced).copied().collect();
+        let dropped = self.droppable_ranges();
 
         // Apache Kafka keeps the segments after one that only ends early. That is safe unless the
         // gap may have had a marker.
@@ -84,10 +71,9 @@ impl Log {
         let lost_from = hole.map_or(end_offset, |hole| hole.first_offset);
         for gap in dropped.iter().filter(|gap| gap.first_offset < lost_from) {
             self.report_dropped(gap.first_offset, gap.next_offset);
+
             let _writer = self.lock_writer();
-            let mut remaining = self.damaged_ranges().to_vec();
-            remaining.retain(|range| range != gap);
-            self.set_damaged_ranges(remaining);
+            self.retain_damaged_ranges(|range| range != gap);
         }
 
         let lost_end = end_offset.max(high_watermark);
@@ -104,6 +90,27 @@ impl Log {
         Ok(())
     }
 
+    /// Returns the damaged ranges of the log that consist only of unsynced records.
+    fn droppable_ranges(&self) -> Vec<DamagedRange> {
+        let start_offset = self.local_start_offset();
+        let missing_start = self.missing_start();
+
+        let mut ranges = self.damaged_ranges().to_vec();
+        ranges.retain(|range| {
+            // A range that starts with synced records differs from its recorded part.
+            let is_unsynced = self.damage.is_unsynced_range(range)
+                && self.damage.unsynced_offsets().contains(&range.first_offset);
+            // The repair advances the log start offset over these.
+            let is_missing_start = missing_start
+                .as_ref()
+                .is_some_and(|start| start.end == range.next_offset);
+            let is_deleted = range.first_offset < start_offset && range.next_offset <= start_offset;
+
+            is_unsynced && !is_missing_start && !is_deleted
+        });
+        ranges
+    }
+
     /// Returns whether the disk returns the bytes of `range`. A read error is not a lost write, and
     /// may be temporary.
     fn is_readable(&self, range: &DamagedRange) -> bool {
@@ -116,23 +123,24 @@ impl Log {
         };
 
         let mut chunk = vec![0; READ_CHUNK_BYTES];
-        (range.position..range.end)
-            .step_by(READ_CHUNK_BYTES)
-            .all(|position| {
-                let len = usize::try_from(range.end - position).unwrap_or(usize::MAX);
-                chunk.truncate(len);
-                segment
-                    .open_log()
-                    .is_ok_and(|file| file.read_exact_at(&mut chunk, position).is_ok())
-            })
+        for position in (range.position..range.end).step_by(READ_CHUNK_BYTES) {
+            let remaining_bytes = usize::try_from(range.end - position).unwrap_or(usize::MAX);
+            chunk.truncate(remaining_bytes);
+
+            let Ok(file) = segment.open_log() else {
+                return false;
+            };
+            if file.read_exact_at(&mut chunk, position).is_err() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Adds the bytes from `hole` on to the quarantine.
     fn keep_from(&self, hole: &DamagedRange) -> Result<(), StorageError> {
         let segments = self.segments();
-        let (kept, removed) = segments.split_at(
-            segments.partition_point(|segment| segment.base_offset() <= hole.first_offset),
-        );
+        let (kept, removed) = split_after(&segments, hole.first_offset);
         let Some(cut) = kept.last() else {
             return Ok(());
         };
@@ -149,16 +157,19 @@ impl Log {
                 .copy(Reason::Truncation, cut.log().path(), position)?;
         }
 
-        let removed = removed.iter().map(|segment| segment.log().path());
-        self.quarantine()
-            .link(Reason::Truncation, removed)
-            .map(drop)
+        let paths = removed.iter().map(|segment| segment.log().path());
+        self.quarantine().link(Reason::Truncation, paths)?;
+        Ok(())
     }
 
     fn report_dropped(&self, first_offset: i64, next_offset: i64) {
-        tracing::warn!(partition = %self.topic_partition(), first_offset, last_offset = next_offset - 1,
+        tracing::warn!(
+            partition = %self.topic_partition(),
+            first_offset,
+            last_offset = next_offset - 1,
             "dropped unsynced records after an unclean shutdown; the partition has no other \
-             replica");
+             replica"
+        );
     }
 
     /// Aborts the transactions whose marker may be lost. Otherwise, the next marker of their
@@ -177,8 +188,13 @@ impl Log {
         };
         let leader_epoch = self.latest_epoch().unwrap_or(0);
         for producer in open {
-            tracing::warn!(partition = %self.topic_partition(), producer_id = producer.producer_id,
-                first_offset = producer.current_txn_start_offset, "aborting a transaction whose end is lost");
+            tracing::warn!(
+                partition = %self.topic_partition(),
+                producer_id = producer.producer_id,
+                first_offset = producer.current_txn_start_offset,
+                "aborting a transaction whose end is lost"
+            );
+
             let marker = end_txn_marker(
                 EndTxn::Abort,
                 producer.producer_id,

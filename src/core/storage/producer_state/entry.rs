@@ -61,12 +61,11 @@ pub struct Marker {
 impl Marker {
     /// Returns the marker in a complete batch, if it has one.
     pub(crate) fn of(header: &BatchHeader, batch: &[u8]) -> Result<Option<Self>, BatchError> {
-        Ok(
-            end_txn_of(header, batch)?.map(|(kind, coordinator_epoch)| Self {
-                kind,
-                coordinator_epoch,
-            }),
-        )
+        let end_txn = end_txn_of(header, batch)?;
+        Ok(end_txn.map(|(kind, coordinator_epoch)| Self {
+            kind,
+            coordinator_epoch,
+        }))
     }
 }
 
@@ -91,6 +90,7 @@ impl BatchMark {
     }
 }
 
+/// The state of one producer in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerEntry {
     pub producer_id: i64,
@@ -101,6 +101,7 @@ pub struct ProducerEntry {
     pub last_timestamp_ms: i64,
     /// First offset of the open transaction.
     pub txn_first_offset: Option<i64>,
+
     /// Last batches of the current epoch.
     batches: Vec<BatchMark>,
     /// Leader epoch of the last batch.
@@ -133,13 +134,16 @@ impl ProducerEntry {
             .map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
 
+    /// Remembers a batch. Keeps at most [`BATCHES_MAX`] of the current leader epoch, and as many of
+    /// earlier ones.
     pub(super) fn push(&mut self, batch: BatchMark, leader_epoch: i32) {
         if leader_epoch != self.leader_epoch {
             self.leader_epoch = leader_epoch;
-            self.batches
-                .drain(..self.batches.len().saturating_sub(BATCHES_MAX));
+            let surplus = self.batches.len().saturating_sub(BATCHES_MAX);
+            self.batches.drain(..surplus);
             self.batches_before = self.batches.len() as u8;
         }
+
         let before = usize::from(self.batches_before);
         if self.batches.len() == before + BATCHES_MAX {
             self.batches.remove(before);
@@ -152,6 +156,7 @@ impl ProducerEntry {
         self.txn_first_offset.is_some() && self.epoch == epoch
     }
 
+    /// Fails if the producer was fenced by a later epoch.
     pub(super) fn check_epoch(&self, epoch: i16) -> Result<(), ProducerError> {
         if epoch < self.epoch {
             return Err(self.invalid_epoch(epoch));
@@ -159,6 +164,7 @@ impl ProducerEntry {
         Ok(())
     }
 
+    /// Checks a batch that is neither a control batch nor a duplicate.
     pub(super) fn check_data(
         &self,
         header: &BatchHeader,
@@ -168,6 +174,7 @@ impl ProducerEntry {
         if origin.is_client() {
             self.check_sequence(header)?;
         }
+
         if self.txn_first_offset.is_some() && !header.is_transactional() {
             return Err(ProducerError::InvalidTxnState {
                 producer_id: self.producer_id,
@@ -181,28 +188,34 @@ impl ProducerEntry {
         if header.producer_epoch != self.epoch {
             return None;
         }
-        let (first, last) = (header.base_sequence, header.last_sequence());
+
+        let first = header.base_sequence;
+        let last = header.last_sequence();
         self.batches
             .iter()
             .find(|batch| batch.first_sequence() == first && batch.last_sequence == last)
             .copied()
     }
 
+    /// Fails unless the batch continues the last sequence, or starts a new epoch with sequence 0.
     fn check_sequence(&self, header: &BatchHeader) -> Result<(), ProducerError> {
         let found = header.base_sequence;
         let last = self.last_sequence();
+
         // If all records of a producer were deleted, its last sequence is unknown, so it may
         // continue with any sequence.
-        let fits = if self.epoch == NO_PRODUCER_EPOCH {
+        let is_in_order = if self.epoch == NO_PRODUCER_EPOCH {
             true
         } else if header.producer_epoch != self.epoch {
             found == 0
         } else {
             found == next_sequence(last)
         };
-        if fits {
+
+        if is_in_order {
             return Ok(());
         }
+
         Err(ProducerError::OutOfOrderSequence {
             producer_id: self.producer_id,
             found,
@@ -210,6 +223,7 @@ impl ProducerEntry {
         })
     }
 
+    /// Fails if the producer epoch or the coordinator epoch of a marker is outdated.
     pub(super) fn check_marker(
         &self,
         header: &BatchHeader,
@@ -218,6 +232,7 @@ impl ProducerEntry {
     ) -> Result<(), ProducerError> {
         let raises_epoch = matches!(origin, AppendOrigin::TxnMarker { transaction_version }
             if transaction_version >= TRANSACTION_VERSION_2);
+
         // With `transaction.version` 2, each marker raises the epoch. A marker with the current
         // epoch is therefore a retry, and is invalid if a new transaction has started. The maximum
         // epoch cannot be raised, so a transaction with this epoch is completed with the same
@@ -228,9 +243,11 @@ impl ProducerEntry {
         } else {
             header.producer_epoch < self.epoch
         };
+
         if is_too_old {
             return Err(self.invalid_epoch(header.producer_epoch));
         }
+
         if marker.coordinator_epoch < self.coordinator_epoch {
             return Err(ProducerError::CoordinatorFenced {
                 producer_id: self.producer_id,
@@ -241,9 +258,10 @@ impl ProducerEntry {
         Ok(())
     }
 
-    /// Returns true if the batch starts a transaction.
+    /// Applies a batch of records. Returns true if it starts a transaction.
     pub(super) fn apply_data(&mut self, header: &BatchHeader) -> bool {
         self.adopt_epoch(header.producer_epoch);
+
         let batch = BatchMark {
             last_sequence: header.last_sequence(),
             last_offset: header.last_offset(),
@@ -252,13 +270,15 @@ impl ProducerEntry {
         };
         self.push(batch, header.leader_epoch);
         self.last_timestamp_ms = header.max_timestamp;
-        let begins = header.is_transactional() && self.txn_first_offset.is_none();
-        if begins {
+
+        let starts_transaction = header.is_transactional() && self.txn_first_offset.is_none();
+        if starts_transaction {
             self.txn_first_offset = Some(header.base_offset);
         }
-        begins
+        starts_transaction
     }
 
+    /// Ends the open transaction, if there is one.
     pub(super) fn apply_marker(&mut self, header: &BatchHeader, marker: Marker) {
         self.adopt_epoch(header.producer_epoch);
         self.coordinator_epoch = marker.coordinator_epoch;
@@ -284,6 +304,7 @@ impl ProducerEntry {
     }
 }
 
+/// Sequences wrap from 2^31 − 1 to 0.
 fn next_sequence(last: i32) -> i32 {
     last.checked_add(1).unwrap_or(0)
 }

@@ -2,10 +2,11 @@
 //! transactions.
 //!
 //! ```text
-//!          check (rules of entry.rs)          apply (after the bytes are written)
-//!  batch ----------------------------> ok ------------------------------------------> entries
-//!             duplicate: original offsets       transactional data: `ongoing`
-//!                                               marker: `ongoing` -> `ending` until it is below the high watermark
+//!          check (rules of entry.rs)        apply (after the bytes are written)
+//!  batch ----------------------------> ok --------------------------------------> entries
+//!          duplicate: original offsets      transactional data: `ongoing`
+//!                                           marker: `ongoing` -> `ending`, until it
+//!                                           is below the high watermark
 //! ```
 //! The last stable offset is the first offset of the oldest transaction in `ongoing` or `ending`,
 //! or the high watermark. The state is rebuilt from the latest `.snapshot` and the following
@@ -28,6 +29,7 @@ use crate::batch::BatchHeader;
 use crate::batch::control::EndTxn;
 use crate::txn_index::AbortedTxn;
 
+/// The producers of a partition and their transactions.
 #[derive(Default)]
 pub struct ProducerState {
     entries: HashMap<i64, ProducerEntry>,
@@ -36,6 +38,7 @@ pub struct ProducerState {
     /// Completed transactions whose marker is not below the high watermark: first offset to marker
     /// offset.
     ending: BTreeMap<i64, i64>,
+
     /// All batches below this offset have been applied to this state.
     end_offset: i64,
     /// Whether a replay has skipped damaged batches since the state was loaded from a snapshot.
@@ -49,6 +52,7 @@ impl ProducerState {
             end_offset: offset,
             ..Self::default()
         };
+
         for entry in snapshot::decode(bytes)? {
             if let Some(first) = entry.txn_first_offset {
                 state.ongoing.insert(first, entry.producer_id);
@@ -58,6 +62,7 @@ impl ProducerState {
         Ok(state)
     }
 
+    /// Returns the content of a `.snapshot` file, with the producers in the order of their ids.
     pub fn to_snapshot(&self) -> Vec<u8> {
         let mut entries: Vec<&ProducerEntry> = self.entries.values().collect();
         entries.sort_unstable_by_key(|entry| entry.producer_id);
@@ -82,7 +87,9 @@ impl ProducerState {
 
     /// Returns the timestamp of the last batch of the oldest open transaction.
     pub fn oldest_transaction_timestamp_ms(&self) -> Option<i64> {
-        Some(self.get(*self.ongoing.values().next()?)?.last_timestamp_ms)
+        let producer_id = self.ongoing.values().next()?;
+        let entry = self.get(*producer_id)?;
+        Some(entry.last_timestamp_ms)
     }
 
     pub fn entries(&self) -> impl Iterator<Item = &ProducerEntry> {
@@ -101,29 +108,35 @@ impl ProducerState {
         if !header.has_producer_id() {
             return Ok(None);
         }
+
         let producer_id = header.producer_id;
         let entry = self.entries.get(&producer_id);
-        match (entry, marker) {
-            (None, Some(_)) => return Ok(None),
-            (Some(entry), Some(marker)) => {
-                return entry.check_marker(header, marker, origin).map(|()| None);
+        if let Some(marker) = marker {
+            if let Some(entry) = entry {
+                entry.check_marker(header, marker, origin)?;
             }
-            _ if header.is_control() => return Ok(None),
-            _ => {}
+            return Ok(None);
         }
+        if header.is_control() {
+            return Ok(None);
+        }
+
         let duplicate = entry.and_then(|entry| entry.duplicate_of(header));
         if origin.is_client() && duplicate.is_some() {
             return Ok(duplicate);
         }
-        let begins = origin.needs_verification()
+
+        let needs_verification = origin.needs_verification()
             && header.is_transactional()
             && self.starts_transaction(producer_id, header.producer_epoch)?;
-        if begins && !is_verified {
+        if needs_verification && !is_verified {
             return Err(ProducerError::Unverified { producer_id });
         }
-        entry
-            .map_or(Ok(()), |entry| entry.check_data(header, origin))
-            .map(|()| None)
+
+        if let Some(entry) = entry {
+            entry.check_data(header, origin)?;
+        }
+        Ok(None)
     }
 
     /// Returns whether transactional data of the producer would start a transaction.
@@ -138,7 +151,10 @@ impl ProducerState {
     /// Returns the entry for the transaction index if the batch aborts a transaction. Call it
     /// before [`Self::apply`].
     pub fn aborted_by(&self, header: &BatchHeader, marker: Option<Marker>) -> Option<AbortedTxn> {
-        marker.filter(|marker| marker.kind == EndTxn::Abort)?;
+        if marker?.kind != EndTxn::Abort {
+            return None;
+        }
+
         let first_offset = self.entries.get(&header.producer_id)?.txn_first_offset?;
         let oldest_other = self.ongoing.keys().find(|first| **first != first_offset);
         Some(AbortedTxn {
@@ -155,18 +171,23 @@ impl ProducerState {
         if !header.has_producer_id() || (header.is_control() && marker.is_none()) {
             return;
         }
+
         let entry = self
             .entries
             .entry(header.producer_id)
             .or_insert_with(|| ProducerEntry::new(header.producer_id));
+
         if let Some(marker) = marker {
             if let Some(first_offset) = entry.txn_first_offset {
                 self.ongoing.remove(&first_offset);
                 self.ending.insert(first_offset, header.last_offset());
             }
             entry.apply_marker(header, marker);
-        } else if entry.apply_data(header) {
-            self.ongoing.insert(header.base_offset, header.producer_id);
+        } else {
+            let starts_transaction = entry.apply_data(header);
+            if starts_transaction {
+                self.ongoing.insert(header.base_offset, header.producer_id);
+            }
         }
     }
 
@@ -177,11 +198,14 @@ impl ProducerState {
         for entry in later.entries() {
             let last_offset = entry.last_batch().map(|batch| batch.last_offset);
             let is_idle = last_offset.is_none_or(|offset| offset < self.end_offset);
-            let is_missing = self.get(entry.producer_id).is_none_or(|own| {
-                last_offset.is_some()
-                    && own.last_batch().is_none()
-                    && own.txn_first_offset.is_none()
-            });
+            let is_missing = match self.get(entry.producer_id) {
+                Some(replayed) => {
+                    last_offset.is_some()
+                        && replayed.last_batch().is_none()
+                        && replayed.txn_first_offset.is_none()
+                }
+                None => true,
+            };
             if !is_idle || !is_missing {
                 continue;
             }
@@ -196,7 +220,9 @@ impl ProducerState {
     /// Ends the open transactions for which `has_records` returns false. It receives the producer
     /// id and the first offset.
     pub fn retain_transactions(&mut self, has_records: impl Fn(i64, i64) -> bool) {
-        self.ongoing.retain(|first, id| has_records(*id, *first));
+        self.ongoing
+            .retain(|first_offset, producer_id| has_records(*producer_id, *first_offset));
+
         for entry in self.entries.values_mut() {
             entry.txn_first_offset = entry
                 .txn_first_offset
@@ -206,7 +232,8 @@ impl ProducerState {
 
     /// Removes completed transactions whose markers are below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: i64) {
-        self.ending.retain(|_, marker| *marker >= high_watermark);
+        self.ending
+            .retain(|_, marker_offset| *marker_offset >= high_watermark);
     }
 
     /// First offset of the oldest unstable transaction.
@@ -216,7 +243,8 @@ impl ProducerState {
         [ongoing, ending].into_iter().flatten().min().copied()
     }
 
-    /// Removes producers without an open transaction that were inactive for `expiration_ms`.
+    /// Removes producers without an open transaction that were inactive for `expiration_ms`, and
+    /// returns their number.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
         let before = self.entries.len();
         self.entries.retain(|_, entry| {

@@ -3,21 +3,29 @@
 //! ```text
 //! i16 version 1 | u32 crc32c of the rest | i32 count
 //! then for each producer:
-//!   i64 producer id | i16 epoch | i32 last sequence | i64 last offset | i32 offset delta | i64 timestamp
-//!   | i32 coordinator epoch (-1) | i64 first offset of the open transaction (-1)
+//!   i64 producer id | i16 epoch | i32 last sequence | i64 last offset | i32 offset delta
+//!   | i64 timestamp | i32 coordinator epoch (-1) | i64 first offset of the open transaction (-1)
 //! ```
 //! Only the last batch of each producer is stored; last offset −1 means none.
 
 #![deny(clippy::indexing_slicing)]
 
 use super::entry::{BatchMark, ProducerEntry};
-use crate::batch::header::NO_LEADER_EPOCH;
+use crate::batch::header::{NO_LEADER_EPOCH, NO_SEQUENCE};
 
 const VERSION: i16 = 1;
 /// Start of the range covered by the checksum.
 const CRC_FROM: usize = 6;
 const ENTRY_BYTES: usize = 46;
 const NONE: i64 = -1;
+
+/// The last batch that is stored for a producer without one.
+const NO_BATCH: BatchMark = BatchMark {
+    last_sequence: NO_SEQUENCE,
+    last_offset: NONE,
+    offset_delta: 0,
+    timestamp_ms: NONE,
+};
 
 /// Reason why a snapshot is invalid. The snapshot is deleted, and an older one is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,17 +38,14 @@ pub enum SnapshotError {
     BadSize,
 }
 
+/// Encodes a snapshot of the producers.
 pub(super) fn encode(entries: &[&ProducerEntry]) -> Vec<u8> {
     let count = i32::try_from(entries.len()).unwrap_or(i32::MAX);
     let mut body = Vec::with_capacity(4 + entries.len() * ENTRY_BYTES);
     body.extend(count.to_be_bytes());
+
     for entry in entries {
-        let last = entry.last_batch().copied().unwrap_or(BatchMark {
-            last_sequence: -1,
-            last_offset: NONE,
-            offset_delta: 0,
-            timestamp_ms: NONE,
-        });
+        let last = entry.last_batch().unwrap_or(&NO_BATCH);
         body.extend(entry.producer_id.to_be_bytes());
         body.extend(entry.epoch.to_be_bytes());
         body.extend(last.last_sequence.to_be_bytes());
@@ -50,6 +55,7 @@ pub(super) fn encode(entries: &[&ProducerEntry]) -> Vec<u8> {
         body.extend(entry.coordinator_epoch.to_be_bytes());
         body.extend(entry.txn_first_offset.unwrap_or(NONE).to_be_bytes());
     }
+
     let mut out = Vec::with_capacity(CRC_FROM + body.len());
     out.extend(VERSION.to_be_bytes());
     out.extend(crc_fast::crc32_iscsi(&body).to_be_bytes());
@@ -59,36 +65,47 @@ pub(super) fn encode(entries: &[&ProducerEntry]) -> Vec<u8> {
 
 /// Decodes the producers of a snapshot.
 pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, SnapshotError> {
-    let mut fields = Fields(bytes);
+    let mut fields = Fields { rest: bytes };
+
     let version = i16::from_be_bytes(fields.take()?);
     if version != VERSION {
         return Err(SnapshotError::UnknownVersion(version));
     }
+
     let crc = u32::from_be_bytes(fields.take()?);
-    if crc_fast::crc32_iscsi(fields.0) != crc {
+    if crc_fast::crc32_iscsi(fields.rest) != crc {
         return Err(SnapshotError::BadCrc);
     }
+
     let count = i32::from_be_bytes(fields.take()?);
-    let fits = usize::try_from(count)
-        .is_ok_and(|count| Some(fields.0.len()) == count.checked_mul(ENTRY_BYTES));
-    if !fits {
+    let expected_bytes = usize::try_from(count)
+        .ok()
+        .and_then(|count| count.checked_mul(ENTRY_BYTES));
+    if expected_bytes != Some(fields.rest.len()) {
         return Err(SnapshotError::BadSize);
     }
-    (0..count).map(|_| entry(&mut fields)).collect()
+
+    (0..count).map(|_| decode_entry(&mut fields)).collect()
 }
 
 /// Returns a snapshot that has only the producers with an open transaction, and only the state that
 /// its abort needs. After the abort, such a producer id can be used again.
 pub fn only_open_transactions(snapshot: &[u8]) -> Result<Vec<u8>, SnapshotError> {
-    let open = decode(snapshot)?.into_iter().filter_map(|old| {
-        let mut entry = ProducerEntry::new(old.producer_id);
-        (entry.epoch, entry.txn_first_offset) = (0, Some(old.txn_first_offset?));
-        Some(entry)
-    });
-    Ok(encode(&open.collect::<Vec<_>>().iter().collect::<Vec<_>>()))
+    let mut open = Vec::new();
+    for old in decode(snapshot)? {
+        if old.txn_first_offset.is_some() {
+            let mut entry = ProducerEntry::new(old.producer_id);
+            entry.epoch = 0;
+            entry.txn_first_offset = old.txn_first_offset;
+            open.push(entry);
+        }
+    }
+
+    let entries: Vec<&ProducerEntry> = open.iter().collect();
+    Ok(encode(&entries))
 }
 
-fn entry(fields: &mut Fields<'_>) -> Result<ProducerEntry, SnapshotError> {
+fn decode_entry(fields: &mut Fields<'_>) -> Result<ProducerEntry, SnapshotError> {
     let mut entry = ProducerEntry::new(i64::from_be_bytes(fields.take()?));
     entry.epoch = i16::from_be_bytes(fields.take()?);
     let last_sequence = i32::from_be_bytes(fields.take()?);
@@ -97,6 +114,7 @@ fn entry(fields: &mut Fields<'_>) -> Result<ProducerEntry, SnapshotError> {
     entry.last_timestamp_ms = i64::from_be_bytes(fields.take()?);
     entry.coordinator_epoch = i32::from_be_bytes(fields.take()?);
     let txn_first_offset = i64::from_be_bytes(fields.take()?);
+
     entry.txn_first_offset = (txn_first_offset >= 0).then_some(txn_first_offset);
     if last_offset >= 0 {
         let last = BatchMark {
@@ -110,16 +128,18 @@ fn entry(fields: &mut Fields<'_>) -> Result<ProducerEntry, SnapshotError> {
     Ok(entry)
 }
 
-/// The remaining bytes.
-struct Fields<'a>(&'a [u8]);
+/// Reads the fields of a snapshot in order.
+struct Fields<'a> {
+    rest: &'a [u8],
+}
 
 impl Fields<'_> {
     fn take<const N: usize>(&mut self) -> Result<[u8; N], SnapshotError> {
         let (field, rest) = self
-            .0
+            .rest
             .split_first_chunk::<N>()
             .ok_or(SnapshotError::BadSize)?;
-        self.0 = rest;
+        self.rest = rest;
         Ok(*field)
     }
 }

@@ -2,9 +2,9 @@
 //! batch is appended.
 //!
 //! ```text
-//!  first batch ──► start: guard ──► coordinator: the partition is in the open transaction ──► append with the guard
-//!                    │                                                                           │
-//!                    └─ a marker written in between invalidates the guard ──► append is rejected ◄┘
+//!  first batch ──► start: new guard ──► coordinator confirms ──► append with the guard
+//!                    │                                                         │
+//!                    └─ a marker invalidates the guard ──► append is rejected ◄┘
 //! ```
 //! Guards are unique, so a response for an earlier transaction cannot open another one. The state
 //! is only in memory; after a restart, clients retry and the verification starts again.
@@ -42,6 +42,7 @@ pub(crate) struct Verifications {
     last_guard: u64,
 }
 
+/// The verification that a producer has started.
 #[derive(Debug)]
 struct Pending {
     guard: VerificationGuard,
@@ -68,6 +69,7 @@ impl Verifications {
         if self.pending.len() >= PENDING_MAX && !self.pending.contains_key(&start.producer_id) {
             self.remove_oldest();
         }
+
         match self.pending.entry(start.producer_id) {
             Entry::Occupied(mut entry) => {
                 let pending = entry.get_mut();
@@ -79,6 +81,7 @@ impl Verifications {
                 }
                 pending.guard
             }
+
             Entry::Vacant(entry) => {
                 self.last_guard = self.last_guard.wrapping_add(1);
                 let pending = entry.insert(Pending {
@@ -93,6 +96,7 @@ impl Verifications {
         }
     }
 
+    /// Returns whether `guard` is that of the pending verification of the producer.
     pub fn is_guarded_by(&self, producer_id: i64, guard: Option<VerificationGuard>) -> bool {
         let pending = self.pending.get(&producer_id).map(|pending| pending.guard);
         pending.is_some() && pending == guard
@@ -108,6 +112,7 @@ impl Verifications {
         let Some(pending) = self.pending.get(&header.producer_id) else {
             return Ok(());
         };
+
         // With `transaction.version` 2, the first batch of a transaction has sequence 0, also for
         // an unknown producer.
         let must_be_first = pending.raises_epoch && last_sequence < 0;
@@ -127,16 +132,18 @@ impl Verifications {
         let Entry::Occupied(entry) = self.pending.entry(header.producer_id) else {
             return;
         };
+
         // A marker has the epoch of the next transaction, so a pending verification with that epoch
         // belongs to the next transaction and is kept.
         let pending = entry.get();
-        let is_of_the_next =
+        let is_of_next_transaction =
             pending.raises_epoch && header.is_control() && header.producer_epoch == pending.epoch;
-        if !is_of_the_next {
+        if !is_of_next_transaction {
             entry.remove();
         }
     }
 
+    /// Removes the verifications that started at least `expiration_ms` ago.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.pending
             .retain(|_, pending| now_ms.saturating_sub(pending.since_ms) < expiration_ms);
@@ -147,7 +154,7 @@ impl Verifications {
             .pending
             .iter()
             .min_by_key(|(_, pending)| pending.since_ms);
-        if let Some(producer_id) = oldest.map(|(producer_id, _)| *producer_id) {
+        if let Some((&producer_id, _)) = oldest {
             self.pending.remove(&producer_id);
         }
     }
@@ -173,6 +180,7 @@ mod tests {
         for producer_id in 1..=PENDING_MAX as i64 {
             verifications.start(&start(producer_id, 0, 0), producer_id);
         }
+
         assert_eq!(verifications.pending.len(), PENDING_MAX);
         assert!(!verifications.is_guarded_by(0, Some(first)));
         assert_ne!(verifications.start(&start(0, 0, 0), 0), first);
@@ -183,6 +191,7 @@ mod tests {
     fn a_verification_that_leads_to_nothing_expires() {
         let mut verifications = Verifications::new(7);
         let guard = verifications.start(&start(1, 0, 0), 1000);
+
         verifications.expire(1999, 1000);
         assert!(verifications.is_guarded_by(1, Some(guard)));
         verifications.expire(2000, 1000);

@@ -6,8 +6,8 @@
 use std::fs::File;
 use std::sync::atomic::Ordering;
 
-use super::Segment;
 use super::integrity::Integrity;
+use super::{OFFSET_SPAN_MAX, Segment};
 use crate::batch::AnyBatch;
 use crate::batch_iter::{BatchIter, BatchIterError};
 use crate::error::{Result, StorageError};
@@ -28,22 +28,25 @@ impl Segment {
         if !self.integrity.has_unchecked_index() {
             return Ok(true);
         }
-        let batch = self.batch_at(u64::from(entry.position), self.size_bytes(), blocking)?;
-        Ok(batch.is_some_and(|positioned| match positioned.batch {
-            AnyBatch::Current(header) => {
-                (self.base_offset..=entry.offset).contains(&header.base_offset)
-            }
+
+        let position = u64::from(entry.position);
+        let Some(positioned) = self.batch_at(position, self.size_bytes(), blocking)? else {
+            return Ok(false);
+        };
+
+        let offset_max = match positioned.batch {
+            AnyBatch::Current(_) => entry.offset,
             // The entry may contain the first offset of a compressed message set, whose header has
             // only the last one.
-            AnyBatch::Legacy(header) => (self.base_offset
-                ..=self.base_offset.saturating_add(i32::MAX.into()))
-                .contains(&header.offset),
-        }))
+            AnyBatch::Legacy(_) => self.base_offset.saturating_add(OFFSET_SPAN_MAX),
+        };
+        Ok((self.base_offset..=offset_max).contains(&positioned.first_offset()))
     }
 
     /// Returns whether another process has removed a file. Blocks.
     pub(crate) fn has_missing_file(&self) -> bool {
-        ((self.size_bytes() > 0 || self.has_some_index()) && !self.log.exists())
+        let needs_log_file = self.size_bytes() > 0 || self.has_some_index();
+        (needs_log_file && !self.log.exists())
             || self.offset_index.is_missing()
             || self.time_index.is_missing()
             || (!self.txn_index.is_empty() && !self.txn_index.file().exists())
@@ -78,16 +81,22 @@ impl Segment {
             .metadata()
             .and_then(|other| other.modified());
         let file = self.open_log()?;
-        let dated = modified.and_then(|modified| file.set_modified(modified));
-        dated.map_err(StorageError::io("date", &self.log.path()))
+        modified
+            .and_then(|modified| file.set_modified(modified))
+            .map_err(StorageError::io("date", &self.log.path()))
     }
 
+    /// Requests a rebuild of the indexes, and reports the first such request.
     pub(super) fn report_damaged_index(&self) {
-        if self
+        // With an empty range, the repair takes all batches from this log.
+        let is_first = self
             .integrity
-            .request_rewrite(self.base_offset..self.base_offset)
-        {
-            tracing::warn!(segment = %self.log.path().display(), "index does not match the segment; rebuilding it");
+            .request_rewrite(self.base_offset..self.base_offset);
+        if is_first {
+            tracing::warn!(
+                segment = %self.log.path().display(),
+                "index does not match the segment; rebuilding it"
+            );
             self.dir.disk.report_damage();
         }
     }
@@ -96,12 +105,13 @@ impl Segment {
     /// returns no entries, so that the caller iterates from the start of the segment.
     pub(crate) fn unless_truncated<E>(
         &self,
-        found: Result<Split<E>>,
+        lookup: Result<Split<E>>,
         blocking: Blocking,
     ) -> Result<Split<E>> {
-        let Err(StorageError::Corrupt { .. }) = found else {
-            return found;
+        let Err(StorageError::Corrupt { .. }) = lookup else {
+            return lookup;
         };
+
         self.report_damaged_index();
         blocking.check()?;
         Ok(Split {
@@ -124,6 +134,9 @@ impl Segment {
         if !self.integrity.has_unchecked_timestamp() {
             return Ok(());
         }
+
+        // Start at the batch that the index names. Read the whole segment only if the result
+        // differs.
         let indexed = self.largest_timestamp(Blocking::Allowed)?;
         let file = self.open_log()?;
         let walk = self.batches_after(
@@ -137,6 +150,7 @@ impl Segment {
         if actual.timestamp != indexed.timestamp {
             actual = self.largest_timestamp_from(&file, 0)?;
         }
+
         let mut tail = self.tail.lock();
         if actual.timestamp > self.largest(&mut tail)?.timestamp {
             tail.largest = Some(actual);
@@ -163,15 +177,21 @@ impl Segment {
     /// ends before such an offset, the file has lost batches. The missing offsets alone prove
     /// nothing, because compaction removes offsets. Neither does an index that is damaged itself.
     pub(crate) fn indexes_refer_to(&self, first: i64, end: i64) -> Result<bool> {
-        let unless_damaged = |found| match found {
+        let unless_damaged = |result| match result {
             Err(StorageError::Corrupt { .. }) => Ok(false),
-            found => found,
+            result => result,
         };
+
         let missing = first..end;
-        let by_offset = (self.offset_index.last())
+        let by_offset = self
+            .offset_index
+            .last()
             .map(|last| last.position > 0 && missing.contains(&last.offset));
-        let by_time = (self.time_index.last())
+        let by_time = self
+            .time_index
+            .last()
             .map(|last| last.timestamp > 0 && missing.contains(&last.offset));
+
         Ok(unless_damaged(by_offset)? || unless_damaged(by_time)?)
     }
 }

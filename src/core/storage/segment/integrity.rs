@@ -12,7 +12,8 @@ use parking_lot::{Mutex, MutexGuard};
 /// it.
 const UNCHECKED_RANGES_MAX: usize = 64;
 
-/// All flags are false for a segment that this process has written or recovered.
+/// The state of the checks of one segment. All flags are false for a segment that this process has
+/// written or recovered.
 #[derive(Default)]
 pub(crate) struct Integrity {
     has_unchecked_batches: AtomicBool,
@@ -23,10 +24,14 @@ pub(crate) struct Integrity {
     checked_end_offset: AtomicI64,
     /// Held during the search for damaged ranges.
     search: Mutex<()>,
+
     /// Stays set when all batches are checked, because that check does not cover the index entries.
     has_unchecked_index: AtomicBool,
+    /// Whether the maximum timestamp in the time index must be compared with the batches.
     has_unchecked_timestamp: AtomicBool,
+    /// See [`Self::suspects_offset_gap`].
     has_known_offset_gap: AtomicBool,
+
     /// See [`Log::request_rewrite`](crate::Log::request_rewrite).
     requested_rewrite: Mutex<Option<Range<i64>>>,
 }
@@ -40,6 +45,7 @@ impl Integrity {
         self.has_unchecked_timestamp.store(true, Ordering::Release);
     }
 
+    /// Like [`Self::set_unchecked`], but the indexes remain trusted.
     pub fn set_unchecked_batches(&self, size: u64) {
         *self.unchecked.lock() = std::iter::once(0..size + 1).collect();
         self.has_unchecked_batches.store(true, Ordering::Release);
@@ -52,7 +58,8 @@ impl Integrity {
     /// Returns whether an offset gap requires a scan: in unchecked batches, or the first time that
     /// a read finds one.
     pub fn suspects_offset_gap(&self) -> bool {
-        !self.has_known_offset_gap.swap(true, Ordering::AcqRel) || self.has_unchecked_batches()
+        let is_first_gap = !self.has_known_offset_gap.swap(true, Ordering::AcqRel);
+        is_first_gap || self.has_unchecked_batches()
     }
 
     pub fn is_checked(&self, positions: Range<u64>) -> bool {
@@ -67,6 +74,8 @@ impl Integrity {
         if unchecked.len() >= UNCHECKED_RANGES_MAX {
             forget_smallest_checked_range(&mut unchecked);
         }
+
+        // The parts of a range before and after `positions`.
         let remainders = |range: &Range<u64>| {
             [
                 range.start..range.end.min(positions.start),
@@ -78,6 +87,7 @@ impl Integrity {
             .flat_map(remainders)
             .filter(|range| !range.is_empty())
             .collect();
+
         if unchecked.is_empty() {
             self.has_unchecked_batches.store(false, Ordering::Release);
         }
@@ -91,7 +101,8 @@ impl Integrity {
         self.checked_end_offset.fetch_max(offset, Ordering::AcqRel);
     }
 
-    /// Must be called before the lock of the log is taken.
+    /// Excludes other searches for damage in this segment. Must be called before the lock of the
+    /// log is taken.
     pub fn lock_search(&self) -> MutexGuard<'_, ()> {
         self.search.lock()
     }
@@ -116,13 +127,15 @@ impl Integrity {
     /// Extends the requested offsets. Returns whether this is the first request.
     pub fn request_rewrite(&self, offsets: Range<i64>) -> bool {
         self.distrust_index();
+
         let mut requested = self.requested_rewrite.lock();
         let extended = match requested.clone().filter(|old| !old.is_empty()) {
             Some(old) if offsets.is_empty() => old,
             Some(old) => old.start.min(offsets.start)..old.end.max(offsets.end),
             None => offsets,
         };
-        requested.replace(extended).is_none()
+        let previous = requested.replace(extended);
+        previous.is_none()
     }
 
     pub fn requested_rewrite(&self) -> Option<Range<i64>> {
@@ -132,11 +145,17 @@ impl Integrity {
 
 /// Merges the two unchecked ranges that are closest to each other.
 fn forget_smallest_checked_range(unchecked: &mut Vec<Range<u64>>) {
-    let pairs = unchecked.iter().zip(unchecked.iter().skip(1)).enumerate();
-    if let Some((index, _)) = pairs.min_by_key(|(_, (first, second))| second.start - first.end) {
-        let first = unchecked.remove(index);
-        if let Some(second) = unchecked.get_mut(index) {
-            second.start = first.start;
-        }
+    let closest = unchecked
+        .iter()
+        .zip(unchecked.iter().skip(1))
+        .enumerate()
+        .min_by_key(|(_, (first, second))| second.start - first.end);
+    let Some((index, _)) = closest else {
+        return;
+    };
+
+    let first = unchecked.remove(index);
+    if let Some(second) = unchecked.get_mut(index) {
+        second.start = first.start;
     }
 }

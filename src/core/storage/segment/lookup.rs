@@ -32,6 +32,7 @@ impl Segment {
         if end == 0 {
             return Ok(None);
         }
+
         let file = self.open_log_with(blocking)?;
         let mut walk = self.batches_after(&file, offset - 1, end, damaged_ranges, blocking)?;
         while let Some(positioned) = walk.next_header() {
@@ -59,6 +60,7 @@ impl Segment {
         {
             return Ok(Some(next));
         }
+
         self.find(offset, end, damaged_ranges, blocking)
     }
 
@@ -78,7 +80,8 @@ impl Segment {
         let mut walk = BatchIter::one(&file, position, end).with_blocking(blocking);
         match walk.next_header() {
             Some(Err(BatchIterError::Batch { .. })) | None => Ok(None),
-            Some(found) => found.map(Some).map_err(|error| self.walk_failed(error)),
+            Some(Ok(positioned)) => Ok(Some(positioned)),
+            Some(Err(error)) => Err(self.walk_failed(error)),
         }
     }
 
@@ -88,6 +91,7 @@ impl Segment {
         if let AnyBatch::Current(header) = positioned.batch {
             return Ok(header.base_offset);
         }
+
         let file = self.open_log()?;
         let mut walk = BatchIter::one(&file, positioned.position, positioned.end());
         let bytes = walk
@@ -105,12 +109,13 @@ impl Segment {
         damaged_ranges: &[DamagedRange],
         blocking: Blocking,
     ) -> Result<BatchIter<'a>> {
-        let found = self.offset_index.around(offset, blocking);
-        let Split { before, after, .. } = self.unless_truncated(found, blocking)?;
+        let lookup = self.offset_index.around(offset, blocking);
+        let Split { before, after, .. } = self.unless_truncated(lookup, blocking)?;
         let walk_from = |position: u32| {
             let walk = self.walk_headers(file, u64::from(position), end, damaged_ranges);
             walk.with_blocking(blocking)
         };
+
         // Large batches have one index entry each. If the batch at `after` directly follows the
         // batch at `before`, which cannot be the result, start there and do not read the batch at
         // `before`.
@@ -119,16 +124,20 @@ impl Segment {
             && after.position.saturating_sub(before.position) as usize > HEADER_CHUNK_BYTES
         {
             let mut walk = walk_from(after.position);
-            if walk
+            let is_next = walk
                 .is_at(before.offset + 1)
-                .map_err(|error| self.walk_failed(error))?
-            {
+                .map_err(|error| self.walk_failed(error))?;
+            if is_next {
                 return Ok(walk);
             }
         }
+
         let Some(before) = before else {
             return Ok(walk_from(0));
         };
+
+        // An entry that points into a damaged range has no batch. The walk starts at that range,
+        // and skips it.
         let position = u64::from(before.position);
         let range = damaged_ranges.iter().find(|range| {
             range.segment_base == self.base_offset
@@ -138,12 +147,14 @@ impl Segment {
         if let Some(range) = range {
             return Ok(walk_from(u32::try_from(range.position).unwrap_or(0)));
         }
+
         if !self.is_valid_entry(before, blocking)? {
             self.report_damaged_index();
             // Iterating from the start of the segment takes long.
             blocking.check()?;
             return Ok(walk_from(0));
         }
+
         Ok(walk_from(before.position))
     }
 }

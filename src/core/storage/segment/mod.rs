@@ -2,6 +2,9 @@
 //!
 //! Appending requires the lock of the log. Readers see the new batches after the segment size is
 //! published. The [`Tail`] of the active segment holds the state for the next index entry.
+//!
+//! This file has the operations that change a segment. `lookup` finds its batches, and `checks`
+//! compares its indexes with them.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -11,6 +14,7 @@ mod lookup;
 
 use std::fs::File;
 use std::io::IoSlice;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
@@ -68,14 +72,17 @@ pub(crate) fn index_of(segments: &[Arc<Segment>], offset: i64) -> usize {
         .saturating_sub(1)
 }
 
+/// The files of a log from one base offset on. They are opened on first use.
 pub struct Segment {
     dir: Arc<PartitionDir>,
     base_offset: i64,
     log: LazyFile,
     size_bytes: AtomicU64,
+
     offset_index: OffsetIndex,
     time_index: TimeIndex,
     txn_index: TxnIndex,
+
     tail: Mutex<Tail>,
     next_read: NextRead,
     integrity: Integrity,
@@ -184,6 +191,7 @@ impl Segment {
         self.open_log_with(Blocking::Allowed)
     }
 
+    /// Marks the segment as used, so that [`Segment::close_files_if_unused`] keeps its files open.
     fn touch(&self) {
         // Write only if the value changes, to avoid contention on the cache line.
         if !self.touched.load(Ordering::Relaxed) {
@@ -201,6 +209,7 @@ impl Segment {
     ) -> Result<()> {
         let start = self.size_bytes();
         self.touch();
+
         // If another process has removed the file, a new one would start with a hole.
         let file = match start {
             0 => self.log.open_or_create()?,
@@ -209,9 +218,12 @@ impl Segment {
         if start == 0 && limits.reserved_bytes > 0 {
             self.dir.disk.reserve(&file, limits.reserved_bytes);
         }
+
         self.dir
             .disk
             .write_at(&file, &|| self.log.path(), start, parts)?;
+
+        // The tail and the size change only if all index entries could be added.
         let mut position = start;
         let mut tail = self.tail.lock();
         let mut new_tail = *tail;
@@ -236,6 +248,7 @@ impl Segment {
         if !self.log.is_open() {
             return Ok(());
         }
+
         let has_new_tail = self.size_bytes() > start;
         self.cut_at(start)?;
         if self.offset_index.is_open() {
@@ -247,11 +260,11 @@ impl Segment {
         if self.txn_index.file().is_open() {
             self.txn_index.truncate_to(first_offset)?;
         }
+
         if has_new_tail {
-            self.measure_tail(damaged_ranges)
-        } else {
-            Ok(())
+            self.measure_tail(damaged_ranges)?;
         }
+        Ok(())
     }
 
     /// Adds the index entries for a batch at `position`, both for appends and for recovery.
@@ -268,6 +281,7 @@ impl Segment {
         if position == 0 {
             tail.first_batch_timestamp = Some(batch.max_timestamp());
         }
+
         if tail.bytes_since_index_entry > limits.index_interval_bytes {
             let position = u32::try_from(position).map_err(|_| {
                 StorageError::corrupt(&self.log.path(), "it is larger than an index can address")
@@ -287,11 +301,13 @@ impl Segment {
     pub(crate) fn start_rebuild(&self) {
         self.offset_index.start_rebuild();
         self.time_index.start_rebuild();
+
         let mut tail = self.tail.lock();
         tail.bytes_since_index_entry = 0;
         tail.largest = None;
     }
 
+    /// Adds the next batch to the indexes during a rebuild.
     pub(crate) fn reindex(
         &self,
         positioned: &PositionedBatch,
@@ -311,12 +327,17 @@ impl Segment {
         // The transaction index comes first: startup trusts a segment as soon as the other two
         // exist.
         self.txn_index.replace(aborts, durability)?;
+
         if is_closed {
             self.store_largest_timestamp()?;
         }
         self.offset_index.finish_rebuild(durability)?;
         self.time_index.finish_rebuild(durability)?;
-        if is_closed { self.seal() } else { Ok(()) }
+
+        if is_closed {
+            self.seal()?;
+        }
+        Ok(())
     }
 
     /// Completes the segment: adds the maximum timestamp to the time index and creates all files.
@@ -324,6 +345,7 @@ impl Segment {
         if self.size_bytes() == 0 {
             self.log.open_or_create()?;
         }
+
         self.store_largest_timestamp()?;
         self.offset_index.complete()?;
         self.time_index.complete()
@@ -340,8 +362,12 @@ impl Segment {
             .truncate(&file, &self.log.path(), self.size_bytes())
     }
 
+    /// Adds the maximum timestamp to the time index, unless that has it already.
     fn store_largest_timestamp(&self) -> Result<()> {
-        let largest = self.largest(&mut self.tail.lock())?;
+        let mut tail = self.tail.lock();
+        let largest = self.largest(&mut tail)?;
+        drop(tail);
+
         self.time_index.maybe_append(largest)
     }
 
@@ -367,6 +393,7 @@ impl Segment {
         self.largest(&mut tail)
     }
 
+    /// Returns the maximum timestamp of `tail`, which is loaded from the time index on first use.
     fn largest(&self, tail: &mut Tail) -> Result<TimestampOffset> {
         if let Some(largest) = tail.largest {
             return Ok(largest);
@@ -402,16 +429,18 @@ impl Segment {
             .metadata()
             .and_then(|metadata| metadata.modified())
             .map_err(StorageError::io("read", &path))?;
-        Ok(modified
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX)))
+
+        let since_epoch = modified.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
     }
 
-    /// Age of the segment, based on record timestamps if available.
+    /// Returns the age of the segment: the time from its first batch to `batch_timestamp`, or the
+    /// time since it was opened if that batch has no timestamp.
     pub(crate) fn age_ms(&self, now_ms: i64, batch_timestamp: i64) -> Result<i64> {
         if self.size_bytes() == 0 {
             return Ok(0);
         }
+
         let first = self.first_batch_timestamp()?;
         Ok(match first {
             Some(first) if first >= 0 => batch_timestamp.saturating_sub(first),
@@ -445,6 +474,8 @@ impl Segment {
         BatchIter::headers(file, position, end).skipping_damage(in_segment.copied().collect())
     }
 
+    /// Converts the error of an iteration over this segment. An invalid batch becomes
+    /// [`StorageError::Corrupt`].
     pub(crate) fn walk_failed(&self, error: BatchIterError) -> StorageError {
         match error {
             BatchIterError::WouldBlock => StorageError::WouldBlock,
@@ -459,29 +490,32 @@ impl Segment {
     /// must match the batch at its position; otherwise records could be hidden and overwritten.
     pub(crate) fn next_offset(&self) -> Result<i64> {
         let size = self.size_bytes();
-        let entries = self.offset_index.count();
+        let has_entries = self.offset_index.count() > 0;
         let last = self.offset_index.last()?;
-        let lies = |what: &str| StorageError::corrupt(&self.offset_index.path(), what);
+        let corrupt = |what: &str| StorageError::corrupt(&self.offset_index.path(), what);
+
         // The first batch never has an index entry. An entry with the base offset is therefore
         // invalid: it consists of zeros from a preallocated file.
-        if entries > 0 && last.offset <= self.base_offset {
-            return Err(lies("its last entry is none"));
+        if has_entries && last.offset <= self.base_offset {
+            return Err(corrupt("its last entry is none"));
         }
-        if entries > 0 && u64::from(last.position) >= size {
-            return Err(lies("its last entry points behind the end of the log"));
+        if has_entries && u64::from(last.position) >= size {
+            return Err(corrupt("its last entry points behind the end of the log"));
         }
+
         let file = self.open_log()?;
         let mut walk = self.walk_headers(&file, u64::from(last.position), size, &[]);
         let mut next = self.base_offset;
         while let Some(positioned) = walk.next_header() {
             let positioned = positioned.map_err(|error| self.walk_failed(error))?;
             if positioned.first_offset() < next {
-                return Err(lies("its last entry does not point to a batch"));
+                return Err(corrupt("its last entry does not point to a batch"));
             }
             next = positioned.batch.next_offset();
         }
-        if entries > 0 && next <= last.offset {
-            return Err(lies(
+
+        if has_entries && next <= last.offset {
+            return Err(corrupt(
                 "its last entry names an offset that the log does not reach",
             ));
         }
@@ -491,9 +525,11 @@ impl Segment {
     /// Truncates the file at `position`. The caller updates the indexes.
     pub(crate) fn cut_at(&self, position: u64) -> Result<()> {
         let file = self.open_log()?;
+
         self.size_bytes.store(position, Ordering::Release);
         self.next_read.clear();
         self.integrity.add_checked(position..u64::MAX);
+
         self.dir.disk.truncate(&file, &self.log.path(), position)
     }
 
@@ -501,46 +537,54 @@ impl Segment {
     /// the first removed offset, which is less than `offset` if that is inside a batch or a damaged
     /// range.
     pub(crate) fn truncate_to(&self, offset: i64, damaged_ranges: &[DamagedRange]) -> Result<i64> {
-        let in_segment = damaged_ranges
+        // A damaged range is removed as a whole, like a batch.
+        let first_damage = damaged_ranges
             .iter()
-            .filter(|range| range.segment_base == self.base_offset);
-        let range = in_segment
-            .filter(|range| range.next_offset > offset)
+            .filter(|range| range.segment_base == self.base_offset && range.next_offset > offset)
             .min_by_key(|range| range.first_offset);
-        let offset = range.map_or(offset, |range| range.first_offset.min(offset));
-        let first_cut = self.find(offset, self.size_bytes(), damaged_ranges, Blocking::Allowed)?;
+        let offset = first_damage.map_or(offset, |range| range.first_offset.min(offset));
+
+        let first_batch =
+            self.find(offset, self.size_bytes(), damaged_ranges, Blocking::Allowed)?;
         let positions = [
-            range.map(|range| range.position),
-            first_cut.map(|batch| batch.position),
+            first_damage.map(|range| range.position),
+            first_batch.map(|batch| batch.position),
         ];
         let Some(position) = positions.into_iter().flatten().min() else {
             return Ok(offset);
         };
-        let first_offset =
-            first_cut.map_or(Ok(offset), |batch| self.first_record_offset(&batch))?;
+
+        let first_offset = match first_batch {
+            Some(batch) => self.first_record_offset(&batch)?,
+            None => offset,
+        };
         // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before
         // the base offset.
         let offset = offset.min(first_offset.max(self.base_offset));
+
         self.offset_index.truncate_to(offset)?;
         self.time_index.truncate_to(offset)?;
         match self.txn_index.truncate_to(offset) {
             Err(error) if error.is_damage() => self.reject_txn_index(),
             truncated => truncated?,
         }
+
         self.cut_at(position)?;
         self.measure_tail(damaged_ranges)?;
         Ok(offset)
     }
 
-    /// Determines the maximum timestamp of the batches after the last index entry.
+    /// Rebuilds the [`Tail`] from the batches after the last index entry.
     fn measure_tail(&self, damaged_ranges: &[DamagedRange]) -> Result<()> {
         let mut largest = self.time_index.last()?;
         let file = self.open_log()?;
         let start = u64::from(self.offset_index.last()?.position);
         let mut walk = self.walk_headers(&file, start, self.size_bytes(), damaged_ranges);
         while let Some(positioned) = walk.next_header() {
-            largest.raise_to(&positioned.map_err(|error| self.walk_failed(error))?.batch);
+            let positioned = positioned.map_err(|error| self.walk_failed(error))?;
+            largest.raise_to(&positioned.batch);
         }
+
         let mut tail = self.tail.lock();
         tail.largest = Some(largest);
         tail.bytes_since_index_entry = self.size_bytes() - start;
@@ -559,9 +603,11 @@ impl Segment {
     /// Like [`Segment::release`], if the segment was not used since the last call. Writes buffered
     /// index entries.
     pub(crate) fn close_files_if_unused(&self) -> Result<()> {
-        if self.touched.swap(false, Ordering::Relaxed) {
+        let was_used = self.touched.swap(false, Ordering::Relaxed);
+        if was_used {
             return Ok(());
         }
+
         self.offset_index.flush_buffer()?;
         self.time_index.flush_buffer()?;
         self.release();
@@ -569,12 +615,12 @@ impl Segment {
     }
 
     /// Renames the files and returns their new names for deletion.
-    pub(crate) fn mark_deleted(&self) -> Result<Vec<std::path::PathBuf>> {
+    pub(crate) fn mark_deleted(&self) -> Result<Vec<PathBuf>> {
         self.mark_files_deleted(&FileKind::ALL)
     }
 
     /// Like [`Segment::mark_deleted`], for some types of files.
-    pub(crate) fn mark_files_deleted(&self, kinds: &[FileKind]) -> Result<Vec<std::path::PathBuf>> {
+    pub(crate) fn mark_files_deleted(&self, kinds: &[FileKind]) -> Result<Vec<PathBuf>> {
         let mut renamed = Vec::new();
         for kind in kinds {
             let path = self.dir.file(*kind, self.base_offset);
@@ -590,14 +636,21 @@ impl Segment {
     /// Opens the files before they are replaced, so that current readers can continue to use them.
     pub(crate) fn pin(&self) -> Result<()> {
         self.log.open(Blocking::Allowed)?;
-        let (offsets, times) = (self.offset_index.last(), self.time_index.last());
-        let opened = [offsets.err(), times.err(), self.txn_index.entries().err()];
-        // A damaged index may be the reason for the replacement.
-        let failure = opened
+
+        // Reading an index opens it. A damaged one may be the reason for the replacement.
+        let errors = [
+            self.offset_index.last().err(),
+            self.time_index.last().err(),
+            self.txn_index.entries().err(),
+        ];
+        match errors
             .into_iter()
             .flatten()
-            .find(|error| !error.is_damage());
-        failure.map_or(Ok(()), Err)
+            .find(|error| !error.is_damage())
+        {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn has_some_index(&self) -> bool {

@@ -10,7 +10,7 @@ use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::error::{CleanError, StorageError};
 use crate::log::ProducerSummary;
 use crate::log::read::aborted_txns;
-use crate::producer_state::Marker;
+use crate::producer_state::{Marker, ProducerEntry};
 use crate::reads::Blocking;
 use crate::segment::index_of;
 
@@ -33,6 +33,7 @@ impl Rewrite<'_> {
         let log = self.log;
         let markers = self.markers_for(&offsets)?;
         let has_room = markers.len() as u64 <= offsets.end.abs_diff(offsets.start);
+
         let is_earlier = |range: &DamagedRange| range.segment_base < self.offsets.start;
         let may_miss_transactions = log.damaged_ranges().iter().any(is_earlier)
             && log
@@ -46,12 +47,11 @@ impl Rewrite<'_> {
             .iter()
             .filter_map(|marker| Some((marker.offset?, marker)))
             .collect();
-        let free = offsets
+        let free_offsets = offsets
             .clone()
             .filter(|offset| !placed.contains_key(offset));
-        let others: Vec<_> = free
-            .zip(markers.iter().filter(|marker| marker.offset.is_none()))
-            .collect();
+        let unplaced = markers.iter().filter(|marker| marker.offset.is_none());
+        let others: Vec<_> = free_offsets.zip(unplaced).collect();
         placed.extend(others);
 
         let size_bytes = self.size_bytes;
@@ -65,12 +65,10 @@ impl Rewrite<'_> {
                 leader_epoch: log.expected_epoch(base_offset),
                 ..BatchOptions::default()
             };
+            let records = std::slice::from_ref(&marker.record);
+
             self.append_empty(next_offset..base_offset)?;
-            self.append_built(&control_batch(
-                options,
-                self.now_ms,
-                std::slice::from_ref(&marker.record),
-            ))?;
+            self.append_built(&control_batch(options, self.now_ms, records))?;
             next_offset = base_offset + 1;
         }
         self.append_empty(next_offset..offsets.end)?;
@@ -88,13 +86,8 @@ impl Rewrite<'_> {
     fn markers_for(&self, offsets: &Range<i64>) -> Result<Vec<LostMarker>> {
         let segments = self.log.segments();
         let first = index_of(&segments, offsets.start);
-        let aborted = match aborted_txns(
-            &segments,
-            first,
-            offsets.start,
-            offsets.start,
-            Blocking::Allowed,
-        ) {
+        let start = offsets.start;
+        let aborted = match aborted_txns(&segments, first, start, start, Blocking::Allowed) {
             // The index is lost with the records, so no outcome is known.
             Err(StorageError::WrongTxnIndex) => None,
             aborted => Some(aborted?),
@@ -114,20 +107,20 @@ impl Rewrite<'_> {
 
         let writer = self.log.lock_writer();
         let mut markers = Vec::new();
-        for entry in self
-            .producers
-            .entries()
-            .filter(|entry| entry.txn_first_offset.is_some())
-        {
-            let current = writer
+        for entry in self.open_transactions() {
+            // The transaction has ended unless the log still has it open from before the lost
+            // offsets.
+            let still_open_from = writer
                 .producers()
                 .get(entry.producer_id)
-                .and_then(|now| now.txn_first_offset);
-            let has_ended = knows_outcomes && current.is_none_or(|first| first >= offsets.start);
-            let (kind, offset) = match aborted
+                .and_then(|current| current.txn_first_offset);
+            let has_ended =
+                knows_outcomes && still_open_from.is_none_or(|first| first >= offsets.start);
+
+            let abort = aborted
                 .iter()
-                .find(|txn| txn.producer_id == entry.producer_id)
-            {
+                .find(|txn| txn.producer_id == entry.producer_id);
+            let (kind, offset) = match abort {
                 Some(txn) if offsets.contains(&txn.last_offset) => {
                     (EndTxn::Abort, Some(txn.last_offset))
                 }
@@ -136,6 +129,7 @@ impl Rewrite<'_> {
                 _ if committed_later.contains(&entry.producer_id) => continue,
                 _ => (EndTxn::Abort, None),
             };
+
             markers.push(LostMarker {
                 producer_id: entry.producer_id,
                 producer_epoch: entry.epoch,
@@ -146,8 +140,16 @@ impl Rewrite<'_> {
                 offset,
             });
         }
+
         markers.sort_by_key(|marker| marker.producer_id);
         Ok(markers)
+    }
+
+    /// Returns the producers that have an open transaction after the last appended batch.
+    fn open_transactions(&self) -> impl Iterator<Item = &ProducerEntry> {
+        self.producers
+            .entries()
+            .filter(|entry| entry.txn_first_offset.is_some())
     }
 
     /// Returns the producers whose open transaction provably spans the lost `offsets` and is
@@ -158,12 +160,12 @@ impl Rewrite<'_> {
     /// each epoch (KIP-890). The marker alone proves nothing: an older producer may have aborted,
     /// raised its epoch and started another transaction in the lost range.
     fn committed_after(&self, offsets: &Range<i64>) -> Result<HashSet<i64>> {
-        let open = self
-            .producers
-            .entries()
-            .filter(|entry| entry.txn_first_offset.is_some());
-        let mut epochs: HashMap<i64, i16> =
-            open.map(|entry| (entry.producer_id, entry.epoch)).collect();
+        // The producer epochs of the transactions whose end has not been seen yet.
+        let mut epochs: HashMap<i64, i16> = self
+            .open_transactions()
+            .map(|entry| (entry.producer_id, entry.epoch))
+            .collect();
+        // The producers that have a later batch with that epoch.
         let mut continued = HashSet::new();
         let mut committed = HashSet::new();
         let mut next_offset = offsets.end;
@@ -172,10 +174,13 @@ impl Rewrite<'_> {
         for segment in segments.iter().skip(index_of(&segments, offsets.start)) {
             let (size, _) = self.log.extent_of(segment).ok_or(CleanError::Aborted)?;
             let damaged_ranges = self.log.damage_in(segment);
-            let passed = damaged_ranges
+            let position = damaged_ranges
                 .iter()
-                .filter(|range| range.first_offset <= offsets.start);
-            let position = passed.map(|range| range.end).max().unwrap_or(0);
+                .filter(|range| range.first_offset <= offsets.start)
+                .map(|range| range.end)
+                .max()
+                .unwrap_or(0);
+
             let file = segment.open_log()?;
             let failed = |error| segment.walk_failed(error);
             let mut walk =

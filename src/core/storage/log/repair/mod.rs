@@ -10,6 +10,7 @@ mod lost;
 use std::collections::HashSet;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use super::Log;
 use super::listing::offsets_of;
@@ -37,26 +38,35 @@ const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 /// The replacement for consecutive segments. Dropping it leaves the log unchanged.
 pub struct Rewrite<'a> {
     log: &'a Log,
+    /// The segments to replace, with their offsets and their damaged ranges.
     old: Segments,
     offsets: Range<i64>,
     damaged_ranges: Vec<DamagedRange>,
+    /// [`Log::truncations`] at the start.
     truncations: u64,
+
     /// Base offsets of the new segments. `output` is the last one.
     bases: Vec<i64>,
     output: Option<Output>,
     /// Offset after the last batch.
     next_offset: i64,
+
     /// Size of the batches, except for those that replace lost records.
     size_bytes: u64,
     /// Size of the batches that were taken from the old segments.
     copied_bytes: u64,
     /// Position and offset after the last batch that was read from the old segments.
     copied: Option<(u64, i64)>,
+
+    /// Producer state after the last batch.
     producers: ProducerState,
     /// Transactions that a marker in a damaged range aborts.
     restored_aborts: Vec<AbortedTxn>,
+    /// The leader epochs of the batches.
     epochs: Vec<EpochStart>,
+    /// Whether the epoch of a batch differs from the leader epoch cache.
     has_unknown_epoch: bool,
+
     now_ms: i64,
     _no_compaction: CompactionClaim<'a>,
 }
@@ -73,6 +83,7 @@ impl Log {
             .claim_for_repair()
             .ok_or(CleanError::Aborted)?;
         self.replace_missing_files()?;
+
         let mut writer = self.lock_writer();
         if self.is_closed() {
             return Err(CleanError::Aborted);
@@ -80,26 +91,27 @@ impl Log {
         if self.offsets.end().segment_base < offsets.end {
             self.roll(&mut writer, self.log_end_offset(), now_ms)?;
         }
-        let (segments, truncations) = (self.segments.load_full(), self.truncations());
+        let segments = self.segments.load_full();
+        let truncations = self.truncations();
         drop(writer);
-        let (first, last) = (
-            index_of(&segments, offsets.start),
-            index_of(&segments, offsets.end - 1),
-        );
-        let (Some(old @ [oldest, ..]), Some(next)) =
-            (segments.get(first..=last), segments.get(last + 1))
-        else {
+
+        let first = index_of(&segments, offsets.start);
+        let last = index_of(&segments, offsets.end - 1);
+        let Some(old @ [oldest, ..]) = segments.get(first..=last) else {
             return Err(CleanError::Aborted);
         };
+        let next = segments.get(last + 1).ok_or(CleanError::Aborted)?;
         let offsets = oldest.base_offset()..next.base_offset();
-        self.disk()
-            .check_free_space(old.iter().map(|segment| segment.size_bytes()).sum())?;
+
+        let old_bytes = old.iter().map(|segment| segment.size_bytes()).sum();
+        self.disk().check_free_space(old_bytes)?;
         self.check_segments(offsets.clone())?;
-        let (mut damaged_ranges, up_to_first) = (
-            self.damage.ranges().to_vec(),
-            segments.get(..=first).unwrap_or_default(),
-        );
-        let known = damaged_ranges.clone();
+
+        // The new transaction indexes are built from the producer state at the start of the first
+        // segment.
+        let mut damaged_ranges = self.damage.ranges().to_vec();
+        let known_ranges = damaged_ranges.clone();
+        let up_to_first = segments.get(..=first).unwrap_or_default();
         let mut producers = at_last_segment(
             &self.dir,
             up_to_first,
@@ -107,13 +119,20 @@ impl Log {
             true,
             self.offsets.tiered_start(),
         )?;
-        producers.add_idle_producers(self.lock_writer().producers());
+        let writer = self.lock_writer();
+        producers.add_idle_producers(writer.producers());
+        drop(writer);
 
-        let mut found = damaged_ranges.iter().filter(|range| !known.contains(range));
-        found.try_for_each(|found| self.rescan(found.segment_base))?;
+        // The replay adds the damage that it finds only to the copy of the ranges.
+        for range in &damaged_ranges {
+            if !known_ranges.contains(range) {
+                self.rescan(range.segment_base)?;
+            }
+        }
         if producers.has_skipped_damage {
             self.record_skipped_damage();
         }
+
         damaged_ranges.retain(|range| offsets.contains(&range.segment_base));
         Ok(Rewrite {
             log: self,
@@ -150,22 +169,24 @@ impl Log {
     /// Returns the offsets of the segments that are damaged or marked by [`Log::request_rewrite`],
     /// with the requested offsets.
     pub fn segments_to_repair(&self) -> Vec<(Range<i64>, Option<Range<i64>>)> {
-        let (segments, damaged_ranges) = (self.segments.load(), self.damage.ranges());
-        let damaged = segments.iter().filter_map(|segment| {
-            let (base, requested) = (
-                segment.base_offset(),
-                segment.integrity().requested_rewrite(),
-            );
-            if requested.is_none()
-                && damaged_ranges
-                    .iter()
-                    .all(|range| range.segment_base != base)
+        let segments = self.segments.load();
+        let damaged_ranges = self.damage.ranges();
+
+        let mut to_repair = Vec::new();
+        for segment in segments.iter() {
+            let base = segment.base_offset();
+            let requested = segment.integrity().requested_rewrite();
+            let is_damaged = damaged_ranges
+                .iter()
+                .any(|range| range.segment_base == base);
+            if (is_damaged || requested.is_some())
+                && let Some((_, end_offset)) = self.extent_of(segment)
+                && base < end_offset
             {
-                return None;
+                to_repair.push((base..end_offset, requested));
             }
-            Some((base..self.extent_of(segment)?.1, requested))
-        });
-        damaged.filter(|(offsets, _)| !offsets.is_empty()).collect()
+        }
+        to_repair
     }
 
     /// Returns the leader epoch of the batch at `offset` according to the leader epoch cache, or
@@ -178,9 +199,12 @@ impl Log {
     /// Scans the segment that contains `offset` again, and updates [`Log::damaged_ranges`]. Blocks.
     pub fn rescan(&self, offset: i64) -> crate::error::Result<()> {
         self.replace_missing_files()?;
+
         let segments = self.segments.load_full();
-        let segment = segments.get(index_of(&segments, offset));
-        segment.map_or(Ok(()), |segment| self.record_damage(segment))
+        match segments.get(index_of(&segments, offset)) {
+            Some(segment) => self.record_damage(segment),
+            None => Ok(()),
+        }
     }
 }
 
@@ -208,34 +232,39 @@ impl Rewrite<'_> {
         if self.log.truncations() != self.truncations {
             return Err(CleanError::Aborted);
         }
+
         let segment = self
             .old
             .get(index_of(&self.old, offsets.start))
             .ok_or(CleanError::Aborted)?
             .clone();
         let (size, end_offset) = self.log.extent_of(&segment).ok_or(CleanError::Aborted)?;
-        let (base, file) = (segment.base_offset(), segment.open_log()?);
-        let (position, mut expected) = self
-            .copied
-            .filter(|(_, next)| *next > base)
-            .unwrap_or((0, base));
+        let base = segment.base_offset();
+        let file = segment.open_log()?;
+
+        // Continue after the previous call if that has ended in this segment.
+        let (position, mut expected) = match self.copied {
+            Some((position, next_offset)) if next_offset > base => (position, next_offset),
+            _ => (0, base),
+        };
         let damaged_ranges = self
             .damaged_ranges
             .iter()
-            .filter(|range| range.segment_base == base);
-        let mut walk = BatchIter::batches(&file, position, size)
-            .skipping_damage(damaged_ranges.copied().collect());
+            .filter(|range| range.segment_base == base)
+            .copied()
+            .collect();
+        let mut walk = BatchIter::batches(&file, position, size).skipping_damage(damaged_ranges);
+
         while let Some(next) = walk.next_complete() {
             let (positioned, bytes) = next.map_err(|error| segment.walk_failed(error))?;
-            if positioned.first_offset() < expected || positioned.batch.next_offset() > end_offset {
-                return Err(out_of_order(
-                    &segment.log().path(),
-                    positioned.first_offset(),
-                ));
+            let first_offset = positioned.first_offset();
+            if first_offset < expected || positioned.batch.next_offset() > end_offset {
+                return Err(out_of_order(&segment.log().path(), first_offset));
             }
-            if positioned.first_offset() >= offsets.end {
+            if first_offset >= offsets.end {
                 break;
             }
+
             expected = positioned.batch.next_offset();
             self.copied = Some((positioned.end(), expected));
             if expected > offsets.start {
@@ -246,6 +275,7 @@ impl Rewrite<'_> {
                 }
             }
         }
+
         Ok(end_offset.min(offsets.end).max(self.next_offset))
     }
 
@@ -259,22 +289,27 @@ impl Rewrite<'_> {
         if first_offset < self.next_offset || batch.next_offset() > self.offsets.end {
             return Err(out_of_order(&self.log.path(), first_offset));
         }
+
         self.open_segments(batch.last_offset())?;
-        if self
+        let is_full = self
             .output
             .as_ref()
-            .is_some_and(|output| output.size_bytes() + bytes.len() as u64 > SEGMENT_BYTES_MAX)
-        {
+            .is_some_and(|output| output.size_bytes() + bytes.len() as u64 > SEGMENT_BYTES_MAX);
+        if is_full {
             self.open_segment(self.next_offset)?;
         }
+
         let output = self.output.as_mut().ok_or(CleanError::Aborted)?;
         output.push(batch, bytes)?;
         self.next_offset = batch.next_offset();
         self.size_bytes += bytes.len() as u64;
+
+        // Messages of magic 0 and 1 have neither a leader epoch nor a producer.
         let AnyBatch::Current(header) = batch else {
             return Ok(());
         };
-        let (epoch, start_offset) = (header.leader_epoch, header.base_offset);
+        let epoch = header.leader_epoch;
+        let start_offset = header.base_offset;
         self.has_unknown_epoch |= self.log.expected_epoch(start_offset) != epoch;
         if self.epochs.last().is_none_or(|last| last.epoch != epoch) {
             self.epochs.push(EpochStart {
@@ -308,12 +343,11 @@ impl Rewrite<'_> {
                 leader_epoch: log.expected_epoch(offset),
                 ..BatchOptions::default()
             };
-            let epoch_end = log
-                .end_offset_for_epoch(options.leader_epoch)
-                .map(|(_, end)| end);
-            let end = epoch_end
-                .filter(|end| (offset + 1..offsets.end).contains(end))
-                .unwrap_or(offsets.end);
+            let end = match log.end_offset_for_epoch(options.leader_epoch) {
+                Some((_, epoch_end)) if (offset + 1..offsets.end).contains(&epoch_end) => epoch_end,
+                _ => offsets.end,
+            };
+
             let last_offset_delta = i32::try_from(end - offset - 1).unwrap_or(i32::MAX);
             self.append_built(&BatchBuilder::empty(options, last_offset_delta))?;
             offset = end;
@@ -325,7 +359,7 @@ impl Rewrite<'_> {
     /// later transaction of its producer must then start after that marker, because consumers stop
     /// skipping there.
     fn has_new_abort(&self) -> bool {
-        let old: HashSet<_> = self
+        let indexed: HashSet<_> = self
             .old
             .iter()
             .flat_map(|segment| segment.txn_index().entries().unwrap_or_default())
@@ -333,9 +367,10 @@ impl Rewrite<'_> {
             .collect();
         self.restored_aborts
             .iter()
-            .any(|txn| !old.contains(&(txn.producer_id, txn.last_offset)))
+            .any(|txn| !indexed.contains(&(txn.producer_id, txn.last_offset)))
     }
 
+    /// Appends a batch that the repair has built itself.
     fn append_built(&mut self, bytes: &[u8]) -> Result<()> {
         let batch = AnyBatch::parse(bytes)
             .map_err(|error| StorageError::corrupt(&self.log.path(), error.to_string()))?;
@@ -356,6 +391,7 @@ impl Rewrite<'_> {
         }
     }
 
+    /// Completes the current output, and starts a segment at `base`.
     fn open_segment(&mut self, base: i64) -> Result<()> {
         self.finish_segment()?;
         self.bases.push(base);
@@ -363,15 +399,19 @@ impl Rewrite<'_> {
         Ok(())
     }
 
+    /// Completes the current output, if there is one. It gets the modification time of the old
+    /// segment that contains its base offset.
     fn finish_segment(&mut self) -> Result<()> {
         let old = self
             .bases
             .last()
             .and_then(|base| self.old.get(index_of(&self.old, *base)));
-        match (self.output.take(), old) {
-            (Some(output), Some(old)) => output.finish(old).map(drop),
-            _ => Ok(()),
+        if let Some(output) = self.output.take()
+            && let Some(old) = old
+        {
+            output.finish(old)?;
         }
+        Ok(())
     }
 
     /// Replaces the old segments and returns their number. `is_compacted_differently` is set if the
@@ -381,8 +421,12 @@ impl Rewrite<'_> {
         self.open_segments(i64::MAX)?;
         self.finish_segment()?;
         let log = self.log;
-        // Replace the segments last. After a crash, the damage is then still there, and the whole
-        // repair is repeated. The producer state also lacks the batches that fill an offset gap.
+
+        // The segments are replaced last. After a crash, the damage is then still there, and the
+        // whole repair is repeated.
+        //
+        // If the new batches are larger than the old ones, they have filled an offset gap, and the
+        // producer state lacks them, too.
         let old_bytes: u64 = self.old.iter().map(|segment| segment.size_bytes()).sum();
         let has_skipped_damage = log.damage.was_skipped()
             || self.has_new_abort()
@@ -390,27 +434,36 @@ impl Rewrite<'_> {
         if has_skipped_damage || is_compacted_differently {
             self.replay_later_segments(has_skipped_damage, is_compacted_differently)?;
         }
+
         if self.has_unknown_epoch {
             let _writer = self.lock_unchanged()?;
             log.epochs
                 .change(|epochs| epochs.correct(self.offsets(), &self.epochs))?;
         }
+
         if is_compacted_differently {
             // The cleaner must see all records again. Otherwise, it could remove a tombstone and
             // keep an older record of its key.
             log.cleaning.truncated(self.offsets.start);
-            log.lower_checkpoints(&*self.lock_unchanged()?)?;
+            let writer = self.lock_unchanged()?;
+            log.lower_checkpoints(&writer)?;
         }
+
         let mut kept = Vec::new();
         if self.copied_bytes < old_bytes {
             // The replacement for a missing file has no blocks.
-            let paths = self.old.iter().map(|segment| segment.log().path());
-            let paths = paths.filter(|path| {
+            let has_content = |path: &PathBuf| {
                 path.metadata()
                     .is_ok_and(|file| file.blocks() > 0 || log.missing_segment().is_none())
-            });
+            };
+            let paths = self
+                .old
+                .iter()
+                .map(|segment| segment.log().path())
+                .filter(has_content);
             kept = log.quarantine().link(Reason::Repair, paths)?;
         }
+
         log.exchange_kept_segments(&self.old, &kept, &self.bases, self.truncations, self.now_ms)?;
         if is_compacted_differently {
             // A move to another log directory must not combine the old batches with the new ones.
@@ -419,6 +472,8 @@ impl Rewrite<'_> {
         Ok(self.old.len())
     }
 
+    /// Takes the lock of the log. Fails with [`CleanError::Aborted`] if the old segments can no
+    /// longer be replaced.
     fn lock_unchanged(&self) -> Result<impl std::ops::DerefMut<Target = Writer> + use<'_>> {
         let writer = self.log.lock_writer();
         self.log.check_unchanged(&self.old, self.truncations)?;
@@ -432,29 +487,33 @@ impl Rewrite<'_> {
         replaces_state: bool,
         is_compacted_differently: bool,
     ) -> Result<()> {
-        let (log, mut producers, mut base) = (
-            self.log,
-            std::mem::take(&mut self.producers),
-            self.offsets.end,
-        );
+        let log = self.log;
+        let mut producers = std::mem::take(&mut self.producers);
+        let mut base = self.offsets.end;
+
         // The replay reads only headers, so a damaged one would replace a correct index entry.
-        for later in log
-            .segments()
-            .iter()
-            .filter(|segment| segment.base_offset() >= base)
-        {
-            log.record_damage(later)?;
+        for segment in log.segments().iter() {
+            if segment.base_offset() >= base {
+                log.record_damage(segment)?;
+            }
         }
+
         loop {
             let segments = log.segments();
             let segment = segments
                 .get(index_of(&segments, base))
                 .ok_or(CleanError::Aborted)?;
-            let (snapshot, mut aborts) = (producers.to_snapshot(), Vec::new());
+
+            // The state at the start of the segment.
+            let snapshot = producers.to_snapshot();
             let first_open = producers
                 .entries()
                 .filter_map(|entry| entry.txn_first_offset)
                 .fold(base, i64::min);
+
+            // Replay the segment without the lock, and then the batches that were appended
+            // meanwhile.
+            let mut aborts = Vec::new();
             let mut replay_from = |position, producers: &mut ProducerState| {
                 let (size, _) = log.extent_of(segment).ok_or(CleanError::Aborted)?;
                 replay_around(
@@ -470,18 +529,19 @@ impl Rewrite<'_> {
             let position = replay_from(0, &mut producers)?;
             let mut writer = self.lock_unchanged()?;
             replay_from(position, &mut producers)?;
+
             if replaces_state {
                 // The new state lacks the markers in the damaged ranges, so a later abort could
                 // include committed records.
                 let mut damaged_ranges = log.damaged_ranges().to_vec();
-                for range in damaged_ranges
-                    .iter_mut()
-                    .filter(|range| range.segment_base == base)
-                {
-                    range.first_undecided_offset = range.first_undecided_offset.min(first_open);
+                for range in &mut damaged_ranges {
+                    if range.segment_base == base {
+                        range.first_undecided_offset = range.first_undecided_offset.min(first_open);
+                    }
                 }
                 log.set_damaged_ranges(damaged_ranges);
             }
+
             let old = segment.txn_index().entries().unwrap_or_default();
             if producers.has_skipped_damage {
                 aborts = AbortedTxn::merged(old, aborts);
@@ -490,15 +550,18 @@ impl Rewrite<'_> {
                 aborts = AbortedTxn::merged(aborts, old);
             }
             segment.txn_index().replace(&aborts, Durability::Synced)?;
-            if replaces_state && log.dir.file(FileKind::Snapshot, base).exists() {
-                log.disk()
-                    .replace(&log.dir.file(FileKind::Snapshot, base), &snapshot)?;
+
+            let snapshot_path = log.dir.file(FileKind::Snapshot, base);
+            if replaces_state && snapshot_path.exists() {
+                log.disk().replace(&snapshot_path, &snapshot)?;
             }
+
             let segments = log.segments();
             if let Some(next) = segments.get(index_of(&segments, base) + 1) {
                 base = next.base_offset();
                 continue;
             }
+
             if replaces_state {
                 self.replace_producers(&mut writer, producers)?;
             }
@@ -509,22 +572,27 @@ impl Rewrite<'_> {
     /// Replaces the producer state of the log, and removes the snapshots that
     /// [`Self::replay_later_segments`] has not replaced.
     fn replace_producers(&self, writer: &mut Writer, producers: ProducerState) -> Result<()> {
-        let (log, segments) = (self.log, self.log.segments());
-        for offset in offsets_of(&log.dir, FileKind::Snapshot)?.range(self.offsets.start + 1..) {
-            if *offset < self.offsets.end
-                || segments
+        let log = self.log;
+        let segments = log.segments();
+
+        let snapshots = offsets_of(&log.dir, FileKind::Snapshot)?;
+        for &offset in snapshots.range(self.offsets.start + 1..) {
+            let is_replaced = offset >= self.offsets.end
+                && segments
                     .iter()
-                    .all(|segment| segment.base_offset() != *offset)
-            {
+                    .any(|segment| segment.base_offset() == offset);
+            if !is_replaced {
                 log.disk()
-                    .remove(&log.dir.file(FileKind::Snapshot, *offset))?;
+                    .remove(&log.dir.file(FileKind::Snapshot, offset))?;
             }
         }
+
         let has_other_damage = log
             .damaged_ranges()
             .iter()
             .any(|range| !self.offsets.contains(&range.segment_base));
         log.damage.reset_skipped(has_other_damage);
+
         let active_base = log.offsets.end().segment_base;
         writer.set_snapshot_offset(writer.snapshot_offset().min(active_base));
         writer.replace_producers(producers);
@@ -543,10 +611,7 @@ impl Drop for Rewrite<'_> {
     }
 }
 
-fn out_of_order(path: &std::path::Path, offset: i64) -> CleanError {
-    StorageError::corrupt(
-        path,
-        format!("the batch at offset {offset} is out of order"),
-    )
-    .into()
+fn out_of_order(path: &Path, offset: i64) -> CleanError {
+    let what = format!("the batch at offset {offset} is out of order");
+    StorageError::corrupt(path, what).into()
 }

@@ -2,10 +2,12 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 
+// The values of `CompactionState::state`.
 const IDLE: u8 = 0;
 const IN_PROGRESS: u8 = 1;
 const UNCLEANABLE: u8 = 2;
 
+/// An offset or a time that was never set.
 const NEVER: i64 = -1;
 
 pub(crate) struct CompactionState {
@@ -28,7 +30,8 @@ impl Default for CompactionState {
 
 impl CompactionState {
     pub fn cleaned_to(&self) -> Option<i64> {
-        Some(self.cleaned_to.load(Ordering::Acquire)).filter(|offset| *offset >= 0)
+        let offset = self.cleaned_to.load(Ordering::Acquire);
+        (offset >= 0).then_some(offset)
     }
 
     pub fn set_cleaned_to(&self, offset: i64) {
@@ -63,17 +66,22 @@ impl CompactionState {
 
     /// Returns `None` if another thread is compacting the log or compaction failed before.
     pub fn claim(&self) -> Option<CompactionClaim<'_>> {
-        self.state
+        match self
+            .state
             .compare_exchange(IDLE, IN_PROGRESS, Ordering::AcqRel, Ordering::Acquire)
-            .ok()
-            .map(|_| CompactionClaim(self))
+        {
+            Ok(_) => Some(CompactionClaim(self)),
+            Err(_) => None,
+        }
     }
 
     /// Like [`CompactionState::claim`], also after a failed compaction, which the repair may make
     /// possible again.
     pub fn claim_for_repair(&self) -> Option<CompactionClaim<'_>> {
-        (self.state.swap(IN_PROGRESS, Ordering::AcqRel) != IN_PROGRESS)
-            .then(|| CompactionClaim(self))
+        match self.state.swap(IN_PROGRESS, Ordering::AcqRel) {
+            IN_PROGRESS => None,
+            _ => Some(CompactionClaim(self)),
+        }
     }
 }
 
@@ -85,6 +93,7 @@ impl CompactionClaim<'_> {
     /// Excludes the log from compaction until the broker restarts.
     pub fn mark_uncleanable(self) {
         self.0.state.store(UNCLEANABLE, Ordering::Release);
+        // Dropping the claim would make the state idle again.
         std::mem::forget(self);
     }
 }

@@ -71,6 +71,7 @@ impl Damage {
         if **self.ranges.load() == ranges {
             return false;
         }
+
         self.forget_repaired_ranges();
         self.ranges.store(Arc::new(ranges));
         true
@@ -173,8 +174,8 @@ pub(crate) fn first_damaged_offset<'a>(
     damaged_ranges: impl Iterator<Item = &'a DamagedRange>,
     log_start: i64,
 ) -> Option<i64> {
-    let offsets = damaged_ranges.map(|range| range.first_offset.max(log_start)..range.next_offset);
-    offsets
+    damaged_ranges
+        .map(|range| range.first_offset.max(log_start)..range.next_offset)
         .filter(|offsets| !offsets.is_empty())
         .map(|offsets| offsets.start)
         .min()

@@ -41,13 +41,16 @@ pub(crate) struct LastBatch {
 }
 
 impl LastBatch {
+    /// Matches no read, because its offset is above all others.
     pub const UNKNOWN: Self = Self {
         offset: i64::MAX,
         position: u64::MAX,
     };
 }
 
+/// An [`End`] that readers load without a lock.
 pub(super) struct LogEnd {
+    /// Odd while the other fields are being changed.
     version: AtomicU64,
     offset: AtomicI64,
     segment_base: AtomicI64,
@@ -68,19 +71,23 @@ impl LogEnd {
         }
     }
 
+    /// Publishes `end`. Requires the lock of the log.
     pub fn store(&self, end: End) {
         let version = self.version.load(Ordering::Relaxed);
         self.version.store(version + 1, Ordering::Relaxed);
         fence(Ordering::Release);
+
         self.offset.store(end.offset, Ordering::Relaxed);
         self.segment_base.store(end.segment_base, Ordering::Relaxed);
         self.position.store(end.position, Ordering::Relaxed);
         self.last_offset.store(end.last.offset, Ordering::Relaxed);
         self.last_position
             .store(end.last.position, Ordering::Relaxed);
+
         self.version.store(version + 2, Ordering::Release);
     }
 
+    /// Returns the values of a single [`Self::store`]. Spins while one is in progress.
     pub fn load(&self) -> End {
         loop {
             let before = self.version.load(Ordering::Acquire);
@@ -93,6 +100,7 @@ impl LogEnd {
                     position: self.last_position.load(Ordering::Relaxed),
                 },
             };
+
             fence(Ordering::Acquire);
             if before.is_multiple_of(2) && self.version.load(Ordering::Relaxed) == before {
                 return end;
@@ -119,6 +127,7 @@ mod tests {
             },
         };
         let end = Arc::new(LogEnd::new(at(0)));
+
         let reader = {
             let end = Arc::clone(&end);
             std::thread::spawn(move || {
@@ -131,6 +140,7 @@ mod tests {
                 }
             })
         };
+
         for n in 1..=20_000 {
             end.store(at(n));
         }

@@ -22,6 +22,7 @@ pub(crate) struct LeaderEpochs {
     /// Latest epoch in `cache`, or −1. Appends compare it with the epoch of the batch, so that they
     /// rarely need to lock `cache`.
     latest: AtomicI64,
+
     /// The entries before this epoch are from the file, and not verified against the batches yet.
     first_verified: AtomicI64,
     /// Largest epoch that was removed at startup but is still in the checkpoint file, or [`NONE`].
@@ -63,6 +64,7 @@ impl LeaderEpochs {
     pub fn change<T>(&self, change: impl FnOnce(&mut EpochCache) -> T) -> T {
         let mut cache = self.cache.lock();
         let result = change(&mut cache);
+
         self.latest.store(latest_of(&cache), Ordering::Release);
         self.entries.store(Arc::clone(cache.entries()));
         result

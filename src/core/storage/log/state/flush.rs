@@ -1,7 +1,7 @@
 //! How much of a log is synced, and when the next flush is due.
 //!
-//! Records and indexes have separate marks, because a flush syncs the indexes of a segment only
-//! after its roll.
+//! Records and indexes have separate marks, the recovery point and the indexed point, because a
+//! flush syncs the indexes of a segment only after its roll.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -12,9 +12,11 @@ use super::offsets::Offsets;
 pub(crate) struct FlushState {
     recovery_point: AtomicI64,
     indexed_point: AtomicI64,
+
     /// Copy of `flush.messages`, because it is read whenever the high watermark advances.
     flush_messages: AtomicI64,
     last_flush_ms: AtomicI64,
+
     flushing: Mutex<()>,
 }
 

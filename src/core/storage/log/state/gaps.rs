@@ -13,6 +13,7 @@ pub(crate) struct Gaps {
     suspected: Mutex<Option<RangeInclusive<i64>>>,
     /// Whether startup has found one of the suspected gaps.
     has_gap_between_segments: AtomicBool,
+    /// The gaps that are not compared with remote storage yet.
     uncompared: Mutex<Vec<Range<i64>>>,
     has_lost_end: bool,
 }
@@ -43,10 +44,10 @@ impl Gaps {
     /// Suspects the gap that starts at `offset`.
     pub fn suspect(&self, offset: i64) {
         let mut suspected = self.suspected.lock();
-        let (first, last) = suspected
-            .take()
-            .map_or((offset, offset), RangeInclusive::into_inner);
-        *suspected = Some(first.min(offset)..=last.max(offset));
+        *suspected = Some(match suspected.take() {
+            Some(starts) => offset.min(*starts.start())..=offset.max(*starts.end()),
+            None => offset..=offset,
+        });
     }
 
     /// Like [`Self::suspect`], for a gap that startup has found between two segments.

@@ -1,4 +1,4 @@
-//! The offsets that a log publishes to its readers, who take no lock.
+//! The offsets that a log publishes to its readers, which take no lock.
 //!
 //! The high watermark advances without a lock, and the tiered end is cleared without one. All other
 //! changes require the lock of the log.
@@ -126,7 +126,8 @@ impl Offsets {
 
     /// Returns the log start offset if records before the first segment are in remote storage.
     pub fn tiered_start(&self) -> Option<i64> {
-        Some(self.log_start()).filter(|start| *start < self.local_start())
+        let log_start = self.log_start();
+        (log_start < self.local_start()).then_some(log_start)
     }
 
     pub fn tiered_end(&self) -> i64 {
@@ -140,9 +141,11 @@ impl Offsets {
     /// Advances the log start offset, and the local start offset with it. Returns false if the log
     /// already starts at `to` or later.
     pub fn raise_log_start(&self, to: i64) -> bool {
-        if self.log_start.fetch_max(to, Ordering::AcqRel) >= to {
+        let previous = self.log_start.fetch_max(to, Ordering::AcqRel);
+        if previous >= to {
             return false;
         }
+
         self.raise_local_start(to);
         true
     }

@@ -95,10 +95,13 @@ impl SegmentList {
 /// there or include the active segment.
 fn position_of(segments: &[Arc<Segment>], old: &[Arc<Segment>]) -> Option<usize> {
     let first = old.first()?;
-    let at = segments
+    let start = segments
         .iter()
         .position(|segment| Arc::ptr_eq(segment, first))?;
-    let found = segments.get(at..at + old.len())?;
-    let is_same = found.iter().zip(old).all(|(a, b)| Arc::ptr_eq(a, b));
-    (is_same && at + old.len() < segments.len()).then_some(at)
+    let end = start + old.len();
+
+    let listed = segments.get(start..end)?;
+    let is_same = listed.iter().zip(old).all(|(a, b)| Arc::ptr_eq(a, b));
+    let includes_active = end == segments.len();
+    (is_same && !includes_active).then_some(start)
 }

@@ -22,6 +22,7 @@ use crate::producer_state::{
 /// have replicated their batches.
 const FAILED_WRITE_WINDOW_MS: u64 = 300_000;
 
+/// Serializes appends, rolls, truncations and the removal of segments.
 pub(crate) struct AppendLock {
     writer: Mutex<Writer>,
     /// Set when the partition is deleted or the log is closed. Appends are then rejected.
@@ -140,14 +141,14 @@ impl Writer {
             || self
                 .verifications
                 .is_guarded_by(header.producer_id, origin.guard());
-        let first_time = self.producers.check(header, marker, origin, is_verified)?;
+        let duplicate = self.producers.check(header, marker, origin, is_verified)?;
 
-        if first_time.is_none() && origin.is_client() {
+        if duplicate.is_none() && origin.is_client() {
             let entry = self.producers.get(header.producer_id);
             let last_sequence = entry.map_or(header::NO_SEQUENCE, ProducerEntry::last_sequence);
             self.verifications.check_sequence(header, last_sequence)?;
         }
-        Ok(first_time)
+        Ok(duplicate)
     }
 
     /// Applies a written batch to the producer state and to the pending verifications.
@@ -183,16 +184,21 @@ impl Writer {
         start: &TransactionStart,
         now_ms: i64,
     ) -> Result<Option<VerificationGuard>, ProducerError> {
-        let begins = self
+        let starts_transaction = self
             .producers
             .starts_transaction(start.producer_id, start.producer_epoch)?;
-        Ok(begins.then(|| self.verifications.start(start, now_ms)))
+        if !starts_transaction {
+            return Ok(None);
+        }
+
+        Ok(Some(self.verifications.start(start, now_ms)))
     }
 
     pub fn swap_verifications(&mut self, other: &mut Self) {
         std::mem::swap(&mut self.verifications, &mut other.verifications);
     }
 
+    /// Remembers the producer of a batch that was not written: see [`Self::follows_failed_write`].
     pub fn record_failed_write(&mut self, header: &BatchHeader, now_ms: i64) {
         if header.has_producer_id() {
             self.failed_writes.insert(header.producer_id, now_ms);
@@ -201,6 +207,7 @@ impl Writer {
 
     #[inline]
     pub fn forget_failed_write(&mut self, producer_id: i64) {
+        // The map is almost always empty, and `remove` would still hash the key.
         if !self.failed_writes.is_empty() {
             self.failed_writes.remove(&producer_id);
         }
@@ -244,10 +251,11 @@ impl Writer {
     /// Returns how much earlier than `segment.ms` the log rolls.
     #[inline]
     pub fn roll_jitter_ms(&self, config: &LogConfig) -> i64 {
-        match config.segment_jitter_ms.min(config.segment_ms) {
-            max if max > 0 => i64::try_from(self.jitter_seed % max.unsigned_abs()).unwrap_or(0),
-            _ => 0,
+        let jitter_max_ms = config.segment_jitter_ms.min(config.segment_ms);
+        if jitter_max_ms <= 0 {
+            return 0;
         }
+        i64::try_from(self.jitter_seed % jitter_max_ms.unsigned_abs()).unwrap_or(0)
     }
 
     /// Remembers the log end offset, and returns that of the previous call or of startup.
