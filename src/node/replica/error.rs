@@ -65,7 +65,11 @@ impl ReplicaError {
     /// descriptors or memory were exhausted, or the topic uses tiered storage, which can be
     /// disabled again.
     pub(crate) fn is_transient(&self) -> bool {
-        matches!(self, Self::Tiered) || matches!(self, Self::Storage(error) if error.is_transient())
+        match self {
+            Self::Tiered => true,
+            Self::Storage(error) => error.is_transient(),
+            _ => false,
+        }
     }
 
     /// Returns Kafka's error code for this error.

@@ -61,6 +61,7 @@ impl MoveError {
 pub struct Move {
     manager: Arc<ReplicaManager>,
     partition: Arc<Partition>,
+    /// The copy in the target directory, which Kafka calls the future log.
     future: Arc<Log>,
     /// Truncation count of the original when the copy was started.
     truncations: u64,
@@ -75,31 +76,35 @@ impl ReplicaManager {
         name: &TopicPartition,
         dir: Uuid,
     ) -> Result<Option<Move>, MoveError> {
-        if name.topic.len() + format!("-{}.{}-future", name.partition, dir.simple()).len()
-            > DIR_NAME_BYTES_MAX
-        {
+        let suffix = format!("-{}.{}-future", name.partition, dir.simple());
+        if name.topic.len() + suffix.len() > DIR_NAME_BYTES_MAX {
             return Err(MoveError::NameTooLong);
         }
-        let _one_at_a_time = self.changes.lock();
+
+        let _changes = self.changes.lock();
         let partition = match self.find_by_name(&name.topic, name.partition) {
+            Ok(partition) => partition,
             Err(ReplicaError::NotLeader) => {
                 self.dirs.set_preferred_dir(name, dir);
                 return Err(MoveError::NotHosted);
             }
-            found => found?,
+            Err(error) => return Err(error.into()),
         };
         let current = partition.log();
-        if let Some(other) = self.dirs.future_log(name) {
-            if other.dir_id() == dir {
+
+        if let Some(ongoing) = self.dirs.future_log(name) {
+            if ongoing.dir_id() == dir {
                 return Ok(None);
             }
             self.dirs
-                .cancel_future(&other, self.clock.now_ms())
+                .cancel_future(&ongoing, self.clock.now_ms())
                 .map_err(ReplicaError::from)?;
         }
+
         if current.dir_id() == dir {
             return Ok(None);
         }
+
         let future = self
             .dirs
             .create_future(&current, dir, self.clock.now_ms())
@@ -115,14 +120,16 @@ impl ReplicaManager {
     /// Restarts the moves that the previous process did not finish. Must be called once, after the
     /// partitions are loaded.
     pub fn resume_moves(self: &Arc<Self>) -> Vec<Move> {
-        let interrupted = self.dirs.take_interrupted_moves().into_iter();
-        let moves = interrupted.filter_map(|(name, dir)| {
-            self.start_move(&name, dir).unwrap_or_else(|error| {
-                tracing::warn!(partition = %name, %error, "failed to resume replica move");
-                None
-            })
-        });
-        moves.collect()
+        let mut moves = Vec::new();
+        for (name, dir) in self.dirs.take_interrupted_moves() {
+            match self.start_move(&name, dir) {
+                Ok(resumed) => moves.extend(resumed),
+                Err(error) => {
+                    tracing::warn!(partition = %name, %error, "failed to resume replica move");
+                }
+            }
+        }
+        moves
     }
 
     /// Cancels the move of a deleted partition.
@@ -130,15 +137,23 @@ impl ReplicaManager {
         let Some(future) = self.dirs.future_log(name) else {
             return;
         };
+
         if let Err(error) = self.dirs.cancel_future(&future, self.clock.now_ms()) {
-            tracing::error!(partition = %name, %error, "failed to delete the future log of a deleted replica");
+            tracing::error!(
+                partition = %name,
+                %error,
+                "failed to delete the future log of a deleted replica"
+            );
         }
     }
 }
 
+/// Result of one attempt to copy the log and replace the original.
 enum Step {
     Done,
+    /// The move was cancelled, or the original was closed.
     Aborted,
+    /// The original was truncated, or the copy has not reached its log end offset.
     Again,
 }
 
@@ -171,33 +186,47 @@ impl Move {
         if let Some(dir) = dirs.dir(self.dir_id())
             && let Err(error) = dirs.checkpoint(dir)
         {
-            tracing::error!(partition = %self.partition.name(), %error, "failed to write the checkpoints after a replica move");
+            tracing::error!(
+                partition = %self.partition.name(),
+                %error,
+                "failed to write the checkpoints after a replica move"
+            );
         }
     }
 
     /// Deletes the partial copy after a failure. Otherwise it would waste disk space, and the next
     /// attempt would mistake it for a move in progress.
     fn delete_copy(&self) {
-        let _no_changes = self.manager.changes.lock();
+        let _changes = self.manager.changes.lock();
+
         // Once the original is closed, the copy is the only remaining log.
         if self.future.is_closed() || self.partition.log().is_closed() {
             return;
         }
+
         let now_ms = self.manager.clock.now_ms();
         if let Err(error) = self.manager.dirs.cancel_future(&self.future, now_ms) {
-            tracing::error!(partition = %self.partition.name(), %error, "failed to delete future log");
+            tracing::error!(
+                partition = %self.partition.name(),
+                %error,
+                "failed to delete future log"
+            );
         }
     }
 
+    /// Repeats [`Self::copy_and_replace`] until the move ends. Returns false if it was cancelled.
     fn copy(&self) -> Result<bool, ReplicaError> {
         let mut truncations = self.truncations;
         loop {
             let current = self.partition.log();
+
+            // After a truncation, the copy may contain records that the original no longer has.
             if current.truncations() != truncations {
                 truncations = current.truncations();
                 self.future
                     .truncate_fully_and_start_at(current.log_start_offset())?;
             }
+
             let local_start = current.local_start_offset();
             match self.copy_and_replace(&current, truncations) {
                 Ok(Step::Again) => {}
@@ -215,41 +244,46 @@ impl Move {
         }
     }
 
+    /// Copies most of the log while appends continue, then blocks them to copy the rest and replace
+    /// the original. `truncations` is the truncation count of the original for which the copy is
+    /// valid.
     fn copy_and_replace(&self, current: &Arc<Log>, truncations: u64) -> Result<Step, ReplicaError> {
+        let is_aborted = || self.future.is_closed() || current.is_closed();
+
         loop {
-            if self.future.is_closed() || current.is_closed() {
+            if is_aborted() {
                 return Ok(Step::Aborted);
             }
             if self.is_almost_copied(current)? {
                 break;
             }
+
             if let Some(until) = self.manager.cluster.throttles.moved.closed_until() {
                 let pause = until.saturating_duration_since(Instant::now());
                 std::thread::sleep(pause.min(PAUSE_MAX));
                 continue;
             }
+
             if !self.copy_chunk(current)? {
                 break;
             }
         }
+
         // Flush now, so that less is left to flush while appends are blocked.
         self.future.flush()?;
-        let _no_changes = self.manager.changes.lock();
-        if self.future.is_closed() || current.is_closed() {
+
+        let _changes = self.manager.changes.lock();
+        if is_aborted() {
             return Ok(Step::Aborted);
         }
-        let take_over = || {
-            if current.truncations() == truncations {
-                self.replace_log(current)
-            } else {
-                Ok(false)
+
+        let is_replaced = self.partition.replace_log(&self.future, || {
+            if current.truncations() != truncations {
+                return Ok(false);
             }
-        };
-        if self.partition.replace_log(&self.future, take_over)? {
-            Ok(Step::Done)
-        } else {
-            Ok(Step::Again)
-        }
+            self.promote_copy(current)
+        })?;
+        Ok(if is_replaced { Step::Done } else { Step::Again })
     }
 
     /// Returns whether the remaining records are few enough to copy while appends are blocked.
@@ -260,29 +294,36 @@ impl Move {
             .future
             .log_end_offset()
             .max(current.local_start_offset());
+
         // A read stops at the end of its segment, so later segments are counted separately.
         let next = current.read(&ReadOptions::new(from, LAST_CHUNK_BYTES, ReadBound::LogEnd))?;
         let segments = current.segments();
-        let later = segments
+        let later_bytes: u64 = segments
             .iter()
-            .filter(|segment| segment.base_offset() > from);
-        let later_bytes: u64 = later.map(|segment| segment.size_bytes()).sum();
-        Ok(next.records_bytes() as u64 + later_bytes < LAST_CHUNK_BYTES as u64)
+            .filter(|segment| segment.base_offset() > from)
+            .map(|segment| segment.size_bytes())
+            .sum();
+
+        let remaining_bytes = next.records_bytes() as u64 + later_bytes;
+        Ok(remaining_bytes < LAST_CHUNK_BYTES as u64)
     }
 
-    /// Copies the remaining records and swaps the logs. Appends are blocked meanwhile.
-    fn replace_log(&self, current: &Arc<Log>) -> Result<bool, ReplicaError> {
+    /// Copies the remaining records and swaps the logs. Appends are blocked meanwhile. Returns
+    /// false if the copy does not end at the log end offset of the original.
+    fn promote_copy(&self, current: &Arc<Log>) -> Result<bool, ReplicaError> {
         while self.copy_chunk(current)? {}
         let end = current.log_end_offset();
         if self.future.log_end_offset() != end {
             return Ok(false);
         }
+
         if let Some(epoch) = current.latest_epoch() {
             self.future.assign_epoch(epoch, end);
         }
         self.future.raise_high_watermark(current.high_watermark());
         self.future
             .delete_records_before(current.log_start_offset())?;
+
         self.manager
             .dirs
             .promote_future(&self.future, current, self.manager.clock.now_ms())?;
@@ -293,11 +334,12 @@ impl Move {
     /// Empties the copy and lets it start at `offset`, with the state of the records that are only
     /// in remote storage.
     fn restart_copy(&self, current: &Log, offset: i64) -> Result<(), StorageError> {
-        match current.log_start_offset() {
-            log_start if log_start < offset => self
-                .future
-                .restart_after(log_start, &current.prefix_before(offset)?),
-            _ => self.future.truncate_fully_and_start_at(offset),
+        let log_start = current.log_start_offset();
+        if log_start < offset {
+            let prefix = current.prefix_before(offset)?;
+            self.future.restart_after(log_start, &prefix)
+        } else {
+            self.future.truncate_fully_and_start_at(offset)
         }
     }
 
@@ -305,6 +347,7 @@ impl Move {
     fn copy_chunk(&self, current: &Log) -> Result<bool, ReplicaError> {
         // Configuration changes are applied only to the original.
         self.future.set_config(current.config());
+
         let copied_to = self.future.log_end_offset();
         // `from` is beyond the end of the copy if the copy is new, or if the original's log start
         // offset has passed everything that was copied.
@@ -314,12 +357,14 @@ impl Move {
             verify: true,
             ..ReadOptions::new(from, CHUNK_BYTES, ReadBound::LogEnd)
         })?;
+
         let Some(slice) = read.slice else {
             if copied_to < from {
                 self.restart_copy(current, from)?;
             }
             return Ok(false);
         };
+
         let mut batches = vec![0; slice.len];
         slice
             .file
@@ -329,6 +374,7 @@ impl Move {
                 path: current.path(),
                 source,
             })?;
+
         if from == local_start {
             // The log start offset may be in the middle of a batch.
             let first = AnyBatch::parse(&batches).map_err(AppendError::Malformed)?;
@@ -337,9 +383,11 @@ impl Move {
                 self.restart_copy(current, start)?;
             }
         }
+
         let now_ms = self.manager.clock.now_ms();
         self.future.append_as_follower(&batches, i32::MAX, now_ms)?;
         self.manager.cluster.throttles.moved.record(batches.len());
+
         Ok(self.future.log_end_offset() > copied_to)
     }
 }
@@ -368,28 +416,30 @@ mod tests {
     fn throttled_moves_continue() {
         let mut node = TestNode::new(2);
         lead_in_first_dir(&mut node);
-        let (led, limit) = (
-            node.partition(0),
-            "replica.alter.log.dirs.io.max.bytes.per.second",
-        );
+        let led = node.partition(0);
         for _ in 0..30 {
             led.append_blocking(batch(1000), AppendOrigin::Client, Acks::All, 0)
                 .unwrap();
         }
+
+        let limit = "replica.alter.log.dirs.io.max.bytes.per.second";
         node.set_broker_config(limit, "1000");
         let replica_move = node
             .manager
             .start_move(led.name(), node.dirs[1])
             .unwrap()
             .unwrap();
+
         std::thread::scope(|scope| {
             let moving = scope.spawn(|| replica_move.run().unwrap());
             std::thread::sleep(2 * super::PAUSE_MAX);
             assert!(!moving.is_finished());
             assert_eq!(led.log().dir_id(), node.dirs[0]);
+
             node.set_broker_config(limit, "1000000000");
             assert!(moving.join().unwrap());
         });
+
         assert_eq!(
             (led.log().dir_id(), led.log().log_end_offset()),
             (node.dirs[1], 30_000)
@@ -401,9 +451,11 @@ mod tests {
         let mut node = TestNode::new(2);
         lead_in_first_dir(&mut node);
         let led = node.partition(0);
+
         let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
         node.set_config("t", "retention.ms", "-1");
         assert!(replica_move.unwrap().unwrap().run().unwrap());
+
         assert_eq!(led.log().config().retention_ms, -1);
     }
 
@@ -417,12 +469,15 @@ mod tests {
             led.append_blocking(batch(1000), AppendOrigin::Client, Acks::All, 0)
                 .unwrap();
         }
+
         let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
-        let (replica_move, log) = (replica_move.unwrap().unwrap(), led.log());
+        let replica_move = replica_move.unwrap().unwrap();
+        let log = led.log();
         let start = log.segments()[4].base_offset();
         while replica_move.future.log_end_offset() < start {
             replica_move.copy_chunk(&log).unwrap();
         }
+
         log.delete_records_before(start).unwrap();
         assert_eq!(log.apply_retention(0).unwrap(), 4);
         assert!(!replica_move.is_almost_copied(&log).unwrap());
@@ -436,18 +491,21 @@ mod tests {
         let led = node.partition(0);
         led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
             .unwrap();
+
         let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
         replica_move
             .unwrap()
             .unwrap()
             .copy_chunk(&led.log())
             .unwrap();
+
         node.restart(node.image.clone());
         let resumed = node.manager.resume_moves();
         assert_eq!(resumed.len(), 1);
         assert!(resumed[0].run().unwrap());
         let log = node.partition(0).log();
         assert_eq!((log.dir_id(), log.log_end_offset()), (node.dirs[1], 10));
+
         assert!(node.manager.resume_moves().is_empty());
     }
 
@@ -461,8 +519,10 @@ mod tests {
         led.append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0)
             .unwrap();
         led.delete_records_before(5).unwrap();
+
         let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
         assert!(replica_move.unwrap().unwrap().run().unwrap());
+
         // A follower does not raise its high watermark at startup.
         node.lead_by(2);
         node.restart(node.image.clone());
@@ -483,10 +543,12 @@ mod tests {
                 .unwrap();
         }
         assert!(node.damage_log(1, 250));
+
         let led = node.partition(0);
         let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
         let error = replica_move.unwrap().unwrap().run().unwrap_err();
         assert_eq!(error.code(), ottla_base::ErrorCode::CorruptMessage);
+
         assert_eq!(
             (led.log().dir_id(), led.log().log_end_offset()),
             (node.dirs[0], 4)
@@ -517,10 +579,12 @@ mod tests {
         let led = node.partition(0);
         led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
             .unwrap();
+
         full.0.store(true, Ordering::SeqCst);
         let begin = || node.manager.start_move(led.name(), node.dirs[1]).unwrap();
         assert!(begin().unwrap().run().is_err());
         assert!(node.manager.log_dirs().future_logs().is_empty());
+
         full.0.store(false, Ordering::SeqCst);
         assert!(begin().unwrap().run().unwrap());
         assert_eq!(
@@ -543,8 +607,10 @@ mod tests {
             raises_epoch: true,
         };
         let guard = led.log().start_verification(&start, 0).unwrap().unwrap();
+
         let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
         assert!(replica_move.unwrap().unwrap().run().unwrap());
+
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: 7,
             producer_epoch: 0,
@@ -570,9 +636,11 @@ mod tests {
                 .unwrap();
         }
         led.log().delete_records_before(5).unwrap();
+
         let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
         led.log().truncate_to(10).unwrap();
         assert!(replica_move.unwrap().unwrap().run().unwrap());
+
         assert_eq!(
             (led.log().log_start_offset(), led.log().log_end_offset()),
             (5, 10)
@@ -593,6 +661,7 @@ mod tests {
         };
         append(10);
         append(20);
+
         node.lead_by(2);
         let replica_move = node
             .manager
@@ -601,6 +670,7 @@ mod tests {
             .unwrap();
         while replica_move.copy_chunk(&partition.log()).unwrap() {}
         assert_eq!(replica_move.future.log_end_offset(), 30);
+
         let position = partition.fetch_position(2).unwrap();
         partition.truncate_diverging(&position, (5, 10)).unwrap();
         let position = partition.fetch_position(2).unwrap();
@@ -610,6 +680,7 @@ mod tests {
             records: Bytes::new(),
         };
         partition.append_fetched(&position, &data, 0).unwrap();
+
         assert!(replica_move.run().unwrap());
         assert_eq!(
             (partition.log().dir_id(), partition.log().log_end_offset()),

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ottla_base::ids::DIRECTORY_LOST;
 use ottla_base::{TopicIdPartition, Uuid};
 use ottla_metadata::image;
-use ottla_storage::AppendError;
+use ottla_storage::{AppendError, Log};
 
 use crate::{Partition, ReplicaError, ReplicaManager};
 
@@ -42,11 +42,34 @@ impl Partition {
         else {
             return;
         };
+
         // Offline log directories are excluded, because heartbeats already report them.
-        if !self.is_offline() && !self.unwritable.0.swap(true, Ordering::AcqRel) {
-            tracing::warn!(partition = %self.name(), %cause, "replica cannot write; leaving the ISR unless it is the last member");
+        if self.is_offline() {
+            return;
+        }
+
+        let was_unwritable = self.unwritable.0.swap(true, Ordering::AcqRel);
+        if !was_unwritable {
+            tracing::warn!(
+                partition = %self.name(),
+                %cause,
+                "replica cannot write; leaving the ISR unless it is the last member"
+            );
             self.cluster.writability_changed.notify_one();
         }
+    }
+
+    /// Marks the replica as writable again, after a test write to its `log` has succeeded.
+    fn record_writable(&self, log: &Log) {
+        tracing::info!(partition = %self.name(), "replica can write again");
+        self.unwritable.0.store(false, Ordering::Release);
+
+        // A coordinator may append nothing more until the records of a failed sync are committed.
+        if log.config().flush_messages < i64::MAX {
+            self.sync();
+        }
+
+        self.cluster.writability_changed.notify_one();
     }
 }
 
@@ -60,7 +83,8 @@ impl ReplicaManager {
     /// Marks all replicas as unwritable, because this process cannot open their files.
     pub fn set_all_unwritable(&self) {
         for partition in self.all() {
-            if !partition.unwritable.0.swap(true, Ordering::AcqRel) {
+            let was_unwritable = partition.unwritable.0.swap(true, Ordering::AcqRel);
+            if !was_unwritable {
                 self.cluster.writability_changed.notify_one();
             }
         }
@@ -69,44 +93,41 @@ impl ReplicaManager {
     /// Records the directories of the unwritable replicas for [`Self::full_dirs`]. Returns whether
     /// there are replicas for [`Self::check_unwritable`].
     pub fn find_unwritable(&self) -> bool {
-        let all = self.all().into_iter();
-        let unwritable =
-            all.filter(|partition| partition.is_unwritable() && !partition.is_offline());
-        let dirs: HashSet<Uuid> = unwritable
+        let dirs: HashSet<Uuid> = self
+            .all()
+            .into_iter()
+            .filter(|partition| partition.is_unwritable() && !partition.is_offline())
             .map(|partition| partition.log().dir_id())
             .collect();
-        let is_any = !dirs.is_empty();
+
+        let has_unwritable = !dirs.is_empty();
         self.capacity.lock().unwritable_dirs = dirs;
-        is_any
+        has_unwritable
     }
 
     /// Tests whether the unwritable replicas can write again. Blocks on disk I/O.
     pub fn check_unwritable(&self) {
+        // If a directory has no space or file descriptors for one replica, its other replicas are
+        // not tested.
         let mut exhausted_dirs = HashSet::new();
-        for partition in self
-            .all()
-            .iter()
-            .filter(|partition| partition.is_unwritable())
-        {
+
+        for partition in &self.all() {
+            if !partition.is_unwritable() {
+                continue;
+            }
             let log = partition.log();
             if exhausted_dirs.contains(&log.dir_id()) {
                 continue;
             }
-            match log
+
+            let checked = log
                 .check_writable(WRITABLE_BYTES)
-                .and_then(|()| log.replace_missing_files().map(drop))
-            {
-                Ok(()) => {
-                    tracing::info!(partition = %partition.name(), "replica can write again");
-                    partition.unwritable.0.store(false, Ordering::Release);
-                    // A coordinator may append nothing more until the records of a failed sync are
-                    // committed.
-                    if log.config().flush_messages < i64::MAX {
-                        partition.sync();
-                    }
-                    self.cluster.writability_changed.notify_one();
+                .and_then(|()| log.replace_missing_files());
+            match checked {
+                Ok(_) => partition.record_writable(&log),
+                Err(error) if error.is_transient() => {
+                    exhausted_dirs.insert(log.dir_id());
                 }
-                Err(error) if error.is_transient() => drop(exhausted_dirs.insert(log.dir_id())),
                 Err(_) => {}
             }
         }
@@ -128,8 +149,11 @@ pub(crate) fn has_successor(broker_id: i32, state: &image::Partition) -> bool {
 /// Returns the assignment that keeps a replica out of the ISR although it fetches, or `None` if the
 /// metadata has it.
 pub(crate) fn as_lost(broker_id: i32, state: &image::Partition) -> Option<Uuid> {
-    (state.directory_of(broker_id)? != DIRECTORY_LOST || state.isr.contains(&broker_id))
-        .then_some(DIRECTORY_LOST)
+    let assigned = state.directory_of(broker_id)?;
+    if assigned == DIRECTORY_LOST && !state.isr.contains(&broker_id) {
+        return None;
+    }
+    Some(DIRECTORY_LOST)
 }
 
 /// Returns the directory that a broker must report for its replica, or `None` if the metadata is
@@ -141,14 +165,17 @@ pub(crate) fn assignment(
     is_unwritable: bool,
 ) -> Option<Uuid> {
     let assigned = state.directory_of(broker_id)?;
+
     if is_unwritable && has_successor(broker_id, state) {
         if state.isr.contains(&broker_id) {
             return Some(DIRECTORY_LOST);
         }
+        // The replica has left the ISR, and stays out until it can write.
         if assigned == DIRECTORY_LOST {
             return None;
         }
     }
+
     actual.filter(|actual| *actual != assigned)
 }
 
@@ -175,17 +202,20 @@ mod tests {
         assert_eq!(reported(1, &[1, 2], DIR, true), Some(DIRECTORY_LOST));
         assert_eq!(reported(2, &[1, 2], DIR, true), Some(DIRECTORY_LOST));
         assert_eq!(reported(2, &[2], DIRECTORY_LOST, true), None);
+
         // A leader of Apache Kafka may add the replica to the ISR again.
         assert_eq!(
             reported(2, &[1, 2], DIRECTORY_LOST, true),
             Some(DIRECTORY_LOST)
         );
+
         assert_eq!(reported(2, &[2], DIRECTORY_LOST, false), Some(DIR));
     }
 
     #[test]
     fn unwritable_replicas_never_leave_a_partition_without_a_leader() {
         assert_eq!(reported(1, &[1], DIR, true), None);
+
         // Both replicas have left the ISR at the same time, with and without eligible leader
         // replicas.
         for isr in [&[][..], &[1], &[2]] {

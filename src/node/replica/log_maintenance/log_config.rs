@@ -10,6 +10,9 @@ use ottla_metadata::image::ConfigResource;
 use ottla_storage::batch::{Codec, Compression, CompressionType, TimestampType};
 use ottla_storage::{LogConfig, RemoteConfig};
 
+/// Value of `retention.ms` and `retention.bytes` with which nothing is deleted.
+const UNLIMITED_RETENTION: i64 = -1;
+
 /// Returns the effective configuration of this node: its file, overridden by the dynamic
 /// cluster-wide and per-broker values in the image.
 pub fn effective(file: &EffectiveConfig, image: &Image) -> EffectiveConfig {
@@ -17,24 +20,32 @@ pub fn effective(file: &EffectiveConfig, image: &Image) -> EffectiveConfig {
     let values = |resource: ConfigResource| image.configs.get(&resource).clone();
     let cluster = values(ConfigResource::cluster_default());
     let broker = values(ConfigResource::broker(node.node_id));
+
     EffectiveConfig::new(node, pairs(&cluster), pairs(&broker))
 }
 
 /// Returns the log configuration of a topic.
 pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogConfig {
-    let own = image.configs.get(&ConfigResource::topic(topic));
+    let overrides = image.configs.get(&ConfigResource::topic(topic));
     let is_remote_metadata = topic == REMOTE_LOG_METADATA_TOPIC;
     let may_be_tiered = broker.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
         && !is_internal_topic(topic)
         && !is_remote_metadata;
-    let topic = broker.topic(pairs(own));
-    let policy = topic.get(keys::topic::CLEANUP_POLICY);
+
+    let topic = broker.topic(pairs(overrides));
     let is_tiered = may_be_tiered && topic.get(keys::topic::REMOTE_STORAGE_ENABLE);
+    let policies = topic.get(keys::topic::CLEANUP_POLICY);
+    let has_policy = |name: &str| policies.iter().any(|policy| policy == name);
+
     // A default of the brokers must not delete the metadata of remote segments.
     let retention = |key: Key<i64, keys::Topic>| {
-        let applies = !is_remote_metadata || own.contains_key(key.name());
-        if applies { topic.get(key) } else { -1 }
+        if is_remote_metadata && !overrides.contains_key(key.name()) {
+            UNLIMITED_RETENTION
+        } else {
+            topic.get(key)
+        }
     };
+
     LogConfig {
         segment_bytes: topic
             .get(keys::topic::INTERNAL_SEGMENT_BYTES)
@@ -45,12 +56,10 @@ pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogCo
         index_interval_bytes: topic.get(keys::topic::INDEX_INTERVAL_BYTES),
         retention_ms: retention(keys::topic::RETENTION_MS),
         retention_bytes: retention(keys::topic::RETENTION_BYTES),
-        cleanup_delete: policy.iter().any(|policy| policy == "delete"),
+        cleanup_delete: has_policy("delete"),
         // A tiered topic can inherit this policy from a later change of the broker. It must not
         // hide the remote records.
-        cleanup_compact: !is_tiered
-            && !is_remote_metadata
-            && policy.iter().any(|policy| policy == "compact"),
+        cleanup_compact: !is_tiered && !is_remote_metadata && has_policy("compact"),
         flush_messages: topic.get(keys::topic::FLUSH_MESSAGES),
         flush_ms: topic.get(keys::topic::FLUSH_MS),
         file_delete_delay_ms: topic.get(keys::topic::FILE_DELETE_DELAY_MS),
@@ -76,7 +85,9 @@ pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogCo
 }
 
 fn remote_config(topic: &impl Settings<keys::Topic>) -> RemoteConfig {
-    let (time, size) = (TierLimits::of_time(topic), TierLimits::of_size(topic));
+    let time = TierLimits::of_time(topic);
+    let size = TierLimits::of_size(topic);
+
     RemoteConfig {
         local_retention_ms: time.local_retention,
         local_retention_bytes: size.local_retention,
@@ -93,6 +104,7 @@ fn compression(topic: &impl Settings<keys::Topic>) -> CompressionType {
             level: level_key.map(|key| topic.get(key)),
         })
     };
+
     match topic.get(keys::topic::COMPRESSION_TYPE).as_str() {
         "uncompressed" => fixed(Codec::None, None),
         "gzip" => fixed(Codec::Gzip, Some(keys::topic::COMPRESSION_GZIP_LEVEL)),
@@ -103,6 +115,7 @@ fn compression(topic: &impl Settings<keys::Topic>) -> CompressionType {
     }
 }
 
+/// Borrows the keys and values of a configuration resource.
 fn pairs<'a>(
     values: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> impl Iterator<Item = (&'a str, &'a str)> {

@@ -29,6 +29,21 @@ use tokio::task::JoinHandle;
 /// directory wait.
 const EPOCH_WRITES_MAX: Duration = Duration::from_millis(250);
 
+/// Maximum time until deferred I/O repeats a failed sync of a directory, or notices a change of the
+/// system clock.
+const DEFERRED_IO_INTERVAL_MS: i64 = 5_000;
+
+/// Time without use after which the file descriptors of a segment are closed and its indexes are
+/// unmapped.
+const RELEASE_COLD_INTERVAL_MS: i64 = 120_000;
+
+/// Interval of the checks of the quarantine, and of the search for open segments that another
+/// process has removed.
+const FILE_CHECK_INTERVAL_MS: i64 = 10_000;
+
+/// Lower limit for `flush.ms`, to limit the number of syncs.
+const FLUSH_INTERVAL_MS_MIN: i64 = 20;
+
 /// Interval of each job, named after Kafka's broker settings, and the limits of the quarantine.
 #[derive(Clone, Copy, Debug)]
 pub struct Intervals {
@@ -97,14 +112,17 @@ impl LogManager {
         let (wake, woken) = watch::channel(());
         dirs.deferred_io()
             .set_wake(Arc::new(move || wake.send_replace(())));
+
         let mut tasks = Vec::new();
         for dir in dirs.dirs() {
             for &task in kinds {
-                let rounds = JobSchedule::new(dirs.clone(), dir.clone(), clock.clone(), intervals);
-                let rounds = run(task, rounds, woken.clone(), stopped.clone());
+                let schedule =
+                    JobSchedule::new(dirs.clone(), dir.clone(), clock.clone(), intervals);
+                let rounds = run(task, schedule, woken.clone(), stopped.clone());
                 tasks.push(tokio::spawn(critical("log manager", rounds)));
             }
         }
+
         Self { stop, tasks }
     }
 
@@ -123,30 +141,37 @@ impl LogManager {
 /// The concurrent tasks of a log directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Task {
+    /// Runs each [`MaintenanceJob`] when it is due.
     Periodic,
+    /// Syncs rolled segments and new directories.
     Syncs,
+    /// Unlinks deleted files.
     Unlinks,
 }
 
+/// Runs the rounds of a task until the log manager stops. `woken` signals new syncs or unlinks.
 async fn run(
     task: Task,
-    mut rounds: JobSchedule,
+    mut schedule: JobSchedule,
     mut woken: watch::Receiver<()>,
     mut stopped: watch::Receiver<bool>,
 ) {
     loop {
-        let sleep = Duration::from_millis(u64::try_from(rounds.idle_ms(task)).unwrap_or(0));
+        let idle_ms = u64::try_from(schedule.idle_ms(task)).unwrap_or(0);
+        let sleep = Duration::from_millis(idle_ms);
         tokio::select! {
             () = tokio::time::sleep(sleep) => {}
             Ok(()) = woken.changed(), if task != Task::Periodic => {}
             _ = stopped.changed() => return,
         }
+
+        // The blocking thread owns the schedule during the round.
         let round = spawn_blocking(critical_blocking("log manager", move || {
-            rounds.run_round(task);
-            rounds
+            schedule.run_round(task);
+            schedule
         }));
         match round.await {
-            Ok(back) => rounds = back,
+            Ok(returned) => schedule = returned,
             Err(error) => {
                 tracing::error!(%error, "log manager failed; retention is no longer applied");
                 return;
@@ -155,16 +180,24 @@ async fn run(
     }
 }
 
+/// The jobs of [`Task::Periodic`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum MaintenanceJob {
     Retention,
+    /// Writes the checkpoint files of the directory.
     Checkpoints,
+    /// Writes the checkpoint of the log start offsets.
     LogStarts,
+    /// Writes the checkpoint of the high watermarks, and outdated leader epoch files.
     HighWatermarks,
+    /// Applies `flush.ms`.
     FlushByTime,
     ProducerExpiry,
+    /// Closes the files of unused segments.
     ReleaseCold,
+    /// Applies the limits of the quarantine.
     Quarantine,
+    /// Writes open files again that another process has removed.
     MissingFiles,
 }
 
@@ -216,6 +249,7 @@ impl JobSchedule {
             (MaintenanceJob::MissingFiles, FILE_CHECK_INTERVAL_MS),
             (MaintenanceJob::ReleaseCold, RELEASE_COLD_INTERVAL_MS),
         ];
+
         Self {
             dirs,
             dir,
@@ -232,24 +266,28 @@ impl JobSchedule {
 
     /// Returns the time until the next round of a task is due.
     fn idle_ms(&self, task: Task) -> i64 {
-        let (deferred_io, disk) = (self.dirs.deferred_io(), self.dir.disk());
+        let deferred_io = self.dirs.deferred_io();
+
         let idle_ms = match task {
             Task::Periodic => {
                 let next_ms = self.due.iter().map(|(_, due_ms)| *due_ms).min();
                 next_ms.map(|due_ms| due_ms.saturating_sub(self.elapsed_ms()))
             }
             Task::Syncs => Some(DEFERRED_IO_INTERVAL_MS),
-            Task::Unlinks => deferred_io.next_unlink_ms(disk).map(|due_ms| {
-                due_ms
-                    .saturating_sub(self.clock.now_ms())
-                    .min(DEFERRED_IO_INTERVAL_MS)
-            }),
+            Task::Unlinks => {
+                let next_ms = deferred_io.next_unlink_ms(self.dir.disk());
+                let remaining_ms = next_ms.map(|due_ms| due_ms.saturating_sub(self.clock.now_ms()));
+                remaining_ms.map(|remaining_ms| remaining_ms.min(DEFERRED_IO_INTERVAL_MS))
+            }
         };
+
         idle_ms.unwrap_or(i64::MAX).max(0)
     }
 
     fn run_round(&mut self, task: Task) {
-        let (deferred_io, disk) = (self.dirs.deferred_io(), self.dir.disk());
+        let deferred_io = self.dirs.deferred_io();
+        let disk = self.dir.disk();
+
         match task {
             Task::Periodic => self.run_due_jobs(),
             Task::Syncs => deferred_io.run_syncs(disk),
@@ -258,12 +296,15 @@ impl JobSchedule {
     }
 
     fn run_due_jobs(&mut self) {
-        let (elapsed_ms, now_ms) = (self.elapsed_ms(), self.clock.now_ms());
+        let elapsed_ms = self.elapsed_ms();
+        let now_ms = self.clock.now_ms();
+
         for (job, due_ms) in std::mem::take(&mut self.due) {
             if due_ms > elapsed_ms {
                 self.due.push((job, due_ms));
                 continue;
             }
+
             self.perform(job, now_ms);
             let next_ms = elapsed_ms.saturating_add(self.interval_ms(job).max(1));
             self.due.push((job, next_ms));
@@ -292,63 +333,61 @@ impl JobSchedule {
     /// Returns the shortest `flush.ms` of all topics or, if no topic sets it, the interval at which
     /// the topics are checked again.
     fn flush_interval_ms(&self) -> i64 {
-        let shortest = self
+        let shortest_ms = self
             .in_dir(self.dirs.logs_flushed_by_time())
             .map(|log| log.config().flush_ms)
-            .min();
-        let idle_ms = self.intervals.replica_high_watermark_checkpoint_interval_ms;
-        shortest
-            .unwrap_or(i64::MAX)
-            .clamp(FLUSH_INTERVAL_MS_MIN, idle_ms.max(FLUSH_INTERVAL_MS_MIN))
+            .min()
+            .unwrap_or(i64::MAX);
+
+        let recheck_ms = self.intervals.replica_high_watermark_checkpoint_interval_ms;
+        shortest_ms.clamp(FLUSH_INTERVAL_MS_MIN, recheck_ms.max(FLUSH_INTERVAL_MS_MIN))
     }
 
     fn perform(&self, job: MaintenanceJob, now_ms: i64) {
         match job {
             // Skip logs that are being cleaned: retention would delete segments that the cleaner is
             // using. The cleaner applies retention to them itself.
-            MaintenanceJob::Retention => self.each_log("apply retention", |log| {
-                if log.is_being_cleaned() {
-                    Ok(())
-                } else {
-                    log.apply_retention(now_ms).map(drop)
+            MaintenanceJob::Retention => self.for_each_log("apply retention", |log| {
+                if !log.is_being_cleaned() {
+                    log.apply_retention(now_ms)?;
                 }
+                Ok(())
             }),
             MaintenanceJob::FlushByTime => {
-                self.each_of(self.dirs.logs_flushed_by_time(), "flush", |log| {
-                    log.flush_if_due(now_ms)
-                })
+                let logs = self.dirs.logs_flushed_by_time();
+                self.for_each_of(logs, "flush", |log| log.flush_if_due(now_ms));
             }
-            MaintenanceJob::ProducerExpiry => self.each_log("expire producers", |log| {
+            MaintenanceJob::ProducerExpiry => self.for_each_log("expire producers", |log| {
                 log.expire_producers(now_ms);
                 Ok(())
             }),
             MaintenanceJob::ReleaseCold => {
-                self.each_log("release cold segments", Log::close_unused_files)
+                self.for_each_log("release cold segments", Log::close_unused_files);
             }
-            MaintenanceJob::MissingFiles => self.each_log("replace missing files", |log| {
+            MaintenanceJob::MissingFiles => self.for_each_log("replace missing files", |log| {
                 log.replace_missing_open_files().map(drop)
             }),
+
             MaintenanceJob::Quarantine if self.dir.is_offline() => {}
-            MaintenanceJob::Quarantine => report(
-                "limit the quarantine",
-                self.dir
-                    .disk()
-                    .limit_quarantine(self.intervals.quarantine, now_ms),
-            ),
-            MaintenanceJob::Checkpoints => {
-                report("write the checkpoints", self.dirs.checkpoint(&self.dir))
+            MaintenanceJob::Quarantine => {
+                let limits = self.intervals.quarantine;
+                let limited = self.dir.disk().limit_quarantine(limits, now_ms);
+                log_failure("limit the quarantine", limited);
             }
-            MaintenanceJob::LogStarts => report(
-                "write the log starts",
-                self.dirs.checkpoint_log_starts(&self.dir),
-            ),
+
+            MaintenanceJob::Checkpoints => {
+                let written = self.dirs.checkpoint(&self.dir);
+                log_failure("write the checkpoints", written);
+            }
+            MaintenanceJob::LogStarts => {
+                let written = self.dirs.checkpoint_log_starts(&self.dir);
+                log_failure("write the log starts", written);
+            }
             MaintenanceJob::HighWatermarks => {
                 let started_at = Instant::now();
                 let is_time_up = || started_at.elapsed() >= EPOCH_WRITES_MAX;
-                report(
-                    "write the high watermarks and leader epochs",
-                    self.dirs.checkpoint_high_watermarks(&self.dir, is_time_up),
-                );
+                let written = self.dirs.checkpoint_high_watermarks(&self.dir, is_time_up);
+                log_failure("write the high watermarks and leader epochs", written);
             }
         }
     }
@@ -357,42 +396,34 @@ impl JobSchedule {
         logs.into_iter().filter(|log| log.dir_id() == self.dir.id())
     }
 
-    fn each_log(&self, what: &str, act: impl Fn(&Log) -> Result<(), StorageError>) {
-        self.each_of(self.dirs.logs(), what, act);
+    fn for_each_log(&self, action: &str, work: impl Fn(&Log) -> Result<(), StorageError>) {
+        self.for_each_of(self.dirs.logs(), action, work);
     }
 
-    fn each_of(
+    /// Calls `work` for those of `logs` that are in this directory. A failure is logged with the
+    /// name of the `action`, and does not affect the other logs.
+    fn for_each_of(
         &self,
         logs: Vec<Arc<Log>>,
-        what: &str,
-        act: impl Fn(&Log) -> Result<(), StorageError>,
+        action: &str,
+        work: impl Fn(&Log) -> Result<(), StorageError>,
     ) {
-        for log in self.in_dir(logs).filter(|_| !self.dir.is_offline()) {
-            if let Err(error) = act(&log) {
-                tracing::error!(partition = %log.topic_partition(), %error, "failed to {what}");
+        for log in self.in_dir(logs) {
+            // A failure of the previous log may have taken the directory offline.
+            if self.dir.is_offline() {
+                continue;
+            }
+
+            if let Err(error) = work(&log) {
+                tracing::error!(partition = %log.topic_partition(), %error, "failed to {action}");
             }
         }
     }
 }
 
-/// Maximum time until deferred I/O repeats a failed sync of a directory, or notices a change of the
-/// system clock.
-const DEFERRED_IO_INTERVAL_MS: i64 = 5_000;
-
-/// Time without use after which the file descriptors of a segment are closed and its indexes are
-/// unmapped.
-const RELEASE_COLD_INTERVAL_MS: i64 = 120_000;
-
-/// Interval of the checks of the quarantine, and of the search for open segments that another
-/// process has removed.
-const FILE_CHECK_INTERVAL_MS: i64 = 10_000;
-
-/// Lower limit for `flush.ms`, to limit the number of syncs.
-const FLUSH_INTERVAL_MS_MIN: i64 = 20;
-
-fn report(what: &str, result: Result<(), StorageError>) {
+fn log_failure(action: &str, result: Result<(), StorageError>) {
     if let Err(error) = result {
-        tracing::error!(%error, "failed to {what}");
+        tracing::error!(%error, "failed to {action}");
     }
 }
 
@@ -436,6 +467,7 @@ mod tests {
         let log = dirs
             .create_log(&partition, Uuid::from_u128(5), None, Arc::new(config), 0)
             .unwrap();
+
         let intervals = Intervals {
             log_retention_check_interval_ms: 20,
             log_flush_offset_checkpoint_interval_ms: 20,
@@ -445,19 +477,23 @@ mod tests {
             ..Intervals::default()
         };
         let log_manager = LogManager::spawn(Arc::clone(&dirs), Arc::new(SystemClock), intervals);
+
         let now_ms = SystemClock.now_ms();
         for i in 0..10 {
             append(&log, now_ms - 100_000 + i);
         }
         append(&log, now_ms + 100_000);
+
         until("retention", || log.log_start_offset() == 10).await;
         until("flush.ms", || log.recovery_point() == 11).await;
+
         let text = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap_or_default();
         until("checkpoints", || {
             text("recovery-point-offset-checkpoint") == "0\n1\nt 0 10\n"
                 && text("replication-offset-checkpoint") == "0\n1\nt 0 11\n"
         })
         .await;
+
         until("unlinking", || {
             let mut names = std::fs::read_dir(log.path())
                 .unwrap()
@@ -465,6 +501,7 @@ mod tests {
             !names.any(|name| name.to_string_lossy().ends_with(".deleted"))
         })
         .await;
+
         log_manager.stop().await;
     }
 
@@ -480,6 +517,7 @@ mod tests {
         let log = dirs
             .create_log(&partition, Uuid::from_u128(5), None, Arc::new(config), 0)
             .unwrap();
+
         let clock = Arc::new(ManualClock::at(10_000_000));
         let intervals = Intervals {
             log_flush_offset_checkpoint_interval_ms: 20,
@@ -488,12 +526,15 @@ mod tests {
         };
         log.flush_if_due(clock.now_ms()).unwrap();
         let log_manager = LogManager::spawn(Arc::clone(&dirs), clock.clone(), intervals);
+
         clock.advance(-3_600_000);
         append(&log, 0);
         until("flush.ms", || log.recovery_point() == 1).await;
+
         let path = dir.path().join("replication-offset-checkpoint");
         let text = || std::fs::read_to_string(&path).unwrap_or_default();
         until("checkpoints", || text() == "0\n1\nt 0 1\n").await;
+
         log_manager.stop().await;
     }
 
@@ -507,15 +548,18 @@ mod tests {
         let log = dirs
             .create_log(&partition, Uuid::from_u128(5), None, Arc::default(), 0)
             .unwrap();
+
         (0..10).for_each(|n| append(&log, n));
         log.flush().unwrap();
         dirs.checkpoint(&dirs.dirs()[0]).unwrap();
+
         let log_manager = LogManager::spawn(
             Arc::clone(&dirs),
             Arc::new(SystemClock),
             Intervals::default(),
         );
         log.truncate_to(5).unwrap();
+
         let path = dir.path().join("recovery-point-offset-checkpoint");
         let text = || std::fs::read_to_string(&path).unwrap_or_default();
         until("the checkpoint", || text() == "0\n1\nt 0 4\n").await;
@@ -546,6 +590,7 @@ mod tests {
                 Disk::new(path)
             }
         });
+
         let config = Arc::new(LogConfig {
             flush_ms: 20,
             ..LogConfig::default()
@@ -564,18 +609,22 @@ mod tests {
                 .unwrap()
             })
             .collect();
-        let (bad, good) = (&logs[0], &logs[1]);
+        let bad = &logs[0];
+        let good = &logs[1];
+
         let intervals = Intervals {
             replica_high_watermark_checkpoint_interval_ms: 20,
             ..Intervals::default()
         };
         stuck.0.store(true, Ordering::Release);
         let log_manager = LogManager::spawn(Arc::clone(&dirs), Arc::new(SystemClock), intervals);
+
         for end in 1..4 {
             logs.iter().for_each(|log| append(log, 0));
             until("flush.ms of the good disk", || good.recovery_point() == end).await;
         }
         assert_eq!(bad.recovery_point(), 0);
+
         stuck.0.store(false, Ordering::Release);
         until("flush.ms of the other", || bad.recovery_point() == 3).await;
         log_manager.stop().await;
@@ -613,6 +662,7 @@ mod tests {
             });
             let dirs =
                 test_dirs::open_on(&[dir.path()], |path| Disk::with_faults(path, slow.clone()));
+
             // Each segment holds one batch.
             let config = Arc::new(LogConfig {
                 segment_bytes: 500,
@@ -624,6 +674,7 @@ mod tests {
             let log = dirs
                 .create_log(&partition, Uuid::from_u128(5), None, config, 0)
                 .unwrap();
+
             let intervals = Intervals {
                 log_retention_check_interval_ms: 20,
                 log_initial_task_delay_ms: 0,
@@ -631,6 +682,7 @@ mod tests {
             };
             let log_manager =
                 LogManager::spawn(Arc::clone(&dirs), Arc::new(SystemClock), intervals);
+
             (0..3).for_each(|_| append(&log, 0));
             if op == DiskOp::Remove {
                 log.delete_records_before(1).unwrap();
@@ -647,12 +699,15 @@ mod tests {
                     .join(format!("00000000000000000002.{suffix}"))
                     .exists()
             };
-            let (is_synced, is_unlinked) =
-                (|| log.recovery_point() == 3, || !exists("log.deleted"));
+            let is_synced = || log.recovery_point() == 3;
+            let is_unlinked = || !exists("log.deleted");
+
             until("retention", || !exists("log")).await;
             until("the other operation", || is_synced() || is_unlinked()).await;
+
             drop(release);
             until("both operations", || is_synced() && is_unlinked()).await;
+
             log_manager.stop().await;
             assert!(!dirs.dirs()[0].is_offline());
         }

@@ -18,23 +18,28 @@ use crate::remote::RemoteTier;
 use crate::repair::RepairCounts;
 use crate::replication::throttle::Throttles;
 
+/// State that all partitions of this node share.
 pub(crate) struct Cluster {
     pub node_id: i32,
     image: ArcSwap<Image>,
     pub clock: Arc<dyn Clock>,
     /// `replica.lag.time.max.ms`
     lag_max_ms: i64,
+
     pub isr_changes: IsrChanges,
     pub isr_counts: IsrCounts,
     pub throttles: Throttles,
     pub disconnected_leaders: DisconnectedLeaders,
+
     /// Wakes all waiters when the image has changed.
     pub image_changed: Notify,
     /// Notified when a replica has become unwritable or writable.
     pub writability_changed: Notify,
     /// Notified when a log may need a repair.
     pub damage_found: Arc<Notify>,
+
     pub repair_counts: RepairCounts,
+    /// Set if tiered storage is configured.
     pub remote_tier: OnceLock<Weak<dyn RemoteTier>>,
 }
 
@@ -68,6 +73,7 @@ impl Cluster {
         }
     }
 
+    /// Publishes a new image.
     pub fn update(&self, image: &Image) {
         self.image.store(Arc::new(image.clone()));
         self.image_changed.notify_waiters();
@@ -78,6 +84,7 @@ impl Cluster {
         self.image.load_full()
     }
 
+    /// Returns the current image and time.
     pub fn now(&self) -> ClusterSnapshot {
         ClusterSnapshot {
             node_id: self.node_id,
@@ -128,9 +135,12 @@ impl DisconnectedLeaders {
     /// Records the result of a fetch request. The time of the first failure is kept until a request
     /// succeeds.
     pub fn record<T>(&self, leader: i32, response: &Result<T, PeerError>, now_ms: i64) {
+        // This runs after every fetch, so it takes the write lock only if the state changes.
         let is_known = self.0.read().contains_key(&leader);
         match response {
-            Ok(_) if is_known => drop(self.0.write().remove(&leader)),
+            Ok(_) if is_known => {
+                self.0.write().remove(&leader);
+            }
             Err(error) if error.is_disconnect() && !is_known => {
                 self.0.write().entry(leader).or_insert(now_ms);
             }
@@ -154,12 +164,13 @@ pub struct IsrCounts {
 }
 
 impl IsrCounts {
+    /// Counts a change of an ISR as a shrink or an expansion, unless the size is the same.
     pub(crate) fn note(&self, before: &[i32], after: &[i32]) {
-        match after.len().cmp(&before.len()) {
-            std::cmp::Ordering::Less => self.shrinks.fetch_add(1, Ordering::Relaxed),
-            std::cmp::Ordering::Greater => self.expands.fetch_add(1, Ordering::Relaxed),
-            std::cmp::Ordering::Equal => 0,
-        };
+        if after.len() < before.len() {
+            self.shrinks.fetch_add(1, Ordering::Relaxed);
+        } else if after.len() > before.len() {
+            self.expands.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn record_failure(&self) {
@@ -194,11 +205,8 @@ impl IsrChanges {
 
     /// Removes and returns all queued partitions.
     pub fn take_all(&self) -> Vec<Arc<Partition>> {
-        self.waiting
-            .lock()
-            .drain()
-            .map(|(_, partition)| partition)
-            .collect()
+        let mut waiting = self.waiting.lock();
+        waiting.drain().map(|(_, partition)| partition).collect()
     }
 
     /// Like [`Self::take_all`], but waits until there is at least one partition.

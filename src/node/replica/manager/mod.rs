@@ -1,5 +1,8 @@
 //! Replica manager: the partitions that this node hosts, kept in sync with the cluster metadata.
 //!
+//! [`ReplicaManager::apply`] creates, updates and deletes the partitions after each metadata delta.
+//! Request handlers look them up with [`ReplicaManager::find`].
+//!
 //! Locks: `changes` is held while a delta is applied and while a replica moves between log
 //! directories, `hosted` only to look up or replace an entry. Requests only take the read lock of
 //! `hosted`.
@@ -36,30 +39,36 @@ use crate::partition::{DiskThreads, Partition};
 use crate::remote::tiered;
 use crate::replication::fetchers::Fetchers;
 
+/// The replicas of this node, and the resources that they share.
 pub struct ReplicaManager {
+    hosted: ShardedLock<Hosted>,
+    /// Serializes metadata deltas and the steps of moves between log directories.
+    pub(super) changes: Mutex<()>,
+    /// Partitions that are offline because of a transient error.
+    retries: Mutex<HashSet<TopicIdPartition>>,
+    /// Traffic of partitions that were removed from this node. It is included in the totals, which
+    /// must never decrease.
+    deleted: Mutex<TrafficCounts>,
+
     pub(super) cluster: Arc<Cluster>,
     /// Replica fetchers; see [`crate::replication`].
     pub(super) fetchers: OnceLock<Arc<Fetchers>>,
     pub(super) dirs: Arc<LogDirs>,
     pub(super) threads: DiskThreads,
-    pub(super) capacity: Mutex<Capacity>,
-    /// Result of [`startup::intact_replicas`].
-    intact_at_start: Mutex<HashSet<TopicIdPartition>>,
     /// Effective configuration: the file, overridden by dynamic values from the metadata.
     config: ArcSwap<EffectiveConfig>,
     pub(super) clock: Arc<dyn Clock>,
-    hosted: ShardedLock<Hosted>,
-    pub(super) changes: Mutex<()>,
-    /// Traffic of partitions that were removed from this node. It is included in the totals, which
-    /// must never decrease.
-    deleted: Mutex<TrafficCounts>,
-    /// Partitions that are offline because of a transient error.
-    retries: Mutex<HashSet<TopicIdPartition>>,
+
+    pub(super) capacity: Mutex<Capacity>,
+    /// Result of [`startup::intact_replicas`].
+    intact_at_start: Mutex<HashSet<TopicIdPartition>>,
 }
 
+/// The partitions of this node, by topic.
 #[derive(Default)]
 struct Hosted {
     topics: HashMap<Uuid, HostedTopic, BuildHasherDefault<TopicIdHasher>>,
+    /// Topic ids by name.
     ids: HashMap<Arc<str>, Uuid>,
 }
 
@@ -99,6 +108,7 @@ struct Change<'a> {
     config: Arc<LogConfig>,
 }
 
+/// A partition that must start to fetch from its leader.
 struct Follower {
     partition: Arc<Partition>,
     leader_id: i32,
@@ -121,6 +131,7 @@ impl Hosted {
     /// Adds an entry and returns the previous one.
     fn put(&mut self, id: TopicIdPartition, name: &Arc<str>, entry: Entry) -> Option<Entry> {
         self.ids.insert(name.clone(), id.topic_id);
+
         let topic = self
             .topics
             .entry(id.topic_id)
@@ -134,6 +145,7 @@ impl Hosted {
     fn remove(&mut self, id: &TopicIdPartition) -> Option<Entry> {
         let topic = self.topics.get_mut(&id.topic_id)?;
         let entry = topic.partitions.remove(&id.partition);
+
         if topic.partitions.is_empty() {
             // A newer topic may already use the name.
             if self.ids.get(&topic.name) == Some(&id.topic_id) {
@@ -141,6 +153,7 @@ impl Hosted {
             }
             self.topics.remove(&id.topic_id);
         }
+
         entry
     }
 }
@@ -150,6 +163,7 @@ impl ReplicaManager {
     pub fn new(file: EffectiveConfig, dirs: Arc<LogDirs>, clock: Arc<dyn Clock>) -> Arc<Self> {
         let dir_ids: Vec<Uuid> = dirs.dirs().iter().map(|dir| dir.id()).collect();
         let lag_max_ms = file.get(keys::REPLICA_LAG_TIME_MAX_MS);
+
         Arc::new(Self {
             cluster: Arc::new(Cluster::new(file.node().node_id, lag_max_ms, clock.clone())),
             fetchers: OnceLock::new(),
@@ -177,6 +191,7 @@ impl ReplicaManager {
         startup::with_load_options(&config, image, self.clock.now_ms(), |options| {
             self.dirs.load_all(options)
         })?;
+
         *self.intact_at_start.lock() = startup::intact_replicas(&self.dirs, image, self.node_id());
         self.set_config(config);
         Ok(())
@@ -213,14 +228,17 @@ impl ReplicaManager {
         self.config.store(Arc::new(config));
     }
 
+    /// Returns the partition if it is hosted and online.
     pub fn get(&self, id: &TopicIdPartition) -> Option<Arc<Partition>> {
         self.find(id).ok()
     }
 
+    /// Like [`Self::get`], by the name of the topic.
     pub fn by_name(&self, topic: &str, partition: i32) -> Option<Arc<Partition>> {
         self.find_by_name(topic, partition).ok()
     }
 
+    /// Like [`Self::find`], by the name of the topic.
     pub(crate) fn find_by_name(
         &self,
         topic: &str,
@@ -232,12 +250,10 @@ impl ReplicaManager {
             return Err(ReplicaError::NotLeader);
         }
 
-        let topic_id = *self
-            .hosted
-            .read()
-            .ids
-            .get(topic)
-            .ok_or(ReplicaError::NotLeader)?;
+        let hosted = self.hosted.read();
+        let topic_id = *hosted.ids.get(topic).ok_or(ReplicaError::NotLeader)?;
+        drop(hosted);
+
         self.find(&TopicIdPartition {
             topic_id,
             partition,
@@ -283,6 +299,7 @@ impl ReplicaManager {
     /// Returns all online partitions and the traffic of removed ones. Every partition is in exactly
     /// one of the two.
     pub fn all_and_deleted(&self) -> (Vec<Arc<Partition>>, TrafficCounts) {
+        // A partition is removed under this lock, so none is counted twice or not at all.
         let deleted = self.deleted.lock();
         (self.all(), *deleted)
     }
@@ -304,52 +321,67 @@ impl ReplicaManager {
     /// Applies a metadata delta: deletes and creates partitions, changes leaders and followers, and
     /// updates log configurations. Blocks on disk I/O.
     pub fn apply(&self, image: &Image, delta: &Delta) {
-        let _one_at_a_time = self.changes.lock();
+        let _changes = self.changes.lock();
         self.cluster.update(image);
-        let deleted = delta.deleted_topics.values().flat_map(|topic| {
-            topic
-                .partitions
-                .keys()
-                .filter_map(|index| self.remove(topic, *index))
-        });
-        self.delete_logs(&Vec::from_iter(deleted));
+
+        self.delete_topics(delta);
         self.apply_configs(image, delta);
         tiered::log_hosted_topics(image, delta, self.config.load().node());
-        let (with_log, without_log): (Vec<_>, Vec<_>) = self
-            .changes_of(image, delta)
-            .into_iter()
-            .partition(|change| {
-                let name = TopicPartition::new(change.topic.name.clone(), change.index);
-                self.dirs.get(&name).is_some()
-            });
+
+        let has_log = |change: &Change<'_>| {
+            let name = TopicPartition::new(change.topic.name.clone(), change.index);
+            self.dirs.get(&name).is_some()
+        };
+        let changes = self.changes_of(image, delta);
+        let (with_log, without_log): (Vec<_>, Vec<_>) = changes.into_iter().partition(has_log);
+
+        // Leader changes of existing replicas do not wait for the creation of new ones.
         parallel::for_each(&with_log, io_threads(with_log.len()), |change| {
-            self.follow(self.apply_partition(change, image))
+            let follower = self.apply_partition(change, image);
+            self.follow(follower);
         });
-        let followers = Mutex::new(Vec::new());
+        self.create_partitions(&without_log, image);
+
+        self.dirs.deferred_io().start_dir_syncs();
+    }
+
+    /// Removes the partitions of the topics that the delta deletes, and deletes their logs.
+    fn delete_topics(&self, delta: &Delta) {
+        let mut logs = Vec::new();
+        for topic in delta.deleted_topics.values() {
+            for index in topic.partitions.keys() {
+                logs.extend(self.remove(topic, *index));
+            }
+        }
+
+        self.delete_logs(&logs);
+    }
+
+    /// Applies the changes of partitions that have no log on this node.
+    fn create_partitions(&self, changes: &[Change<'_>], image: &Image) {
         // Creating a log does not wait for a sync. More threads would only spin on the kernel's
         // lock of the log directory.
-        let threads = io_threads(without_log.len()).min(self.dirs.dirs().len());
-        parallel::for_each(&without_log, threads, |change| {
+        let threads = io_threads(changes.len()).min(self.dirs.dirs().len());
+        let followers = Mutex::new(Vec::new());
+        parallel::for_each(changes, threads, |change| {
             let follower = self.apply_partition(change, image);
             followers.lock().extend(follower);
         });
+
         // The leaders create their logs at the same time, and reject fetches until then. As in
         // Kafka, the followers start after the last creation. Otherwise, each would retry on its
         // own schedule, with its own requests.
         self.follow(followers.into_inner());
-        self.dirs.deferred_io().start_dir_syncs();
     }
 
+    /// Adds the partitions to the replica fetchers, if those are running.
     fn follow(&self, followers: impl IntoIterator<Item = Follower>) {
         let Some(fetchers) = self.fetchers.get() else {
             return;
         };
-        for Follower {
-            partition,
-            leader_id,
-        } in followers
-        {
-            fetchers.follow(partition, leader_id);
+
+        for follower in followers {
+            fetchers.follow(follower.partition, follower.leader_id);
         }
     }
 
@@ -371,15 +403,15 @@ impl ReplicaManager {
             let Some(topic) = image.topics.by_id(*topic_id) else {
                 continue;
             };
+
             let config = Arc::new(log_config(&self.config.load(), image, &topic.name));
             for index in &changed.partitions {
                 if let Some(state) = topic.partitions.get(index) {
-                    let (index, config) = (*index, config.clone());
                     changes.push(Change {
                         topic,
-                        index,
+                        index: *index,
                         state,
-                        config,
+                        config: config.clone(),
                     });
                 }
             }
@@ -387,70 +419,95 @@ impl ReplicaManager {
         changes
     }
 
+    /// Updates whether the partition is throttled or moved by the balancer, which may change its
+    /// fetcher.
     fn update_throttled(&self, partition: &Arc<Partition>, image: &Image) {
-        let TopicPartition {
-            topic,
-            partition: index,
-        } = partition.name();
+        let node_id = self.node_id();
+        let name = partition.name();
         partition
             .throttled
-            .update(image, topic, *index, self.node_id());
-        if partition
-            .moving
-            .update(image, partition.id(), self.node_id())
-            && let Some(fetchers) = self.fetchers.get()
-        {
+            .update(image, &name.topic, name.partition, node_id);
+
+        let has_changed = partition.moving.update(image, partition.id(), node_id);
+        if has_changed && let Some(fetchers) = self.fetchers.get() {
             fetchers.reassign(partition);
         }
     }
 
-    /// Returns the partition if it follows a leader afterwards.
+    /// Creates, updates or deletes one replica. Returns the partition if it has started to follow a
+    /// leader.
     fn apply_partition(&self, change: &Change<'_>, image: &Image) -> Option<Follower> {
-        let Change {
-            topic,
-            index,
-            state,
-            config,
-        } = change;
-        let id = id_of(topic, *index);
-        if !state.replicas.contains(&self.node_id()) {
-            self.delete_logs(self.remove(topic, *index).as_slice());
+        if !change.state.replicas.contains(&self.node_id()) {
+            let log = self.remove(change.topic, change.index);
+            self.delete_logs(log.as_slice());
             return None;
         }
+
+        let id = id_of(change.topic, change.index);
         let is_retry = self.retries.lock().remove(&id);
-        let hosted = match self.hosted(&id) {
-            Some(partition) => Ok(partition),
-            None => tiered::check_new_replica(image, &topic.name, state, self.config.load().node())
-                .and_then(|()| self.open(id, &topic.name, state, config)),
-        };
-        if let Ok(partition) = &hosted {
-            self.update_throttled(partition, image);
+        match self.open_and_apply(id, change, image) {
+            Ok(follower) => follower,
+            Err(error) => {
+                self.set_offline(id, &change.topic.name, &error, is_retry);
+                None
+            }
         }
-        let applied = hosted.and_then(|partition| match partition.apply(state) {
-            Ok(leader) => Ok((leader, partition)),
+    }
+
+    /// Opens the partition unless it is hosted already, and gives it its role.
+    fn open_and_apply(
+        &self,
+        id: TopicIdPartition,
+        change: &Change<'_>,
+        image: &Image,
+    ) -> Result<Option<Follower>, ReplicaError> {
+        let name = &change.topic.name;
+        let partition = match self.hosted(&id) {
+            Some(partition) => partition,
+            None => {
+                tiered::check_new_replica(image, name, change.state, self.config.load().node())?;
+                self.open(id, name, change.state, &change.config)?
+            }
+        };
+        self.update_throttled(&partition, image);
+
+        match partition.apply(change.state) {
+            Ok(Some(leader_id)) => Ok(Some(Follower {
+                partition,
+                leader_id,
+            })),
+            Ok(None) => Ok(None),
             Err(error) => {
                 // Wake all waiting requests, because they can no longer succeed.
                 partition.retire(false);
                 Err(error)
             }
-        });
-        match applied {
-            Ok((leader, partition)) => leader.map(|leader_id| Follower {
-                partition,
-                leader_id,
-            }),
-            Err(error) => {
-                if is_retry && error.is_transient() {
-                    tracing::debug!(topic = &*topic.name, partition = index, %error, "partition still offline");
-                } else {
-                    tracing::error!(topic = &*topic.name, partition = index, %error, "partition offline");
-                }
-                self.host(id, &topic.name, Entry::Offline);
-                if error.is_transient() {
-                    self.retries.lock().insert(id);
-                }
-                None
-            }
+        }
+    }
+
+    /// Replaces a partition by [`Entry::Offline`]. After a transient error, it is among the
+    /// [`Self::partitions_to_retry`].
+    fn set_offline(
+        &self,
+        id: TopicIdPartition,
+        name: &Arc<str>,
+        error: &ReplicaError,
+        is_retry: bool,
+    ) {
+        if is_retry && error.is_transient() {
+            tracing::debug!(
+                topic = &**name,
+                partition = id.partition,
+                %error,
+                "partition still offline"
+            );
+        } else {
+            tracing::error!(topic = &**name, partition = id.partition, %error, "partition offline");
+        }
+
+        self.host(id, name, Entry::Offline);
+        if error.is_transient() {
+            self.retries.lock().insert(id);
         }
     }
 
@@ -467,6 +524,7 @@ impl ReplicaManager {
             Some(log) => log,
             None => self.create_log(&topic_partition, id.topic_id, state, config)?,
         };
+
         let partition = Partition::new(id, self.cluster.clone(), log, self.threads.clone());
         self.host(id, name, Entry::Online(partition.clone()));
         Ok(partition)
@@ -476,9 +534,9 @@ impl ReplicaManager {
     /// totals.
     fn host(&self, id: TopicIdPartition, name: &Arc<str>, entry: Entry) {
         let mut deleted = self.deleted.lock();
-        let before = self.hosted.write().put(id, name, entry);
-        if let Some(Entry::Online(before)) = before {
-            *deleted += before.traffic_counts();
+        let replaced = self.hosted.write().put(id, name, entry);
+        if let Some(Entry::Online(replaced)) = replaced {
+            *deleted += replaced.traffic_counts();
         }
     }
 
@@ -491,28 +549,35 @@ impl ReplicaManager {
     ) -> Result<Arc<Log>, ReplicaError> {
         // This is the log of a previous topic with the same name. The metadata contained no
         // deletion for it, so its records are kept as a stray.
-        if let Some(other) = self.dirs.get(partition) {
-            self.dirs.set_stray(&other)?;
+        if let Some(previous) = self.dirs.get(partition) {
+            self.dirs.set_stray(&previous)?;
         }
+
         let directory = state.directory_of(self.node_id());
         let now_ms = self.clock.now_ms();
-        Ok(self
+        let log = self
             .dirs
-            .create_log(partition, topic_id, directory, config.clone(), now_ms)?)
+            .create_log(partition, topic_id, directory, config.clone(), now_ms)?;
+        Ok(log)
     }
 
     /// Stops hosting a partition, and returns its log for deletion.
     fn remove(&self, topic: &Topic, index: i32) -> Option<Arc<Log>> {
-        self.retries.lock().remove(&id_of(topic, index));
+        let id = id_of(topic, index);
+        self.retries.lock().remove(&id);
+
         let mut deleted = self.deleted.lock();
         // Release `hosted` at once: every request needs it, and `retire` waits for an append whose
         // disk may hang.
-        let entry = self.hosted.write().remove(&id_of(topic, index));
+        let entry = self.hosted.write().remove(&id);
+
         match entry {
             Some(Entry::Online(partition)) => {
                 *deleted += partition.traffic_counts();
                 drop(deleted);
-                partition.retire(self.image().topics.by_id(topic.id).is_none());
+
+                let is_topic_deleted = self.image().topics.by_id(topic.id).is_none();
+                partition.retire(is_topic_deleted);
                 self.cancel_move(partition.name());
                 Some(partition.log())
             }
@@ -539,24 +604,20 @@ impl ReplicaManager {
     /// the registration of this broker has changed: registrations contain log directories only
     /// since `metadata.version` 3.7-IV2.
     pub fn misplaced(&self, image: &Image, delta: &Delta) -> Vec<(TopicIdPartition, Uuid)> {
-        let changed = delta.topics.iter();
-        let changed = changed.filter_map(|(id, changed)| Some((image.topics.by_id(*id)?, changed)));
-        let mut ids: HashSet<TopicIdPartition> = changed
-            .flat_map(|(topic, changed)| {
-                changed
-                    .partitions
-                    .iter()
-                    .map(move |index| id_of(topic, *index))
-            })
-            .collect();
+        let mut ids = HashSet::new();
+        for (topic_id, changed) in &delta.topics {
+            if let Some(topic) = image.topics.by_id(*topic_id) {
+                ids.extend(changed.partitions.iter().map(|index| id_of(topic, *index)));
+            }
+        }
         if delta.brokers.contains(&self.node_id()) {
             ids.extend(self.all().iter().map(|partition| partition.id()));
         }
+
         self.assignments(image, ids.into_iter())
     }
 
-    /// Returns the directory assignments of these replicas that the controller must change. A
-    /// replica whose log could not be opened counts as [unwritable](crate::log_dirs::unwritable).
+    /// Returns the directory assignments of these replicas that the controller must change.
     pub(super) fn assignments(
         &self,
         image: &Image,
@@ -565,37 +626,40 @@ impl ReplicaManager {
         if !image.features.metadata_version().has_directories() {
             return Vec::new();
         }
-        let assignments = ids.filter_map(|id| {
-            let state = image
-                .topics
-                .by_id(id.topic_id)?
-                .partitions
-                .get(&id.partition)?;
-            let (actual, is_unwritable) = match self.hosted.read().entry(&id)? {
-                Entry::Online(partition)
-                    if partition.is_incomplete(state)
-                        && unwritable::has_successor(self.node_id(), state) =>
-                {
-                    return unwritable::as_lost(self.node_id(), state).map(|lost| (id, lost));
+
+        ids.filter_map(|id| Some((id, self.assignment(image, id)?)))
+            .collect()
+    }
+
+    /// Returns the directory that this broker must report for a replica, or `None` if the metadata
+    /// is correct. A replica whose log could not be opened counts as
+    /// [unwritable](crate::log_dirs::unwritable).
+    fn assignment(&self, image: &Image, id: TopicIdPartition) -> Option<Uuid> {
+        let node_id = self.node_id();
+        let topic = image.topics.by_id(id.topic_id)?;
+        let state = topic.partitions.get(&id.partition)?;
+
+        let hosted = self.hosted.read();
+        let (actual, is_unwritable) = match hosted.entry(&id)? {
+            Entry::Online(partition) => {
+                if partition.is_incomplete(state) && unwritable::has_successor(node_id, state) {
+                    return unwritable::as_lost(node_id, state);
                 }
-                Entry::Online(partition) => {
-                    (Some(partition.log().dir_id()), partition.is_unwritable())
-                }
-                Entry::Offline => (None, true),
-            };
-            Some((
-                id,
-                unwritable::assignment(self.node_id(), state, actual, is_unwritable)?,
-            ))
-        });
-        assignments.collect()
+                (Some(partition.log().dir_id()), partition.is_unwritable())
+            }
+            Entry::Offline => (None, true),
+        };
+        drop(hosted);
+
+        unwritable::assignment(node_id, state, actual, is_unwritable)
     }
 
     /// Applies only configuration changes, for nodes that host no partitions. [`Self::apply`]
     /// includes this.
     pub fn apply_configs(&self, image: &Image, delta: &Delta) {
-        let own_name = self.node_id().to_string();
-        let is_ours = |name: &str| name.is_empty() || name == own_name;
+        // The resource with the empty name contains the defaults of all brokers.
+        let node_name = self.node_id().to_string();
+        let is_ours = |name: &str| name.is_empty() || name == node_name;
         let broker_changed = delta
             .configs
             .iter()
@@ -603,22 +667,26 @@ impl ReplicaManager {
         if broker_changed {
             self.set_config(effective(&self.config.load(), image));
         }
+
         let broker = self.config.load();
-        if let Some(fetchers) = self.fetchers.get().filter(|_| broker_changed) {
+        if broker_changed && let Some(fetchers) = self.fetchers.get() {
             fetchers.spread(broker.get(keys::NUM_REPLICA_FETCHERS));
         }
-        let changed: Vec<Arc<str>> = if broker_changed {
+
+        // Every topic inherits its defaults from the broker.
+        let changed_topics: Vec<Arc<str>> = if broker_changed {
             self.hosted.read().ids.keys().cloned().collect()
         } else {
-            let topics = delta
+            delta
                 .configs
                 .iter()
-                .filter(|resource| resource.kind == ConfigKind::Topic);
-            topics
+                .filter(|resource| resource.kind == ConfigKind::Topic)
                 .map(|resource| resource.name.as_str().into())
                 .collect()
         };
-        for name in changed {
+
+        for name in changed_topics {
+            // The topic may have no partitions on this node.
             let config = LazyCell::new(|| Arc::new(log_config(&broker, image, &name)));
             for partition in self.of_topic(&name) {
                 partition.log().set_config(Arc::clone(&config));
@@ -639,5 +707,8 @@ fn id_of(topic: &Topic, partition: i32) -> TopicIdPartition {
 /// Returns the number of threads that apply the changes of partitions. They wait for the disk, not
 /// for a core. For fewer than four partitions, a thread costs more than it saves.
 fn io_threads(partitions: usize) -> usize {
-    (partitions / 4).min(16)
+    const PARTITIONS_PER_THREAD: usize = 4;
+    const THREADS_MAX: usize = 16;
+
+    (partitions / PARTITIONS_PER_THREAD).min(THREADS_MAX)
 }

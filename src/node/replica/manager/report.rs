@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use ottla_base::platform::disk_space;
 use ottla_base::{TopicIdPartition, Uuid};
+use ottla_metadata::Image;
 use ottla_metadata::controller::{DamagedReplica, ReplicaReport, ReportedEpoch, ReportedLog};
+use ottla_metadata::image;
 use ottla_storage::dirs::LogDir;
 
 use crate::log_dirs::unwritable::WRITABLE_BYTES;
@@ -24,6 +26,7 @@ const HANGING_AFTER: Duration = Duration::from_secs(5);
 /// The limits of this broker for further replicas and records.
 #[derive(Default)]
 pub(crate) struct Capacity {
+    /// `ottla.broker.max.replicas`
     replicas_max: i32,
     /// Log directories with a replica that cannot write.
     pub unwritable_dirs: HashSet<Uuid>,
@@ -46,11 +49,12 @@ impl ReplicaManager {
     pub fn check_space(&self, dir: &LogDir) {
         let is_full = disk_space(dir.path())
             .is_ok_and(|space| space.total_bytes > 0 && space.usable_bytes < WRITABLE_BYTES as u64);
-        let dirs = &mut self.capacity.lock().dirs_without_space;
+
+        let mut capacity = self.capacity.lock();
         if is_full {
-            dirs.insert(dir.id());
+            capacity.dirs_without_space.insert(dir.id());
         } else {
-            dirs.remove(&dir.id());
+            capacity.dirs_without_space.remove(&dir.id());
         }
     }
 
@@ -66,15 +70,18 @@ impl ReplicaManager {
     /// Returns the online log directories in which a write has not returned for several seconds.
     /// Does not wait for a disk.
     pub fn hanging_dirs(&self) -> impl Iterator<Item = &LogDir> {
-        let (dir_io, now) = (&self.threads.dir_io, Instant::now());
+        let dir_io = &self.threads.dir_io;
+        let now = Instant::now();
         self.online_dirs()
             .filter(move |dir| dir_io.is_hanging(dir.id(), HANGING_AFTER, now))
     }
 
     fn online_dirs(&self) -> impl Iterator<Item = &LogDir> {
-        let dirs = self.dirs.dirs().iter();
-        dirs.map(AsRef::as_ref)
-            .filter(|dir: &&LogDir| !dir.is_offline())
+        self.dirs
+            .dirs()
+            .iter()
+            .map(|dir| &**dir)
+            .filter(|dir| !dir.is_offline())
     }
 
     /// Returns the current report. Does not wait for a disk.
@@ -88,65 +95,92 @@ impl ReplicaManager {
         if self.cluster.is_only_broker() {
             return report;
         }
+
         let image = self.image();
-        let replicated = |partition: &Partition| {
-            let id = partition.id();
-            let state = image
-                .topics
-                .by_id(id.topic_id)?
-                .partitions
-                .get(&id.partition)?;
-            (state.replicas.len() > 1 && !partition.is_offline()).then_some(state)
-        };
+        report.leaderless = self.leaderless_logs(&image);
+        report.damaged = self.damaged_replicas(&image);
+        report
+    }
+
+    /// Returns the logs of the replicated partitions with an empty ISR. The controller compares
+    /// them to elect a leader.
+    fn leaderless_logs(&self, image: &Image) -> Vec<ReportedLog> {
         let leaderless: Vec<_> = image
             .topics
             .offline_or_reassigning()
             .flat_map(|topic| self.of_topic(&topic.name))
-            .filter(|partition| replicated(partition).is_some_and(|state| state.isr.is_empty()))
+            .filter(|partition| {
+                replicated_state(image, partition).is_some_and(|state| state.isr.is_empty())
+            })
             .collect();
+
+        let mut logs = Vec::new();
         for partition in &leaderless {
             let epochs_max = (REPORT_EPOCHS / leaderless.len()).max(LOG_EPOCHS_MIN);
             let appears_intact = self.intact_at_start.lock().contains(&partition.id());
-            report
-                .leaderless
-                .push(reported_log(partition, epochs_max, appears_intact));
+            logs.push(reported_log(partition, epochs_max, appears_intact));
         }
+        logs
+    }
+
+    /// Returns the replicas that have damaged records, unless they are the only replica of their
+    /// partition.
+    fn damaged_replicas(&self, image: &Image) -> Vec<DamagedReplica> {
+        let mut damaged = Vec::new();
         for log in self.dirs.damaged_logs() {
-            let (topic_id, partition) = (log.topic_id(), log.topic_partition().partition);
-            let hosted = self.get(&TopicIdPartition {
+            let topic_id = log.topic_id();
+            let partition = log.topic_partition().partition;
+            let Some(hosted) = self.get(&TopicIdPartition {
                 topic_id,
                 partition,
-            });
-            if log.first_damaged_offset().is_some()
-                && hosted.is_some_and(|hosted| replicated(&hosted).is_some())
-            {
-                report.damaged.push(DamagedReplica {
+            }) else {
+                continue;
+            };
+
+            if log.first_damaged_offset().is_some() && replicated_state(image, &hosted).is_some() {
+                damaged.push(DamagedReplica {
                     topic_id,
                     partition,
                 });
             }
         }
-        report
+        damaged
     }
 }
 
+/// Returns the metadata of the partition if it is online and has other replicas.
+fn replicated_state<'a>(image: &'a Image, partition: &Partition) -> Option<&'a image::Partition> {
+    let id = partition.id();
+    let topic = image.topics.by_id(id.topic_id)?;
+    let state = topic.partitions.get(&id.partition)?;
+
+    (state.replicas.len() > 1 && !partition.is_offline()).then_some(state)
+}
+
+/// Describes the log of a partition, with at most `epochs_max` of its latest leader epochs.
 fn reported_log(partition: &Partition, epochs_max: usize, appears_intact: bool) -> ReportedLog {
     // Read the epoch of the role first, not that of the image: the log can grow until the partition
     // has applied the image.
-    let (leader_epoch, log) = (partition.leader_epoch(), partition.log());
-    let (end_offset, mut entries) = (log.log_end_offset(), log.epoch_entries());
+    let leader_epoch = partition.leader_epoch();
+    let log = partition.log();
+    let end_offset = log.log_end_offset();
+    let mut entries = log.epoch_entries();
+
     // After a crash, the log may start with deleted records again. The leader epochs still start
     // after them.
     let first_epoch_start = entries.first().map_or(0, |first| first.start_offset);
     let start_offset = log.log_start_offset().max(first_epoch_start);
-    entries.retain(|entry| entry.start_offset < end_offset || start_offset >= end_offset);
-    let latest = entries
-        .iter()
-        .skip(entries.len().saturating_sub(epochs_max));
-    let epochs = latest.map(|entry| ReportedEpoch {
+
+    // Epochs without records are reported only if the whole log is empty.
+    if start_offset < end_offset {
+        entries.retain(|entry| entry.start_offset < end_offset);
+    }
+    let omitted = entries.len().saturating_sub(epochs_max);
+    let epochs = entries.iter().skip(omitted).map(|entry| ReportedEpoch {
         epoch: entry.epoch,
         start_offset: entry.start_offset,
     });
+
     ReportedLog {
         topic_id: partition.id().topic_id,
         partition: partition.id().partition,

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use ottla_base::{TopicIdPartition, TopicPartition};
+use ottla_base::{TopicIdPartition, TopicPartition, Uuid};
 use ottla_config::{EffectiveConfig, Settings as _, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::Partition;
@@ -28,35 +28,59 @@ pub fn with_load_options<T>(
         .map_err(|error| StorageError::Directory(error.to_string()))?;
 
     let node_id = config.node().node_id;
+    let threads_per_dir = config.get(keys::NUM_RECOVERY_THREADS_PER_DATA_DIR);
+
+    // The partitions of a topic share one configuration.
     let configs = Mutex::new(HashMap::new());
+    let config_of = |TopicPartition { topic, .. }: &TopicPartition| {
+        let mut configs = configs.lock();
+        configs
+            .entry(topic.clone())
+            .or_insert_with(|| Arc::new(log_config(config, image, topic)))
+            .clone()
+    };
+
     load(&LoadOptions {
-        threads_per_dir: usize::try_from(config.get(keys::NUM_RECOVERY_THREADS_PER_DATA_DIR))
-            .unwrap_or(1),
+        threads_per_dir: usize::try_from(threads_per_dir).unwrap_or(1),
         now_ms,
-        config_of: &|TopicPartition { topic, .. }| {
-            let of_topic = || Arc::new(log_config(config, image, topic));
-            configs
-                .lock()
-                .entry(topic.clone())
-                .or_insert_with(of_topic)
-                .clone()
-        },
-        is_stray: &|partition, topic_id| {
-            let topic = topic_id.and_then(|id| image.topics.by_id(id));
-            let state = topic.and_then(|topic| topic.partitions.get(&partition.partition));
-            !state.is_some_and(|state| state.replicas.contains(&node_id))
-        },
-        assignment: &|partition, found| {
-            let topic = image.topics.by_name(&partition.topic)?;
-            let state = topic.partitions.get(&partition.partition)?;
-            let is_deleted = found.is_some_and(|id| image.topics.by_id(id).is_none());
-            state.replicas.contains(&node_id).then(|| Assignment {
-                topic_id: topic.id,
-                is_replaceable: is_deleted || is_replaceable(state, node_id),
-                is_only_replica: state.replicas.len() == 1,
-            })
-        },
+        config_of: &config_of,
+        is_stray: &|partition, topic_id| is_stray(image, node_id, partition, topic_id),
+        assignment: &|partition, topic_id| assignment(image, node_id, partition, topic_id),
         file_delete_delay_ms: config.get(keys::LOG_SEGMENT_DELETE_DELAY_MS),
+    })
+}
+
+/// Returns whether a partition directory with this topic id belongs to no replica of this node.
+fn is_stray(
+    image: &Image,
+    node_id: i32,
+    partition: &TopicPartition,
+    topic_id: Option<Uuid>,
+) -> bool {
+    let topic = topic_id.and_then(|id| image.topics.by_id(id));
+    let state = topic.and_then(|topic| topic.partitions.get(&partition.partition));
+    !state.is_some_and(|state| state.replicas.contains(&node_id))
+}
+
+/// Returns the replica of this node that has the name of a partition directory, if there is one.
+/// `stored_id` is the topic id in that directory.
+fn assignment(
+    image: &Image,
+    node_id: i32,
+    partition: &TopicPartition,
+    stored_id: Option<Uuid>,
+) -> Option<Assignment> {
+    let topic = image.topics.by_name(&partition.topic)?;
+    let state = topic.partitions.get(&partition.partition)?;
+    if !state.replicas.contains(&node_id) {
+        return None;
+    }
+
+    let is_deleted = stored_id.is_some_and(|id| image.topics.by_id(id).is_none());
+    Some(Assignment {
+        topic_id: topic.id,
+        is_replaceable: is_deleted || is_replaceable(state, node_id),
+        is_only_replica: state.replicas.len() == 1,
     })
 }
 
@@ -68,16 +92,24 @@ pub fn incomplete_eligible_replica(
     image: &Image,
     node_id: i32,
 ) -> Option<TopicPartition> {
-    image.topics.iter().find_map(|topic| {
-        let shared = topic.partitions.iter().filter(|(_, state)| {
-            state.replicas.len() > 1 && eligible_replicas(state).any(|id| id == node_id)
-        });
-        let mut partitions = shared.map(|(index, _)| TopicPartition::new(&*topic.name, *index));
-        partitions.find(|partition| {
-            dirs.get(partition)
-                .is_none_or(|log| log.has_lost_its_end() || dirs.has_changed_since_crash(&log))
-        })
-    })
+    for topic in image.topics.iter() {
+        for (index, state) in topic.partitions.iter() {
+            let is_replicated = state.replicas.len() > 1;
+            if !is_replicated || !eligible_replicas(state).any(|id| id == node_id) {
+                continue;
+            }
+
+            let partition = TopicPartition::new(&*topic.name, *index);
+            let is_incomplete = match dirs.get(&partition) {
+                Some(log) => log.has_lost_its_end() || dirs.has_changed_since_crash(&log),
+                None => true,
+            };
+            if is_incomplete {
+                return Some(partition);
+            }
+        }
+    }
+    None
 }
 
 /// Returns the replicas in an ISR or ELR that appear to have lost nothing in the crash of the
@@ -118,10 +150,12 @@ fn is_replaceable(state: &Partition, node_id: i32) -> bool {
 
 /// Returns the replicas that the controller may elect without `unclean.leader.election.enable`.
 fn eligible_replicas(state: &Partition) -> impl Iterator<Item = i32> {
-    let last_leader = state
-        .last_known_elr
-        .iter()
-        .filter(|_| state.lacks_eligible_replicas());
+    let last_leader: &[i32] = if state.lacks_eligible_replicas() {
+        &state.last_known_elr
+    } else {
+        &[]
+    };
+
     state
         .isr
         .iter()

@@ -27,14 +27,16 @@ pub struct TrafficCounters {
     failed_produce_requests: AtomicU64,
     fetch_requests: AtomicU64,
     failed_fetch_requests: AtomicU64,
+
     replication_bytes_in: AtomicU64,
     replication_bytes_out: AtomicU64,
     /// Bytes that producers have written to other leaders while this node followed them.
     followed_bytes_in: AtomicU64,
     /// Highest offset that the current leader is known to have reached.
     leader_end: AtomicI64,
-    led: Mutex<LeaderTraffic>,
-    /// Locked after `led`.
+
+    leader_traffic: Mutex<LeaderTraffic>,
+    /// Locked after `leader_traffic`.
     average: Mutex<TrafficAverage>,
     clock: Arc<dyn Clock>,
 }
@@ -43,7 +45,10 @@ pub struct TrafficCounters {
 /// leadership counts from the log end offset at its start.
 #[derive(Debug, Default)]
 struct LeaderTraffic {
-    before: u64,
+    /// Records of the leaderships that have ended.
+    earlier_records: u64,
+    /// Log end offset at the start of the current leadership, or `None` if this node is not the
+    /// leader.
     since_offset: Option<i64>,
 }
 
@@ -68,14 +73,14 @@ pub enum ReadBy {
     Follower,
 }
 
-fn add(counter: &AtomicU64, more: usize) {
-    counter.fetch_add(more as u64, Ordering::Relaxed);
+fn add(counter: &AtomicU64, amount: usize) {
+    counter.fetch_add(amount as u64, Ordering::Relaxed);
 }
 
 /// Like [`add`]. Returns whether the average must be updated.
-fn add_averaged(counter: &AtomicU64, more: usize) -> bool {
-    counter.fetch_add(more as u64, Ordering::Relaxed) % AVERAGE_STEP_BYTES + more as u64
-        >= AVERAGE_STEP_BYTES
+fn add_averaged(counter: &AtomicU64, bytes: usize) -> bool {
+    let before = counter.fetch_add(bytes as u64, Ordering::Relaxed);
+    before % AVERAGE_STEP_BYTES + bytes as u64 >= AVERAGE_STEP_BYTES
 }
 
 impl TrafficCounters {
@@ -91,7 +96,7 @@ impl TrafficCounters {
             replication_bytes_out: AtomicU64::new(0),
             followed_bytes_in: AtomicU64::new(0),
             leader_end: AtomicI64::new(UNKNOWN_OFFSET),
-            led: Mutex::default(),
+            leader_traffic: Mutex::default(),
             average: Mutex::new(TrafficAverage::new(clock.monotonic_ms())),
             clock,
         }
@@ -101,25 +106,27 @@ impl TrafficCounters {
     /// is the leader.
     pub(crate) fn lead(&self, log_end: i64) {
         self.update_average(0, 0);
-        self.led.lock().since_offset.get_or_insert(log_end);
+        self.leader_traffic
+            .lock()
+            .since_offset
+            .get_or_insert(log_end);
     }
 
     /// Stops counting when the node is no longer the leader. Must be called before the log is
     /// truncated.
     pub(crate) fn resign(&self, log_end: i64) {
         self.update_average(0, 0);
-        let mut led = self.led.lock();
-        led.before = led.count(log_end);
-        led.since_offset = None;
+
+        let mut leader_traffic = self.leader_traffic.lock();
+        leader_traffic.earlier_records = leader_traffic.count(log_end);
+        leader_traffic.since_offset = None;
     }
 
     /// Returns the number of offsets by which a follower with this log end offset was behind its
     /// leader at its last append.
     pub fn follower_lag(&self, log_end: i64) -> i64 {
-        self.leader_end
-            .load(Ordering::Relaxed)
-            .saturating_sub(log_end)
-            .max(0)
+        let leader_end = self.leader_end.load(Ordering::Relaxed);
+        leader_end.saturating_sub(log_end).max(0)
     }
 
     /// Forgets the offsets of the previous leader.
@@ -127,11 +134,16 @@ impl TrafficCounters {
         self.leader_end.store(UNKNOWN_OFFSET, Ordering::Relaxed);
     }
 
+    /// Counts an append as the leader. Its bytes count only if it has succeeded.
     pub(crate) fn produced(&self, bytes: usize, error: Option<ErrorCode>) {
         add(&self.produce_requests, 1);
+
         match error {
-            None if add_averaged(&self.bytes_in, bytes) => self.update_average(bytes, 0),
-            None => {}
+            None => {
+                if add_averaged(&self.bytes_in, bytes) {
+                    self.update_average(bytes, 0);
+                }
+            }
             Some(error) => self.record_failure(&self.failed_produce_requests, error),
         }
     }
@@ -144,12 +156,14 @@ impl TrafficCounters {
     /// Counts a fetch response with this number of bytes from the partition.
     pub fn fetched(&self, by: ReadBy, bytes: usize, error: ErrorCode) {
         add(&self.fetch_requests, 1);
+
         if bytes > 0 {
             match by {
                 ReadBy::Consumer => self.consumed(bytes),
                 ReadBy::Follower => add(&self.replication_bytes_out, bytes),
             }
         }
+
         if error != ErrorCode::None {
             self.record_failure(&self.failed_fetch_requests, error);
         }
@@ -169,14 +183,19 @@ impl TrafficCounters {
     /// the leader's high watermark and the average size of the appended records.
     pub(crate) fn replicated(&self, bytes: usize, offsets: Range<i64>, high_watermark: i64) {
         add(&self.replication_bytes_in, bytes);
+
         let end = offsets.end.max(high_watermark);
         let known_end = match self.leader_end.fetch_max(end, Ordering::Relaxed) {
             UNKNOWN_OFFSET => offsets.start.max(high_watermark),
             known_end => known_end,
         };
-        let share = end.saturating_sub(known_end) as f64
-            / offsets.end.saturating_sub(offsets.start).max(1) as f64;
-        let produced = (bytes as f64 * share).round() as u32 as usize;
+
+        // The conversion to `u32` saturates, which limits the estimate.
+        let produced_offsets = end.saturating_sub(known_end);
+        let appended_offsets = offsets.end.saturating_sub(offsets.start).max(1);
+        let ratio = produced_offsets as f64 / appended_offsets as f64;
+        let produced = (bytes as f64 * ratio).round() as u32 as usize;
+
         if add_averaged(&self.followed_bytes_in, produced) {
             self.update_average(produced, 0);
         }
@@ -194,10 +213,13 @@ impl TrafficCounters {
         self.average.lock().rates()
     }
 
-    /// The arguments are the bytes that the current request has added to the counters.
+    /// Adds the growth of the counters to the average. The arguments are the bytes that the current
+    /// request has added to them.
     #[cold]
     fn update_average(&self, produced: usize, consumed: usize) {
-        let (led, mut average) = (self.led.lock(), self.average.lock());
+        let leader_traffic = self.leader_traffic.lock();
+        let mut average = self.average.lock();
+
         let totals = ClientBytes {
             produced: self.produced_bytes(),
             consumed: self.bytes_out.load(Ordering::Relaxed),
@@ -206,12 +228,8 @@ impl TrafficCounters {
             produced: produced as u64,
             consumed: consumed as u64,
         };
-        average.update(
-            totals,
-            latest,
-            led.since_offset.is_some(),
-            self.clock.monotonic_ms(),
-        );
+        let was_leader = leader_traffic.since_offset.is_some();
+        average.update(totals, latest, was_leader, self.clock.monotonic_ms());
     }
 
     /// Counts a failed request. Errors that are part of normal cluster operation, or that the
@@ -229,6 +247,7 @@ impl TrafficCounters {
                 | ErrorCode::CorruptMessage
                 | ErrorCode::KafkaStorageError
         );
+
         if !is_expected {
             add(counter, 1);
         }
@@ -237,7 +256,7 @@ impl TrafficCounters {
     pub(crate) fn counts(&self, log_end: i64) -> TrafficCounts {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         TrafficCounts {
-            messages_in: self.led.lock().count(log_end),
+            messages_in: self.leader_traffic.lock().count(log_end),
             bytes_in: read(&self.bytes_in),
             bytes_out: read(&self.bytes_out),
             produce_requests: read(&self.produce_requests),
@@ -251,11 +270,14 @@ impl TrafficCounters {
 }
 
 impl LeaderTraffic {
+    /// Returns the records of all leaderships, including the current one.
     fn count(&self, log_end: i64) -> u64 {
-        let now = self
-            .since_offset
-            .map_or(0, |since| log_end.saturating_sub(since));
-        self.before + u64::try_from(now).unwrap_or(0)
+        let Some(since_offset) = self.since_offset else {
+            return self.earlier_records;
+        };
+
+        let current_records = log_end.saturating_sub(since_offset);
+        self.earlier_records + u64::try_from(current_records).unwrap_or(0)
     }
 }
 
@@ -275,10 +297,11 @@ impl AddAssign for TrafficCounts {
 
 impl Sum for TrafficCounts {
     fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
-        counts.fold(Self::default(), |mut sum, one| {
-            sum += one;
-            sum
-        })
+        let mut total = Self::default();
+        for partition_counts in counts {
+            total += partition_counts;
+        }
+        total
     }
 }
 
@@ -307,19 +330,24 @@ mod tests {
                 led.append_blocking(batch(records), AppendOrigin::Client, Acks::Leader, 0);
             appended.map(|_| ()).map_err(|error| error.code())
         };
+
         append(10).unwrap();
         assert_eq!(led.traffic_counts().messages_in, 10);
+
         node.lead_by(2);
         assert_eq!(append(1), Err(ErrorCode::NotLeaderOrFollower));
         assert_eq!(led.traffic_counts().messages_in, 10);
+
         node.lead_by(NODE_ID);
         append(5).unwrap();
+
         // A new epoch with the same leader does not restart the count.
         node.change(PartitionChangeRecord {
             leader: NODE_ID,
             ..PartitionChangeRecord::default()
         });
         append(1).unwrap();
+
         let counts = led.traffic_counts();
         let bytes: usize = [10, 5, 1]
             .map(|records| batch(records).size_bytes())
@@ -334,6 +362,7 @@ mod tests {
                 ..TrafficCounts::default()
             }
         );
+
         assert_eq!(node.manager.all_and_deleted().1, TrafficCounts::default());
         node.delete_topic(TOPIC_ID);
         let (left, deleted) = node.manager.all_and_deleted();
@@ -344,6 +373,7 @@ mod tests {
     fn counters_survive_a_failed_disk() {
         #[derive(Default)]
         struct Broken(AtomicBool);
+
         impl Faults for Broken {
             fn before(&self, _: DiskOp, _: &Path) -> io::Result<()> {
                 if self.0.load(Ordering::Relaxed) {
@@ -353,15 +383,18 @@ mod tests {
                 }
             }
         }
+
         let faults = Arc::new(Broken::default());
         let mut node = TestNode::on(1, |path| Disk::with_faults(path, faults.clone()));
         node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
         let led = node.partition(0);
         let append = || led.append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
+
         append().unwrap();
         faults.0.store(true, Ordering::Relaxed);
         assert!(append().is_err());
         node.lead_by(2);
+
         let (left, deleted) = node.manager.all_and_deleted();
         let left: TrafficCounts = left
             .iter()
@@ -374,10 +407,13 @@ mod tests {
     fn a_new_leader_knows_the_write_rate_but_does_not_count_the_records_that_it_has_copied() {
         let clock = Arc::new(ManualClock::default());
         let traffic = TrafficCounters::new(clock.clone());
+
         // Records have 100 bytes. Producers write 1,000 per second, and the follower copies 11,000
         // until it has caught up.
-        let (mut own_end, mut leader_end) = (0, 1_000_000);
+        let mut own_end = 0;
+        let mut leader_end = 1_000_000;
         traffic.replicated(100, own_end..1, leader_end);
+
         for second in 1..=200 {
             clock.advance(1000);
             leader_end += 1000;
@@ -390,6 +426,7 @@ mod tests {
                 "{second}"
             );
         }
+
         traffic.lead(own_end);
         assert!(traffic.rates().consumed_bytes_per_s.abs_diff(100_000) < 100);
     }
@@ -401,6 +438,7 @@ mod tests {
         traffic.lead(0);
         traffic.produced(1 << 30, None);
         traffic.consumed(1 << 30);
+
         clock.advance(86_400_000);
         assert_eq!(traffic.rates(), TrafficRates::default());
     }
@@ -411,10 +449,12 @@ mod tests {
         for error in [ErrorCode::NotLeaderOrFollower, ErrorCode::InvalidRecord] {
             traffic.refused(error);
         }
+
         traffic.fetched(ReadBy::Consumer, 7, ErrorCode::None);
         traffic.fetched(ReadBy::Follower, 5, ErrorCode::None);
         traffic.fetched(ReadBy::Consumer, 0, ErrorCode::OffsetOutOfRange);
         traffic.fetched(ReadBy::Consumer, 0, ErrorCode::UnknownServerError);
+
         let expected = TrafficCounts {
             produce_requests: 2,
             failed_produce_requests: 1,

@@ -19,12 +19,14 @@ pub struct TrafficRates {
     pub consumed_bytes_per_s: u64,
 }
 
+/// Bytes that clients have written to and read from a partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ClientBytes {
     pub produced: u64,
     pub consumed: u64,
 }
 
+/// Exponentially weighted averages of the produced and the consumed bytes.
 #[derive(Debug)]
 pub(crate) struct TrafficAverage {
     updated_ms: i64,
@@ -40,6 +42,14 @@ pub(crate) struct TrafficAverage {
 struct Average {
     bytes: f64,
     measured_s: f64,
+}
+
+impl Average {
+    /// Reduces the weight of everything that was measured so far.
+    fn decay(&mut self, factor: f64) {
+        self.bytes *= factor;
+        self.measured_s *= factor;
+    }
 }
 
 impl TrafficAverage {
@@ -65,42 +75,43 @@ impl TrafficAverage {
         let elapsed_s = now_ms.saturating_sub(self.updated_ms).max(0) as f64 / 1000.0;
         let before = std::mem::replace(&mut self.totals, totals);
         self.updated_ms = now_ms;
-        let kept = (-elapsed_s / DECAY_S).exp();
-        for average in [&mut self.produced, &mut self.consumed] {
-            average.bytes *= kept;
-            average.measured_s *= kept;
-        }
-        let weighted_s = DECAY_S * (1.0 - kept);
-        let weight = if elapsed_s > 0.0 {
+
+        let decay_factor = (-elapsed_s / DECAY_S).exp();
+        self.produced.decay(decay_factor);
+        self.consumed.decay(decay_factor);
+
+        // The elapsed time decays, too: `weighted_s` is the integral of the weight over it. Bytes
+        // that are spread over this time get its mean weight.
+        let weighted_s = DECAY_S * (1.0 - decay_factor);
+        let mean_weight = if elapsed_s > 0.0 {
             weighted_s / elapsed_s
         } else {
             1.0
         };
         let add = |average: &mut Average, bytes: u64, latest: u64| {
             let earlier = bytes.saturating_sub(latest);
-            average.bytes += earlier as f64 * weight + (bytes - earlier) as f64;
+            average.bytes += earlier as f64 * mean_weight + (bytes - earlier) as f64;
             average.measured_s += weighted_s;
         };
-        add(
-            &mut self.produced,
-            totals.produced.saturating_sub(before.produced),
-            latest.produced,
-        );
+
+        let produced = totals.produced.saturating_sub(before.produced);
+        add(&mut self.produced, produced, latest.produced);
         if was_leader {
-            add(
-                &mut self.consumed,
-                totals.consumed.saturating_sub(before.consumed),
-                latest.consumed,
-            );
+            let consumed = totals.consumed.saturating_sub(before.consumed);
+            add(&mut self.consumed, consumed, latest.consumed);
         }
     }
 
     /// Returns the rates as of the last update.
     pub fn rates(&self) -> TrafficRates {
         let produced = self.produced.bytes / self.produced.measured_s.max(MEASURED_MIN_S);
+
+        // Until the consumers have been measured for long enough, assume that they read each record
+        // once.
         let assumed_s = (CONSUMERS_MEASURED_MIN_S - self.consumed.measured_s).max(0.0);
-        let consumed =
-            (self.consumed.bytes + produced * assumed_s) / (self.consumed.measured_s + assumed_s);
+        let consumed_bytes = self.consumed.bytes + produced * assumed_s;
+        let consumed = consumed_bytes / (self.consumed.measured_s + assumed_s);
+
         TrafficRates {
             produced_bytes_per_s: produced.round() as u64,
             consumed_bytes_per_s: consumed.round() as u64,
@@ -125,6 +136,7 @@ mod tests {
         };
         let now_ms = average.updated_ms + 1000 * seconds as i64;
         average.update(totals, ClientBytes::default(), is_leader, now_ms);
+
         let rates = average.rates();
         (rates.produced_bytes_per_s, rates.consumed_bytes_per_s)
     }

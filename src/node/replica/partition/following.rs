@@ -36,6 +36,14 @@ pub struct LeaderData {
     pub records: Bytes,
 }
 
+/// How a follower continues after [`Partition::truncate_damage`].
+#[derive(PartialEq, Eq)]
+enum NextStep {
+    Append,
+    /// The log now ends before the fetched records, so they cannot be appended.
+    FetchAgain,
+}
+
 impl Partition {
     /// Returns the position for the next fetch from `leader`, or `None` if this node does not
     /// follow it.
@@ -48,9 +56,14 @@ impl Partition {
         else {
             return None;
         };
+
         let log = self.log.load();
         let (last_fetched_epoch, offset) = fetched_end(&log, *epoch);
-        (*current_leader == leader && !log.is_offline()).then(|| FetchPosition {
+        if *current_leader != leader || log.is_offline() {
+            return None;
+        }
+
+        Some(FetchPosition {
             leader_epoch: *epoch,
             offset,
             last_fetched_epoch,
@@ -82,6 +95,7 @@ impl Partition {
     /// point of divergence is unknown, so everything above the high watermark is removed.
     pub(super) fn prepare_to_follow(&self) -> Result<(), StorageError> {
         self.traffic.follow();
+
         let log = self.log.load();
         if log.latest_epoch().is_none() {
             log.truncate_to(log.high_watermark())?;
@@ -97,43 +111,87 @@ impl Partition {
         data: &LeaderData,
         now_ms: i64,
     ) -> Result<Option<AppendInfo>, ReplicaError> {
-        self.if_unchanged(position, |log| {
-            let mut appended = None;
-            if !data.records.is_empty() {
-                let is_usable = |first: AnyBatch| first.leader_epoch() <= position.leader_epoch && first.crc_is_valid(data.records.get(..first.size_bytes()).unwrap_or_default());
-                if position.offset < log.log_end_offset() && AnyBatch::parse(&data.records).is_ok_and(is_usable) {
-                    tracing::warn!(partition = %self.name, offset = position.offset, "replacing a batch with a damaged leader epoch");
-                    log.truncate_to(position.offset)?;
-                }
-                if ends_in_dropped_range(position, data) && !self.is_in_isr() {
-                    // The range can start with transaction markers, and the log may contain other
-                    // dropped ranges.
-                    tracing::warn!(partition = %self.name, "log ends in a range that the leader has dropped as lost; fetching it again");
-                    return Ok(log.truncate_to(log.local_start_offset()).map(|()| None)?);
-                }
-                appended = Some(append(log, data, position.leader_epoch, now_ms).inspect_err(|_| self.record_later_epoch(position, data))?);
-                log.record_end();
-                let offsets = position.offset..log.log_end_offset();
-                self.traffic.replicated(data.records.len(), offsets, data.high_watermark);
-                if self.throttled.as_follower() {
-                    self.cluster.throttles.fetched.record(data.records.len());
-                }
+        let appended = self.if_unchanged(position, |log| {
+            if data.records.is_empty() {
+                apply_leader_offsets(log, data)?;
+                return Ok(None);
             }
-            log.raise_high_watermark(data.high_watermark);
-            if data.log_start_offset > log.log_start_offset() {
-                log.delete_records_before(data.log_start_offset.min(log.high_watermark()))?;
+            if self.truncate_damage(log, position, data)? == NextStep::FetchAgain {
+                return Ok(None);
             }
-            Ok(appended)
-        })
-        .map(Option::flatten)
+
+            let info = match append(log, data, position.leader_epoch, now_ms) {
+                Ok(info) => info,
+                Err(error) => {
+                    self.record_later_epoch(position, data);
+                    return Err(error);
+                }
+            };
+            log.record_end();
+
+            self.record_fetched_traffic(log, position, data);
+            apply_leader_offsets(log, data)?;
+            Ok(Some(info))
+        })?;
+
+        Ok(appended.flatten())
     }
 
-    fn record_later_epoch(&self, position: &FetchPosition, data: &LeaderData) {
-        let first_epoch = AnyBatch::parse(&data.records).map(|first| first.leader_epoch());
-        if let Some(epoch) = first_epoch
-            .ok()
-            .filter(|epoch| *epoch > position.leader_epoch)
+    /// Truncates the log in the two cases of damage that keep the fetched records from being
+    /// appended at its end.
+    fn truncate_damage(
+        &self,
+        log: &Log,
+        position: &FetchPosition,
+        data: &LeaderData,
+    ) -> Result<NextStep, ReplicaError> {
+        // The fetch started before the log end because the last batches have a damaged leader
+        // epoch; see `fetched_end`.
+        if position.offset < log.log_end_offset()
+            && starts_with_usable_batch(&data.records, position.leader_epoch)
         {
+            tracing::warn!(
+                partition = %self.name,
+                offset = position.offset,
+                "replacing a batch with a damaged leader epoch"
+            );
+            log.truncate_to(position.offset)?;
+        }
+
+        // The whole log is fetched again, because the dropped range can start with transaction
+        // markers, and the log may contain other dropped ranges.
+        if ends_in_dropped_range(position, data) && !self.is_in_isr() {
+            tracing::warn!(
+                partition = %self.name,
+                "log ends in a range that the leader has dropped as lost; fetching it again"
+            );
+            log.truncate_to(log.local_start_offset())?;
+            return Ok(NextStep::FetchAgain);
+        }
+
+        Ok(NextStep::Append)
+    }
+
+    /// Counts appended records in the metrics and towards the follower throttle.
+    fn record_fetched_traffic(&self, log: &Log, position: &FetchPosition, data: &LeaderData) {
+        let bytes = data.records.len();
+        let offsets = position.offset..log.log_end_offset();
+        self.traffic.replicated(bytes, offsets, data.high_watermark);
+
+        if self.throttled.as_follower() {
+            self.cluster.throttles.fetched.record(bytes);
+        }
+    }
+
+    /// Records a stall if the first batch of a failed append has a later leader epoch than the
+    /// partition.
+    fn record_later_epoch(&self, position: &FetchPosition, data: &LeaderData) {
+        let Ok(first) = AnyBatch::parse(&data.records) else {
+            return;
+        };
+
+        let epoch = first.leader_epoch();
+        if epoch > position.leader_epoch {
             let offset = position.offset;
             self.stall
                 .record(position, StallCause::LaterEpoch { offset, epoch });
@@ -149,12 +207,21 @@ impl Partition {
         diverging: (i32, i64),
     ) -> Result<(), ReplicaError> {
         self.if_unchanged(position, |log| {
-            if log.verify_epochs(diverging.0, Blocking::Allowed)? {
+            let (diverging_epoch, _) = diverging;
+            let was_rebuilt = log.verify_epochs(diverging_epoch, Blocking::Allowed)?;
+            if was_rebuilt {
                 // The leader may have responded to a wrong epoch.
                 return Ok(());
             }
+
             let to = common_end(log, diverging);
-            tracing::info!(partition = %self.name, ?position, ?diverging, to, "log diverged from the leader; truncating");
+            tracing::info!(
+                partition = %self.name,
+                ?position,
+                ?diverging,
+                to,
+                "log diverged from the leader; truncating"
+            );
 
             // After the first truncation, the records come from this leader, which still has them.
             let cause = StallCause::Truncation { offset: to };
@@ -170,8 +237,9 @@ impl Partition {
                 self.stall.record(position, cause);
             }
             Ok(())
-        })
-        .map(|_| ())
+        })?;
+
+        Ok(())
     }
 
     /// Moves the log end into the leader's range of offsets after an out-of-range error. Returns
@@ -184,14 +252,27 @@ impl Partition {
     ) -> Result<bool, ReplicaError> {
         let changed = self.if_unchanged(position, |log| {
             let end = log.log_end_offset();
-            if leader_end >= end && leader_start <= end {
+            if (leader_start..=leader_end).contains(&end) {
                 return Ok(false);
             }
-            tracing::warn!(partition = %self.name, end, leader_start, leader_end, "log is outside the leader's offset range; resetting");
-            if leader_end < end { log.truncate_to(leader_end)? } else { log.truncate_fully_and_start_at(leader_start)? }
+
+            tracing::warn!(
+                partition = %self.name,
+                end,
+                leader_start,
+                leader_end,
+                "log is outside the leader's offset range; resetting"
+            );
+            if leader_end < end {
+                log.truncate_to(leader_end)?;
+            } else {
+                log.truncate_fully_and_start_at(leader_start)?;
+            }
             Ok(true)
         })?;
-        Ok(changed != Some(false))
+
+        // An outdated response counts as a change, because the next fetch has another position.
+        Ok(changed.unwrap_or(true))
     }
 
     /// Replaces the log by an empty one after the records that the leader has moved to remote
@@ -203,48 +284,72 @@ impl Partition {
         prefix: &LogPrefix,
     ) -> Result<(), ReplicaError> {
         self.if_unchanged(position, |log| {
-            tracing::info!(partition = %self.name, from = position.offset, to = prefix.end_offset, "skipping the records in remote storage");
+            tracing::info!(
+                partition = %self.name,
+                from = position.offset,
+                to = prefix.end_offset,
+                "skipping the records in remote storage"
+            );
+
             // This replica may have the only copy of records that the leader has lost before their
             // upload.
             log.keep_committed_records(log.tiered_end().max(leader_start))?;
-            Ok(log.restart_after(leader_start.max(0), prefix)?)
-        })
-        .map(drop)
+            log.restart_after(leader_start.max(0), prefix)?;
+            Ok(())
+        })?;
+
+        Ok(())
     }
 
-    /// Calls `work` if the log end and the leader epoch are still the same as in the request.
+    /// Calls `work` if the log end and the leader epoch are still the same as in the request, and
+    /// then wakes the waiting requests. Returns `None` otherwise.
     fn if_unchanged<T>(
         &self,
         position: &FetchPosition,
         work: impl FnOnce(&Log) -> Result<T, ReplicaError>,
     ) -> Result<Option<T>, ReplicaError> {
         let role = self.role.read();
-        let one_at_a_time = self.fetched_changes.lock();
+        let fetched_changes = self.fetched_changes.lock();
         let log = self.log.load();
-        let is_current = matches!(&*role, Role::Follower { epoch, .. } if *epoch == position.leader_epoch)
-            && fetched_end(&log, position.leader_epoch).1 == position.offset;
-        if !is_current {
+
+        let is_same_epoch =
+            matches!(&*role, Role::Follower { epoch, .. } if *epoch == position.leader_epoch);
+        if !is_same_epoch {
             return Ok(None);
         }
-        let done = work(&log)?;
-        drop((one_at_a_time, role));
-        if self.waiters.wake() {
+        let (_, end_offset) = fetched_end(&log, position.leader_epoch);
+        if end_offset != position.offset {
+            return Ok(None);
+        }
+
+        let result = work(&log)?;
+        drop(fetched_changes);
+        drop(role);
+
+        let has_woken = self.waiters.wake();
+        if has_woken {
             self.threads.dir_io.record_woken(log.dir_id());
         }
-        Ok(Some(done))
+        Ok(Some(result))
     }
 
     /// Whether the append at `position` may sync files, so that it must not run on a runtime
     /// thread.
     pub(crate) fn append_may_sync(&self, position: &FetchPosition, data: &LeaderData) -> bool {
         let log = self.log.load();
+        let rewrites_epochs = || {
+            (!data.records.is_empty() && log.precedes_removed_epoch(position.last_fetched_epoch))
+                || AnyBatch::parse(&data.records)
+                    .is_ok_and(|first| log.is_epoch_reset(first.leader_epoch()))
+        };
+        let deletes_records = || data.log_start_offset > log.log_start_offset();
+        let truncates_damage =
+            || position.offset < log.log_end_offset() || ends_in_dropped_range(position, data);
+
         log.has_outdated_checkpoints()
-            || (!data.records.is_empty() && log.precedes_removed_epoch(position.last_fetched_epoch))
-            || AnyBatch::parse(&data.records)
-                .is_ok_and(|first| log.is_epoch_reset(first.leader_epoch()))
-            || data.log_start_offset > log.log_start_offset()
-            || position.offset < log.log_end_offset()
-            || ends_in_dropped_range(position, data)
+            || rewrites_epochs()
+            || deletes_records()
+            || truncates_damage()
     }
 
     /// Whether the response contains records or new offsets.
@@ -262,33 +367,50 @@ impl Partition {
 /// That batch is fetched again, and stays until its replacement arrives.
 fn fetched_end(log: &Log, leader_epoch: i32) -> (i32, i64) {
     let latest = log.latest_epoch().unwrap_or(NO_EPOCH);
-    let before_damage = (latest > leader_epoch).then(|| log.end_offset_for_epoch(leader_epoch));
-    before_damage
-        .flatten()
-        .unwrap_or((latest, log.log_end_offset()))
+    if latest > leader_epoch
+        && let Some(before_damage) = log.end_offset_for_epoch(leader_epoch)
+    {
+        return before_damage;
+    }
+
+    (latest, log.log_end_offset())
 }
 
+/// Adopts the leader's high watermark and log start offset, as far as this log reaches.
+fn apply_leader_offsets(log: &Log, data: &LeaderData) -> Result<(), ReplicaError> {
+    log.raise_high_watermark(data.high_watermark);
+
+    if data.log_start_offset > log.log_start_offset() {
+        log.delete_records_before(data.log_start_offset.min(log.high_watermark()))?;
+    }
+    Ok(())
+}
+
+/// Appends the fetched batches. Fails if the log does not grow.
 fn append(
     log: &Log,
     data: &LeaderData,
     leader_epoch: i32,
     now_ms: i64,
 ) -> Result<AppendInfo, ReplicaError> {
-    let (end, records) = (log.log_end_offset(), &data.records);
+    let end_before = log.log_end_offset();
+    let records = &data.records;
+
     let appended = match log.append_as_follower(records, leader_epoch, now_ms) {
         // The leader's log starts in the middle of a batch, and the leader sends that batch
         // completely. The follower has no later records, so its log must start at the first offset
         // of the batch.
         Err(AppendError::NotAtLogEnd { found, log_end })
             if log_end <= log.log_start_offset().max(data.log_start_offset)
-                && reaches(records, log_end) =>
+                && first_batch_reaches(records, log_end) =>
         {
             log.truncate_fully_and_start_at(found)?;
             log.append_as_follower(records, leader_epoch, now_ms)
         }
         appended => appended,
     }?;
-    if log.log_end_offset() > end {
+
+    if log.log_end_offset() > end_before {
         Ok(appended)
     } else {
         Err(ReplicaError::NothingUsable)
@@ -299,20 +421,42 @@ fn append(
 /// replaced lost records.
 fn ends_in_dropped_range(position: &FetchPosition, data: &LeaderData) -> bool {
     let records = &data.records;
-    let is_dropped = |first: BatchHeader| {
-        first.record_count == 0
-            && first.last_offset() >= position.offset
-            && AnyBatch::Current(first)
-                .crc_is_valid(records.get(..first.size_bytes()).unwrap_or_default())
+
+    // This runs for every response, so look at the base offset before parsing the header.
+    let Some(base_offset) = records.first_chunk() else {
+        return false;
     };
-    records
-        .first_chunk()
-        .is_some_and(|base_offset| i64::from_be_bytes(*base_offset) < position.offset)
-        && position.offset > position.log_start_offset.max(data.log_start_offset)
-        && BatchHeader::parse(records).is_ok_and(is_dropped)
+    if i64::from_be_bytes(*base_offset) >= position.offset {
+        return false;
+    }
+
+    // At the log start offset, a fetch may begin in the middle of any batch.
+    if position.offset <= position.log_start_offset.max(data.log_start_offset) {
+        return false;
+    }
+
+    let Ok(first) = BatchHeader::parse(records) else {
+        return false;
+    };
+    first.record_count == 0
+        && first.last_offset() >= position.offset
+        && has_valid_checksum(&AnyBatch::Current(first), records)
 }
 
-fn reaches(records: &[u8], offset: i64) -> bool {
+/// Returns whether the first batch is intact, and a follower in `leader_epoch` may append it.
+fn starts_with_usable_batch(records: &[u8], leader_epoch: i32) -> bool {
+    let Ok(first) = AnyBatch::parse(records) else {
+        return false;
+    };
+    first.leader_epoch() <= leader_epoch && has_valid_checksum(&first, records)
+}
+
+/// Returns whether `first`, the first batch of `records`, is complete and matches its checksum.
+fn has_valid_checksum(first: &AnyBatch, records: &[u8]) -> bool {
+    first.crc_is_valid(records.get(..first.size_bytes()).unwrap_or_default())
+}
+
+fn first_batch_reaches(records: &[u8], offset: i64) -> bool {
     AnyBatch::parse(records).is_ok_and(|first| first.last_offset() >= offset)
 }
 

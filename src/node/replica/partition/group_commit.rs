@@ -32,7 +32,9 @@ pub(crate) struct GroupCommit {
 
 #[derive(Default)]
 struct Rounds {
+    /// Number of the last round that has started.
     started: u64,
+    /// Number of the last round that has ended.
     ended: u64,
     /// Whether an append waits for the round that has not started yet.
     is_requested: bool,
@@ -45,21 +47,25 @@ struct Rounds {
 #[derive(Clone, Copy)]
 pub(crate) struct Round {
     number: u64,
-    /// Whether this is the first request for the round. The caller must then submit the partition.
+    /// Whether no round was running or queued. The caller must then submit the partition to
+    /// [`Syncers`].
     pub is_first: bool,
 }
 
 impl GroupCommit {
-    /// Requests a round.
+    /// Requests the round after the last one that has started.
     pub fn request_round(&self) -> Round {
         let mut rounds = self.rounds.lock();
         rounds.is_requested = true;
+        let was_scheduled = std::mem::replace(&mut rounds.is_scheduled, true);
+
         Round {
             number: rounds.started + 1,
-            is_first: !std::mem::replace(&mut rounds.is_scheduled, true),
+            is_first: !was_scheduled,
         }
     }
 
+    /// Starts the requested round. Later requests are for the next one.
     pub fn start_round(&self) {
         let mut rounds = self.rounds.lock();
         rounds.started += 1;
@@ -71,21 +77,26 @@ impl GroupCommit {
         let mut rounds = self.rounds.lock();
         rounds.ended = rounds.started;
         rounds.is_scheduled = rounds.is_requested;
-        let (number, is_requested) = (rounds.ended, rounds.is_requested);
+        let number = rounds.ended;
+        let is_requested = rounds.is_requested;
         drop(rounds);
+
         self.end_of_round(number).notify_waiters();
         is_requested
     }
 
+    /// Waits until the round has ended, whether or not its sync has succeeded.
     pub async fn wait(&self, round: Round) {
         let notify = self.end_of_round(round.number);
         let mut ended = pin!(notify.notified());
+
         loop {
             // Register the waiter now, so that no notification from here on is lost.
             ended.as_mut().enable();
             if self.rounds.lock().ended >= round.number {
                 return;
             }
+
             ended.as_mut().await;
             ended.set(notify.notified());
         }
@@ -102,6 +113,8 @@ pub(crate) struct Syncers {
     dirs: Mutex<HashMap<Uuid, Syncer>>,
 }
 
+/// The partitions of one log directory that wait for a sync, and the number of threads that sync
+/// them.
 #[derive(Default)]
 struct Syncer {
     waiting: VecDeque<Arc<Partition>>,
@@ -115,6 +128,7 @@ impl Syncers {
         let mut dirs = self.dirs.lock();
         let syncer = dirs.entry(dir_id).or_default();
         syncer.waiting.push_back(partition);
+
         if syncer.threads < THREADS_PER_DIR_MAX {
             syncer.threads += 1;
             let syncers = self.clone();
@@ -122,10 +136,12 @@ impl Syncers {
         }
     }
 
+    /// Syncs the waiting partitions of a directory until there are none. Blocks.
     fn run(&self, dir_id: Uuid) {
         let mut again = None;
         while let Some(partition) = self.next(dir_id, again.take()) {
-            if partition.sync_round() {
+            let is_requested_again = partition.sync_round();
+            if is_requested_again {
                 again = Some(partition);
             }
         }
@@ -137,6 +153,7 @@ impl Syncers {
         let mut dirs = self.dirs.lock();
         let syncer = dirs.entry(dir_id).or_default();
         syncer.waiting.extend(again);
+
         let next = syncer.waiting.pop_front();
         if next.is_none() {
             syncer.threads -= 1;

@@ -3,8 +3,9 @@
 //!
 //! Only the controller changes an ISR (AlterPartition). While a request is in flight, the leader
 //! must be correct for both outcomes, so the high watermark waits for followers that are about to
-//! join the ISR as well as for those that are about to leave it (`Isr::counts`). Everything below
-//! the high watermark is on all of these replicas, so any of them can be elected without data loss.
+//! join the ISR as well as for those that are about to leave it (`Isr::is_in_maximal_isr`).
+//! Everything below the high watermark is on all of these replicas, so any of them can be elected
+//! without data loss.
 //!
 //! This module does no I/O. Fetches, responses, metadata and the time are passed in.
 
@@ -44,7 +45,7 @@ pub struct LeaderEnd {
 /// Replicas of a partition as seen by its leader in one leader epoch.
 #[derive(Clone, Debug)]
 pub struct Isr {
-    own_id: i32,
+    leader_id: i32,
     leader_epoch: i32,
     partition_epoch: i32,
     /// Log end offset at the start of the leader epoch.
@@ -56,19 +57,23 @@ pub struct Isr {
     proposed: Option<Vec<i32>>,
 }
 
+/// The leader's view of one follower.
 #[derive(Clone, Copy, Debug)]
 struct Follower {
     id: i32,
     /// Log directory of the replica, according to the metadata.
     directory: Option<Uuid>,
+
+    // The values of the follower's last fetch.
     log_end: i64,
     log_start: i64,
     broker_epoch: Option<i64>,
+
     /// Log end offset of the leader at the last fetch, and the time of that fetch.
-    seen_end: i64,
-    fetched_ms: i64,
+    last_fetch_leader_end: i64,
+    last_fetch_ms: i64,
     /// Last time at which the follower had caught up with the leader.
-    caught_up_ms: i64,
+    last_caught_up_ms: i64,
 }
 
 /// Offsets of a follower that changed with its latest fetch.
@@ -95,44 +100,46 @@ impl Follower {
             log_end: UNKNOWN_OFFSET,
             log_start: UNKNOWN_OFFSET,
             broker_epoch: None,
-            seen_end: UNKNOWN_OFFSET,
-            fetched_ms: 0,
-            caught_up_ms: 0,
+            last_fetch_leader_end: UNKNOWN_OFFSET,
+            last_fetch_ms: 0,
+            last_caught_up_ms: 0,
         }
     }
 
+    /// Records a fetch, and advances the time at which the follower had caught up.
     fn fetched(&mut self, fetch: &FollowerFetch, leader_end: i64, now_ms: i64) {
         if fetch.offset >= leader_end {
-            self.caught_up_ms = self.caught_up_ms.max(now_ms);
-        } else if fetch.offset >= self.seen_end {
+            self.last_caught_up_ms = self.last_caught_up_ms.max(now_ms);
+        } else if fetch.offset >= self.last_fetch_leader_end {
             // The follower has everything that the leader had at the previous fetch. If records are
             // appended continuously, a follower never gets closer to the log end than that.
-            self.caught_up_ms = self.caught_up_ms.max(self.fetched_ms);
+            self.last_caught_up_ms = self.last_caught_up_ms.max(self.last_fetch_ms);
         }
+
         self.log_end = fetch.offset;
         self.log_start = fetch.log_start_offset;
         self.broker_epoch = Some(fetch.broker_epoch);
-        self.seen_end = self.seen_end.max(leader_end);
-        self.fetched_ms = now_ms;
+        self.last_fetch_leader_end = self.last_fetch_leader_end.max(leader_end);
+        self.last_fetch_ms = now_ms;
     }
 
-    fn is_caught_up(&self, leader_end: i64, moment: &ClusterSnapshot) -> bool {
-        self.log_end == leader_end || moment.now_ms - self.caught_up_ms <= moment.lag_max_ms
+    /// Whether the follower is at the log end, or had caught up within `replica.lag.time.max.ms`.
+    fn is_caught_up(&self, leader_end: i64, cluster: &ClusterSnapshot) -> bool {
+        self.log_end == leader_end || cluster.now_ms - self.last_caught_up_ms <= cluster.lag_max_ms
     }
 
     /// Whether the broker is active and the process that fetched is the registered one. A different
     /// process may have lost records. A fetch can also be older than the failure of the follower's
     /// log directory, and if the partition is idle, nothing would remove that replica from the ISR
     /// again.
-    fn may_join(&self, moment: &ClusterSnapshot) -> bool {
-        let broker = moment.image.active_broker(self.id);
-        broker.is_some_and(|broker| {
-            let is_registered = |epoch| epoch == UNKNOWN_BROKER_EPOCH || epoch == broker.epoch;
-            self.broker_epoch.is_some_and(is_registered)
-                && self
-                    .directory
-                    .is_none_or(|dir| broker.has_online_directory(dir))
-        })
+    fn may_join(&self, cluster: &ClusterSnapshot) -> bool {
+        let Some(broker) = cluster.image.active_broker(self.id) else {
+            return false;
+        };
+
+        let is_registered = |epoch| epoch == UNKNOWN_BROKER_EPOCH || epoch == broker.epoch;
+        let is_online = |dir| broker.has_online_directory(dir);
+        self.broker_epoch.is_some_and(is_registered) && self.directory.is_none_or(is_online)
     }
 }
 
@@ -141,14 +148,14 @@ impl Isr {
     /// unless this node was also the leader in the previous epoch: then `before` contains them and
     /// they are still valid.
     pub fn new(
-        own_id: i32,
+        leader_id: i32,
         state: &image::Partition,
         epoch_start: i64,
         before: Option<&Self>,
         now_ms: i64,
     ) -> Self {
         let mut isr = Self {
-            own_id,
+            leader_id,
             leader_epoch: state.leader_epoch,
             partition_epoch: state.partition_epoch,
             epoch_start,
@@ -157,6 +164,7 @@ impl Isr {
             proposed: None,
         };
         isr.assign(state);
+
         for follower in &mut isr.followers {
             // In-sync followers count as caught up at the start of the epoch, so that they are not
             // removed from the ISR before they can fetch. Other followers do not hold back the high
@@ -166,9 +174,11 @@ impl Isr {
             } else {
                 0
             };
-            (follower.caught_up_ms, follower.fetched_ms) = (in_sync_ms, in_sync_ms);
-            follower.seen_end = epoch_start;
+            follower.last_caught_up_ms = in_sync_ms;
+            follower.last_fetch_ms = in_sync_ms;
+            follower.last_fetch_leader_end = epoch_start;
         }
+
         isr
     }
 
@@ -178,40 +188,46 @@ impl Isr {
         if state.partition_epoch < self.partition_epoch {
             return;
         }
+
         // A request based on an older partition epoch will be rejected. With the same partition
         // epoch it may still be applied.
         if state.partition_epoch > self.partition_epoch {
             self.proposed = None;
         }
+
         self.partition_epoch = state.partition_epoch;
         let before = std::mem::replace(&mut self.members, state.isr.clone());
 
         // A follower that the controller has removed, or that cannot write, is not about to join
         // the ISR, so the high watermark must not wait for it. Its broker may be unfenced (decision
         // 13).
-        for follower in self
-            .followers
-            .iter_mut()
-            .filter(|follower| !state.isr.contains(&follower.id))
-        {
-            if before.contains(&follower.id)
-                || state.directory_of(follower.id) == Some(DIRECTORY_LOST)
-            {
+        for follower in &mut self.followers {
+            if state.isr.contains(&follower.id) {
+                continue;
+            }
+
+            let was_removed = before.contains(&follower.id);
+            if was_removed || state.directory_of(follower.id) == Some(DIRECTORY_LOST) {
                 *follower = Follower::new(follower.id);
             }
         }
+
         self.assign(state);
     }
 
+    /// Adds and removes followers to match the replicas of the partition, and updates their log
+    /// directories.
     fn assign(&mut self, state: &image::Partition) {
         let replicas = &state.replicas;
         self.followers
             .retain(|follower| replicas.contains(&follower.id));
+
         for id in replicas {
-            if *id != self.own_id && self.follower(*id).is_none() {
+            if *id != self.leader_id && self.follower(*id).is_none() {
                 self.followers.push(Follower::new(*id));
             }
         }
+
         for follower in &mut self.followers {
             follower.directory = state.directory_of(follower.id);
         }
@@ -223,15 +239,16 @@ impl Isr {
 
     /// Whether this node has the only replica of the partition.
     pub fn is_only_replica(&self) -> bool {
-        self.followers.is_empty() && self.members == [self.own_id]
+        self.followers.is_empty() && self.members == [self.leader_id]
     }
 
     /// Returns an error if the replica is not assigned to the partition, as far as this leader
     /// knows.
     pub fn check_replica(&self, id: i32) -> Result<(), ReplicaError> {
-        self.follower(id)
-            .map(|_| ())
-            .ok_or(ReplicaError::UnknownReplica)
+        match self.follower(id) {
+            Some(_) => Ok(()),
+            None => Err(ReplicaError::UnknownReplica),
+        }
     }
 
     /// Updates a follower's state from its fetch. `leader_end` is the leader's log end offset when
@@ -240,27 +257,34 @@ impl Isr {
         &mut self,
         fetch: &FollowerFetch,
         leader_end: i64,
-        moment: &ClusterSnapshot,
+        cluster: &ClusterSnapshot,
     ) -> Result<FollowerProgress, ReplicaError> {
-        let registered = moment.image.brokers.get(&fetch.replica_id);
-        let is_newer =
-            |epoch: i64| fetch.broker_epoch != UNKNOWN_BROKER_EPOCH && epoch > fetch.broker_epoch;
-        if registered.is_some_and(|broker| !broker.fenced && is_newer(broker.epoch)) {
+        // Reject a delayed fetch of a previous process of that broker (KIP-903).
+        if let Some(broker) = cluster.image.brokers.get(&fetch.replica_id)
+            && !broker.fenced
+            && fetch.broker_epoch != UNKNOWN_BROKER_EPOCH
+            && fetch.broker_epoch < broker.epoch
+        {
             return Err(ReplicaError::NotLeader);
         }
-        let mut followers = self.followers.iter_mut();
-        let follower = followers.find(|follower| follower.id == fetch.replica_id);
-        let follower = follower.ok_or(ReplicaError::UnknownReplica)?;
-        let moved = FollowerProgress {
+
+        let follower = self
+            .followers
+            .iter_mut()
+            .find(|follower| follower.id == fetch.replica_id)
+            .ok_or(ReplicaError::UnknownReplica)?;
+
+        let progress = FollowerProgress {
             log_end: follower.log_end != fetch.offset,
             log_start: follower.log_start != fetch.log_start_offset,
         };
-        follower.fetched(fetch, leader_end, moment.now_ms);
-        Ok(moved)
+        follower.fetched(fetch, leader_end, cluster.now_ms);
+        Ok(progress)
     }
 
-    /// Whether the high watermark must not pass this replica's log end.
-    fn counts(&self, id: i32) -> bool {
+    /// Whether the replica is in the current or in the proposed ISR. The high watermark must not
+    /// pass its log end.
+    fn is_in_maximal_isr(&self, id: i32) -> bool {
         self.members.contains(&id) || self.proposed.as_ref().is_some_and(|isr| isr.contains(&id))
     }
 
@@ -273,46 +297,48 @@ impl Isr {
 
     /// Returns an error if there are too few in-sync replicas for an append with `acks=all`.
     pub fn check_min_isr(&self, min_insync_replicas: i32) -> Result<(), ReplicaError> {
-        compare_with_min_isr(
-            self.members.len(),
-            self.required_in_sync(min_insync_replicas),
-        )
+        let required = self.required_in_sync(min_insync_replicas);
+        compare_with_min_isr(self.members.len(), required)
     }
 
     /// Like [`Self::check_min_isr`], but for records that are already committed. Also counts
     /// followers with a pending ISR change.
     pub fn check_min_isr_after_append(&self, min_insync_replicas: i32) -> Result<(), ReplicaError> {
-        let others = self
+        let in_sync_followers = self
             .followers
             .iter()
-            .filter(|follower| self.counts(follower.id));
-        compare_with_min_isr(
-            others.count() + 1,
-            self.required_in_sync(min_insync_replicas),
-        )
+            .filter(|follower| self.is_in_maximal_isr(follower.id))
+            .count();
+
+        let required = self.required_in_sync(min_insync_replicas);
+        compare_with_min_isr(in_sync_followers + 1, required)
     }
 
     /// Returns the highest possible high watermark, or `None` if it must not advance because there
     /// are too few in-sync replicas.
     pub fn high_watermark(
         &self,
-        own: LeaderEnd,
+        leader_end: LeaderEnd,
         min_insync_replicas: i32,
-        moment: &ClusterSnapshot,
+        cluster: &ClusterSnapshot,
     ) -> Option<i64> {
         self.check_min_isr(min_insync_replicas).ok()?;
-        let awaited = self
-            .followers
-            .iter()
-            .filter(|f| self.awaits(f, own.log_end, moment));
-        Some(awaited.fold(own.settled, |least, follower| least.min(follower.log_end)))
+
+        let mut high_watermark = leader_end.settled;
+        for follower in &self.followers {
+            if self.awaits(follower, leader_end.log_end, cluster) {
+                high_watermark = high_watermark.min(follower.log_end);
+            }
+        }
+        Some(high_watermark)
     }
 
-    fn awaits(&self, follower: &Follower, leader_end: i64, moment: &ClusterSnapshot) -> bool {
+    /// Whether the high watermark waits for this follower.
+    fn awaits(&self, follower: &Follower, leader_end: i64, cluster: &ClusterSnapshot) -> bool {
         // A follower that has caught up is about to join the ISR. It could not join if the high
         // watermark moved past its log end.
-        self.counts(follower.id)
-            || (follower.is_caught_up(leader_end, moment) && follower.may_join(moment))
+        self.is_in_maximal_isr(follower.id)
+            || (follower.is_caught_up(leader_end, cluster) && follower.may_join(cluster))
     }
 
     /// Proposes adding a follower to the ISR. Returns false if it has not caught up or is not
@@ -321,71 +347,88 @@ impl Isr {
         &mut self,
         id: i32,
         high_watermark: i64,
-        moment: &ClusterSnapshot,
+        cluster: &ClusterSnapshot,
     ) -> bool {
         if self.proposed.is_some() || self.members.contains(&id) {
             return false;
         }
+        let Some(follower) = self.follower(id) else {
+            return false;
+        };
+
         // The follower must have all records from before this leader epoch. Otherwise it could be
         // elected without some of the committed records.
-        let joins = self.follower(id).is_some_and(|follower| {
-            follower.log_end >= high_watermark.max(self.epoch_start) && follower.may_join(moment)
-        });
-        if joins {
-            let members = self.members.iter().copied();
-            self.proposed = Some(members.chain([id]).collect());
+        let required_end = high_watermark.max(self.epoch_start);
+        if follower.log_end < required_end || !follower.may_join(cluster) {
+            return false;
         }
-        joins
+
+        self.proposed = Some(self.members.iter().copied().chain([id]).collect());
+        true
     }
 
     /// Proposes removing followers that have lagged for too long from the ISR. Returns false if
     /// there are none.
-    pub fn propose_leaving(&mut self, leader_end: i64, moment: &ClusterSnapshot) -> bool {
+    pub fn propose_leaving(&mut self, leader_end: i64, cluster: &ClusterSnapshot) -> bool {
         if self.proposed.is_some() {
             return false;
         }
-        let stays = |id: &&i32| {
-            let follower = self.follower(**id);
-            **id == self.own_id || follower.is_some_and(|f| f.is_caught_up(leader_end, moment))
+
+        let stays = |id: i32| {
+            id == self.leader_id
+                || self
+                    .follower(id)
+                    .is_some_and(|follower| follower.is_caught_up(leader_end, cluster))
         };
-        let staying: Vec<i32> = self.members.iter().filter(stays).copied().collect();
-        let has_left = staying.len() < self.members.len();
-        if has_left {
-            debug_assert!(
-                staying.contains(&self.own_id) || !self.members.contains(&self.own_id),
-                "the leader must not remove itself from the ISR"
-            );
-            self.proposed = Some(staying);
+        let staying: Vec<i32> = self
+            .members
+            .iter()
+            .copied()
+            .filter(|id| stays(*id))
+            .collect();
+        if staying.len() == self.members.len() {
+            return false;
         }
-        has_left
+
+        debug_assert!(
+            staying.contains(&self.leader_id) || !self.members.contains(&self.leader_id),
+            "the leader must not remove itself from the ISR"
+        );
+        self.proposed = Some(staying);
+        true
     }
 
     /// Returns the pending ISR change as an AlterPartition request.
     pub fn request(
         &self,
         id: TopicIdPartition,
-        moment: &ClusterSnapshot,
+        cluster: &ClusterSnapshot,
     ) -> Option<AlterPartition> {
+        let proposed = self.proposed.as_ref()?;
+
         let member = |id: &i32| IsrMember {
             broker_id: *id,
             broker_epoch: match self.follower(*id) {
-                None => moment.broker_epoch(),
+                // The leader itself.
+                None => cluster.broker_epoch(),
                 // This follower has not fetched yet, so its broker epoch is unknown. If it has
                 // restarted, the controller has a newer partition epoch and rejects the request.
                 Some(follower) => follower.broker_epoch.unwrap_or(UNKNOWN_BROKER_EPOCH),
             },
         };
+
         Some(AlterPartition {
             topic_id: id.topic_id,
             partition_id: id.partition,
             leader_epoch: self.leader_epoch,
-            isr: self.proposed.as_ref()?.iter().map(member).collect(),
+            isr: proposed.iter().map(member).collect(),
             leader_recovery: RECOVERED,
             partition_epoch: self.partition_epoch,
         })
     }
 
-    /// Applies the controller's response to the request `request`.
+    /// Applies the controller's response to `request`. Ignores it if that is no longer the pending
+    /// change.
     pub fn handle_response(
         &mut self,
         request: &AlterPartition,
@@ -395,10 +438,12 @@ impl Isr {
             let requested_isr = request.isr.iter().map(|member| member.broker_id);
             requested_isr.eq(proposed.iter().copied())
         });
-        let epochs = (self.leader_epoch, self.partition_epoch);
-        if !is_proposed || (request.leader_epoch, request.partition_epoch) != epochs {
+        let has_current_epochs = request.leader_epoch == self.leader_epoch
+            && request.partition_epoch == self.partition_epoch;
+        if !is_proposed || !has_current_epochs {
             return IsrChangeResult::Settled;
         }
+
         match response {
             Ok(state) => {
                 if state.leader_epoch == self.leader_epoch
@@ -410,12 +455,16 @@ impl Isr {
                 }
                 IsrChangeResult::Settled
             }
+
             // Only these errors guarantee that no controller has applied the change or will apply
             // it.
             Err(ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted) => {
                 self.proposed = None;
                 IsrChangeResult::Settled
             }
+
+            // The controller may have applied an earlier attempt, so the proposal stays until the
+            // metadata has a newer state.
             Err(
                 ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::UnknownTopicId
@@ -424,6 +473,7 @@ impl Isr {
                 | ErrorCode::InvalidRequest
                 | ErrorCode::NewLeaderElected,
             ) => IsrChangeResult::Settled,
+
             Err(_) => IsrChangeResult::Retry,
         }
     }
@@ -440,27 +490,22 @@ impl Isr {
 
     /// Returns the lowest log start offset of this replica and the followers that are alive.
     pub fn low_watermark(&self, own_log_start: i64, is_alive: impl Fn(i32) -> bool) -> i64 {
-        let alive = self
-            .followers
+        self.followers
             .iter()
-            .filter(|follower| is_alive(follower.id));
-        alive.fold(own_log_start, |least, follower| {
-            least.min(follower.log_start)
-        })
+            .filter(|follower| is_alive(follower.id))
+            .map(|follower| follower.log_start)
+            .fold(own_log_start, i64::min)
     }
 
     /// Returns the in-sync follower in the given rack that has `offset` and the highest log end
     /// offset (KIP-392).
     pub fn nearest(&self, offset: i64, is_in_rack: impl Fn(i32) -> bool) -> Option<i32> {
-        let has_offset = |f: &&Follower| f.log_start <= offset && offset <= f.log_end;
-        let in_sync = self
-            .followers
+        self.followers
             .iter()
-            .filter(|f| self.members.contains(&f.id));
-        in_sync
-            .filter(has_offset)
+            .filter(|follower| self.members.contains(&follower.id))
+            .filter(|follower| follower.log_start <= offset && offset <= follower.log_end)
             .filter(|follower| is_in_rack(follower.id))
-            .max_by_key(|follower| (follower.log_end, follower.caught_up_ms, follower.id))
+            .max_by_key(|follower| (follower.log_end, follower.last_caught_up_ms, follower.id))
             .map(|follower| follower.id)
     }
 }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use ottla_base::ids::DIRECTORY_LOST;
 use ottla_metadata::controller::{AlterPartition, AlterPartitionResult};
-use ottla_storage::LogPrefix;
-use ottla_storage::ReadResult;
+use ottla_storage::{LogPrefix, ReadResult};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -20,11 +19,9 @@ impl Partition {
     /// Returns an error if this node is not the leader, or if the replica is not assigned to the
     /// partition.
     pub fn check_replica(&self, replica_id: i32) -> Result<(), ReplicaError> {
-        self.read_role()
-            .leadership()?
-            .isr
-            .lock()
-            .check_replica(replica_id)
+        let role = self.read_role();
+        let isr = role.leadership()?.isr.lock();
+        isr.check_replica(replica_id)
     }
 
     /// Returns whether the leader temporarily sends no records to a follower, because the follower
@@ -32,6 +29,7 @@ impl Partition {
     pub fn is_follower_throttled(&self, replica_id: i32) -> bool {
         let is_in_sync =
             |leadership: &Leadership| leadership.isr.lock().members().contains(&replica_id);
+
         self.throttled.as_leader()
             && self.cluster.throttles.sent.closed_until().is_some()
             && !self.read_role().leadership().is_ok_and(is_in_sync)
@@ -66,22 +64,30 @@ impl Partition {
         let role = self.read_role();
         check_epoch(&role, leader_epoch)?;
         let leadership = role.leadership()?;
-        let moment = self.cluster.now();
+
+        let cluster = self.cluster.now();
         let mut isr = leadership.isr.lock();
-        let moved = isr.fetched(fetch, leader_end, &moment)?;
+        let moved = isr.fetched(fetch, leader_end, &cluster)?;
         let high_watermark = self.log.load().high_watermark();
-        if moved.log_end
+
+        // A follower that is catching up must receive the tombstones and markers of the records
+        // that it has copied.
+        let is_catching_up = moved.log_end
             && fetch.offset < high_watermark
-            && !isr.members().contains(&fetch.replica_id)
-        {
+            && !isr.members().contains(&fetch.replica_id);
+        if is_catching_up {
             let until_ms = self.cluster.wall_ms() + TOMBSTONES_RETAINED_MS;
             self.log.load().retain_tombstones_until(until_ms);
         }
-        let joins = isr.propose_joining(fetch.replica_id, high_watermark, &moment);
+
+        let joins_isr = isr.propose_joining(fetch.replica_id, high_watermark, &cluster);
         drop(isr);
+
         let has_advanced = moved.log_end && self.raise_high_watermark(leadership);
         drop(role);
+
         if moved.log_start {
+            // DeleteRecords requests wait for the log start offsets of the followers.
             self.waiters.wake();
         } else if has_advanced {
             self.waiters.wake_for(Change {
@@ -90,7 +96,8 @@ impl Partition {
                 high_watermark: Some(self.log.load().high_watermark()),
             });
         }
-        if joins {
+
+        if joins_isr {
             self.cluster.isr_changes.submit(self.clone());
         }
         Ok(())
@@ -106,14 +113,18 @@ impl Partition {
         leader_epoch: i32,
         result: &ReadResult,
     ) -> Option<Registration> {
+        // Register before the check, so that no change in between is lost.
         let registration = self.waiters.register_watcher(watcher, self.id);
-        let (role, log) = (self.read_role(), self.log.load());
+
+        let role = self.read_role();
+        let log = self.log.load();
         let leadership = role.leadership().ok()?;
         let is_unchanged = leadership.epoch == leader_epoch
             && log.log_end_offset() == result.log_end_offset
             && log.high_watermark() == result.high_watermark
             && log.log_start_offset() == result.log_start_offset;
         let is_in_sync = leadership.isr.lock().members().contains(&replica_id);
+
         (is_unchanged && is_in_sync).then_some(registration)
     }
 
@@ -124,20 +135,22 @@ impl Partition {
         let Role::Leader(leadership) = &*role else {
             return;
         };
+
         let isr = leadership.isr.lock();
         if isr.is_complete() {
             self.log.load().retain_tombstones_until(i64::MIN);
         }
         drop(isr);
+
         if leadership.is_only_replica {
             return;
         }
         let log_end = self.log.load().log_end_offset();
-        let leaves = leadership
+        let is_shrinking = leadership
             .isr
             .lock()
             .propose_leaving(log_end, &self.cluster.now());
-        if leaves {
+        if is_shrinking {
             self.cluster.isr_changes.submit(self.clone());
         }
     }
@@ -159,17 +172,19 @@ impl Partition {
         let Role::Leader(leadership) = &*role else {
             return IsrChangeResult::Settled;
         };
+
         let mut isr = leadership.isr.lock();
         let before = isr.members().to_vec();
         let result = isr.handle_response(request, response);
         self.cluster.isr_counts.note(&before, isr.members());
         drop(isr);
-        if response.is_err() {
-            self.cluster.isr_counts.record_failure();
+
+        match response {
+            Ok(state) => tracing::info!(partition = %self.name, isr = ?state.isr, "ISR changed"),
+            Err(_) => self.cluster.isr_counts.record_failure(),
         }
-        if let Ok(state) = response {
-            tracing::info!(partition = %self.name, isr = ?state.isr, "ISR changed");
-        }
+
+        // The high watermark may have waited for a follower that is no longer in the ISR.
         let has_advanced = self.raise_high_watermark(leadership);
         drop(role);
         if has_advanced {
@@ -183,11 +198,13 @@ impl Partition {
     pub fn delete_records_before(&self, offset: i64) -> Result<i64, ReplicaError> {
         let role = self.role.read();
         role.leadership()?;
+
         let log = self.log.load();
         let config = log.config();
         if config.cleanup_compact && !config.cleanup_delete {
             return Err(ReplicaError::NotDeletable);
         }
+
         let start = log.delete_records_before(offset)?;
         drop(role);
         self.waiters.wake();
@@ -203,18 +220,30 @@ impl Partition {
     ) -> Result<(), ReplicaError> {
         // The write lock excludes appends.
         let role = self.role.write();
-        let (epoch, log) = (role.leadership()?.epoch, self.log.load());
+        let epoch = role.leadership()?.epoch;
+        let log = self.log.load();
+
         let end = log.log_end_offset();
         if log.local_start_offset() < end || prefix.end_offset <= end {
             return Ok(());
         }
+
         log.restart_after(log_start, prefix)?;
         log.start_leader_epoch(epoch)?;
+
+        // The skipped offsets must not count as produced records.
         self.traffic.resign(end);
         self.traffic.lead(prefix.end_offset);
+
         drop(role);
+
         self.waiters.wake();
-        tracing::info!(partition = %self.name, log_start, log_end = prefix.end_offset, "log continues after restored segments");
+        tracing::info!(
+            partition = %self.name,
+            log_start,
+            log_end = prefix.end_offset,
+            "log continues after restored segments"
+        );
         Ok(())
     }
 
@@ -223,16 +252,19 @@ impl Partition {
         let role = self.read_role();
         let leadership = role.leadership()?;
         let log_start = self.log.load().log_start_offset();
+
         if leadership.is_only_replica {
             return Ok(log_start);
         }
+
         let image = self.cluster.now().image;
         let state = image.partition(&self.name.topic, self.name.partition);
         // An unwritable replica sends no Fetch requests, which would report its log start offset.
         let is_alive = |id: i32| {
-            image.brokers.get(&id).is_some_and(|broker| !broker.fenced)
-                && state.and_then(|state| state.directory_of(id)) != Some(DIRECTORY_LOST)
+            let is_unfenced = image.brokers.get(&id).is_some_and(|broker| !broker.fenced);
+            is_unfenced && state.and_then(|state| state.directory_of(id)) != Some(DIRECTORY_LOST)
         };
+
         Ok(leadership.isr.lock().low_watermark(log_start, is_alive))
     }
 
@@ -241,6 +273,7 @@ impl Partition {
     pub async fn wait_deleted(&self, offset: i64, deadline: Instant) -> Result<i64, ReplicaError> {
         let waiter = Arc::new(Notify::new());
         let _registration = self.register(&waiter);
+
         loop {
             // The fencing of a follower that is not in the ISR does not change the partition.
             let image_changed = self.cluster.image_changed.notified();
@@ -248,6 +281,7 @@ impl Partition {
             if low_watermark >= offset {
                 return Ok(low_watermark);
             }
+
             tokio::select! {
                 () = waiter.notified() => {}
                 () = image_changed => {}
@@ -260,10 +294,11 @@ impl Partition {
     /// (KIP-392). The consumer can reach only brokers that have its `listener`.
     pub fn preferred_replica(&self, rack: &str, listener: &str, offset: i64) -> Option<i32> {
         let role = self.read_role();
-        let leadership = role
-            .leadership()
-            .ok()
-            .filter(|leadership| !leadership.is_only_replica)?;
+        let leadership = role.leadership().ok()?;
+        if leadership.is_only_replica {
+            return None;
+        }
+
         let image = self.cluster.now().image;
         let is_in_rack = |id: i32| {
             let broker = image.active_broker(id);
@@ -271,6 +306,7 @@ impl Partition {
                 broker.rack.as_deref() == Some(rack) && broker.endpoint(listener).is_some()
             })
         };
+
         if is_in_rack(self.cluster.node_id) {
             return None;
         }

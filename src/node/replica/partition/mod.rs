@@ -7,8 +7,14 @@
 //! wait for the disk, so it goes through the I/O queue of the log directory
 //! ([`crate::log_dirs::dir_io`]).
 //!
-//! The leader's part of replication is in `leading`, the follower's part in `following`, and reads
-//! are in `reading`.
+//! This file has the role changes, the leader's append and the high watermark. The other methods of
+//! [`Partition`] are in these modules:
+//!
+//! - `leading` and `following`: the two sides of replication.
+//! - `reading`: fetches and offset lookups.
+//! - `stall`: followers that make no progress.
+//! - `crate::log_dirs::unwritable`, `crate::remote` and `crate::repair`: full disks, tiered storage
+//!   and damaged segments.
 
 mod following;
 pub(crate) mod group_commit;
@@ -61,21 +67,29 @@ pub const NO_EPOCH: i32 = -1;
 /// Maximum wait for the log's lock. An append that holds it for longer is waiting for its disk.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(2);
 
+/// This node's replica of a partition.
 pub struct Partition {
     id: TopicIdPartition,
     name: TopicPartition,
     pub(super) cluster: Arc<Cluster>,
+
     /// Replaced when the replica moves to another log directory.
     log: ArcSwap<Log>,
     role: RwLock<Role>,
     /// Held while a response of the leader is applied, after `role`. Two fetchers may have one if
     /// the partition has changed fetchers.
     fetched_changes: Mutex<()>,
+
+    /// Requests that wait for a change of this partition.
     waiters: Arc<Purgatory>,
+    /// Work in the I/O queue of the log directory, which later work must not overtake.
     queued_jobs: QueuedJobs,
     commits: GroupCommit,
     threads: DiskThreads,
+
     traffic: TrafficCounters,
+
+    // State of the features that other modules implement.
     pub(super) throttled: Throttled,
     pub(super) moving: MoveState,
     pub(super) unwritable: Unwritable,
@@ -177,81 +191,111 @@ impl Partition {
         if state.leader_epoch < role.epoch() {
             return Ok(None);
         }
-        let mut follows = None;
+
         if state.leader != self.cluster.node_id {
             self.traffic.resign(self.log.load().log_end_offset());
         }
+
+        let is_following =
+            matches!(&*role, Role::Follower { epoch, .. } if *epoch == state.leader_epoch);
+        let mut new_leader = None;
         if state.leader == NO_LEADER {
-            if state.isr.is_empty()
-                && state.replicas.len() > 1
-                && !state.elr.contains(&self.cluster.node_id)
-            {
-                // The controller may elect a replica by the leader epochs that it reports (decision
-                // 31).
-                self.log.load().verify_epochs(i32::MIN, Blocking::Allowed)?;
-            }
+            self.prepare_for_election(state)?;
             *role = Role::Idle {
                 epoch: state.leader_epoch,
             };
         } else if state.leader == self.cluster.node_id {
             self.apply_as_leader(&mut role, state)?;
-        } else if !matches!(&*role, Role::Follower { epoch, .. } if *epoch == state.leader_epoch) {
+        } else if !is_following {
             self.prepare_to_follow()?;
-            let (epoch, leader) = (state.leader_epoch, state.leader);
-            *role = Role::Follower { epoch, leader };
-            follows = Some(leader);
+            *role = Role::Follower {
+                epoch: state.leader_epoch,
+                leader: state.leader,
+            };
+            new_leader = Some(state.leader);
         }
         drop(role);
+
         self.waiters.wake();
         self.repair_if_damaged();
-        Ok(follows)
+        Ok(new_leader)
     }
 
+    /// Verifies the leader epochs of a partition without a leader, if the controller may elect this
+    /// replica by the epochs that it reports (decision 31).
+    fn prepare_for_election(&self, state: &image::Partition) -> Result<(), ReplicaError> {
+        let may_be_compared = state.isr.is_empty()
+            && state.replicas.len() > 1
+            && !state.elr.contains(&self.cluster.node_id);
+        if may_be_compared {
+            self.log.load().verify_epochs(i32::MIN, Blocking::Allowed)?;
+        }
+        Ok(())
+    }
+
+    /// Makes this node the leader, or updates its leadership.
     fn apply_as_leader(
         &self,
         role: &mut Role,
         state: &image::Partition,
     ) -> Result<(), ReplicaError> {
         match role {
+            // In the same leader epoch, only the ISR and the replicas can change.
             Role::Leader(leadership) if leadership.epoch == state.leader_epoch => {
                 let isr = leadership.isr.get_mut();
                 self.cluster.isr_counts.note(isr.members(), &state.isr);
                 isr.update(state);
                 leadership.is_only_replica = isr.is_only_replica();
             }
+
             Role::Leader(leadership) => {
                 let since = leadership.since;
+
                 // If an epoch was skipped, another node was the leader in between, and followers
                 // may have truncated their logs.
-                let is_next = state.leader_epoch == leadership.epoch + 1;
-                let next = self.lead(state, is_next.then_some(&*leadership.isr.get_mut()))?;
+                let is_next_epoch = state.leader_epoch == leadership.epoch + 1;
+                let previous_isr = is_next_epoch.then_some(&*leadership.isr.get_mut());
+                let next = self.lead(state, previous_isr)?;
                 *role = Role::Leader(Leadership { since, ..next });
             }
+
             _ => *role = Role::Leader(self.lead(state, None)?),
         }
+
         if let Role::Leader(leadership) = role {
             self.raise_high_watermark(leadership);
         }
         Ok(())
     }
 
+    /// Starts a leader epoch at the log end. The followers keep their offsets from `previous_isr`.
     fn lead(
         &self,
         state: &image::Partition,
-        before: Option<&Isr>,
+        previous_isr: Option<&Isr>,
     ) -> Result<Leadership, ReplicaError> {
         let log = self.log.load();
         let epoch_start = log.log_end_offset();
+
         if log.replicated_end() < epoch_start {
             // Flush records that a crash left unsynced. Otherwise they would be invisible until the
             // next append.
             log.flush()?;
         }
+
         log.try_lower_checkpoints();
         log.start_leader_epoch(state.leader_epoch)?;
-        let (node_id, now_ms) = (self.cluster.node_id, self.cluster.now_ms());
-        let isr = Isr::new(node_id, state, epoch_start, before, now_ms);
+
+        let now_ms = self.cluster.now_ms();
+        let isr = Isr::new(
+            self.cluster.node_id,
+            state,
+            epoch_start,
+            previous_isr,
+            now_ms,
+        );
         self.traffic.lead(epoch_start);
+
         Ok(Leadership {
             epoch: state.leader_epoch,
             since: state.leader_epoch,
@@ -268,6 +312,7 @@ impl Partition {
         *role = Role::Gone { is_topic_deleted };
         self.traffic.resign(self.log.load().log_end_offset());
         drop(role);
+
         self.waiters.wake();
     }
 
@@ -277,12 +322,13 @@ impl Partition {
         to: &Arc<Log>,
         exchange: impl FnOnce() -> Result<bool, ReplicaError>,
     ) -> Result<bool, ReplicaError> {
-        let _nobody_else = self.role.write();
-        let is_done = exchange()?;
-        if is_done {
+        let _role = self.role.write();
+
+        let is_replaced = exchange()?;
+        if is_replaced {
             self.log.store(to.clone());
         }
-        Ok(is_done)
+        Ok(is_replaced)
     }
 
     /// Takes the read lock of `role` for a short time. Does not queue behind a pending write lock,
@@ -344,11 +390,16 @@ impl Partition {
     ) -> Result<AppendInfo, ReplicaError> {
         let bytes = batch.size_bytes();
         let appended = self.try_append(batch, origin, acks, now_ms);
+
         let error = appended.as_ref().err().map(ReplicaError::code);
         self.traffic.produced(bytes, error);
-        appended.inspect_err(|error| self.record_failed_write(error))
+        if let Err(error) = &appended {
+            self.record_failed_write(error);
+        }
+        appended
     }
 
+    /// Appends the batch, raises the high watermark and wakes the waiting requests.
     fn try_append(
         &self,
         batch: ValidBatch,
@@ -362,22 +413,29 @@ impl Partition {
         if acks == Acks::All {
             leadership.check_min_isr(&log)?;
         }
-        let handed = self.waiters.has_readers().then(|| batch.clone());
+
+        // Waiting readers receive the batch from memory. The append consumes it, so clone it first.
+        let shared_batch = self.waiters.has_readers().then(|| batch.clone());
         let info = log.append_as_leader(batch, leadership.epoch, origin, now_ms)?;
         if !leadership.is_only_replica {
             log.record_end();
         }
+
         let has_advanced = self.raise_high_watermark(leadership);
-        let handed = handed.and_then(|batch| self.for_readers(batch, &info, leadership.epoch));
+        let new_batch =
+            shared_batch.and_then(|batch| self.for_readers(batch, &info, leadership.epoch));
         drop(role);
+
         let change = Change {
             is_append: true,
-            batch: handed.as_ref(),
+            batch: new_batch.as_ref(),
             high_watermark: has_advanced.then(|| log.high_watermark()),
         };
-        if self.waiters.wake_for(change) {
+        let has_woken = self.waiters.wake_for(change);
+        if has_woken {
             self.threads.dir_io.record_woken(log.dir_id());
         }
+
         Ok(info)
     }
 
@@ -413,10 +471,12 @@ impl Partition {
         let is_only_replica = self
             .read_role()
             .leadership()
-            .is_ok_and(|it| it.is_only_replica);
+            .is_ok_and(|leadership| leadership.is_only_replica);
         self.sync_before(self.log.load().log_end_offset(), is_only_replica)
     }
 
+    /// Requests a sync if `is_due`. The future then waits until the records before `end` are
+    /// durable.
     fn sync_before(
         self: &Arc<Self>,
         end: i64,
@@ -426,13 +486,16 @@ impl Partition {
         if round.is_some_and(|round| round.is_first) {
             self.threads.syncers.submit(self.clone());
         }
+
         let partition = self.clone();
         async move {
             let Some(round) = round else { return Ok(()) };
+
             partition.commits.wait(round).await;
             if partition.log.load().recovery_point() >= end {
                 return Ok(());
             }
+
             // The append is still not on disk. Either this node is no longer the leader and the
             // records may have been truncated, or the sync has failed.
             partition.read_role().leadership()?;
@@ -451,10 +514,15 @@ impl Partition {
     /// Syncs the log and raises the high watermark. Blocks.
     pub(crate) fn sync(&self) {
         if let Err(error) = self.log().flush() {
-            tracing::error!(partition = %self.name, %error, "fsync failed; durable writes are not acknowledged");
+            tracing::error!(
+                partition = %self.name,
+                %error,
+                "fsync failed; durable writes are not acknowledged"
+            );
             // A sync also writes files, so it can fail on a full disk.
             self.record_failed_write(&error.into());
         }
+
         if let Role::Leader(leadership) = &*self.role.read() {
             self.raise_high_watermark(leadership);
         }
@@ -465,11 +533,13 @@ impl Partition {
     /// permit this, and there may be no later append or fetch that would do it.
     pub(super) fn settings_changed(&self) {
         let role = self.read_role();
-        let has_moved = role
-            .leadership()
-            .is_ok_and(|leadership| self.raise_high_watermark(leadership));
+        let has_advanced = match role.leadership() {
+            Ok(leadership) => self.raise_high_watermark(leadership),
+            Err(_) => false,
+        };
         drop(role);
-        if has_moved {
+
+        if has_advanced {
             self.waiters.wake();
         }
     }
@@ -482,16 +552,16 @@ impl Partition {
         if leadership.is_only_replica {
             return self.lift_high_watermark(&log, log.replicated_end());
         }
+
+        // The ISR stays locked until the high watermark is raised; see `Leadership::isr`.
         let isr = leadership.isr.lock();
-        let own = LeaderEnd {
+        let leader_end = LeaderEnd {
             log_end: log.log_end_offset(),
             settled: log.replicated_end(),
         };
-        let allowed = isr.high_watermark(
-            own,
-            log.setting(|config| config.min_insync_replicas),
-            &self.cluster.now(),
-        );
+        let min_insync_replicas = log.setting(|config| config.min_insync_replicas);
+        let allowed = isr.high_watermark(leader_end, min_insync_replicas, &self.cluster.now());
+
         allowed.is_some_and(|to| self.lift_high_watermark(&log, to))
     }
 
@@ -500,15 +570,24 @@ impl Partition {
     fn lift_high_watermark(&self, log: &Arc<Log>, to: i64) -> bool {
         let before = log.high_watermark();
         let (after, is_settled) = log.lift_high_watermark(to);
+
+        // The last stable offset may have to follow, which requires the log's lock.
         if !is_settled && !log.try_advance_last_stable_offset(LOCK_WAIT_MAX) {
-            let (log, waiters) = (log.clone(), self.waiters.clone());
-            let dir_io = &self.threads.dir_io;
-            dir_io.queue_detached(log.dir_id(), &self.queued_jobs, move || {
-                log.advance_last_stable_offset();
-                waiters.wake();
-            });
+            self.queue_last_stable_offset_update(log);
         }
+
         after > before
+    }
+
+    /// Advances the last stable offset in the I/O queue, which may wait for the log's lock.
+    fn queue_last_stable_offset_update(&self, log: &Arc<Log>) {
+        let log = log.clone();
+        let waiters = self.waiters.clone();
+        let dir_io = &self.threads.dir_io;
+        dir_io.queue_detached(log.dir_id(), &self.queued_jobs, move || {
+            log.advance_last_stable_offset();
+            waiters.wake();
+        });
     }
 
     /// Whether all in-sync replicas have the appended records and everything before them.
@@ -519,19 +598,20 @@ impl Partition {
             // Another node was the leader in between and may have replaced the records.
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+
         let log = self.log.load();
         if log.high_watermark() <= appended.last_offset {
             return Ok(false);
         }
-        // The ISR may have shrunk since the append. The records are committed, but on fewer
+        if leadership.is_only_replica {
+            return Ok(true);
+        }
+
+        // The ISR may have shrunk since the append. The records are then committed, but on fewer
         // replicas than required.
-        let enough = if leadership.is_only_replica {
-            Ok(())
-        } else {
-            let isr = leadership.isr.lock();
-            isr.check_min_isr_after_append(log.setting(|config| config.min_insync_replicas))
-        };
-        match enough {
+        let isr = leadership.isr.lock();
+        let min_insync_replicas = log.setting(|config| config.min_insync_replicas);
+        match isr.check_min_isr_after_append(min_insync_replicas) {
             Ok(()) => Ok(true),
             Err(_) => Err(ErrorCode::NotEnoughReplicasAfterAppend),
         }
@@ -546,13 +626,13 @@ impl Partition {
         if self.is_committed(appended)? {
             return Ok(());
         }
+
+        // Check again after the registration, so that no wakeup is lost.
         let waiter = Arc::new(Notify::new());
         let _registration = self.waiters.register_commit(&waiter, appended.last_offset);
         while !self.is_committed(appended)? {
-            if tokio::time::timeout_at(deadline, waiter.notified())
-                .await
-                .is_err()
-            {
+            let woken = tokio::time::timeout_at(deadline, waiter.notified()).await;
+            if woken.is_err() {
                 return Err(ErrorCode::RequestTimedOut);
             }
         }
@@ -569,6 +649,7 @@ impl Partition {
         self.waiters.register_reader(reader)
     }
 
+    /// Returns the state of the producers that have written to this partition.
     pub fn active_producers(self: &Arc<Self>) -> SubmittedJob<Vec<ProducerSummary>> {
         let partition = self.clone();
         self.run_in_dir_queue(move || partition.log.load().active_producers())

@@ -42,12 +42,16 @@ pub struct Purgatory {
     readers: AtomicUsize,
 }
 
+/// An entry of a [`Purgatory`].
 #[derive(Clone, Debug)]
 enum Waiter {
+    /// Waits for any change.
     Any(Arc<Notify>),
     /// Waits until the high watermark has passed this offset.
     Commit(Arc<Notify>, i64),
+    /// Waits for records that it can read.
     Reader(Arc<WaitingReader>),
+    /// Records that the partition with this id has changed, and notifies its reader.
     Watcher(Arc<PartitionWatcher>, TopicIdPartition),
 }
 
@@ -73,6 +77,7 @@ impl Change<'_> {
 /// A fetch that waits for records to send to its client.
 #[derive(Debug)]
 pub struct WaitingReader {
+    /// The offset up to which the fetch may read. Followers read up to the log end.
     bound: ReadBound,
     woken: Notify,
     state: Mutex<ReaderState>,
@@ -101,6 +106,7 @@ type ChainHead = Option<Arc<WaitingReader>>;
 #[derive(Debug, Default)]
 pub struct PartitionWatcher {
     changed: Mutex<HashSet<TopicIdPartition>>,
+    /// The current fetch of the session, if there is one.
     reader: Mutex<Weak<WaitingReader>>,
 }
 
@@ -131,6 +137,7 @@ impl WaitingReader {
     pub async fn woken(&self) -> Option<NewBatch> {
         self.state.lock().is_waiting = true;
         let _wait = Wait(self);
+
         self.woken.notified().await;
         self.state.lock().batch.take()
     }
@@ -142,26 +149,36 @@ impl WaitingReader {
             ReadBound::LogEnd => change.is_append,
             ReadBound::HighWatermark | ReadBound::LastStable => change.high_watermark.is_some(),
         };
-        if is_readable && !change.batch.is_some_and(|batch| self.receive(batch, head)) {
+        if !is_readable {
+            return false;
+        }
+
+        let is_chained = match change.batch {
+            Some(batch) => self.receive(batch, head),
+            None => false,
+        };
+        if !is_chained {
             self.wake();
         }
-        is_readable
+        true
     }
 
     /// Stores the batch. Returns whether this reader has become the head of the chain.
     fn receive(self: &Arc<Self>, new: &NewBatch, head: &mut ChainHead) -> bool {
         let mut state = self.state.lock();
         state.batch = Some(new.clone());
+
         // The previous append of the same request may have built the same chain.
         let is_head = |next| head.as_ref().is_some_and(|head| Arc::ptr_eq(head, next));
-        let joins = self.bound == ReadBound::LogEnd
+        let joins_chain = self.bound == ReadBound::LogEnd
             && new.batch.size_bytes() <= CHAINED_BYTES_MAX
             && state.is_waiting
             && state.next.as_ref().is_none_or(is_head);
-        if joins {
+
+        if joins_chain {
             state.next = head.replace(self.clone());
         }
-        joins
+        joins_chain
     }
 }
 
@@ -186,6 +203,7 @@ impl PartitionWatcher {
         std::mem::take(&mut self.changed.lock())
     }
 
+    /// Records the change, and passes it on to the reader. Returns whether that wakes the reader.
     fn notify(
         &self,
         partition: TopicIdPartition,
@@ -193,6 +211,7 @@ impl PartitionWatcher {
         head: &mut ChainHead,
     ) -> bool {
         self.changed.lock().insert(partition);
+
         let reader = self.reader.lock().upgrade();
         reader.is_some_and(|reader| reader.notify(change, head))
     }
@@ -233,6 +252,7 @@ impl Purgatory {
             self.readers.fetch_add(1, Ordering::Relaxed);
         }
         self.list.lock().push(waiter.clone());
+
         Registration {
             waiters: self.clone(),
             waiter,
@@ -244,6 +264,7 @@ impl Purgatory {
         self.list.lock().len()
     }
 
+    /// Returns whether a waiter would receive an appended batch.
     pub fn has_readers(&self) -> bool {
         self.readers.load(Ordering::Relaxed) > 0
     }
@@ -255,9 +276,12 @@ impl Purgatory {
 
     /// Wakes the waiters that depend on the change. Returns whether a task was woken.
     pub(crate) fn wake_for(&self, change: Change<'_>) -> bool {
-        let (mut has_woken, mut head) = (false, None);
+        let mut has_woken = false;
+        let mut head = None;
+
         self.list.lock().retain(|waiter| {
             has_woken |= match waiter {
+                // `None`, an unchanged high watermark, is less than any offset.
                 Waiter::Commit(_, offset) if change.high_watermark <= Some(*offset) => false,
                 Waiter::Any(waiter) | Waiter::Commit(waiter, _) => {
                     waiter.notify_one();
@@ -268,6 +292,7 @@ impl Purgatory {
                     watcher.notify(*partition, change, &mut head)
                 }
             };
+
             // A watcher needs no further reports, and its session may have been abandoned.
             let has_ended = change.is_append && matches!(waiter, Waiter::Watcher(..));
             if has_ended {
@@ -275,6 +300,7 @@ impl Purgatory {
             }
             !has_ended
         });
+
         if let Some(head) = head {
             head.wake();
         }
@@ -292,6 +318,7 @@ pub struct DelayedRequests {
 }
 
 impl DelayedRequests {
+    /// Counts the waiters of one partition.
     pub(super) fn add(&mut self, purgatory: &Purgatory) {
         for waiter in purgatory.list.lock().iter() {
             match waiter {
@@ -311,6 +338,7 @@ impl DelayedRequests {
         self.readers.insert(Arc::as_ptr(reader).addr());
     }
 
+    /// Returns the number of waiting fetches. A fetch of several partitions counts once.
     pub fn fetches(&self) -> usize {
         self.readers.len()
     }
@@ -326,9 +354,13 @@ pub struct Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut list = self.waiters.list.lock();
-        if let Some(at) = list.iter().position(|waiter| waiter.is(&self.waiter))
-            && list.swap_remove(at).receives_batches()
-        {
+        // A watcher is no longer in the list after an append.
+        let Some(index) = list.iter().position(|waiter| waiter.is(&self.waiter)) else {
+            return;
+        };
+
+        let removed = list.swap_remove(index);
+        if removed.receives_batches() {
             self.waiters.readers.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -339,6 +371,7 @@ impl Waiter {
         matches!(self, Self::Reader(_) | Self::Watcher(..))
     }
 
+    /// Returns whether both entries notify the same waiter.
     fn is(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Any(one), Self::Any(other)) | (Self::Commit(one, _), Self::Commit(other, _)) => {

@@ -21,6 +21,7 @@ pub struct ReadRequest<'a> {
     /// Leader epoch of the reader's last batch. If it conflicts with this log's history, the reader
     /// must truncate.
     pub last_fetched_epoch: i32,
+    /// Whether a follower must reject the read.
     pub leader_only: bool,
 }
 
@@ -48,6 +49,7 @@ impl Partition {
         if epoch == NO_EPOCH {
             return Ok(None);
         }
+
         Ok(self.log.load().end_offset_for_epoch(epoch))
     }
 
@@ -67,19 +69,23 @@ impl Partition {
     pub fn read(&self, request: &ReadRequest<'_>) -> Result<ReadResult, ReplicaError> {
         let role = self.read_role();
         check_epoch(&role, request.current_leader_epoch)?;
+
         // If the partition has no leader, reject the read: after a crash, the local high watermark
         // can be several seconds old.
         if request.leader_only || matches!(*role, Role::Idle { .. }) {
             role.leadership()?;
         }
+
         let log = self.log.load();
         let mut options = request.options;
         let diverging_epoch = diverging_epoch(&log, request)?;
         if diverging_epoch.is_some() {
             // Read no data, only the current offsets.
-            (options.offset, options.max_bytes) = (log.log_end_offset(), 0);
+            options.offset = log.log_end_offset();
+            options.max_bytes = 0;
             options.min_one_batch = false;
         }
+
         // Within a leader epoch, the log is never truncated and each offset is assigned only once.
         // A batch in memory is therefore still valid if it has the current epoch.
         options.new_batch = options
@@ -89,14 +95,15 @@ impl Partition {
             ReadBound::LastStable => self.repair.verified_aborts.read(&log, &options)?,
             _ => log.read(&options)?,
         };
+
         // Verify committed batches before a follower copies them: the follower cannot detect a
         // corrupt offset, and may be replacing an intact replica. In-sync followers read above the
         // high watermark and skip this. The first read avoids verifying a batch that does not fit
         // into the response.
-        if options.bound == ReadBound::LogEnd
+        let copies_committed_batches = options.bound == ReadBound::LogEnd
             && options.offset < result.high_watermark
-            && !result.first_batch_too_large
-        {
+            && !result.first_batch_too_large;
+        if copies_committed_batches {
             options.verify = true;
             result = log.read(&options)?;
 
@@ -107,11 +114,12 @@ impl Partition {
                 log.correct_damaged_epochs(slice, options.blocking)?;
             }
         }
-        Ok(ReadResult {
-            diverging_epoch,
-            aborted: result.aborted.filter(|_| diverging_epoch.is_none()),
-            ..result
-        })
+
+        if diverging_epoch.is_some() {
+            result.aborted = None;
+        }
+        result.diverging_epoch = diverging_epoch;
+        Ok(result)
     }
 
     /// Like [`Self::read`], for consumers. While damaged records are being repaired, the result is
@@ -120,7 +128,8 @@ impl Partition {
         match self.read(request) {
             // The log cannot replace its files without its directory.
             Err(ReplicaError::Read(ReadError::Storage(cause))) if cause.is_not_found() => {
-                let (error, log) = (ReplicaError::Storage(cause), self.log.load());
+                let error = ReplicaError::Storage(cause);
+                let log = self.log.load();
                 if !log.is_closed() && !log.path().exists() {
                     self.record_failed_write(&error);
                 }
@@ -150,6 +159,7 @@ impl Partition {
         if info.duplicate || !is_plain || batch.size_bytes() > SHARED_BATCH_BYTES_MAX {
             return None;
         }
+
         batch.assign_offsets(info.first_offset, epoch);
         Some(NewBatch {
             partition: self.id,
@@ -170,9 +180,11 @@ fn diverging_epoch(
     if request.last_fetched_epoch == NO_EPOCH {
         return Ok(None);
     }
-    log.verify_epochs(request.last_fetched_epoch, request.options.blocking)?;
-    let offset = request.options.offset;
+
     let last_epoch = request.last_fetched_epoch;
+    let offset = request.options.offset;
+    log.verify_epochs(last_epoch, request.options.blocking)?;
+
     match log.compare_with_batch(last_epoch, offset, request.options.blocking)? {
         BatchComparison::Agrees => return Ok(None),
         // The point of divergence is unknown, so the follower removes its last epoch. That of a
@@ -185,33 +197,50 @@ fn diverging_epoch(
         BatchComparison::Undecided => {}
     }
 
+    // The batches do not decide it, so compare with the leader epoch cache.
     let (epoch, end) = log
         .end_offset_for_epoch(last_epoch)
         .ok_or(ReplicaError::OffsetOutOfRange)?;
     if offset < log.log_start_offset() {
         return Err(ReplicaError::OffsetOutOfRange);
     }
-    let is_unknown_epoch = epoch < request.last_fetched_epoch;
+
+    let is_unknown_epoch = epoch < last_epoch;
     if !is_unknown_epoch && end >= offset {
         return Ok(None);
     }
+
     if end >= log.log_start_offset() && request.options.bound == ReadBound::LogEnd {
-        // The follower's epoch may have started in the last batches before `end`. In a compacted
-        // log, the follower must still truncate, because the repair can need a source that has
-        // caught up.
-        let may_hide_epoch = is_unknown_epoch && log.is_uncompacted();
-        for range in log.damaged_ranges().iter() {
-            let (first_offset, next_offset) = (range.first_offset, range.next_offset);
-            let is_damaged = |offset| (first_offset..next_offset).contains(&offset);
-            if (end < offset && is_damaged(end))
-                || (may_hide_epoch && first_offset < offset && is_damaged(end - 1))
-            {
-                return Err(ReplicaError::Read(ReadError::Corrupt {
-                    first_offset,
-                    next_offset,
-                }));
-            }
-        }
+        check_truncation_point(log, end, offset, is_unknown_epoch)?;
     }
     Ok(Some((epoch, end)))
+}
+
+/// Fails if a follower that fetches at `fetch_offset` would truncate to `end`, and this log is
+/// damaged there. `is_unknown_epoch` means that this log does not have the follower's last epoch.
+fn check_truncation_point(
+    log: &Log,
+    end: i64,
+    fetch_offset: i64,
+    is_unknown_epoch: bool,
+) -> Result<(), ReplicaError> {
+    // The follower's epoch may have started in the last batches before `end`. In a compacted
+    // log, the follower must still truncate, because the repair can need a source that has
+    // caught up.
+    let may_hide_epoch = is_unknown_epoch && log.is_uncompacted();
+
+    for range in log.damaged_ranges().iter() {
+        let damaged = range.first_offset..range.next_offset;
+        let truncates_in_range = end < fetch_offset && damaged.contains(&end);
+        let hides_epoch =
+            may_hide_epoch && damaged.start < fetch_offset && damaged.contains(&(end - 1));
+
+        if truncates_in_range || hides_epoch {
+            return Err(ReplicaError::Read(ReadError::Corrupt {
+                first_offset: damaged.start,
+                next_offset: damaged.end,
+            }));
+        }
+    }
+    Ok(())
 }

@@ -24,6 +24,7 @@ pub(super) enum Role {
     Leader(Leadership),
 }
 
+/// State of this node as the leader in one leader epoch.
 pub(super) struct Leadership {
     pub epoch: i32,
     /// First epoch of this node's uninterrupted leadership. All records appended since then are
@@ -39,6 +40,8 @@ pub(super) struct Leadership {
 }
 
 impl Role {
+    /// Returns the leader epoch. That of a removed replica is the maximum, so that no metadata can
+    /// give it a role again.
     pub fn epoch(&self) -> i32 {
         match self {
             Self::Idle { epoch } | Self::Follower { epoch, .. } => *epoch,
@@ -47,6 +50,7 @@ impl Role {
         }
     }
 
+    /// Returns the leader's state, or the error for a request that needs the leader.
     pub fn leadership(&self) -> Result<&Leadership, ReplicaError> {
         match self {
             Self::Leader(leadership) => Ok(leadership),
@@ -59,17 +63,19 @@ impl Role {
 }
 
 impl Leadership {
+    /// Returns an error if there are too few in-sync replicas for an append with `acks=all`.
     pub fn check_min_isr(&self, log: &Log) -> Result<(), ReplicaError> {
         if self.is_only_replica {
-            Ok(())
-        } else {
-            self.isr
-                .lock()
-                .check_min_isr(log.setting(|config| config.min_insync_replicas))
+            return Ok(());
         }
+
+        let isr = self.isr.lock();
+        isr.check_min_isr(log.setting(|config| config.min_insync_replicas))
     }
 }
 
+/// Compares the leader epoch of a request with that of the role (KIP-320). A removed replica
+/// rejects all requests.
 pub(super) fn check_epoch(role: &Role, current_leader_epoch: i32) -> Result<(), ReplicaError> {
     if matches!(role, Role::Gone { .. }) {
         return role.leadership().map(drop);
@@ -77,6 +83,7 @@ pub(super) fn check_epoch(role: &Role, current_leader_epoch: i32) -> Result<(), 
     if current_leader_epoch == NO_EPOCH {
         return Ok(());
     }
+
     match current_leader_epoch.cmp(&role.epoch()) {
         std::cmp::Ordering::Less => Err(ReplicaError::FencedLeaderEpoch),
         std::cmp::Ordering::Equal => Ok(()),

@@ -14,12 +14,17 @@ pub enum StallCause {
     LaterEpoch { offset: i64, epoch: i32 },
 }
 
+/// The latest setback of a follower, until the follower has got past it.
 #[derive(Default)]
-pub(crate) struct Stall(Mutex<Option<Box<Setback>>>);
+pub(crate) struct Stall {
+    latest: Mutex<Option<Box<Setback>>>,
+}
 
+/// A fetch whose response did not bring the follower closer to its leader.
 struct Setback {
     cause: StallCause,
     position: FetchPosition,
+    /// Number of directly preceding setbacks with the same cause in the same leader epoch.
     repetitions: u32,
 }
 
@@ -32,7 +37,7 @@ impl Setback {
 impl Stall {
     /// Returns whether the previous setback had the same cause in the same leader epoch.
     pub(super) fn is_repeated(&self, position: &FetchPosition, cause: StallCause) -> bool {
-        let latest = self.0.lock();
+        let latest = self.latest.lock();
         latest
             .as_ref()
             .is_some_and(|previous| previous.matches(position, cause))
@@ -40,7 +45,7 @@ impl Stall {
 
     /// Records that the response to a fetch from `position` was of no use.
     pub(super) fn record(&self, position: &FetchPosition, cause: StallCause) {
-        let mut latest = self.0.lock();
+        let mut latest = self.latest.lock();
         let previous = latest
             .take()
             .filter(|previous| previous.matches(position, cause));
@@ -55,17 +60,17 @@ impl Stall {
 
     /// Ends the stall if the leader has accepted a fetch from beyond its cause.
     pub fn record_accepted(&self, position: &FetchPosition) {
-        self.0.lock().take_if(|setback| match setback.cause {
+        let mut latest = self.latest.lock();
+        latest.take_if(|setback| match setback.cause {
             StallCause::Truncation { .. } => position.offset >= setback.position.offset,
             StallCause::LaterEpoch { offset, .. } => position.offset > offset,
         });
     }
 
+    /// Returns how often the latest setback has been repeated.
     pub fn repetitions(&self) -> u32 {
-        self.0
-            .lock()
-            .as_ref()
-            .map_or(0, |setback| setback.repetitions)
+        let latest = self.latest.lock();
+        latest.as_ref().map_or(0, |setback| setback.repetitions)
     }
 }
 
@@ -77,8 +82,9 @@ impl Partition {
             return None;
         };
 
-        let latest = self.stall.0.lock();
+        let latest = self.stall.latest.lock();
         let setback = latest.as_ref()?;
-        (setback.repetitions > 0 && setback.position.leader_epoch == epoch).then_some(setback.cause)
+        let is_stalled = setback.repetitions > 0 && setback.position.leader_epoch == epoch;
+        is_stalled.then_some(setback.cause)
     }
 }

@@ -15,6 +15,9 @@ use ottla_storage::{Blocking, FoundTimestamp, LogPrefix, ReadOptions, ReadResult
 
 use crate::{FetchPosition, Partition, ReplicaError, ReplicaManager};
 
+/// Time for which a failed read is reported.
+const READ_ERROR_REPORTED_FOR: Duration = Duration::from_secs(60);
+
 /// How a request uses the result of a remote read.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RemoteReader {
@@ -68,6 +71,7 @@ pub struct RemoteWait {
     pub error: Option<String>,
 }
 
+/// The operation of a [`RemoteWait`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum WaitKind {
     Copy,
@@ -107,10 +111,12 @@ pub struct RemoteStats {
     /// The tiered end of the log when it last had remote records. Remains after their deletion,
     /// also on followers.
     pub copied_end: i64,
+
     /// The last error, while the task of the partition fails repeatedly.
     pub error: Option<String>,
     /// The error and the time of the last download that has failed repeatedly.
     pub read_error: Option<(String, Instant)>,
+
     pub copies: RemoteCounts,
     pub fetches: RemoteCounts,
     pub deletes: RemoteCounts,
@@ -121,11 +127,13 @@ impl RemoteStats {
     /// Returns why copies, deletions or reads fail. A failed read counts for a minute, because the
     /// consumer may have given up.
     pub fn failure(&self) -> Option<&String> {
-        let recent = self
-            .read_error
-            .as_ref()
-            .filter(|(_, at)| at.elapsed() < Duration::from_secs(60));
-        self.error.as_ref().or(recent.map(|(error, _)| error))
+        let recent_read_error = match &self.read_error {
+            Some((error, failed_at)) if failed_at.elapsed() < READ_ERROR_REPORTED_FOR => {
+                Some(error)
+            }
+            _ => None,
+        };
+        self.error.as_ref().or(recent_read_error)
     }
 }
 
@@ -138,10 +146,14 @@ pub struct RemoteCounts {
 }
 
 impl RemoteCounts {
+    /// Counts a request. Its bytes count only if it has succeeded.
     pub fn record(&mut self, is_success: bool, bytes: u64) {
         self.requests += 1;
-        self.errors += u64::from(!is_success);
-        self.bytes += if is_success { bytes } else { 0 };
+        if is_success {
+            self.bytes += bytes;
+        } else {
+            self.errors += 1;
+        }
     }
 }
 
@@ -153,8 +165,10 @@ impl ReplicaManager {
 
     /// See [`RemoteTier::waits`].
     pub fn remote_waits(&self) -> Vec<RemoteWait> {
-        let tier = self.cluster.remote_tier.get().and_then(Weak::upgrade);
-        tier.map_or(Vec::new(), |tier| tier.waits())
+        match self.cluster.remote_tier.get().and_then(Weak::upgrade) {
+            Some(tier) => tier.waits(),
+            None => Vec::new(),
+        }
     }
 }
 
@@ -185,16 +199,19 @@ impl Partition {
             let remote = searched_end..self.log().local_start_offset();
             if !remote.is_empty() {
                 searched_end = remote.end;
-                let found =
+                let lookup =
                     self.remote_tier()?
                         .offset_for_timestamp(self.clone(), remote, timestamp);
-                if let Some(found) = found.await? {
+                if let Some(found) = lookup.await? {
                     return Ok(Some(found));
                 }
             }
-            let local =
-                self.cold_read(move |log| log.offset_for_timestamp(timestamp, Blocking::Allowed));
-            let local = local.await.ok_or(ReplicaError::Offline)?;
+
+            let local = self
+                .cold_read(move |log| log.offset_for_timestamp(timestamp, Blocking::Allowed))
+                .await
+                .ok_or(ReplicaError::Offline)?;
+
             // Local retention may have deleted segments that neither lookup has covered.
             if self.log().local_start_offset() <= searched_end {
                 return Ok(local?);
@@ -211,24 +228,33 @@ impl Partition {
             .verified_aborts
             .verify_range(&log, offsets.clone())?;
         log.aborted_transactions(offsets.start, offsets.end)?;
+
         // After the copy of an offset gap, the other replicas would delete their records at these
         // offsets. The repair records damage before it clears a suspicion, so read them in the
         // opposite order.
-        let suspected = log.suspected_gaps();
-        let why = match (log.first_damaged_offset(), suspected) {
-            (Some(offset), _) if offset < offsets.end => {
-                format!("the records at offset {offset} are damaged; see 'ottla repair'")
-            }
-            (_, Some(gaps)) if *gaps.start() < offsets.end && *gaps.end() >= offsets.start => {
-                format!(
-                    "the log has a gap at offset {}, and a replica that may have its records has \
-                     not responded",
-                    gaps.start()
-                )
-            }
-            _ => return Ok(()),
-        };
-        Err(StorageError::Directory(why).into())
+        let suspected_gaps = log.suspected_gaps();
+        let first_damaged = log.first_damaged_offset();
+
+        if let Some(offset) = first_damaged
+            && offset < offsets.end
+        {
+            let reason = format!("the records at offset {offset} are damaged; see 'ottla repair'");
+            return Err(StorageError::Directory(reason).into());
+        }
+
+        if let Some(gaps) = suspected_gaps
+            && *gaps.start() < offsets.end
+            && *gaps.end() >= offsets.start
+        {
+            let reason = format!(
+                "the log has a gap at offset {}, and a replica that may have its records has \
+         not responded",
+                gaps.start()
+            );
+            return Err(StorageError::Directory(reason).into());
+        }
+
+        Ok(())
     }
 
     /// Returns `None` if the partition has not used remote storage.
@@ -240,7 +266,9 @@ impl Partition {
         self.remote_stats.lock().take();
     }
 
+    /// Calls `update` with the metrics, which are created at the first call.
     pub fn update_remote_stats(&self, update: impl FnOnce(&mut RemoteStats)) {
-        update(self.remote_stats.lock().get_or_insert_default());
+        let mut stats = self.remote_stats.lock();
+        update(stats.get_or_insert_default());
     }
 }

@@ -21,38 +21,40 @@ const KEY: &str = "remote.storage.enable";
 /// Returns whether a topic uses tiered storage although this broker does not.
 fn is_unsupported(config: &BrokerConfig, image: &Image, topic: &str) -> bool {
     let value = image.configs.value(&ConfigResource::topic(topic), KEY);
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-        && !config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
+    let is_tiered = value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    is_tiered && !config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
 }
 
 /// Returns the partitions of a topic that are assigned to the broker.
 fn replicas(image: &Image, topic: &str, node_id: i32) -> impl Iterator<Item = i32> {
-    let partitions = image
+    image
         .topics
         .by_name(topic)
         .into_iter()
-        .flat_map(|topic| topic.partitions.iter());
-    partitions.filter_map(move |(index, state)| state.replicas.contains(&node_id).then_some(*index))
+        .flat_map(|topic| topic.partitions.iter())
+        .filter(move |(_, state)| state.replicas.contains(&node_id))
+        .map(|(index, _)| *index)
 }
 
 /// Fails if a log directory of the broker has a replica of a tiered topic. Writes nothing.
 pub fn check_directories(config: &BrokerConfig, image: &Image) -> Result<(), StorageError> {
     let has_directory = |topic: &&str| {
-        let mut names = replicas(image, topic, config.node_id)
-            .map(|index| TopicPartition::new(*topic, index).to_string());
-        names.any(|name| config.log_dirs.iter().any(|dir| dir.join(&name).exists()))
+        replicas(image, topic, config.node_id)
+            .map(|index| TopicPartition::new(*topic, index).to_string())
+            .any(|name| config.log_dirs.iter().any(|dir| dir.join(&name).exists()))
     };
-    let topics = image
+
+    let topics: Vec<&str> = image
         .configs
         .of_kind(ConfigKind::Topic)
-        .map(|(topic, _)| topic);
-    let topics: Vec<&str> = topics
+        .map(|(topic, _)| topic)
         .filter(|topic| is_unsupported(config, image, topic))
         .filter(has_directory)
         .collect();
     if topics.is_empty() {
         return Ok(());
     }
+
     Err(StorageError::Directory(format!(
         "this node has replicas of topics with {KEY}=true, but tiered storage is not configured: \
          {}. Their remote records would be lost. Set ottla.tiered.url, or \
@@ -80,11 +82,11 @@ pub(crate) fn check_new_replica(
 /// Logs an error for each tiered topic with replicas on this broker whose configuration has
 /// changed.
 pub(crate) fn log_hosted_topics(image: &Image, delta: &Delta, config: &BrokerConfig) {
-    for resource in delta
-        .configs
-        .iter()
-        .filter(|resource| resource.kind == ConfigKind::Topic)
-    {
+    for resource in &delta.configs {
+        if resource.kind != ConfigKind::Topic {
+            continue;
+        }
+
         let topic = resource.name.as_str();
         if is_unsupported(config, image, topic)
             && replicas(image, topic, config.node_id).next().is_some()
@@ -112,6 +114,7 @@ mod tests {
         let mut node = TestNode::new(1);
         node.create_topic("t", TOPIC_ID, vec![partition(&[OTHER], &[OTHER])]);
         node.set_config("t", KEY, "true");
+
         node.change(PartitionChangeRecord {
             replicas: Some(vec![OTHER, NODE_ID]),
             ..PartitionChangeRecord::default()
@@ -127,15 +130,15 @@ mod tests {
     #[test]
     fn defaults_of_the_broker_delete_no_metadata_of_remote_segments() {
         let (mut node, other) = TestNode::with_leader();
-        let (name, id) = (
-            ottla_base::ids::REMOTE_LOG_METADATA_TOPIC,
-            ottla_base::Uuid::from_u128(7),
-        );
+        let name = ottla_base::ids::REMOTE_LOG_METADATA_TOPIC;
+        let id = ottla_base::Uuid::from_u128(7);
         node.create_topic(name, id, vec![partition(&[NODE_ID], &[NODE_ID])]);
+
         node.set_broker_config("log.retention.ms", "5");
         node.set_broker_config("log.retention.bytes", "6");
         node.set_broker_config("log.cleanup.policy", "compact,delete");
         let metadata = node.manager.by_name(name, 0).unwrap();
+
         let limits = |partition: &crate::Partition| {
             let config = partition.log().config();
             (
@@ -144,10 +147,12 @@ mod tests {
                 config.cleanup_compact,
             )
         };
+
         assert_eq!(
             (limits(&metadata), limits(&other)),
             ((-1, -1, false), (5, 6, true))
         );
+
         node.set_config(name, "retention.ms", "7");
         assert_eq!(limits(&metadata), (7, -1, false));
     }

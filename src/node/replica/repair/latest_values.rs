@@ -20,8 +20,21 @@ const READ_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct LatestValues {
     hasher: RandomState,
-    /// Offset and timestamp of the latest value, by the hash of its key.
-    values: HashMap<u64, (i64, i64)>,
+    /// The latest value of each key, by the hash of the key.
+    values: HashMap<u64, LatestValue>,
+}
+
+struct LatestValue {
+    offset: i64,
+    /// Maximum timestamp of its batch.
+    timestamp_ms: i64,
+}
+
+/// The parts of a data record that compaction depends on.
+struct KeyedRecord {
+    key_hash: u64,
+    offset: i64,
+    is_tombstone: bool,
 }
 
 impl LatestValues {
@@ -29,32 +42,36 @@ impl LatestValues {
     /// other replica may have removed for a reason: transactional records, and records that a
     /// tombstone in a damaged range may have deleted before it expired. Blocks.
     pub fn read(log: &Log, end: i64, now_ms: i64) -> Result<Self, ReadError> {
-        let (mut latest, mut offset) = (Self::default(), log.local_start_offset());
+        let mut latest = Self::default();
+        let mut offset = log.local_start_offset();
         let expired_before_ms = now_ms.saturating_sub(log.config().delete_retention_ms);
+
         loop {
             let slice = match log.read(&ReadOptions::new(offset, READ_BYTES, ReadBound::LogEnd)) {
+                Ok(read) => read.slice,
+                // The damaged range may have had a tombstone for any earlier value.
                 Err(ReadError::Corrupt { next_offset, .. }) => {
                     latest
                         .values
-                        .retain(|_, (_, timestamp_ms)| *timestamp_ms > expired_before_ms);
+                        .retain(|_, value| value.timestamp_ms > expired_before_ms);
                     offset = next_offset;
                     continue;
                 }
-                read => read?.slice,
+                Err(error) => return Err(error),
             };
-            let (Some(slice), before) = (slice, offset) else {
+            let Some(slice) = slice else {
                 return Ok(latest);
             };
-            let mut walk = BatchIter::batches(
-                &slice.file,
-                slice.position,
-                slice.position + slice.len as u64,
-            );
-            while let Some(Ok((positioned, bytes))) = walk.next_complete() {
+
+            let read_from = offset;
+            let slice_end = slice.position + slice.len as u64;
+            let mut batches = BatchIter::batches(&slice.file, slice.position, slice_end);
+            while let Some(Ok((positioned, bytes))) = batches.next_complete() {
                 latest.add(&positioned.batch, bytes, offset..end);
                 offset = positioned.batch.next_offset();
             }
-            if offset <= before {
+
+            if offset <= read_from {
                 // The batch was damaged after its last check.
                 log.rescan(offset)?;
                 return Err(ReadError::Corrupt {
@@ -65,17 +82,23 @@ impl LatestValues {
         }
     }
 
+    /// Adds a local batch. Each record replaces the previous value of its key, but only those at
+    /// the `checked` offsets must be confirmed.
     fn add(&mut self, batch: &AnyBatch, bytes: &[u8], checked: std::ops::Range<i64>) {
         let is_transactional =
             matches!(batch, AnyBatch::Current(header) if header.is_transactional());
-        self.visit(batch, bytes, |values, key, offset, is_tombstone| {
-            values.remove(&key);
-            if checked.contains(&offset)
-                && !is_tombstone
-                && !is_transactional
-                && values.len() < KEYS_MAX
-            {
-                values.insert(key, (offset, batch.max_timestamp()));
+
+        self.visit(batch, bytes, |values, record| {
+            values.remove(&record.key_hash);
+
+            let needs_proof =
+                checked.contains(&record.offset) && !record.is_tombstone && !is_transactional;
+            if needs_proof && values.len() < KEYS_MAX {
+                let value = LatestValue {
+                    offset: record.offset,
+                    timestamp_ms: batch.max_timestamp(),
+                };
+                values.insert(record.key_hash, value);
             }
         });
     }
@@ -85,44 +108,43 @@ impl LatestValues {
         if self.values.is_empty() {
             return;
         }
-        self.visit(batch, bytes, |values, key, offset, _| {
-            if values.get(&key).is_some_and(|(local, _)| *local <= offset) {
-                values.remove(&key);
+
+        self.visit(batch, bytes, |values, record| {
+            if let Some(local) = values.get(&record.key_hash)
+                && local.offset <= record.offset
+            {
+                values.remove(&record.key_hash);
             }
         });
     }
 
     /// Returns the offset of the first value that is not confirmed.
     pub fn first_unconfirmed(&self) -> Option<i64> {
-        self.values.values().map(|(offset, _)| *offset).min()
+        self.values.values().map(|value| value.offset).min()
     }
 
-    /// Passes the hash of the key and the offset of each data record to `visit`, and whether it is
-    /// a tombstone.
+    /// Calls `visit` with the unconfirmed values for each data record of the batch that has a key.
     fn visit(
         &mut self,
         batch: &AnyBatch,
         bytes: &[u8],
-        visit: impl Fn(&mut HashMap<u64, (i64, i64)>, u64, i64, bool),
+        visit: impl Fn(&mut HashMap<u64, LatestValue>, KeyedRecord),
     ) {
         if matches!(batch, AnyBatch::Current(header) if header.is_control()) {
             return;
         }
+
         // Records that cannot be decoded are the same on both replicas.
-        drop(visit_records(
-            bytes,
-            DECOMPRESSED_BATCH_BYTES_MAX,
-            |record| {
-                if let Some(key) = record.key {
-                    visit(
-                        &mut self.values,
-                        self.hasher.hash_one(key),
-                        record.offset,
-                        record.value.is_none(),
-                    );
-                }
-            },
-        ));
+        let _ = visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
+            if let Some(key) = record.key {
+                let record = KeyedRecord {
+                    key_hash: self.hasher.hash_one(key),
+                    offset: record.offset,
+                    is_tombstone: record.value.is_none(),
+                };
+                visit(&mut self.values, record);
+            }
+        });
     }
 }
 
@@ -137,15 +159,14 @@ pub(super) fn first_timestamp_ms(log: &Log) -> i64 {
             Ok(read) => break read.slice,
         }
     };
-    slice.map_or(i64::MAX, |slice| {
-        let first = BatchIter::headers(
-            &slice.file,
-            slice.position,
-            slice.position + slice.len as u64,
-        )
-        .next_header();
-        first
-            .and_then(Result::ok)
-            .map_or(i64::MIN, |first| first.batch.max_timestamp())
-    })
+    let Some(slice) = slice else {
+        return i64::MAX;
+    };
+
+    let slice_end = slice.position + slice.len as u64;
+    let mut headers = BatchIter::headers(&slice.file, slice.position, slice_end);
+    match headers.next_header() {
+        Some(Ok(first)) => first.batch.max_timestamp(),
+        _ => i64::MIN,
+    }
 }

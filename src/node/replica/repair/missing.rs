@@ -16,10 +16,14 @@ impl Round<'_> {
         let Some(missing) = self.log.missing_start() else {
             return Ok(());
         };
+
         let start = self.first_available(missing.clone())?;
         if start > missing.start || missing.is_empty() {
-            tracing::warn!(partition = %self.log.topic_partition(), offsets = ?missing.start..start,
-                "first records are on no other replica; the log starts after them");
+            tracing::warn!(
+                partition = %self.log.topic_partition(),
+                offsets = ?missing.start..start,
+                "first records are on no other replica; the log starts after them"
+            );
             self.log
                 .skip_missing_start(start, self.now_ms)
                 .map_err(CleanError::from)?;
@@ -35,25 +39,37 @@ impl Round<'_> {
         let Some(suspected) = self.log.suspected_gaps() else {
             return Ok(());
         };
+        let first_suspected = *suspected.start();
+
         // The search for gaps reads the log, so first check a known one.
-        let last = (*suspected.end()).max(self.log.local_start_offset());
-        let mut end = if self.has_records(last..i64::MAX, true)? {
+        let last_suspected = (*suspected.end()).max(self.log.local_start_offset());
+        let is_worth_searching = self.has_first_batch(last_suspected..i64::MAX)?;
+        let mut end = if is_worth_searching {
             i64::MAX
         } else {
             i64::MIN
         };
-        while end > *suspected.start() && Some(*suspected.start()) >= self.log.cleaned_to() {
+
+        while end > first_suspected {
+            // Gaps below the cleaner offset are explained by local compaction.
+            let cleaned_to = self.log.cleaned_to();
+            if cleaned_to.is_some_and(|cleaned_to| cleaned_to > first_suspected) {
+                break;
+            }
+
             let gaps = self
                 .log
-                .last_offset_gaps(*suspected.start()..end)
+                .last_offset_gaps(first_suspected..end)
                 .map_err(CleanError::from)?;
             let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else {
                 break;
             };
+
             // The previous rewrite has left a gap if its source was compacted in the meantime.
             if last.end > end || !self.has_all_records(&gaps)? {
                 break;
             }
+
             let preferred = first.start..last.end;
             let plan = Plan::Segment {
                 damaged_ranges: Vec::new(),
@@ -62,27 +78,38 @@ impl Round<'_> {
             end = preferred.start;
             self.rewrite(preferred, &plan)?;
         }
+
         // The copy of a tiered segment replaces its offsets on all replicas, so even a part of a
         // gap must be fetched first.
         if self.log.config().remote.is_some() && self.log.is_uncompacted() {
-            for gap in self
-                .log
-                .gaps_between_segments(*suspected.start())
-                .map_err(CleanError::from)?
-            {
-                if self.has_any_record(gap.clone())? {
-                    self.log
-                        .record_gap_as_damage(gap)
-                        .map_err(CleanError::from)?;
-                }
-            }
+            self.record_gaps_as_damage(first_suspected)?;
         }
+
         self.log.clear_suspected_gaps(&suspected);
         Ok(())
     }
 
+    /// Records the gaps between segments from `start` on as damage, if another replica has any of
+    /// their records.
+    fn record_gaps_as_damage(&mut self, start: i64) -> Result<(), Stop> {
+        let gaps = self
+            .log
+            .gaps_between_segments(start)
+            .map_err(CleanError::from)?;
+        for gap in gaps {
+            if self.has_any_record(gap.clone())? {
+                self.log
+                    .record_gap_as_damage(gap)
+                    .map_err(CleanError::from)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether another replica has a record at one of `offsets`.
     fn has_any_record(&mut self, mut offsets: Range<i64>) -> Result<bool, Stop> {
         offsets.start = offsets.start.max(self.log.local_start_offset());
+
         while !offsets.is_empty() {
             offsets.start = match self.sources.find(offsets.clone(), i64::MIN, Local::Damaged) {
                 Found::Batches(copy) if copy.batches.is_empty() => copy.next_offset,
@@ -97,25 +124,39 @@ impl Round<'_> {
     /// Returns whether another replica has the first batch of the [missing
     /// segment](ottla_storage::Log::missing_segment).
     pub(super) fn finds_missing_segment(&mut self) -> bool {
-        let missing = self.log.missing_segment();
-        missing.is_some_and(|offsets| matches!(self.has_records(offsets, true), Ok(true)))
+        let Some(offsets) = self.log.missing_segment() else {
+            return false;
+        };
+        self.has_first_batch(offsets).unwrap_or(false)
+    }
+
+    /// Returns whether the first response to a search for `offsets` contains a batch. True for an
+    /// empty range.
+    fn has_first_batch(&mut self, offsets: Range<i64>) -> Result<bool, Stop> {
+        if offsets.is_empty() {
+            return Ok(true);
+        }
+
+        match self.sources.find(offsets, i64::MIN, Local::Damaged) {
+            Found::Batches(copy) => Ok(!copy.batches.is_empty()),
+            Found::Missing { .. } => Ok(false),
+            Found::Unavailable => Err(Stop::Waiting),
+        }
     }
 
     fn has_all_records(&mut self, gaps: &[Range<i64>]) -> Result<bool, Stop> {
         for gap in gaps {
-            if !self.has_records(gap.clone(), false)? {
+            if !self.has_records(gap.clone())? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// Returns whether other replicas have a record at each of `offsets`. With `is_sample`, checks
-    /// only the first response.
-    fn has_records(&mut self, mut offsets: Range<i64>, is_sample: bool) -> Result<bool, Stop> {
+    /// Returns whether other replicas have a record at each of `offsets`.
+    fn has_records(&mut self, mut offsets: Range<i64>) -> Result<bool, Stop> {
         while !offsets.is_empty() {
             match self.sources.find(offsets.clone(), i64::MIN, Local::Damaged) {
-                Found::Batches(copy) if is_sample => return Ok(!copy.batches.is_empty()),
                 Found::Batches(copy) if !copy.is_compacted => offsets.start = copy.next_offset,
                 Found::Batches(_) | Found::Missing { .. } => return Ok(false),
                 Found::Unavailable => return Err(Stop::Waiting),

@@ -1,8 +1,12 @@
 //! Repairs damaged segments with the records of other replicas (decision 4).
 //!
 //! ```text
-//! recovery, a read or the scrubber finds damage -> run -> round -> sources: Fetch from each replica -> Log::rewrite
+//! recovery, a read or the scrubber finds damage
+//!   -> Repairs::run starts a task for the partition
+//!   -> each Round fetches the damaged offsets from the Sources
+//!   -> Log::rewrite replaces the segment
 //! ```
+//!
 //! The Fetch requests have the replica id [`REPAIR_REPLICA_ID`]. Leaders and followers of Ottla and
 //! of Apache Kafka serve them up to their log end offset, and change no replication state. The
 //! damaged replica keeps its role: it replicates new records, and serves its intact ones to clients
@@ -51,6 +55,7 @@ pub const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// Maximum number of partitions that a node repairs at the same time.
 const CONCURRENT_ROUNDS_MAX: usize = 4;
+/// Maximum size of a Fetch response.
 const FETCH_BYTES: i32 = 1 << 20;
 /// Bytes that are fetched after a damaged range. The next batch confirms the offsets and the epochs
 /// of the range.
@@ -67,6 +72,7 @@ pub struct Damage {
     pub state: DamageState,
 }
 
+/// Progress of the repair of a [`Damage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageState {
     Repairing,
@@ -108,11 +114,13 @@ impl RepairCounts {
 
     fn record_rewrite(&self, segments: usize, dropped: &[Range<i64>]) {
         self.segments.fetch_add(segments as u64, Ordering::Relaxed);
-        let dropped = dropped
+
+        let dropped_offsets = dropped
             .iter()
-            .map(|offsets| offsets.end.abs_diff(offsets.start));
+            .map(|offsets| offsets.end.abs_diff(offsets.start))
+            .sum();
         self.dropped_offsets
-            .fetch_add(dropped.sum(), Ordering::Relaxed);
+            .fetch_add(dropped_offsets, Ordering::Relaxed);
     }
 }
 
@@ -121,19 +129,24 @@ impl RepairCounts {
 pub(crate) struct RepairState {
     /// Whether a task repairs the partition.
     is_running: AtomicBool,
+    /// Result of [`Partition::is_incomplete`] when it was last reported.
     was_incomplete: AtomicBool,
     /// Whether another replica has returned the first batch of a missing segment to the current
     /// round, or to the previous one.
     has_source: AtomicBool,
     /// See [`Partition::set_lacks_uncopied_records`].
     lacks_uncopied_records: AtomicBool,
+
     progress: Mutex<Progress>,
     /// Ends the delay before the next round.
     retry: Notify,
     last_round: Mutex<Outcome>,
+
+    /// See [`Round::accepted`].
     accepted: Mutex<Vec<Range<i64>>>,
     /// See [`Round::confirmed`].
     confirmed: Mutex<Vec<Range<i64>>>,
+
     pub verified_aborts: VerifiedAborts,
 }
 
@@ -141,7 +154,9 @@ impl Partition {
     /// Returns the damaged offsets from the log start offset on. Of a range that is partly lost,
     /// only the lost parts.
     pub fn damage(&self) -> Vec<Damage> {
-        let (log, last_round) = (self.log(), self.repair.last_round.lock());
+        let log = self.log();
+        let last_round = self.repair.last_round.lock();
+
         let is_blocked =
             last_round.is_waiting || last_round.has_failed || !last_round.lost.is_empty();
         let state = if is_blocked {
@@ -149,34 +164,39 @@ impl Partition {
         } else {
             DamageState::Repairing
         };
+
         let mut damage = Vec::new();
         for range in log.damaged_ranges().iter() {
             let offsets = range.first_offset.max(log.local_start_offset())..range.next_offset;
+
             // Records with a remote copy are readable again once local retention has deleted the
             // segment.
             let lost = last_round
                 .lost
                 .iter()
                 .filter(|lost| overlaps(lost, &offsets) && lost.end > log.tiered_end());
-            let before = damage.len();
+
+            let count_before = damage.len();
             damage.extend(lost.map(|lost| Damage {
                 offsets: lost.clone(),
                 state: DamageState::Lost,
             }));
-            if damage.len() == before && !offsets.is_empty() {
+
+            let has_lost_parts = damage.len() > count_before;
+            if !has_lost_parts && !offsets.is_empty() {
                 damage.push(Damage { offsets, state });
             }
         }
+
         damage
     }
 
     /// Returns the number of offsets in the state [`DamageState::Lost`].
     pub fn lost_offsets(&self) -> u64 {
-        let lost = self
-            .damage()
+        self.damage()
             .into_iter()
-            .filter(|damage| damage.state == DamageState::Lost);
-        lost.map(|damage| damage.offsets.end.abs_diff(damage.offsets.start))
+            .filter(|damage| damage.state == DamageState::Lost)
+            .map(|damage| damage.offsets.end.abs_diff(damage.offsets.start))
             .sum()
     }
 
@@ -208,13 +228,11 @@ impl Partition {
         }
     }
 
+    /// Returns whether there are other replicas, and no damaged offset is known to be lost.
     fn expects_repair(&self) -> bool {
-        let has_others = self.state().is_some_and(|state| state.replicas.len() > 1);
-        has_others
-            && self
-                .damage()
-                .iter()
-                .all(|damage| damage.state != DamageState::Lost)
+        let has_other_replicas = self.state().is_some_and(|state| state.replicas.len() > 1);
+        let is_lost = |damage: &Damage| damage.state == DamageState::Lost;
+        has_other_replicas && !self.damage().iter().any(is_lost)
     }
 
     fn needs_repair(&self) -> bool {
@@ -231,13 +249,17 @@ impl Partition {
         if self.lacks_uncopied_records() {
             return true;
         }
-        self.log().missing_segment().is_some()
-            && (self.repair.has_source.load(Ordering::Acquire)
-                || !state.isr.contains(&self.cluster.node_id))
-            && {
-                let last_round = self.repair.last_round.lock();
-                last_round.lost.is_empty() && !last_round.is_waiting
-            }
+        if self.log().missing_segment().is_none() {
+            return false;
+        }
+
+        let has_source = self.repair.has_source.load(Ordering::Acquire);
+        if !has_source && state.isr.contains(&self.cluster.node_id) {
+            return false;
+        }
+
+        let last_round = self.repair.last_round.lock();
+        last_round.lost.is_empty() && !last_round.is_waiting
     }
 
     /// See [`Self::set_lacks_uncopied_records`].
@@ -250,12 +272,11 @@ impl Partition {
     /// in remote storage. This replica stays out of the ISR meanwhile, so that the other one leads
     /// and copies them.
     pub fn set_lacks_uncopied_records(&self, lacks_records: bool) {
-        if self
+        let lacked_records = self
             .repair
             .lacks_uncopied_records
-            .swap(lacks_records, Ordering::AcqRel)
-            != lacks_records
-        {
+            .swap(lacks_records, Ordering::AcqRel);
+        if lacked_records != lacks_records {
             self.report_completeness();
         }
     }
@@ -263,12 +284,11 @@ impl Partition {
     /// Requests new directory assignments if [`Self::is_incomplete`] has changed.
     fn report_completeness(&self) {
         let is_incomplete = self.state().is_some_and(|state| self.is_incomplete(&state));
-        if self
+        let was_incomplete = self
             .repair
             .was_incomplete
-            .swap(is_incomplete, Ordering::AcqRel)
-            != is_incomplete
-        {
+            .swap(is_incomplete, Ordering::AcqRel);
+        if was_incomplete != is_incomplete {
             self.cluster.writability_changed.notify_one();
         }
     }
@@ -276,12 +296,8 @@ impl Partition {
     /// Returns the replicas, the ISR and the leader according to the current metadata.
     pub fn state(&self) -> Option<Arc<image::Partition>> {
         let image = self.cluster.image();
-        image
-            .topics
-            .by_id(self.id().topic_id)?
-            .partitions
-            .get(&self.id().partition)
-            .cloned()
+        let topic = image.topics.by_id(self.id().topic_id)?;
+        topic.partitions.get(&self.id().partition).cloned()
     }
 
     /// Runs a round with the replicas of `state`, and publishes its outcome. Blocks.
@@ -290,25 +306,24 @@ impl Partition {
         state: &image::Partition,
         fetch: &mut dyn FnMut(i32, i64) -> Response,
     ) {
-        let (log, own_id) = (self.log(), self.cluster.node_id);
-        let others = state.replicas.iter().filter(|id| **id != own_id);
-        let source = |id: &i32| Source {
-            broker_id: *id,
-            is_in_sync: state.isr.contains(id),
-        };
-        let mut replicas: Vec<_> = others.map(source).collect();
-        replicas.sort_by_key(|source| (source.broker_id != state.leader, !source.is_in_sync));
-        let consistent_end = if state.leader == own_id {
+        let log = self.log();
+        let replicas = self.other_replicas(state);
+        let consistent_end = if state.leader == self.cluster.node_id {
             i64::MAX
-        } else if state.isr.contains(&own_id) {
+        } else if state.isr.contains(&self.cluster.node_id) {
             log.high_watermark()
         } else {
             i64::MIN
         };
+
         let accepted = self.repair.accepted.lock().clone();
         let version = (state.partition_epoch, accepted.len());
-        let progress = Some(std::mem::take(&mut *self.repair.progress.lock()))
-            .filter(|progress| progress.version == version);
+        let mut progress = std::mem::take(&mut *self.repair.progress.lock());
+        if progress.version != version {
+            progress = Progress::default();
+        }
+
+        let confirmed = self.repair.confirmed.lock().clone();
         let mut round = Round {
             log: &log,
             sources: Sources {
@@ -319,26 +334,33 @@ impl Partition {
                 fetch,
             },
             accepted: &accepted,
-            confirmed: self.repair.confirmed.lock().clone(),
+            confirmed,
             counts: &self.cluster.repair_counts,
             now_ms: self.cluster.wall_ms(),
-            progress: progress.unwrap_or_default(),
+            progress,
             unconfirmed: LatestValues::default(),
         };
-        self.repair
-            .has_source
-            .store(round.finds_missing_segment(), Ordering::Release);
+
+        // Leave the ISR before the long part of the round, if a whole segment must be fetched.
+        let has_source = round.finds_missing_segment();
+        self.repair.has_source.store(has_source, Ordering::Release);
         self.report_completeness();
-        let (mut outcome, damaged_ranges) = (round.run(), log.damaged_ranges());
+
+        let mut outcome = round.run();
+
+        let damaged_ranges = log.damaged_ranges();
         if !damaged_ranges.is_empty() {
             *self.repair.progress.lock() = Progress {
                 version,
                 ..round.progress
             };
         }
+        let lacks_segment = log.missing_segment().is_some();
         self.repair
             .has_source
-            .fetch_and(log.missing_segment().is_some(), Ordering::AcqRel);
+            .fetch_and(lacks_segment, Ordering::AcqRel);
+
+        // Forget the offsets that are no longer damaged.
         let is_damaged = |offsets: &Range<i64>| {
             damaged_ranges
                 .iter()
@@ -347,24 +369,49 @@ impl Partition {
         self.repair.accepted.lock().retain(is_damaged);
         self.repair.confirmed.lock().retain(is_damaged);
         outcome.lost.retain(is_damaged);
+
         self.accept_unsynced_losses(state, &mut round.sources, &mut outcome);
         self.publish_outcome(outcome);
     }
 
+    /// Returns the other replicas in the order of preference: the leader, the ISR, and the rest.
+    fn other_replicas(&self, state: &image::Partition) -> Vec<Source> {
+        let mut replicas: Vec<_> = state
+            .replicas
+            .iter()
+            .filter(|id| **id != self.cluster.node_id)
+            .map(|id| Source {
+                broker_id: *id,
+                is_in_sync: state.isr.contains(id),
+            })
+            .collect();
+
+        replicas.sort_by_key(|source| (source.broker_id != state.leader, !source.is_in_sync));
+        replicas
+    }
+
+    /// Stores the outcome of a round, logs what is new, and wakes the fetches that wait for the
+    /// repair.
     fn publish_outcome(&self, outcome: Outcome) {
         let mut last_round = self.repair.last_round.lock();
-        for offsets in outcome
-            .lost
-            .iter()
-            .filter(|lost| !last_round.lost.contains(lost))
-        {
-            tracing::error!(partition = %self.name(), ?offsets, "no replica has an intact copy of damaged records; see `ottla repair`");
+
+        for offsets in &outcome.lost {
+            if !last_round.lost.contains(offsets) {
+                tracing::error!(
+                    partition = %self.name(),
+                    ?offsets,
+                    "no replica has an intact copy of damaged records; see `ottla repair`"
+                );
+            }
         }
+
         if outcome.is_waiting && !last_round.is_waiting {
             tracing::warn!(partition = %self.name(), "repair is waiting for another replica");
         }
+
         *last_round = outcome;
         drop(last_round);
+
         self.wake_waiters();
     }
 
@@ -386,12 +433,12 @@ impl Partition {
         // Replicas could choose different markers for the range, so the followers copy those of the
         // leader.
         let is_follower = state.leader != self.cluster.node_id;
-        if is_follower
-            && log
-                .active_producers()
+        let has_transactions = || {
+            log.active_producers()
                 .iter()
                 .any(ProducerSummary::is_transactional)
-        {
+        };
+        if is_follower && has_transactions() {
             return;
         }
 
@@ -402,7 +449,11 @@ impl Partition {
             is_unsynced(lost) && !accepted.contains(lost) && !sources.may_have_rejected_copy(lost)
         };
         for offsets in outcome.lost.extract_if(.., is_new) {
-            tracing::warn!(partition = %self.name(), ?offsets, "dropping unsynced records that no replica has");
+            tracing::warn!(
+                partition = %self.name(),
+                ?offsets,
+                "dropping unsynced records that no replica has"
+            );
             self.repair.accepted.lock().push(offsets);
             self.repair_if_damaged();
         }
@@ -420,11 +471,19 @@ pub(crate) struct Repairs {
     connect: Connect,
     /// `inter.broker.listener.name`
     listener: String,
+    /// Limits the rounds to [`CONCURRENT_ROUNDS_MAX`].
     rounds: Semaphore,
     /// Time until which the rounds skip a broker. After a failed request, a broker is skipped for
     /// as long as that request took. Otherwise, each partition would wait for its own timeout
     /// before it uses the next replica.
     skipped_until: Mutex<HashMap<i32, Instant>>,
+}
+
+/// A fetch that a round, which runs on a blocking thread, passes to its task.
+struct RoundFetch {
+    broker_id: i32,
+    offset: i64,
+    respond: oneshot::Sender<Response>,
 }
 
 impl Repairs {
@@ -439,46 +498,52 @@ impl Repairs {
 
     /// Starts a task for each damaged partition. Never returns.
     pub async fn run(manager: Arc<ReplicaManager>, connect: Connect, listener: String) {
-        let (repairs, mut tasks) = (Arc::new(Self::new(connect, listener)), JoinSet::new());
-        let found = manager.cluster.damage_found.clone();
+        let repairs = Arc::new(Self::new(connect, listener));
+        let mut tasks = JoinSet::new();
+
+        let damage_found = manager.cluster.damage_found.clone();
         for dir in manager.dirs.dirs() {
-            let found = found.clone();
-            dir.disk().on_damage(move || found.notify_one());
+            let damage_found = damage_found.clone();
+            dir.disk().on_damage(move || damage_found.notify_one());
         }
+
         loop {
-            for partition in manager
-                .all()
-                .into_iter()
-                .filter(|partition| partition.needs_repair())
-            {
-                if !partition.repair.is_running.swap(true, Ordering::AcqRel) {
+            for partition in manager.all() {
+                if !partition.needs_repair() {
+                    continue;
+                }
+
+                let was_running = partition.repair.is_running.swap(true, Ordering::AcqRel);
+                if !was_running {
                     tasks.spawn(critical("repair", repairs.clone().repair(partition)));
                 }
             }
+
             tokio::select! {
-                () = found.notified() => {}
+                () = damage_found.notified() => {}
                 Some(_) = tasks.join_next() => {}
             }
         }
     }
 
+    /// Runs rounds until the partition needs no more repair.
     async fn repair(self: Arc<Self>, partition: Arc<Partition>) {
         let mut backoff = Backoff::default();
         loop {
-            let before = partition.log().damaged_ranges();
+            let damage_before = partition.log().damaged_ranges();
             partition.report_completeness();
             if let Some(state) = partition.state() {
                 self.round(&partition, state).await;
             }
             partition.report_completeness();
+
             if !partition.needs_repair() {
-                return partition.repair.is_running.store(false, Ordering::Release);
+                partition.repair.is_running.store(false, Ordering::Release);
+                return;
             }
-            let is_slow = {
-                let last_round = partition.repair.last_round.lock();
-                last_round.has_failed || (!last_round.lost.is_empty() && !last_round.is_waiting)
-            };
-            let delay = if is_slow && partition.log().damaged_ranges() == before {
+
+            let needs_slow_retry = partition.repair.last_round.lock().needs_slow_retry();
+            let delay = if needs_slow_retry && partition.log().damaged_ranges() == damage_before {
                 SLOW_RETRY
             } else {
                 backoff.next_delay()
@@ -491,27 +556,33 @@ impl Repairs {
     /// fail, and the round ends.
     async fn round(&self, partition: &Arc<Partition>, state: Arc<image::Partition>) {
         let _permit = self.rounds.acquire().await;
-        let (sender, mut requests) =
-            mpsc::unbounded_channel::<(i32, i64, oneshot::Sender<Response>)>();
-        let (damaged, leader_epoch) = (partition.clone(), state.leader_epoch);
+
+        let (sender, mut requests) = mpsc::unbounded_channel();
+        let damaged = partition.clone();
+        let leader_epoch = state.leader_epoch;
         let round = spawn_blocking(move || {
             damaged.repair_round(&state, &mut |broker_id, offset| {
                 let (respond, response) = oneshot::channel();
-                drop(sender.send((broker_id, offset, respond)));
+                drop(sender.send(RoundFetch {
+                    broker_id,
+                    offset,
+                    respond,
+                }));
                 response.blocking_recv().unwrap_or(Response::Unavailable)
             });
         });
+
         // A broker that has failed once is not contacted again in this round.
         let mut clients: HashMap<i32, Option<Arc<dyn Leader>>> = HashMap::new();
-        while let Some((broker_id, offset, respond)) = requests.recv().await {
-            let client = clients.entry(broker_id).or_insert_with(|| {
-                let image = partition.cluster.image();
-                let broker = image
-                    .brokers
-                    .get(&broker_id)
-                    .filter(|broker| !broker.fenced)?;
-                Some((self.connect)(broker.endpoint(&self.listener)?))
-            });
+        while let Some(RoundFetch {
+            broker_id,
+            offset,
+            respond,
+        }) = requests.recv().await
+        {
+            let client = clients
+                .entry(broker_id)
+                .or_insert_with(|| self.client_of(partition, broker_id));
             let response = match client {
                 Some(client) => {
                     let request = fetch(&**client, partition, leader_epoch, offset);
@@ -519,11 +590,13 @@ impl Repairs {
                 }
                 None => Response::Unavailable,
             };
+
             if matches!(response, Response::Unavailable) {
                 *client = None;
             }
             drop(respond.send(response));
         }
+
         if let Err(error) = round.await
             && error.is_panic()
         {
@@ -531,22 +604,42 @@ impl Repairs {
         }
     }
 
+    /// Returns a client for a broker, or `None` if it is fenced or lacks the inter-broker listener.
+    fn client_of(&self, partition: &Partition, broker_id: i32) -> Option<Arc<dyn Leader>> {
+        let image = partition.cluster.image();
+        let broker = image
+            .brokers
+            .get(&broker_id)
+            .filter(|broker| !broker.fenced)?;
+        let endpoint = broker.endpoint(&self.listener)?;
+        Some((self.connect)(endpoint))
+    }
+
+    /// Sends the request unless the broker has failed recently; see [`Self::skipped_until`].
     async fn send_unless_skipped(
         &self,
         broker_id: i32,
         request: impl Future<Output = Result<Response, PeerError>>,
     ) -> Response {
         let start = Instant::now();
-        if self.skipped_until.lock().get(&broker_id) > Some(&start) {
+        let is_skipped = self
+            .skipped_until
+            .lock()
+            .get(&broker_id)
+            .is_some_and(|until| *until > start);
+        if is_skipped {
             return Response::Unavailable;
         }
-        request.await.unwrap_or_else(|_| {
-            let until = Instant::now() + start.elapsed();
-            let mut skipped_until = self.skipped_until.lock();
-            let known = skipped_until.entry(broker_id).or_insert(until);
-            *known = until.max(*known);
-            Response::Unavailable
-        })
+
+        if let Ok(response) = request.await {
+            return response;
+        }
+
+        let until = Instant::now() + start.elapsed();
+        let mut skipped_until = self.skipped_until.lock();
+        let latest = skipped_until.entry(broker_id).or_insert(until);
+        *latest = until.max(*latest);
+        Response::Unavailable
     }
 }
 
@@ -554,26 +647,24 @@ impl Repairs {
 /// size, because a segment can have many small ranges.
 fn fetch_bytes(partition: &Partition, offset: i64) -> i32 {
     let ranges = partition.log().damaged_ranges();
-    let range = ranges.iter().find(|range| range.first_offset == offset);
-    let bytes =
-        range.and_then(|range| i32::try_from(range.end - range.position + FETCH_MARGIN_BYTES).ok());
-    bytes.map_or(FETCH_BYTES, |bytes| bytes.min(FETCH_BYTES))
+    let Some(range) = ranges.iter().find(|range| range.first_offset == offset) else {
+        return FETCH_BYTES;
+    };
+
+    let bytes = range.end - range.position + FETCH_MARGIN_BYTES;
+    i32::try_from(bytes).unwrap_or(i32::MAX).min(FETCH_BYTES)
 }
 
+/// Fetches from another replica at `offset`, and translates its errors into a [`Response`].
 async fn fetch(
     client: &dyn Leader,
     partition: &Partition,
     leader_epoch: i32,
     offset: i64,
 ) -> Result<Response, PeerError> {
+    let metadata_version = partition.cluster.image().features.metadata_version();
     let request = Fetch {
-        version_max: partition
-            .cluster
-            .now()
-            .image
-            .features
-            .metadata_version()
-            .fetch_version(),
+        version_max: metadata_version.fetch_version(),
         cluster_id: None,
         replica_id: REPAIR_REPLICA_ID,
         replica_epoch: -1,
@@ -591,15 +682,18 @@ async fn fetch(
             high_watermark: None,
         }],
     };
+
     let fetched = client.fetch_without_session(request, FETCH_TIMEOUT).await?;
     let Some(fetched) = fetched.partitions.into_iter().next() else {
         return Ok(Response::Unavailable);
     };
+
     Ok(match fetched.error {
         ErrorCode::None => Response::Records {
             records: fetched.records,
             high_watermark: fetched.high_watermark,
         },
+
         // Apache Kafka does not report on which side of its log the offset is.
         ErrorCode::OffsetOutOfRange if fetched.log_start_offset <= offset => {
             let query = OffsetQuery {
@@ -608,19 +702,30 @@ async fn fetch(
                 leader_epoch,
                 spec: OffsetSpec::Earliest,
             };
-            let start = client.offset(query).await?.ok().filter(|start| *start >= 0);
-            Response::Missing {
-                next_offset: start.map(|start| if start > offset { start } else { i64::MAX }),
-            }
+            let log_start = client.offset(query).await?;
+            let next_offset = match log_start {
+                Ok(start) if start > offset => Some(start),
+                // The offset is beyond the log end of that replica.
+                Ok(start) if start >= 0 => Some(i64::MAX),
+                _ => None,
+            };
+            Response::Missing { next_offset }
         }
+
         // Apache Kafka returns UNKNOWN_SERVER_ERROR for some damaged headers.
         ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange | ErrorCode::UnknownServerError => {
             Response::Missing {
+                // Ottla reports the next offset that it may have in this field (decision 41).
                 next_offset: Some(fetched.log_start_offset).filter(|next| *next > offset),
             }
         }
+
         error @ ErrorCode::TopicAuthorizationFailed => {
-            tracing::warn!(partition = %partition.name(), error = error.name(), "replica rejected the fetch of a repair");
+            tracing::warn!(
+                partition = %partition.name(),
+                error = error.name(),
+                "replica rejected the fetch of a repair"
+            );
             Response::Unavailable
         }
         _ => Response::Unavailable,

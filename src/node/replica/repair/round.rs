@@ -54,6 +54,14 @@ pub(super) struct Outcome {
     pub has_failed: bool,
 }
 
+impl Outcome {
+    /// Returns whether a prompt retry would end in the same way.
+    pub fn needs_slow_retry(&self) -> bool {
+        self.has_failed || (!self.lost.is_empty() && !self.is_waiting)
+    }
+}
+
+/// The state of one attempt; see [`Round::run`].
 pub(super) struct Round<'a> {
     pub log: &'a Log,
     pub sources: Sources<'a>,
@@ -72,9 +80,11 @@ pub(super) struct Round<'a> {
 /// Availability of a range of offsets on the other replicas.
 #[derive(Default)]
 struct Survey {
+    /// Size of the available batches.
     bytes: u64,
     /// Whether compaction has removed records from the range.
     is_compacted: bool,
+    /// Offsets that no replica has.
     lost: Vec<Range<i64>>,
     /// Whether the range has any offset from the log start offset on.
     has_offsets: bool,
@@ -83,6 +93,14 @@ struct Survey {
 }
 
 impl Survey {
+    fn add(&mut self, copy: &Batches) {
+        for (batch, bytes) in &copy.batches {
+            self.bytes += bytes.len() as u64;
+            self.first_ms.get_or_insert_with(|| batch.max_timestamp());
+        }
+        self.is_compacted |= copy.is_compacted;
+    }
+
     /// Returns whether the batches can replace `range` without a difference in compaction.
     fn fits(&self, range: &DamagedRange) -> bool {
         if self.bytes == 0 {
@@ -109,10 +127,35 @@ pub(super) enum Plan {
     OneReplica,
 }
 
+impl Plan {
+    /// Returns whether the damage has changed since the plan was made.
+    fn is_outdated(&self, current: &[DamagedRange]) -> bool {
+        match self {
+            Self::Segment { damaged_ranges, .. } | Self::Combination { damaged_ranges } => {
+                damaged_ranges != current
+            }
+            Self::OneReplica => false,
+        }
+    }
+
+    /// Returns the part of the `rewritten` offsets that is taken from another replica even if it is
+    /// intact.
+    fn preferred(&self, rewritten: &Range<i64>) -> Range<i64> {
+        match self {
+            Self::Segment { preferred, .. } => preferred.clone(),
+            Self::Combination { .. } => 0..0,
+            Self::OneReplica => rewritten.clone(),
+        }
+    }
+}
+
 /// Reason why a segment stays damaged.
 pub(super) enum Stop {
+    /// A replica that may have the records has not responded, or the search is unfinished.
     Waiting,
+    /// No usable replica has the records, and their loss is not accepted.
     Lost,
+    /// The local rewrite has failed or was aborted.
     Local(CleanError),
 }
 
@@ -123,66 +166,65 @@ impl From<CleanError> for Stop {
 }
 
 impl Round<'_> {
+    /// Repairs the start of the log, then the damaged segments, and finally the offset gaps.
     pub fn run(&mut self) -> Outcome {
         let mut outcome = Outcome::default();
-        let (mut blocked_from, mut prefix_end) = (i64::MAX, None);
+
         // The damage may have been a read error that has ended. If the scan fails, so does the
         // rewrite.
-        self.accepted
-            .iter()
-            .filter(|offsets| !self.needs_operator(offsets))
-            .for_each(|offsets| drop(self.log.rescan(offsets.start)));
-        let confirmed = self.confirm_start();
-        if confirmed.is_err() {
-            blocked_from = self.log.local_start_offset();
+        for offsets in self.accepted {
+            if !self.needs_operator(offsets) {
+                drop(self.log.rescan(offsets.start));
+            }
         }
-        let unconfirmed = self.log.missing_start().filter(|_| confirmed.is_err());
-        self.record(confirmed, &mut outcome);
+
+        // The start of the first segment that this round cannot repair.
+        let mut blocked_from = i64::MAX;
+        let mut unconfirmed_start = None;
+        if let Err(stop) = self.confirm_start() {
+            blocked_from = self.log.local_start_offset();
+            unconfirmed_start = self.log.missing_start();
+            self.record(Err(stop), &mut outcome);
+        }
+
+        // The end of the last segment that the other replicas have compacted differently. All
+        // segments up to there are replaced together.
+        let mut prefix_end = None;
         for (segment, requested) in self.log.segments_to_repair() {
-            if unconfirmed
-                .as_ref()
-                .is_some_and(|start| start.end == segment.end)
+            if let Some(start) = &unconfirmed_start
+                && start.end == segment.end
             {
                 continue;
             }
-            let (damaged_ranges, preferred) =
-                (self.damage_in(&segment), requested.unwrap_or_default());
-            let repaired =
-                match self.is_exact(&segment, &damaged_ranges, &preferred, &mut outcome.lost) {
-                    Ok(_) if self.is_refused(&segment, &outcome.lost) => continue,
-                    Ok(true) => {
-                        let preferred = if self.log.is_uncompacted() {
-                            preferred
-                        } else {
-                            0..0
-                        };
-                        self.rewrite(
-                            segment.clone(),
-                            &Plan::Segment {
-                                damaged_ranges,
-                                preferred,
-                            },
-                        )
-                    }
-                    // The batches that surround the damage may not be the original ones either.
-                    Ok(false) if self.log.is_uncompacted() => self.rewrite(
-                        segment.clone(),
-                        &Plan::Segment {
-                            damaged_ranges,
-                            preferred: segment.clone(),
-                        },
-                    ),
-                    Ok(false) => {
-                        prefix_end = Some(segment.end);
-                        continue;
-                    }
-                    Err(stop) => {
-                        blocked_from = blocked_from.min(segment.start);
-                        Err(stop)
-                    }
-                };
+
+            let damaged_ranges = self.damage_in(&segment);
+            let requested = requested.unwrap_or_default();
+            let is_exact = self.is_exact(&segment, &damaged_ranges, &requested, &mut outcome.lost);
+            let preferred = match is_exact {
+                Ok(_) if self.is_refused(&segment, &outcome.lost) => continue,
+                Ok(true) if self.log.is_uncompacted() => requested,
+                Ok(true) => 0..0,
+                // The batches that surround the damage may not be the original ones either.
+                Ok(false) if self.log.is_uncompacted() => segment.clone(),
+                Ok(false) => {
+                    prefix_end = Some(segment.end);
+                    continue;
+                }
+                Err(stop) => {
+                    blocked_from = blocked_from.min(segment.start);
+                    self.record(Err(stop), &mut outcome);
+                    continue;
+                }
+            };
+
+            let plan = Plan::Segment {
+                damaged_ranges,
+                preferred,
+            };
+            let repaired = self.rewrite(segment, &plan);
             self.record(repaired, &mut outcome);
         }
+
         if let Some(end) = prefix_end {
             // Records above the cleaner offset may be compacted, too, if they were copied from
             // another replica.
@@ -192,28 +234,31 @@ impl Round<'_> {
                 self.record(repaired, &mut outcome);
             }
         }
+
         if self.log.damaged_ranges().is_empty() {
             let filled = self.fill_offset_gaps();
             self.record(filled, &mut outcome);
         }
+
         outcome
     }
 
+    /// Adds the result of one step to the outcome. Lost offsets are already in it.
     fn record(&self, repaired: Result<(), Stop>, outcome: &mut Outcome) {
-        let partition = self.log.topic_partition();
         match repaired {
             Ok(()) | Err(Stop::Lost | Stop::Local(CleanError::Aborted)) => {}
             Err(Stop::Waiting) => outcome.is_waiting = true,
             Err(Stop::Local(error)) => {
-                let is_new_damage = |error| {
-                    self.log
-                        .record_new_damage(error, Blocking::Allowed)
-                        .unwrap_or(false)
-                };
-                if !matches!(&error, CleanError::Storage(error) if is_new_damage(error)) {
-                    tracing::warn!(%partition, %error, "failed to rewrite a damaged segment");
-                    outcome.has_failed = true;
+                // The rewrite may have hit damage that was unknown. The next round includes it.
+                if let CleanError::Storage(cause) = &error
+                    && let Ok(true) = self.log.record_new_damage(cause, Blocking::Allowed)
+                {
+                    return;
                 }
+
+                let partition = self.log.topic_partition();
+                tracing::warn!(%partition, %error, "failed to rewrite a damaged segment");
+                outcome.has_failed = true;
             }
         }
     }
@@ -228,53 +273,62 @@ impl Round<'_> {
         lost: &mut Vec<Range<i64>>,
     ) -> Result<bool, Stop> {
         let offsets = segment.start.max(self.log.local_start_offset())..segment.end;
-        if let Some((_, bytes)) = self
-            .progress
-            .oversized
-            .iter()
-            .find(|(known, _)| *known == offsets)
-        {
+
+        // If the batches did not fit in an earlier round, do not fetch them again until there is
+        // space.
+        let oversized = &mut self.progress.oversized;
+        if let Some((_, bytes)) = oversized.iter().find(|(earlier, _)| *earlier == offsets) {
             self.log
                 .disk()
                 .check_free_space(*bytes)
                 .map_err(CleanError::from)?;
         }
-        self.progress
-            .oversized
-            .retain(|(known, _)| known.end != offsets.end);
-        let (mut is_exact, mut is_accepted, mut fetched_bytes) = (true, true, 0);
+        oversized.retain(|(earlier, _)| earlier.end != offsets.end);
+
+        let mut is_exact = true;
+        let mut is_accepted = true;
+        let mut fetched_bytes = 0;
         for range in damaged_ranges {
             let survey = self.fetch(offsets_of(range), None)?;
             fetched_bytes += survey.bytes;
+
+            // The size of damage at the end of a segment may differ from that of its batches.
             let is_original = self.log.is_uncompacted()
                 && range.next_offset == segment.end
                 && !survey.is_compacted
                 && survey.bytes > 0;
             is_exact &= survey.fits(range) || is_original;
+
             is_accepted &= survey.lost.iter().all(|offsets| self.is_accepted(offsets));
             lost.extend(survey.lost);
         }
+
         if !preferred.is_empty() && !self.log.is_uncompacted() {
             let survey = self.fetch(preferred.start..preferred.end.min(segment.end), None)?;
             is_exact &= survey.bytes == 0;
         }
+
         if !is_accepted {
             return Err(Stop::Lost);
         }
+
         // The size of a segment whose file is lost says nothing about the space that it needs.
         if let Err(error) = self.log.disk().check_free_space(fetched_bytes) {
             self.progress.oversized.push((offsets, fetched_bytes));
             return Err(Stop::Local(error.into()));
         }
+
         Ok(is_exact)
     }
 
+    /// Returns whether all of `lost` may be dropped.
     fn is_accepted(&self, lost: &Range<i64>) -> bool {
         self.accepted
             .iter()
             .any(|accepted| accepted.start <= lost.start && lost.end <= accepted.end)
     }
 
+    /// Returns whether the operator has accepted any part of `lost`.
     fn is_confirmed(&self, lost: &Range<i64>) -> bool {
         self.confirmed.iter().any(|offsets| overlaps(offsets, lost))
     }
@@ -283,9 +337,10 @@ impl Round<'_> {
     /// changed since.
     fn needs_operator(&self, lost: &Range<i64>) -> bool {
         let current = self.log.damaged_ranges();
-        let mut refused = self.progress.refused.iter();
-        !self.is_confirmed(lost)
-            && refused.any(|(offsets, damage)| offsets == lost && *damage == *current)
+        let is_unchanged = |(offsets, damage): &(Range<i64>, Vec<DamagedRange>)| {
+            offsets == lost && *damage == *current
+        };
+        !self.is_confirmed(lost) && self.progress.refused.iter().any(is_unchanged)
     }
 
     /// Returns whether a rewrite of `segment` would stop at one of the `lost` ranges again.
@@ -321,68 +376,91 @@ impl Round<'_> {
         prefix: Range<i64>,
         lost: &mut Vec<Range<i64>>,
     ) -> Result<(), Stop> {
-        let (known, mut oldest_ms) = (lost.len(), first_timestamp_ms(self.log));
-        for range in self.damage_in(&prefix) {
-            oldest_ms = oldest_ms.min(
-                self.fetch(offsets_of(&range), None)?
-                    .first_ms
-                    .unwrap_or(i64::MAX),
-            );
-        }
-        let is_safe = self.is_recent(oldest_ms);
+        let oldest_ms = self.oldest_timestamp_ms(&prefix)?;
+        let may_combine = self.is_recent(oldest_ms);
+
+        // If a tombstone may have expired, the batches of outdated replicas count as lost.
         self.sources.high_watermark_min = prefix.end;
-        for range in self.damage_in(&prefix).iter().filter(|_| !is_safe) {
-            let survey = self.fetch(offsets_of(range), None)?;
-            lost.extend(
-                survey
-                    .lost
-                    .into_iter()
-                    .filter(|offsets| !self.is_accepted(offsets)),
-            );
-        }
-        if lost.len() > known {
-            return Err(Stop::Lost);
-        }
-        let (replicas, mut is_waiting) = (self.sources.replicas.clone(), false);
-        for replica in &replicas {
-            self.sources.replicas = vec![*replica];
-            let replaced = self.rewrite(prefix.clone(), &Plan::OneReplica);
-            self.sources.replicas.clone_from(&replicas);
-            match replaced {
-                Err(Stop::Waiting) => is_waiting |= replica.is_in_sync,
-                Err(Stop::Lost) => {}
-                done => return done,
+        if !may_combine {
+            let lost_before = lost.len();
+            for range in self.damage_in(&prefix) {
+                let survey = self.fetch(offsets_of(&range), None)?;
+                lost.extend(
+                    survey
+                        .lost
+                        .into_iter()
+                        .filter(|offsets| !self.is_accepted(offsets)),
+                );
+            }
+            if lost.len() > lost_before {
+                return Err(Stop::Lost);
             }
         }
-        if is_waiting {
-            return Err(Stop::Waiting);
+
+        match self.rewrite_from_one_replica(&prefix) {
+            Err(Stop::Lost) => {}
+            replaced => return replaced,
         }
-        if is_safe {
+
+        // No single replica can replace this one, so combine them where that is safe or accepted.
+        if may_combine {
             self.sources.high_watermark_min = i64::MIN;
         }
         for (segment, _) in self.log.segments_to_repair() {
             let damaged_ranges = self.damage_in(&segment);
-            if is_safe || damaged_ranges.is_empty() || self.has_accepted(&damaged_ranges) {
+            if may_combine || damaged_ranges.is_empty() || self.has_accepted(&damaged_ranges) {
                 self.rewrite(segment, &Plan::Combination { damaged_ranges })?;
             } else if segment.start < prefix.end {
-                lost.extend(
-                    damaged_ranges
-                        .iter()
-                        .map(offsets_of)
-                        .filter(|offsets| !offsets.is_empty()),
-                );
+                let damaged = damaged_ranges.iter().map(offsets_of);
+                lost.extend(damaged.filter(|offsets| !offsets.is_empty()));
             }
         }
         Ok(())
     }
 
+    /// Returns the oldest timestamp of the first intact batch, and of the first copy of each
+    /// damaged range in `prefix`.
+    fn oldest_timestamp_ms(&mut self, prefix: &Range<i64>) -> Result<i64, Stop> {
+        let mut oldest_ms = first_timestamp_ms(self.log);
+        for range in self.damage_in(prefix) {
+            let survey = self.fetch(offsets_of(&range), None)?;
+            if let Some(first_ms) = survey.first_ms {
+                oldest_ms = oldest_ms.min(first_ms);
+            }
+        }
+        Ok(oldest_ms)
+    }
+
+    /// Tries each replica as the only source of `prefix`. Fails with [`Stop::Lost`] if none
+    /// qualifies, unless the round must wait for an in-sync one.
+    fn rewrite_from_one_replica(&mut self, prefix: &Range<i64>) -> Result<(), Stop> {
+        let replicas = self.sources.replicas.clone();
+        let mut is_waiting = false;
+
+        for replica in &replicas {
+            self.sources.replicas = vec![*replica];
+            let replaced = self.rewrite(prefix.clone(), &Plan::OneReplica);
+            self.sources.replicas.clone_from(&replicas);
+
+            match replaced {
+                Err(Stop::Waiting) => is_waiting |= replica.is_in_sync,
+                Err(Stop::Lost) => {}
+                Ok(()) | Err(Stop::Local(_)) => return replaced,
+            }
+        }
+
+        Err(if is_waiting {
+            Stop::Waiting
+        } else {
+            Stop::Lost
+        })
+    }
+
     /// Returns whether no tombstone or marker after a record with this timestamp can have expired
     /// on any replica.
     fn is_recent(&self, timestamp_ms: i64) -> bool {
-        timestamp_ms
-            > self
-                .now_ms
-                .saturating_sub(self.log.config().delete_retention_ms)
+        let delete_retention_ms = self.log.config().delete_retention_ms;
+        timestamp_ms > self.now_ms.saturating_sub(delete_retention_ms)
     }
 
     /// Returns the local values that the only replica of the sources must have. A replica that is
@@ -392,6 +470,7 @@ impl Round<'_> {
         if self.sources.is_catching_up() {
             return Ok(LatestValues::default());
         }
+
         LatestValues::read(self.log, end, self.now_ms).map_err(|error| match error {
             ReadError::Storage(error) => Stop::Local(error.into()),
             _ => Stop::Local(CleanError::Aborted),
@@ -401,66 +480,74 @@ impl Round<'_> {
     /// Rewrites the segments that contain `offsets`. Damaged offsets come from other replicas.
     pub(super) fn rewrite(&mut self, offsets: Range<i64>, plan: &Plan) -> Result<(), Stop> {
         let mut rewrite = self.log.rewrite(offsets, self.now_ms)?;
-        let (offsets, damaged_ranges) = (rewrite.offsets(), rewrite.damaged_ranges().to_vec());
-        let (preferred, unconfirmed) = match plan {
-            Plan::Segment {
-                damaged_ranges: planned,
-                ..
-            }
-            | Plan::Combination {
-                damaged_ranges: planned,
-            } if *planned != damaged_ranges => {
-                return Err(CleanError::Aborted.into());
-            }
-            Plan::Segment { preferred, .. } => (preferred, LatestValues::default()),
-            Plan::Combination { .. } => (&(0..0), LatestValues::default()),
-            Plan::OneReplica => (&offsets, self.values_to_confirm(offsets.end)?),
+        let offsets = rewrite.offsets();
+        let damaged_ranges = rewrite.damaged_ranges().to_vec();
+        if plan.is_outdated(&damaged_ranges) {
+            return Err(CleanError::Aborted.into());
+        }
+
+        self.unconfirmed = match plan {
+            Plan::OneReplica => self.values_to_confirm(offsets.end)?,
+            Plan::Segment { .. } | Plan::Combination { .. } => LatestValues::default(),
         };
-        self.unconfirmed = unconfirmed;
-        let preferred = preferred.start.max(self.log.local_start_offset())..preferred.end;
-        let (mut offset, mut dropped, is_damaged) =
-            (offsets.start, Vec::new(), !damaged_ranges.is_empty());
+
+        let mut preferred = plan.preferred(&offsets);
+        preferred.start = preferred.start.max(self.log.local_start_offset());
         let is_compacted_differently = !matches!(plan, Plan::Segment { .. })
             || (!preferred.is_empty() && !self.log.is_uncompacted());
+
+        // Each step appends the intact batches before a damaged range, and then that range. The
+        // final `None` stands for the batches after the last one.
+        let mut offset = offsets.start;
+        let mut dropped = Vec::new();
         for damaged in damaged_ranges.iter().map(Some).chain([None]) {
             let range = damaged.map_or(offsets.end..offsets.end, offsets_of);
             while offset < range.start {
                 offset = self.append_intact(&mut rewrite, offset..range.start, &preferred, plan)?;
             }
             let fetched = self.fetch(offset..range.end, Some(&mut rewrite))?;
+
             // The source may differ from the one in the survey, or may have been compacted since.
-            if !is_compacted_differently
-                && !self.log.is_uncompacted()
-                && damaged.is_some_and(|range| !fetched.fits(range))
-            {
+            let must_fit = !is_compacted_differently && !self.log.is_uncompacted();
+            if must_fit && damaged.is_some_and(|range| !fetched.fits(range)) {
                 return Err(CleanError::Aborted.into());
             }
+
             // An outdated replica may have answered in place of the one that the survey has found.
             let uses_any_replica = matches!(plan, Plan::Combination { .. })
                 && self.sources.high_watermark_min == i64::MIN;
             if uses_any_replica
-                && fetched
-                    .first_ms
-                    .is_some_and(|first_ms| !self.is_recent(first_ms))
+                && let Some(first_ms) = fetched.first_ms
+                && !self.is_recent(first_ms)
             {
                 return Err(Stop::Waiting);
             }
+
             dropped.extend(fetched.lost);
             if *plan == Plan::OneReplica && !dropped.is_empty() {
                 return Err(Stop::Lost);
             }
             offset = range.end.max(rewrite.next_offset());
         }
+
         if let Some(offset) = self.unconfirmed.first_unconfirmed() {
-            tracing::warn!(partition = %self.log.topic_partition(), offset, source = ?self.sources.replicas.first().map(|source| source.broker_id),
-                "another replica lacks the latest value of a key; not using it for the repair");
+            let source = self.sources.replicas.first().map(|source| source.broker_id);
+            tracing::warn!(
+                partition = %self.log.topic_partition(),
+                offset,
+                ?source,
+                "another replica lacks the latest value of a key; not using it for the repair"
+            );
             return Err(Stop::Lost);
         }
+
         let segments = rewrite.finish(is_compacted_differently)?;
+        let is_damaged = !damaged_ranges.is_empty();
         self.report_rewrite(&offsets, segments, is_damaged, &dropped);
         Ok(())
     }
 
+    /// Logs and counts a finished rewrite.
     fn report_rewrite(
         &self,
         offsets: &Range<i64>,
@@ -477,6 +564,7 @@ impl Round<'_> {
         for offsets in dropped {
             tracing::warn!(%partition, ?offsets, "dropped lost records");
         }
+
         self.counts.record_rewrite(segments, dropped);
     }
 
@@ -489,20 +577,19 @@ impl Round<'_> {
         preferred: &Range<i64>,
         plan: &Plan,
     ) -> Result<i64, Stop> {
-        let (offset, is_replaced) = (intact.start, *plan == Plan::OneReplica);
+        let offset = intact.start;
         if !preferred.contains(&offset) {
             let end = if offset < preferred.start {
-                preferred.start
+                intact.end.min(preferred.start)
             } else {
-                i64::MAX
+                intact.end
             };
-            return Ok(rewrite.copy(offset..intact.end.min(end), false)?);
+            return Ok(rewrite.copy(offset..end, false)?);
         }
-        match self.sources.find(
-            offset..intact.end.min(preferred.end),
-            offset,
-            Local::Readable,
-        ) {
+
+        let is_replaced = *plan == Plan::OneReplica;
+        let wanted = offset..intact.end.min(preferred.end);
+        match self.sources.find(wanted, offset, Local::Readable) {
             // A batch that lacks records is not better than the local one.
             Found::Batches(copy) if is_replaced || !copy.is_compacted => {
                 let end = rewrite.offsets().end;
@@ -510,6 +597,7 @@ impl Round<'_> {
             }
             Found::Unavailable => Err(Stop::Waiting),
             _ if is_replaced => Err(Stop::Lost),
+            // Keep one local batch. The other replicas may have the next one.
             _ => Ok(rewrite.copy(intact, true)?),
         }
     }
@@ -520,70 +608,75 @@ impl Round<'_> {
         offsets: Range<i64>,
         mut rewrite: Option<&mut Rewrite<'_>>,
     ) -> Result<Survey, Stop> {
-        let mut survey = Survey::default();
         // The batch that contains the log start offset may start before it.
-        let (mut floor, mut offset) = (
-            offsets.start,
-            offsets.start.max(self.log.local_start_offset()),
-        );
-        survey.has_offsets = offset < offsets.end;
+        let mut floor = offsets.start;
+        let mut offset = offsets.start.max(self.log.local_start_offset());
+        let mut survey = Survey {
+            has_offsets: offset < offsets.end,
+            ..Survey::default()
+        };
+
         while offset < offsets.end {
-            offset = match (
-                self.sources
-                    .find(offset..offsets.end, floor, Local::Damaged),
-                rewrite.as_deref_mut(),
-            ) {
-                (Found::Unavailable, _) => return Err(Stop::Waiting),
-                (Found::Batches(copy), rewrite) => {
-                    survey.bytes += copy
-                        .batches
-                        .iter()
-                        .map(|(_, bytes)| bytes.len() as u64)
-                        .sum::<u64>();
-                    survey.is_compacted |= copy.is_compacted;
-                    survey.first_ms = survey
-                        .first_ms
-                        .or(copy.batches.first().map(|(batch, _)| batch.max_timestamp()));
-                    match rewrite {
+            match self
+                .sources
+                .find(offset..offsets.end, floor, Local::Damaged)
+            {
+                Found::Batches(copy) => {
+                    survey.add(&copy);
+                    offset = match rewrite.as_deref_mut() {
                         Some(rewrite) => self.append(rewrite, &copy, floor..offsets.end)?,
                         None => copy.next_offset,
-                    }
+                    };
                 }
-                (Found::Missing { next_offset }, rewrite) => {
+                Found::Missing { next_offset } => {
                     let lost = offset..self.first_available(next_offset..offsets.end)?;
-                    if let Some(rewrite) = rewrite {
-                        self.is_accepted(&lost).then_some(()).ok_or(Stop::Lost)?;
-                        let hides_aborted = rewrite.append_lost(lost.clone())?;
-                        if !hides_aborted && !self.is_confirmed(&lost) {
-                            self.progress
-                                .refused
-                                .push((lost, self.log.damaged_ranges().to_vec()));
-                            return Err(Stop::Lost);
-                        }
+                    if let Some(rewrite) = rewrite.as_deref_mut() {
+                        self.append_lost(rewrite, &lost)?;
                     }
-                    survey.lost.push(lost.clone());
-                    lost.end
+                    offset = lost.end;
+                    survey.lost.push(lost);
                 }
-            };
+                Found::Unavailable => return Err(Stop::Waiting),
+            }
             floor = offset;
         }
+
         Ok(survey)
+    }
+
+    /// Drops the `lost` offsets from the rewrite. Fails unless their loss is accepted. Only the
+    /// operator can accept a loss that may expose aborted records.
+    fn append_lost(&mut self, rewrite: &mut Rewrite<'_>, lost: &Range<i64>) -> Result<(), Stop> {
+        if !self.is_accepted(lost) {
+            return Err(Stop::Lost);
+        }
+
+        let hides_aborted = rewrite.append_lost(lost.clone())?;
+        if !hides_aborted && !self.is_confirmed(lost) {
+            let damage = self.log.damaged_ranges().to_vec();
+            self.progress.refused.push((lost.clone(), damage));
+            return Err(Stop::Lost);
+        }
+        Ok(())
     }
 
     /// Returns the first of `offsets` that a replica has, or their end. Skips only offsets that all
     /// replicas have reported as missing.
     pub(super) fn first_available(&mut self, offsets: Range<i64>) -> Result<i64, Stop> {
+        // Continue an unfinished search of an earlier round.
         let excluded = &self.progress.excluded;
-        let known = excluded
+        let resumed = excluded
             .iter()
-            .position(|known| known.contains(&offsets.start));
-        let mut offset = known.map_or(offsets.start, |known| excluded[known].end);
+            .position(|range| range.contains(&offsets.start));
+        let mut offset = resumed.map_or(offsets.start, |index| excluded[index].end);
+
         for _ in 0..SEARCH_STEPS_MAX {
             // Retention continues during the search.
             offset = offset.max(self.log.local_start_offset());
             if offset >= offsets.end {
                 return Ok(offsets.end);
             }
+
             match self
                 .sources
                 .find(offset..offsets.end, i64::MIN, Local::Damaged)
@@ -593,8 +686,9 @@ impl Round<'_> {
                 Found::Missing { next_offset } => offset = next_offset,
             }
         }
-        match known {
-            Some(known) => self.progress.excluded[known].end = offset,
+
+        match resumed {
+            Some(index) => self.progress.excluded[index].end = offset,
             None => self.progress.excluded.push(offsets.start..offset),
         }
         Err(Stop::Waiting)
@@ -610,6 +704,7 @@ impl Round<'_> {
         for (batch, bytes) in &copy.batches {
             self.counts.record_fetched(bytes.len());
             self.unconfirmed.confirm(batch, bytes);
+
             match batch {
                 // The replacement for a lost range may exceed the segment.
                 AnyBatch::Current(header)
@@ -617,13 +712,14 @@ impl Round<'_> {
                         && (header.base_offset < bounds.start
                             || header.next_offset() > bounds.end) =>
                 {
-                    rewrite.append_empty(
-                        header.base_offset.max(bounds.start)..header.next_offset().min(bounds.end),
-                    )?;
+                    let start = header.base_offset.max(bounds.start);
+                    let end = header.next_offset().min(bounds.end);
+                    rewrite.append_empty(start..end)?;
                 }
                 _ => rewrite.append(batch, bytes)?,
             }
         }
+
         Ok(copy.next_offset.max(rewrite.next_offset()))
     }
 }

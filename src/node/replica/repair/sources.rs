@@ -18,6 +18,7 @@ use ottla_storage::names::FileKind;
 
 /// Maximum number of requests in the search for a batch that both logs have.
 const SHARED_BATCH_FETCHES_MAX: usize = 16;
+/// Number of those requests after which the search skips to the end of the damaged range.
 const FETCHES_IN_RANGE_MAX: usize = 4;
 
 /// Another replica of the partition.
@@ -42,6 +43,7 @@ pub(crate) enum Response {
     Unavailable,
 }
 
+/// The other replicas of a partition, from which a round fetches batches.
 pub(super) struct Sources<'a> {
     pub log: &'a Log,
     /// In the order of preference.
@@ -63,6 +65,7 @@ pub(super) struct Batches {
     pub next_offset: i64,
     /// Whether offsets or records are missing.
     pub is_compacted: bool,
+    /// Whether the epoch of a batch differs from the local leader epoch cache.
     has_other_epoch: bool,
 }
 
@@ -88,88 +91,114 @@ impl Sources<'_> {
     /// the local leader epochs.
     pub fn may_have_rejected_copy(&mut self, lost: &Range<i64>) -> bool {
         let is_copy = |batch: AnyBatch| batch.last_offset() < lost.end;
-        let mut replicas = self.replicas.iter();
-        replicas.any(|source| match (self.fetch)(source.broker_id, lost.start) {
-            Response::Records { records, .. } => AnyBatch::parse(&records).is_ok_and(is_copy),
-            Response::Missing { .. } => false,
-            Response::Unavailable => true,
+
+        self.replicas.iter().any(|source| {
+            let response = (self.fetch)(source.broker_id, lost.start);
+            match response {
+                Response::Records { records, .. } => AnyBatch::parse(&records).is_ok_and(is_copy),
+                Response::Missing { .. } => false,
+                Response::Unavailable => true,
+            }
         })
     }
 
     /// Returns whether this replica is outside the ISR, and lacks committed records of the first
     /// source.
     pub fn is_catching_up(&mut self) -> bool {
-        let (Some(source), i64::MIN) = (self.replicas.first(), self.consistent_end) else {
+        let is_in_isr = self.consistent_end != i64::MIN;
+        if is_in_isr {
+            return false;
+        }
+        let Some(source) = self.replicas.first() else {
             return false;
         };
-        let end = self.log.log_end_offset();
-        matches!((self.fetch)(source.broker_id, end), Response::Records { high_watermark, .. } if high_watermark > end)
+
+        let log_end = self.log.log_end_offset();
+        match (self.fetch)(source.broker_id, log_end) {
+            Response::Records { high_watermark, .. } => high_watermark > log_end,
+            Response::Missing { .. } | Response::Unavailable => false,
+        }
     }
 
     /// Returns the next batches of `offsets` from the first replica that has them. No batch with
     /// records starts before `floor`.
     pub fn find(&mut self, offsets: Range<i64>, floor: i64, local: Local) -> Found {
-        let (mut other_epoch, mut gap_ends, mut is_unavailable) = (None, Vec::new(), false);
+        // The first copy with an unexpected epoch. It is used only if no replica has a matching
+        // one.
+        let mut other_epoch = None;
+        // The ends of the offset gaps that replicas have at the start of `offsets`.
+        let mut gap_ends = Vec::new();
         let mut missing_end = offsets.end;
+        let mut is_unavailable = false;
+
         for source in self.replicas.clone() {
-            let found = match (self.fetch)(source.broker_id, offsets.start) {
-                // Without records, the offset is the log end of that replica.
-                Response::Records {
-                    records,
-                    high_watermark,
-                } if records.is_empty()
-                    || (!source.is_in_sync && high_watermark < self.high_watermark_min) =>
-                {
-                    Found::Missing {
-                        next_offset: offsets.end,
-                    }
-                }
-                Response::Records {
-                    records,
-                    high_watermark,
-                } => self.check(source, records, high_watermark, &offsets, floor),
-                Response::Missing { next_offset } => Found::Missing {
-                    next_offset: next_offset.unwrap_or(offsets.start),
-                },
-                Response::Unavailable => Found::Unavailable,
-            };
-            match found {
+            match self.find_on(source, &offsets, floor) {
                 Found::Batches(copy) if copy.batches.is_empty() && self.log.is_uncompacted() => {
-                    gap_ends.push(copy.next_offset)
+                    gap_ends.push(copy.next_offset);
                 }
                 Found::Batches(copy) if copy.has_other_epoch => {
-                    other_epoch = other_epoch.or(Some(copy))
+                    other_epoch.get_or_insert(copy);
                 }
                 Found::Batches(copy) => return Found::Batches(copy),
                 Found::Missing { next_offset } => missing_end = missing_end.min(next_offset),
                 Found::Unavailable => {
-                    is_unavailable |= source.is_in_sync || local == Local::Damaged
+                    is_unavailable |= source.is_in_sync || local == Local::Damaged;
                 }
             }
         }
-        // In a log without compaction, an offset gap may be damage of that replica.
+
+        if let Some(copy) = other_epoch {
+            return Found::Batches(copy);
+        }
+
+        // In a log without compaction, an offset gap may be damage of that replica, so it counts
+        // only if all replicas have it.
         let is_common_gap = local == Local::Damaged && gap_ends.len() == self.replicas.len();
         let gap_end = gap_ends.into_iter().min();
-        let gap = gap_end
-            .filter(|_| is_common_gap)
-            .map(|next_offset| Batches {
+        if is_common_gap && let Some(next_offset) = gap_end {
+            return Found::Batches(Batches {
                 next_offset,
                 is_compacted: true,
                 ..Batches::default()
             });
-        match other_epoch.or(gap) {
-            Some(copy) => Found::Batches(copy),
-            None if is_unavailable => Found::Unavailable,
-            None => Found::Missing {
-                next_offset: missing_end
-                    .min(gap_end.unwrap_or(i64::MAX))
-                    .max(offsets.start + 1),
+        }
+
+        if is_unavailable {
+            return Found::Unavailable;
+        }
+
+        let next_offset = missing_end.min(gap_end.unwrap_or(i64::MAX));
+        Found::Missing {
+            next_offset: next_offset.max(offsets.start + 1),
+        }
+    }
+
+    /// Like [`Self::find`], for one replica.
+    fn find_on(&mut self, source: Source, offsets: &Range<i64>, floor: i64) -> Found {
+        match (self.fetch)(source.broker_id, offsets.start) {
+            Response::Records {
+                records,
+                high_watermark,
+            } => {
+                // Without records, the offset is the log end of that replica.
+                let is_outdated = !source.is_in_sync && high_watermark < self.high_watermark_min;
+                if records.is_empty() || is_outdated {
+                    return Found::Missing {
+                        next_offset: offsets.end,
+                    };
+                }
+
+                self.check(source, records, high_watermark, offsets, floor)
+            }
+            Response::Missing { next_offset } => Found::Missing {
+                next_offset: next_offset.unwrap_or(offsets.start),
             },
+            Response::Unavailable => Found::Unavailable,
         }
     }
 
     /// Returns the offset below which the batches of `source` belong to the local log, whatever
-    /// their epoch.
+    /// their epoch. Returns `None` if the replica stops responding.
     fn shared_end(
         &mut self,
         source: Source,
@@ -185,10 +214,9 @@ impl Sources<'_> {
         if range_end <= committed_end {
             return Some(committed_end);
         }
-        Some(
-            self.find_shared_batch(source, records.clone(), range_end)?
-                .max(committed_end),
-        )
+
+        let shared_offset = self.find_shared_batch(source, records.clone(), range_end)?;
+        Some(shared_offset.max(committed_end))
     }
 
     /// Returns the offset of a batch of `source` that the local log also has; the two logs are
@@ -201,7 +229,9 @@ impl Sources<'_> {
         mut records: Bytes,
         range_end: i64,
     ) -> Option<i64> {
-        let (mut next_offset, mut fetches) = (None, 0..SHARED_BATCH_FETCHES_MAX);
+        let mut next_offset = None;
+        let mut fetches = 0;
+
         loop {
             while let Some((AnyBatch::Current(batch), _)) = split_valid_batch(&mut records) {
                 if batch.base_offset < self.log.log_end_offset()
@@ -214,21 +244,24 @@ impl Sources<'_> {
                 }
                 next_offset = Some(batch.next_offset());
             }
+
             // The epoch after the range is certain, so a long search continues there.
-            if fetches.start == FETCHES_IN_RANGE_MAX {
+            if fetches == FETCHES_IN_RANGE_MAX {
                 next_offset = next_offset.map(|next| next.max(range_end));
             }
-            let offset = next_offset
-                .take()
-                .filter(|offset| *offset < self.log.log_end_offset());
-            match offset
-                .zip(fetches.next())
-                .map(|(offset, _)| (self.fetch)(source.broker_id, offset))
-            {
-                Some(Response::Records { records: next, .. }) => records = next,
-                Some(Response::Missing { next_offset: next }) => next_offset = next,
-                Some(Response::Unavailable) => return None,
-                None => return Some(i64::MIN),
+
+            let Some(offset) = next_offset.take() else {
+                return Some(i64::MIN);
+            };
+            if offset >= self.log.log_end_offset() || fetches == SHARED_BATCH_FETCHES_MAX {
+                return Some(i64::MIN);
+            }
+
+            fetches += 1;
+            match (self.fetch)(source.broker_id, offset) {
+                Response::Records { records: next, .. } => records = next,
+                Response::Missing { next_offset: next } => next_offset = next,
+                Response::Unavailable => return None,
             }
         }
     }
@@ -247,6 +280,7 @@ impl Sources<'_> {
         else {
             return Found::Unavailable;
         };
+
         let mut copy = Batches {
             next_offset: offsets.start,
             ..Batches::default()
@@ -254,55 +288,71 @@ impl Sources<'_> {
         while copy.next_offset < offsets.end
             && let Some((batch, bytes)) = split_valid_batch(&mut records)
         {
-            let (first, is_first) = (batch.first_offset(&bytes), copy.batches.is_empty());
-            let record_count = record_count(&batch, first);
-            let lowest = if is_first { floor } else { copy.next_offset };
-            // The checksum does not cover the offset, so the next batch must not contradict it.
-            let is_contradicted = first > copy.next_offset
+            let first_offset = batch.first_offset(&bytes);
+            let record_count = record_count(&batch, first_offset);
+            let is_first = copy.batches.is_empty();
+
+            // The batch must continue the previous one. The checksum does not cover the offset, so
+            // the next batch must not contradict it either.
+            let lowest_offset = if is_first { floor } else { copy.next_offset };
+            let advances = batch.next_offset() > copy.next_offset;
+            let starts_too_early = first_offset < lowest_offset && record_count > 0;
+            let follows_gap = first_offset > copy.next_offset;
+            let is_contradicted = follows_gap
                 && AnyBatch::parse(&records)
                     .is_ok_and(|next| next.last_offset() < batch.next_offset());
-            if batch.next_offset() <= copy.next_offset
-                || (first < lowest && record_count > 0)
-                || is_contradicted
-            {
+            if !advances || starts_too_early || is_contradicted {
                 break;
             }
+
             // A batch after the range only shows that the range is empty. Its epoch may be one that
             // a follower cannot fetch before this repair.
-            let ends_committed_gap = source.is_in_sync && offsets.end <= first.min(high_watermark);
+            let ends_committed_gap =
+                source.is_in_sync && offsets.end <= first_offset.min(high_watermark);
             let is_other_epoch = !ends_committed_gap
                 && matches!(batch, AnyBatch::Current(_))
-                && self.log.expected_epoch(first) != batch.leader_epoch();
-            if is_other_epoch
-                && batch.next_offset().min(offsets.end) > shared_end
-                && !has_header(self.log, &bytes, first)
-            {
-                // An in-sync replica commits or truncates the batch soon.
-                return match (is_first, source.is_in_sync) {
-                    (true, true) => Found::Unavailable,
-                    (true, false) if first <= offsets.start => Found::Missing {
+                && self.log.expected_epoch(first_offset) != batch.leader_epoch();
+
+            // A batch with an unexpected epoch needs another proof that it belongs to the local
+            // log.
+            let is_shared = batch.next_offset().min(offsets.end) <= shared_end;
+            if is_other_epoch && !is_shared && !has_header(self.log, &bytes, first_offset) {
+                if is_first && source.is_in_sync {
+                    // An in-sync replica commits or truncates the batch soon.
+                    return Found::Unavailable;
+                }
+                if is_first && first_offset <= offsets.start {
+                    return Found::Missing {
                         next_offset: batch.next_offset(),
-                    },
-                    _ => finished(copy, offsets),
-                };
+                    };
+                }
+                break;
             }
+
+            // Return the matching batches separately, because `find` prefers them.
             if is_other_epoch && !is_first && !copy.has_other_epoch {
                 break;
             }
             copy.has_other_epoch |= is_other_epoch;
-            if first > copy.next_offset {
+
+            // In a log without compaction, a gap is returned without batches, so that `find` can
+            // compare it with the other replicas.
+            if follows_gap {
                 if self.log.is_uncompacted() && !is_first {
                     break;
                 }
-                (copy.is_compacted, copy.next_offset) = (true, first.min(offsets.end));
-                if self.log.is_uncompacted() || first >= offsets.end {
+                copy.is_compacted = true;
+                copy.next_offset = first_offset.min(offsets.end);
+                if self.log.is_uncompacted() || first_offset >= offsets.end {
                     break;
                 }
             }
-            copy.is_compacted |= record_count < batch.next_offset() - first;
+
+            copy.is_compacted |= record_count < batch.next_offset() - first_offset;
             copy.next_offset = batch.next_offset();
             copy.batches.push((batch, bytes));
         }
+
         finished(copy, offsets)
     }
 }
@@ -318,10 +368,14 @@ fn has_header(log: &Log, batch: &[u8], offset: i64) -> bool {
     else {
         return false;
     };
-    let Ok(file) = File::open(log.path().join(FileKind::Log.file_name(range.segment_base))) else {
+
+    let path = log.path().join(FileKind::Log.file_name(range.segment_base));
+    let Ok(file) = File::open(path) else {
         return false;
     };
-    let (mut position, mut bytes) = (range.position, [0; HEADER_BYTES]);
+
+    let mut position = range.position;
+    let mut bytes = [0; HEADER_BYTES];
     while position < range.end
         && file.read_exact_at(&mut bytes, position).is_ok()
         && let Ok(header) = BatchHeader::parse(&bytes)
@@ -334,6 +388,7 @@ fn has_header(log: &Log, batch: &[u8], offset: i64) -> bool {
     false
 }
 
+/// Returns the number of records of a batch. A legacy message counts one for each of its offsets.
 fn record_count(batch: &AnyBatch, first_offset: i64) -> i64 {
     match batch {
         AnyBatch::Current(header) => i64::from(header.record_count),
@@ -341,6 +396,7 @@ fn record_count(batch: &AnyBatch, first_offset: i64) -> i64 {
     }
 }
 
+/// Returns `copy` as the result for `offsets`, unless it covers none of them.
 fn finished(copy: Batches, offsets: &Range<i64>) -> Found {
     if copy.next_offset > offsets.start {
         Found::Batches(copy)
@@ -354,8 +410,12 @@ fn finished(copy: Batches, offsets: &Range<i64>) -> Found {
 /// Removes the first batch from `records`, if it is complete and has a valid checksum.
 fn split_valid_batch(records: &mut Bytes) -> Option<(AnyBatch, Bytes)> {
     let batch = AnyBatch::parse(records).ok()?;
-    let is_valid = batch.crc_is_valid(records.get(..batch.size_bytes())?);
-    is_valid.then(|| (batch, records.split_to(batch.size_bytes())))
+    if !batch.crc_is_valid(records.get(..batch.size_bytes())?) {
+        return None;
+    }
+
+    let bytes = records.split_to(batch.size_bytes());
+    Some((batch, bytes))
 }
 
 pub(super) fn offsets_of(range: &DamagedRange) -> Range<i64> {

@@ -43,7 +43,7 @@ use tokio::task;
 use queue::Queue;
 pub use queue::Queued;
 pub(crate) use queued_jobs::QueuedJobs;
-use watch::Watch;
+use watch::{Watch, WriteId};
 
 use crate::sync;
 
@@ -57,6 +57,7 @@ const QUEUE_STUCK_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// I/O queues of all log directories.
 pub(crate) struct DirIo {
+    /// The index of a directory in this list is its number.
     queues: Vec<DirQueue>,
     watch: Arc<Watch>,
     /// Maximum number of runtime threads that may write to one directory concurrently. `None` if
@@ -66,13 +67,14 @@ pub(crate) struct DirIo {
     queue_stuck_timeout: Duration,
 }
 
+/// I/O state of one log directory.
 struct DirQueue {
     dir: Uuid,
     /// Number of runtime threads that are writing to the directory, if it has a limit.
     inline_writers: CachePadded<AtomicUsize>,
     /// The writes of runtime threads that the last call of [`DirIo::is_hanging`] has seen, and when
     /// a call first saw each.
-    seen_writes: Mutex<HashMap<(usize, u64), Instant>>,
+    seen_writes: Mutex<HashMap<WriteId, Instant>>,
     queue: Arc<Queue>,
     /// Permits for [`DirIo::cold_read`]. Each directory has its own, because lookups on a hanging
     /// disk do not release theirs.
@@ -105,11 +107,16 @@ impl DirIo {
     /// a runtime, all work is queued.
     pub fn new(dirs: &[Uuid]) -> Self {
         let runtime = Handle::try_current().ok();
-        let threads = runtime
-            .as_ref()
-            .map_or(1, |runtime| runtime.metrics().num_workers());
+        let threads = match &runtime {
+            Some(runtime) => runtime.metrics().num_workers(),
+            None => 1,
+        };
+
+        // One thread must always be free.
+        let slots = threads - 1;
         // Leave half of the threads for the other directories.
         let inline_writers_max = (dirs.len() > 1).then(|| threads.div_ceil(2));
+
         let queues = dirs.iter().enumerate().map(|(number, dir)| DirQueue {
             dir: *dir,
             inline_writers: CachePadded::default(),
@@ -119,7 +126,7 @@ impl DirIo {
         });
         Self {
             queues: queues.collect(),
-            watch: Watch::new(dirs.len(), threads - 1, runtime),
+            watch: Watch::new(dirs.len(), slots, runtime),
             inline_writers_max,
             queue_stuck_timeout: QUEUE_STUCK_TIMEOUT,
         }
@@ -172,11 +179,12 @@ impl DirIo {
     ) -> Option<T> {
         let lookups = self.queues[self.number_of(dir)].lookups.clone();
         let permit = lookups.acquire_owned().await.ok()?;
-        let found = spawn_blocking(move || {
+
+        let task = spawn_blocking(move || {
             let _permit = permit;
             background::run(lookup)
         });
-        found.await.ok()
+        task.await.ok()
     }
 
     /// Returns whether one write to the directory has been running for `timeout`. Runtime threads
@@ -184,16 +192,15 @@ impl DirIo {
     /// them.
     pub fn is_hanging(&self, dir: Uuid, timeout: Duration, now: Instant) -> bool {
         let number = self.number_of(dir);
-        let DirQueue {
-            queue, seen_writes, ..
-        } = &self.queues[number];
-        let mut seen = seen_writes.lock();
+        let dir_queue = &self.queues[number];
+
+        // Forget the writes that have ended, and keep the start times of the others.
+        let mut seen = dir_queue.seen_writes.lock();
         let with_start = |write| (write, seen.get(&write).copied().unwrap_or(now));
         *seen = self.watch.writes(number).map(with_start).collect();
-        queue.is_stuck(timeout)
-            || seen
-                .values()
-                .any(|start| now.duration_since(*start) >= timeout)
+
+        let has_timed_out = |start: &Instant| now.duration_since(*start) >= timeout;
+        dir_queue.queue.is_stuck(timeout) || seen.values().any(has_timed_out)
     }
 
     /// Remembers that the current task has woken other tasks while it worked in this directory.
@@ -204,6 +211,8 @@ impl DirIo {
         }
     }
 
+    /// Permits the current thread to write to the directory until the guard is dropped. Returns
+    /// `None` if the work must be queued.
     fn enter(&self, number: usize, jobs: &QueuedJobs) -> Option<InlineWriteGuard<'_>> {
         let dir_queue = &self.queues[number];
         if !jobs.is_empty()
@@ -212,16 +221,19 @@ impl DirIo {
         {
             return None;
         }
+
         let mut guard = InlineWriteGuard {
             slot: self.watch.enter(number)?,
             writers: None,
         };
         if let Some(writers_max) = self.inline_writers_max {
+            // The guard decrements the counter, also if the limit is exceeded.
             let writers = guard.writers.insert(&dir_queue.inline_writers);
             if writers.fetch_add(1, Ordering::AcqRel) >= writers_max {
                 return None;
             }
         }
+
         self.release_woken(number);
         Some(guard)
     }
@@ -237,7 +249,8 @@ impl DirIo {
         }
     }
 
-    /// Unknown directories share the queue of the first one.
+    /// Returns the index of a directory in `queues`. Unknown directories share the queue of the
+    /// first one.
     fn number_of(&self, dir: Uuid) -> usize {
         self.queues
             .iter()
@@ -248,6 +261,7 @@ impl DirIo {
 
 /// Guard of a runtime thread that writes to a directory.
 struct InlineWriteGuard<'a> {
+    /// The counter that this thread has incremented, if the directory has a limit.
     writers: Option<&'a AtomicUsize>,
     slot: watch::Slot<'a>,
 }

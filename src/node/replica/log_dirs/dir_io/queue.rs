@@ -21,6 +21,7 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Stack size of the thread: the default of Rust.
 const STACK_BYTES: usize = 2 << 20;
 
+/// The queued jobs of one log directory, and the state of the thread that runs them.
 pub(super) struct Queue {
     thread_name: String,
     /// Number of unfinished jobs.
@@ -28,6 +29,7 @@ pub(super) struct Queue {
     /// Time at which the latest job started, or at which a job was added to the empty queue.
     last_progress: Mutex<Instant>,
     state: Mutex<QueueState>,
+    /// Notified when a job is added while the thread is asleep.
     wake: Condvar,
 }
 
@@ -73,23 +75,27 @@ impl Queue {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Queued<T> {
         let (sender, outcome) = oneshot::channel();
-        let job = Arc::new(JobOf(Mutex::new(Some(move || {
+        let job = ClosureJob::new(move || {
             // The caller may have been dropped. Work that has started is completed anyway.
             let _ = sender.send(work());
-        }))));
+        });
+
         self.submit(job.clone());
         Queued { job, outcome }
     }
 
     /// Like [`Self::push`], for work without a result.
     pub fn push_detached(self: &Arc<Self>, work: impl FnOnce() + Send + 'static) {
-        self.submit(Arc::new(JobOf(Mutex::new(Some(work)))));
+        self.submit(ClosureJob::new(work));
     }
 
     fn submit(self: &Arc<Self>, job: Arc<dyn Job>) {
-        if self.unfinished.fetch_add(1, Ordering::AcqRel) == 0 {
+        // The time during which the queue was empty must not count as a lack of progress.
+        let was_empty = self.unfinished.fetch_add(1, Ordering::AcqRel) == 0;
+        if was_empty {
             *self.last_progress.lock() = Instant::now();
         }
+
         let mut state = self.state.lock();
         state.waiting.push_back(job);
         match state.thread {
@@ -97,24 +103,32 @@ impl Queue {
             QueueThread::Asleep => {
                 self.wake.notify_one();
             }
-            QueueThread::Absent => self.start(&mut state),
+            QueueThread::Absent => self.start_thread(&mut state),
         }
     }
 
-    fn start(self: &Arc<Self>, state: &mut QueueState) {
+    fn start_thread(self: &Arc<Self>, state: &mut QueueState) {
         let queue = self.clone();
         let started = std::thread::Builder::new()
             .name(self.thread_name.clone())
             .stack_size(state.stack_bytes)
             .spawn(move || while queue.run_jobs() {});
+
         match started {
             Ok(_) => state.thread = QueueThread::Busy,
             Err(error) => {
-                tracing::error!(thread = %self.thread_name, %error, "failed to start log directory I/O thread");
+                tracing::error!(
+                    thread = %self.thread_name,
+                    %error,
+                    "failed to start log directory I/O thread"
+                );
+
                 // Cancelling the jobs closes their channels, so that callers receive `None`.
                 self.unfinished
                     .fetch_sub(state.waiting.len(), Ordering::AcqRel);
-                state.waiting.drain(..).for_each(|job| job.cancel());
+                for job in state.waiting.drain(..) {
+                    job.cancel();
+                }
             }
         }
     }
@@ -130,15 +144,20 @@ impl Queue {
                 return false;
             }
         }
+
         state.thread = QueueThread::Busy;
         let ready = std::mem::take(&mut state.waiting);
         drop(state);
+
         for job in ready {
             *self.last_progress.lock() = Instant::now();
+
             // A job that panics while it changes a log has taken the directory offline.
-            if catch_unwind(AssertUnwindSafe(|| job.run())).is_err() {
+            let outcome = catch_unwind(AssertUnwindSafe(|| job.run()));
+            if outcome.is_err() {
                 tracing::error!(thread = %self.thread_name, "log directory write panicked");
             }
+
             self.unfinished.fetch_sub(1, Ordering::AcqRel);
         }
         true
@@ -166,24 +185,39 @@ impl<T> Drop for Queued<T> {
     }
 }
 
+/// Work that the queue shares with the [`Queued`] that can cancel it.
 trait Job: Send + Sync {
     fn run(&self);
+
     /// Cancels the job and frees its data if it has not started.
     fn cancel(&self);
 }
 
-struct JobOf<W>(Mutex<Option<W>>);
+/// A job that calls a closure.
+struct ClosureJob<W> {
+    /// `None` after the job has started or was cancelled.
+    work: Mutex<Option<W>>,
+}
 
-impl<W: FnOnce() + Send> Job for JobOf<W> {
+impl<W> ClosureJob<W> {
+    fn new(work: W) -> Arc<Self> {
+        Arc::new(Self {
+            work: Mutex::new(Some(work)),
+        })
+    }
+}
+
+impl<W: FnOnce() + Send> Job for ClosureJob<W> {
     fn run(&self) {
-        let work = self.0.lock().take();
+        // Release the lock before the work runs, so that `cancel` never waits for the disk.
+        let work = self.work.lock().take();
         if let Some(work) = work {
             work();
         }
     }
 
     fn cancel(&self) {
-        drop(self.0.lock().take());
+        drop(self.work.lock().take());
     }
 }
 
@@ -198,7 +232,9 @@ mod tests {
 
     #[test]
     fn jobs_fail_if_the_thread_cannot_start() {
-        let (queue, jobs) = (Queue::new("test".to_owned()), QueuedJobs::default());
+        let queue = Queue::new("test".to_owned());
+        let jobs = QueuedJobs::default();
+
         queue.state.lock().stack_bytes = 1 << 60;
         // Dropping `failed` would cancel the job, so it has to outlive the assertions.
         let mut failed = queue.push(jobs.add(0, || ()).1);
@@ -222,7 +258,8 @@ mod tests {
 
         let (started, starts) = mpsc::channel();
         let gates = [(); 2].map(|()| {
-            let (started, (gate, opened)) = (started.clone(), mpsc::channel::<()>());
+            let started = started.clone();
+            let (gate, opened) = mpsc::channel::<()>();
             queue.push_detached(move || {
                 started.send(()).unwrap();
                 let _ = opened.recv();
@@ -230,6 +267,7 @@ mod tests {
             gate
         });
         assert!(!queue.is_stuck(timeout));
+
         for _gate in gates {
             starts.recv().unwrap();
             assert!(!queue.is_stuck(timeout));

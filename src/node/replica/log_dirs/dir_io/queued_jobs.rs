@@ -35,14 +35,17 @@ impl QueuedJobs {
             state.queue = queue;
         }
         state.count += 1;
+
         let guard = JobGuard(self.0.clone());
-        (state.queue, move || {
+        let job = move || {
             let _guard = guard;
             work()
-        })
+        };
+        (state.queue, job)
     }
 }
 
+/// Counts a job as unfinished until the guard is dropped.
 struct JobGuard(Arc<Mutex<State>>);
 
 impl Drop for JobGuard {

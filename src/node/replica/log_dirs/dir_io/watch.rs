@@ -24,6 +24,7 @@ use tokio::runtime::Handle;
 use super::sync::thread::{self, Thread};
 use super::sync::{AtomicBool, AtomicU64, Instant, Mutex};
 
+/// Time until the next check if a slot was occupied.
 const BUSY_CHECK_MS: u64 = 2;
 /// Time until the next check if no slot was occupied.
 const IDLE_CHECK_MS: u64 = 10;
@@ -35,13 +36,24 @@ const REST_MAX: Duration = Duration::from_secs(10);
 const DIR_BITS: u32 = 8;
 const DIR_MASK: u64 = (1 << DIR_BITS) - 1;
 
+/// Identifies a write of a runtime thread.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct WriteId {
+    slot: usize,
+    /// The value of the slot, whose usage count differs for each write.
+    value: u64,
+}
+
+/// State that the writing threads share with the watchdog thread.
 pub(super) struct Watch {
     /// Usage count of the slot (high bits) and directory of the thread that occupies it (low bits),
     /// 0 if the slot is free.
     slots: Vec<CachePadded<AtomicU64>>,
     /// For each directory, whether a thread hangs while writing to it.
     stuck: Vec<AtomicBool>,
+    /// Whether the watchdog is checking the slots. Otherwise, a writer must wake it.
     is_watching: AtomicBool,
+    /// The watchdog thread, unless it has not started yet or has exited.
     thread: Mutex<Option<Thread>>,
     runtime: Option<Handle>,
 }
@@ -50,6 +62,7 @@ pub(super) struct Watch {
 pub(super) struct Slot<'a>(&'a AtomicU64);
 
 impl Slot<'_> {
+    /// Frees the slot. It keeps its usage count.
     pub fn leave(&self) {
         self.0.fetch_and(!DIR_MASK, Ordering::SeqCst);
     }
@@ -75,47 +88,50 @@ impl Watch {
             .is_none_or(|stuck| stuck.load(Ordering::Acquire))
     }
 
-    /// Returns an id for each write that a runtime thread is executing in the directory: its slot,
-    /// with the value of that slot.
-    pub fn writes(&self, dir: usize) -> impl Iterator<Item = (usize, u64)> {
-        let values = self.slots.iter().map(|slot| slot.load(Ordering::Acquire));
-        values
+    /// Returns the writes that runtime threads are executing in the directory.
+    pub fn writes(&self, dir: usize) -> impl Iterator<Item = WriteId> {
+        self.slots
+            .iter()
+            .map(|slot| slot.load(Ordering::Acquire))
             .enumerate()
             .filter(move |(_, value)| value & DIR_MASK == dir as u64 + 1)
+            .map(|(slot, value)| WriteId { slot, value })
     }
 
     /// Takes a slot for a thread that is about to write to a directory. Returns `None` if no slot
     /// is free.
     pub fn enter(self: &Arc<Self>, dir: usize) -> Option<Slot<'_>> {
-        let dir_number = u64::try_from(dir + 1)
-            .ok()
-            .filter(|dir_number| *dir_number <= DIR_MASK)?;
+        let dir_number = u64::try_from(dir + 1).ok()?;
+        if dir_number > DIR_MASK {
+            return None;
+        }
+
         // Each core prefers its own slot.
-        let (lower, higher) = self
-            .slots
-            .split_at(current_core().checked_rem(self.slots.len())?);
-        let slot = higher.iter().chain(lower).find(|slot| {
-            let before = slot.load(Ordering::Relaxed);
-            let taken = ((before >> DIR_BITS).wrapping_add(1) << DIR_BITS) | dir_number;
-            before & DIR_MASK == 0
-                && slot
-                    .compare_exchange(before, taken, Ordering::SeqCst, Ordering::Relaxed)
-                    .is_ok()
-        })?;
+        let preferred = current_core().checked_rem(self.slots.len())?;
+        let (lower, higher) = self.slots.split_at(preferred);
+        let slot = higher
+            .iter()
+            .chain(lower)
+            .find(|slot| try_occupy(slot, dir_number))?;
+
         if !self.is_watching.load(Ordering::SeqCst) {
             self.wake();
         }
         Some(Slot(slot))
     }
 
+    /// Wakes the watchdog, and starts its thread if there is none.
     fn wake(self: &Arc<Self>) {
         if self.is_watching.swap(true, Ordering::SeqCst) {
             return;
         }
+
         let mut thread = self.thread.lock();
         if let Some(thread) = &*thread {
-            return thread.unpark();
+            thread.unpark();
+            return;
         }
+
         let watch = self.clone();
         let started = thread::Builder::new()
             .name("log-dir-watch".to_owned())
@@ -123,6 +139,7 @@ impl Watch {
                 Some(runtime) => critical_thread("disk-stall watchdog", runtime, || watch.run()),
                 None => watch.run(),
             });
+
         match started {
             Ok(started) => *thread = Some(started.thread().clone()),
             // The next thread that takes a slot tries again to start the watchdog.
@@ -133,9 +150,12 @@ impl Watch {
         }
     }
 
+    /// Main loop of the watchdog thread.
     fn run(&self) {
+        // The values of the slots at the previous check.
         let mut seen = vec![0; self.slots.len()];
         let mut idle_checks = 0;
+
         loop {
             let is_any_occupied = seen.iter().any(|slot| slot & DIR_MASK != 0);
             let pause_ms = if is_any_occupied {
@@ -144,15 +164,17 @@ impl Watch {
                 IDLE_CHECK_MS
             };
             thread::sleep(Duration::from_millis(pause_ms));
-            if self.update_stuck_dirs(&mut seen) {
-                idle_checks = 0
-            } else {
-                idle_checks += 1
-            }
+
+            let is_busy = self.update_stuck_dirs(&mut seen);
+            idle_checks = if is_busy { 0 } else { idle_checks + 1 };
             if idle_checks < IDLE_CHECKS_MAX {
                 continue;
             }
+
             idle_checks = 0;
+
+            // Check once more: a thread that has just taken a slot may have seen the watchdog as
+            // active, and then does not wake it.
             self.is_watching.store(false, Ordering::SeqCst);
             if self.update_stuck_dirs(&mut seen) {
                 // A thread that took a slot after `is_watching` was cleared may already have set it
@@ -170,24 +192,34 @@ impl Watch {
         let mut is_busy = false;
         let mut stuck = vec![false; self.stuck.len()];
         for (slot, seen) in self.slots.iter().zip(seen) {
-            let now = slot.load(Ordering::SeqCst);
-            let dir_number = usize::try_from(now & DIR_MASK).unwrap_or(0);
-            is_busy |= now != *seen || dir_number > 0;
-            if now == *seen
-                && let Some(stuck) = dir_number.checked_sub(1).and_then(|dir| stuck.get_mut(dir))
+            let value = slot.load(Ordering::SeqCst);
+            let is_unchanged = value == *seen;
+            *seen = value;
+
+            // `None` if the slot is free.
+            let dir = usize::try_from(value & DIR_MASK)
+                .unwrap_or(0)
+                .checked_sub(1);
+            is_busy |= !is_unchanged || dir.is_some();
+            if is_unchanged
+                && let Some(dir) = dir
+                && let Some(is_stuck) = stuck.get_mut(dir)
             {
-                *stuck = true;
+                *is_stuck = true;
             }
-            *seen = now;
         }
-        for (is_stuck, was_stuck) in stuck.iter().zip(&self.stuck) {
-            was_stuck.store(*is_stuck, Ordering::Release);
+
+        for (is_stuck, flag) in stuck.iter().zip(&self.stuck) {
+            flag.store(*is_stuck, Ordering::Release);
         }
+
+        // The hanging thread may have been the one that polls the sockets.
         if let Some(runtime) = &self.runtime
             && stuck.contains(&true)
         {
             wake_idle_thread(runtime);
         }
+
         is_busy
     }
 
@@ -197,6 +229,9 @@ impl Watch {
         let started_at = Instant::now();
         while !self.is_watching.load(Ordering::SeqCst) {
             thread::park_timeout(REST_MAX);
+
+            // `wake` takes this lock after it has set `is_watching`. So either this thread sees the
+            // flag, or `wake` finds no thread and starts one.
             let mut thread = self.thread.lock();
             if !self.is_watching.load(Ordering::SeqCst) && started_at.elapsed() >= REST_MAX {
                 *thread = None;
@@ -205,4 +240,18 @@ impl Watch {
         }
         false
     }
+}
+
+/// Occupies `slot` for the directory and increments its usage count. Returns false if it is not
+/// free.
+fn try_occupy(slot: &AtomicU64, dir_number: u64) -> bool {
+    let before = slot.load(Ordering::Relaxed);
+    if before & DIR_MASK != 0 {
+        return false;
+    }
+
+    let usage_count = (before >> DIR_BITS).wrapping_add(1);
+    let occupied = (usage_count << DIR_BITS) | dir_number;
+    slot.compare_exchange(before, occupied, Ordering::SeqCst, Ordering::Relaxed)
+        .is_ok()
 }

@@ -3,7 +3,7 @@
 //! full.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 pub struct CleanerMetrics {
     /// Highest dirty ratio of the last check, as the bits of a float.
     dirtiest_ratio: AtomicU64,
+    /// Longest time by which a log exceeded `max.compaction.lag.ms` at the last check.
     overdue_ms: AtomicI64,
     configured_threads: AtomicUsize,
     active_threads: AtomicUsize,
@@ -50,6 +51,7 @@ pub struct CleanerStats {
     pub dead_thread_count: usize,
 }
 
+/// The logs of one directory that are excluded from compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Uncleanable {
     pub dir: PathBuf,
@@ -61,7 +63,7 @@ pub struct Uncleanable {
 pub(super) struct ActiveThreadGuard<'a>(&'a AtomicUsize);
 
 impl CleanerMetrics {
-    pub(super) fn configured_threads(&self, threads: usize) {
+    pub(super) fn set_configured_threads(&self, threads: usize) {
         self.configured_threads.store(threads, Ordering::Relaxed);
     }
 
@@ -70,19 +72,20 @@ impl CleanerMetrics {
         ActiveThreadGuard(&self.active_threads)
     }
 
-    pub(super) fn record_scan(&self, found: &Found) {
-        let ratio = found.dirtiest_ratio.to_bits();
+    /// Records the result of a search for the next log to clean.
+    pub(super) fn record_scan(&self, scan: &Found) {
+        let ratio = scan.dirtiest_ratio.to_bits();
         self.dirtiest_ratio.store(ratio, Ordering::Relaxed);
-        self.overdue_ms.store(found.overdue_ms, Ordering::Relaxed);
+        self.overdue_ms.store(scan.overdue_ms, Ordering::Relaxed);
     }
 
-    pub(super) fn cleaned(&self, thread: usize, pass: CleanerPass) {
+    pub(super) fn record_pass(&self, thread: usize, pass: CleanerPass) {
         self.last_passes.lock().insert(thread, pass);
     }
 
     pub(super) fn stats(&self, dirs: &LogDirs, now_ms: i64) -> CleanerStats {
         let passes = self.last_passes.lock();
-        let all = CleanerPass {
+        let total = CleanerPass {
             bytes_read: passes.values().map(|pass| pass.bytes_read).sum(),
             bytes_written: passes.values().map(|pass| pass.bytes_written).sum(),
             elapsed: passes
@@ -91,17 +94,24 @@ impl CleanerMetrics {
                 .max()
                 .unwrap_or_default(),
         };
-        let ratio = f64::from_bits(self.dirtiest_ratio.load(Ordering::Relaxed));
-        let configured = self.configured_threads.load(Ordering::Relaxed);
+
+        let dirtiest_ratio = f64::from_bits(self.dirtiest_ratio.load(Ordering::Relaxed));
+        let configured_threads = self.configured_threads.load(Ordering::Relaxed);
+        let overdue_ms = self.overdue_ms.load(Ordering::Relaxed);
+        let uncleanable = dirs
+            .dirs()
+            .iter()
+            .map(|dir| uncleanable_in(dirs, dir.path(), now_ms))
+            .collect();
+        let active_threads = self.active_threads.load(Ordering::Relaxed);
+
         CleanerStats {
-            max_dirty_percent: (ratio * 100.0) as u64,
-            cleaner_recopy_percent: all.recopy_percent(),
-            max_clean_time_secs: all.elapsed.as_secs(),
-            max_compaction_delay_secs: self.overdue_ms.load(Ordering::Relaxed).unsigned_abs()
-                / 1000,
-            uncleanable: uncleanable(dirs, now_ms),
-            dead_thread_count: configured
-                .saturating_sub(self.active_threads.load(Ordering::Relaxed)),
+            max_dirty_percent: (dirtiest_ratio * 100.0) as u64,
+            cleaner_recopy_percent: total.recopy_percent(),
+            max_clean_time_secs: total.elapsed.as_secs(),
+            max_compaction_delay_secs: overdue_ms.unsigned_abs() / 1000,
+            uncleanable,
+            dead_thread_count: configured_threads.saturating_sub(active_threads),
         }
     }
 }
@@ -124,24 +134,22 @@ impl Drop for ActiveThreadGuard<'_> {
     }
 }
 
-fn uncleanable(dirs: &LogDirs, now_ms: i64) -> Vec<Uncleanable> {
-    let of_dir = |path: PathBuf| {
-        let mut sum = Uncleanable {
-            dir: path,
-            partitions: 0,
-            bytes: 0,
-        };
-        for log in dirs.logs() {
-            if log.is_uncleanable() && log.path().parent() == Some(&sum.dir) {
-                sum.partitions += 1;
-                sum.bytes +=
-                    Cleanable::of(&log, now_ms).map_or(0, |cleanable| cleanable.cleanable_bytes);
-            }
-        }
-        sum
+/// Sums up the uncleanable logs in the log directory `dir`.
+fn uncleanable_in(dirs: &LogDirs, dir: &Path, now_ms: i64) -> Uncleanable {
+    let mut sum = Uncleanable {
+        dir: dir.to_owned(),
+        partitions: 0,
+        bytes: 0,
     };
-    let dirs = dirs.dirs().iter();
-    dirs.map(|dir| of_dir(dir.path().to_owned())).collect()
+
+    for log in dirs.logs() {
+        if log.is_uncleanable() && log.path().parent() == Some(dir) {
+            let cleanable = Cleanable::of(&log, now_ms);
+            sum.partitions += 1;
+            sum.bytes += cleanable.map_or(0, |cleanable| cleanable.cleanable_bytes);
+        }
+    }
+    sum
 }
 
 #[cfg(test)]
@@ -158,16 +166,18 @@ mod tests {
             bytes_written,
             elapsed: Duration::from_secs(seconds),
         };
-        metrics.cleaned(0, pass(9_000, 9_000, 90));
-        metrics.cleaned(0, pass(100, 30, 5));
-        metrics.cleaned(1, pass(300, 10, 2));
+
+        metrics.record_pass(0, pass(9_000, 9_000, 90));
+        metrics.record_pass(0, pass(100, 30, 5));
+        metrics.record_pass(1, pass(300, 10, 2));
         metrics.record_scan(&Found {
             job: None,
             dirtiest_ratio: 0.427,
             overdue_ms: 12_345,
         });
-        metrics.configured_threads(3);
+        metrics.set_configured_threads(3);
         let threads = (metrics.count_active_thread(), metrics.count_active_thread());
+
         let expected = CleanerStats {
             max_dirty_percent: 42,
             cleaner_recopy_percent: 10,
@@ -181,6 +191,7 @@ mod tests {
             dead_thread_count: 1,
         };
         assert_eq!(metrics.stats(&dirs, 0), expected);
+
         drop(threads);
         assert_eq!(metrics.stats(&dirs, 0).dead_thread_count, 3);
     }

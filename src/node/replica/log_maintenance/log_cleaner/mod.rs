@@ -25,6 +25,16 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::scrub::VerifiedAborts;
 pub use metrics::{CleanerMetrics, CleanerPass, CleanerStats, Uncleanable};
 
+/// Maximum size of the key map of one thread.
+const DEDUPE_BUFFER_BYTES_MAX: usize = i32::MAX as usize;
+
+/// Shorter waits are accumulated, because a thread cannot sleep with microsecond precision.
+const WAIT_MIN: Duration = Duration::from_millis(5);
+/// Interval at which a throttled cleaning checks whether it has to stop.
+const WAIT_MAX: Duration = Duration::from_millis(100);
+/// Rate limit from which on the cleaner is not throttled. No machine reaches this rate.
+const UNLIMITED_BYTES_PER_SECOND: f64 = 1e15;
+
 /// Effective values of the `log.cleaner.*` settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CleanerSettings {
@@ -39,12 +49,11 @@ pub struct CleanerSettings {
 impl CleanerSettings {
     pub fn of(config: &impl Settings) -> Self {
         let bytes = |value: i64| usize::try_from(value).unwrap_or(0);
+        let backoff_ms = config.get(keys::LOG_CLEANER_BACKOFF_MS);
+
         Self {
             threads: usize::try_from(config.get(keys::LOG_CLEANER_THREADS)).unwrap_or(0),
-            backoff_ms: config
-                .get(keys::LOG_CLEANER_BACKOFF_MS)
-                .max(1)
-                .unsigned_abs(),
+            backoff_ms: backoff_ms.max(1).unsigned_abs(),
             dedupe_buffer_bytes: bytes(config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)),
             load_factor: config.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
             io_buffer_bytes: bytes(config.get(keys::LOG_CLEANER_IO_BUFFER_SIZE).into()),
@@ -64,8 +73,6 @@ impl CleanerSettings {
     }
 }
 
-const DEDUPE_BUFFER_BYTES_MAX: usize = i32::MAX as usize;
-
 /// Reads the effective settings.
 pub type ReadSettings = Arc<dyn Fn() -> CleanerSettings + Send + Sync>;
 
@@ -83,6 +90,7 @@ struct Shared {
     settings: ReadSettings,
     throttle: Throttle,
     metrics: CleanerMetrics,
+    /// Progress of the verification of transaction indexes, by topic id and partition.
     verified_aborts: Mutex<HashMap<(Uuid, TopicPartition), Arc<VerifiedAborts>>>,
     is_stopping: AtomicBool,
 }
@@ -100,10 +108,9 @@ impl LogCleaner {
             verified_aborts: Mutex::default(),
             is_stopping: AtomicBool::new(false),
         });
-        let task = tokio::spawn(critical(
-            "log cleaner",
-            manage_threads(Arc::clone(&shared), stopped),
-        ));
+
+        let threads = manage_threads(Arc::clone(&shared), stopped);
+        let task = tokio::spawn(critical("log cleaner", threads));
         Self { stop, task, shared }
     }
 
@@ -127,41 +134,49 @@ async fn manage_threads(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>)
     let mut workers = JoinSet::new();
     loop {
         let settings = (shared.settings)();
-        shared.metrics.configured_threads(settings.threads);
+        shared.metrics.set_configured_threads(settings.threads);
         for number in workers.len()..settings.threads {
-            workers.spawn(critical(
-                "log cleaner thread",
-                run_thread(Arc::clone(&shared), number, stopped.clone()),
-            ));
+            let worker = run_thread(Arc::clone(&shared), number, stopped.clone());
+            workers.spawn(critical("log cleaner thread", worker));
         }
+
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(settings.backoff_ms)) => {}
             _ = workers.join_next(), if !workers.is_empty() => {}
             _ = stopped.changed() => break,
         }
     }
+
     shared.is_stopping.store(true, Ordering::Release);
     while workers.join_next().await.is_some() {}
 }
 
+/// Cleans one log after the other, until the cleaner stops or has too many threads for this
+/// `number`.
 async fn run_thread(shared: Arc<Shared>, number: usize, mut stopped: watch::Receiver<bool>) {
     let _active = shared.metrics.count_active_thread();
+
     loop {
         let settings = (shared.settings)();
         if number >= settings.threads || *stopped.borrow() {
             return;
         }
+
         let round = spawn_blocking({
             let shared = Arc::clone(&shared);
             move || background::run(|| shared.clean_one(number, &settings))
         });
         let found_work = round.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "compaction failed; the log is not compacted until the next start");
+            tracing::error!(
+                %error,
+                "compaction failed; the log is not compacted until the next start"
+            );
             false
         });
         if found_work {
             continue;
         }
+
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(settings.backoff_ms)) => {}
             _ = stopped.changed() => return,
@@ -172,70 +187,105 @@ async fn run_thread(shared: Arc<Shared>, number: usize, mut stopped: watch::Rece
 impl Shared {
     /// Cleans one log. Returns false if no log needed cleaning.
     fn clean_one(&self, thread: usize, settings: &CleanerSettings) -> bool {
-        self.retain();
-        let found = cleaner::next_log(&self.dirs, self.clock.now_ms());
-        self.metrics.record_scan(&found);
-        let Some(job) = found.job else {
+        self.apply_retention();
+
+        let scan = cleaner::next_log(&self.dirs, self.clock.now_ms());
+        self.metrics.record_scan(&scan);
+        let Some(job) = scan.job else {
             return false;
         };
+
         let started_at = Instant::now();
         self.verify_transactions(job.log());
-        let throttle = WithinLimits {
-            shared: self,
-            bytes_per_second_max: settings.io_bytes_per_second_max,
+        let throttle = |bytes| self.wait_for_throttle(bytes, settings.io_bytes_per_second_max);
+        let cleaned = job.clean(
+            &self.dirs,
+            &settings.memory(),
+            &throttle,
+            self.clock.now_ms(),
+        );
+        let Some(cleaned) = cleaned else {
+            return false;
         };
-        let moved = |bytes| throttle.moved(bytes);
-        let cleaned = job.clean(&self.dirs, &settings.memory(), &moved, self.clock.now_ms());
-        if let Some(cleaned) = &cleaned {
-            let pass = CleanerPass {
-                bytes_read: cleaned.bytes_read,
-                bytes_written: cleaned.bytes_written,
-                elapsed: started_at.elapsed(),
-            };
-            tracing::info!(
-                partition = %job.log().topic_partition(),
-                from = cleaned.first_dirty,
-                to = cleaned.cleaned_to,
-                bytes_indexed = cleaned.bytes_indexed,
-                bytes_read = pass.bytes_read,
-                bytes_written = pass.bytes_written,
-                reduction_percent = 100_u64.saturating_sub(pass.recopy_percent()),
-                elapsed_ms = pass.elapsed.as_millis(),
-                mb_per_s = %format_args!("{:.1}", pass.mb_per_s()),
-                "log compacted"
-            );
-            self.metrics.cleaned(thread, pass);
-        }
-        cleaned.is_some()
+
+        let pass = CleanerPass {
+            bytes_read: cleaned.bytes_read,
+            bytes_written: cleaned.bytes_written,
+            elapsed: started_at.elapsed(),
+        };
+        tracing::info!(
+            partition = %job.log().topic_partition(),
+            from = cleaned.first_dirty,
+            to = cleaned.cleaned_to,
+            bytes_indexed = cleaned.bytes_indexed,
+            bytes_read = pass.bytes_read,
+            bytes_written = pass.bytes_written,
+            reduction_percent = 100_u64.saturating_sub(pass.recopy_percent()),
+            elapsed_ms = pass.elapsed.as_millis(),
+            mb_per_s = %format_args!("{:.1}", pass.mb_per_s()),
+            "log compacted"
+        );
+        self.metrics.record_pass(thread, pass);
+        true
     }
 
+    /// Verifies the transaction indexes from which the cleaner learns which records were aborted.
     fn verify_transactions(&self, log: &Log) {
-        if log.local_start_offset() < log.unchecked_end() {
-            let mut all = self.verified_aborts.lock();
-            all.retain(|(id, name), _| {
-                self.dirs.get(name).is_some_and(|log| log.topic_id() == *id)
-            });
-            let verified = all
-                .entry((log.topic_id(), log.topic_partition().clone()))
-                .or_default()
-                .clone();
-            drop(all);
-            verified.verify_all(log);
+        if log.local_start_offset() >= log.unchecked_end() {
+            return;
         }
+
+        let mut by_log = self.verified_aborts.lock();
+        // Forget the logs that were deleted.
+        by_log.retain(|(topic_id, name), _| {
+            self.dirs
+                .get(name)
+                .is_some_and(|log| log.topic_id() == *topic_id)
+        });
+        let key = (log.topic_id(), log.topic_partition().clone());
+        let verified = by_log.entry(key).or_default().clone();
+        drop(by_log);
+
+        verified.verify_all(log);
     }
 
     /// Applies retention to compacted logs: deletes whole segments before the log start offset and,
     /// with `compact,delete`, those beyond the time or size limit.
-    fn retain(&self) {
+    fn apply_retention(&self) {
         let now_ms = self.clock.now_ms();
         for log in self.dirs.compacted_logs() {
             if log.is_offline() || log.is_being_cleaned() {
                 continue;
             }
+
             if let Err(error) = log.apply_retention(now_ms) {
-                tracing::error!(partition = %log.topic_partition(), %error, "failed to apply retention");
+                tracing::error!(
+                    partition = %log.topic_partition(),
+                    %error,
+                    "failed to apply retention"
+                );
             }
         }
+    }
+
+    /// Sleeps as long as the rate limit requires after `bytes` were read or written. Returns false
+    /// if the cleaning must stop. See [`cleaner::CleanerThrottle`].
+    fn wait_for_throttle(&self, bytes: u64, bytes_per_second_max: f64) -> bool {
+        let is_stopping = || self.is_stopping.load(Ordering::Acquire);
+        if bytes_per_second_max >= UNLIMITED_BYTES_PER_SECOND {
+            return !is_stopping();
+        }
+
+        let wait = self.throttle.wait_for(bytes, bytes_per_second_max);
+        let until = Instant::now() + wait;
+        if wait >= WAIT_MIN {
+            while !is_stopping() && Instant::now() < until {
+                let remaining = until.saturating_duration_since(Instant::now());
+                std::thread::sleep(remaining.min(WAIT_MAX));
+            }
+        }
+
+        !is_stopping()
     }
 }
 
@@ -249,50 +299,18 @@ struct Throttle {
 impl Throttle {
     /// Returns how long a thread that has processed `bytes` has to wait.
     fn wait_for(&self, bytes: u64, bytes_per_second_max: f64) -> Duration {
-        let cost = Duration::try_from_secs_f64(bytes as f64 / bytes_per_second_max.max(1.0));
+        let cost_s = bytes as f64 / bytes_per_second_max.max(1.0);
+        let cost = Duration::try_from_secs_f64(cost_s).unwrap_or(Duration::ZERO);
         let now = Instant::now();
+
         let mut throttled_until = self.throttled_until.lock();
         let from = throttled_until.map_or(now, |until| until.max(now));
-        let until = from + cost.unwrap_or(Duration::ZERO);
+        let until = from + cost;
         *throttled_until = Some(until);
+
         until.saturating_duration_since(now)
     }
 }
-
-struct WithinLimits<'a> {
-    shared: &'a Shared,
-    bytes_per_second_max: f64,
-}
-
-/// Shorter waits are accumulated, because a thread cannot sleep with microsecond precision.
-const WAIT_MIN: Duration = Duration::from_millis(5);
-/// Interval at which a throttled cleaning checks whether it has to stop.
-const WAIT_MAX: Duration = Duration::from_millis(100);
-
-impl WithinLimits<'_> {
-    /// See [`cleaner::CleanerThrottle`].
-    fn moved(&self, bytes: u64) -> bool {
-        let is_stopping = || self.shared.is_stopping.load(Ordering::Acquire);
-        if self.bytes_per_second_max >= UNLIMITED {
-            return !is_stopping();
-        }
-        let wait = self
-            .shared
-            .throttle
-            .wait_for(bytes, self.bytes_per_second_max);
-        let until = Instant::now() + wait;
-        if wait >= WAIT_MIN {
-            while !is_stopping() && Instant::now() < until {
-                std::thread::sleep(WAIT_MAX.min(until.saturating_duration_since(Instant::now())));
-            }
-        }
-        !is_stopping()
-    }
-}
-
-/// Rate limit, in bytes per second, from which on the cleaner is not throttled. No machine reaches
-/// this rate.
-const UNLIMITED: f64 = 1e15;
 
 #[cfg(test)]
 mod tests {
@@ -316,6 +334,7 @@ mod tests {
         let log = dirs
             .create_log(&partition, Uuid::new_v4(), None, Arc::new(config), 0)
             .unwrap();
+
         for _ in 0..20 {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             builder.append(1, Some(b"key"), Some(&[7; 200]), &[]);
@@ -325,6 +344,7 @@ mod tests {
                 .unwrap();
             log.raise_high_watermark(info.last_offset + 1);
         }
+
         log
     }
 
@@ -335,6 +355,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let dirs = test_dirs::open(dir.path());
         let config = (*filled(&dirs, "t").config()).clone();
+
         // After a restart, no segment file is open yet, so the cleaner has to open the files by
         // name.
         dirs.close_cleanly(0).unwrap();
@@ -344,11 +365,13 @@ mod tests {
             max_compaction_lag_ms: 1,
             ..config
         }));
+
         let file = log.path().join(format!("{:020}.log", 0));
         let removed = file.with_extension("log.deleted");
         std::fs::rename(&file, &removed).unwrap();
         assert!(cleaner::next_log(&dirs, 1000).job.is_none());
         assert!(!log.is_uncleanable());
+
         std::fs::rename(&removed, &file).unwrap();
         assert!(cleaner::next_log(&dirs, 1000).job.is_some());
     }
@@ -357,11 +380,14 @@ mod tests {
     async fn a_log_that_cannot_be_cleaned_does_not_keep_the_others_waiting() {
         let dir = tempfile::tempdir().unwrap();
         let dirs = test_dirs::open(dir.path());
-        let (damaged, sound) = (filled(&dirs, "damaged"), filled(&dirs, "sound"));
+        let damaged = filled(&dirs, "damaged");
+        let sound = filled(&dirs, "sound");
+
         let file = damaged.path().join(format!("{:020}.log", 0));
         let mut bytes = std::fs::read(&file).unwrap();
         bytes[100] ^= 1;
         std::fs::write(&file, bytes).unwrap();
+
         let settings = CleanerSettings {
             threads: 2,
             backoff_ms: 10,
@@ -370,21 +396,21 @@ mod tests {
             io_buffer_bytes: 1 << 16,
             io_bytes_per_second_max: f64::MAX,
         };
-        let (before, end) = (
-            sound.size_bytes(),
-            sound.segments().last().unwrap().base_offset(),
-        );
+        let before = sound.size_bytes();
+        let end = sound.segments().last().unwrap().base_offset();
         let cleaner = LogCleaner::spawn(
             Arc::clone(&dirs),
             Arc::new(SystemClock),
             Arc::new(move || settings),
         );
+
         let is_done = || {
             damaged.is_uncleanable() && sound.cleaned_to() == Some(end) && !sound.is_being_cleaned()
         };
         until("one is cleaned, one cannot be", is_done).await;
         let stats = cleaner.stats()();
         cleaner.stop().await;
+
         let uncleanable = Uncleanable {
             dir: dir.path().to_owned(),
             partitions: 1,
@@ -392,12 +418,14 @@ mod tests {
         };
         assert_eq!(stats.uncleanable, [uncleanable]);
         assert!(stats.cleaner_recopy_percent < 20 && stats.dead_thread_count == 0);
+
         assert!(damaged.is_uncleanable());
         assert_eq!(
             (damaged.cleaned_to(), sound.cleaned_to()),
             (None, Some(end))
         );
         assert!(sound.size_bytes() < before / 2);
+
         let checkpoint =
             std::fs::read_to_string(dir.path().join("cleaner-offset-checkpoint")).unwrap();
         assert_eq!(checkpoint, format!("0\n1\nsound 0 {end}\n"));
