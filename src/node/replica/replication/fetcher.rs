@@ -50,9 +50,15 @@ const LOG_START_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Longest delay after a repeated truncation, in multiples of `replica.fetch.backoff.ms`.
 const TRUNCATION_BACKOFFS_MAX: u32 = 10;
 
-/// Broker epoch of the leader, and its endpoint for other brokers.
-pub(super) type Registration = (i64, Endpoint);
+/// The parts of the leader's registration that a connection to it depends on.
+#[derive(Clone, PartialEq)]
+pub(super) struct Registration {
+    broker_epoch: i64,
+    /// The leader's endpoint for other brokers.
+    pub(super) endpoint: Endpoint,
+}
 
+/// Replicates partitions from one leader over one fetch session.
 pub(super) struct Fetcher {
     pub(super) leader_id: i32,
     pub(super) cluster: Arc<Cluster>,
@@ -60,15 +66,20 @@ pub(super) struct Fetcher {
     pub(super) connect: Connect,
     pub(super) settings: FetchSettings,
     pub(super) reconciliation: Reconciliation,
+
     schedule: Mutex<FetchSchedule>,
+    /// Notified when the schedule has changed, so that a sleeping fetcher examines it again.
     wake: Notify,
+
     /// Notified when a partition is added that the request in flight lacks, or has with an older
     /// leader epoch.
     added: Notify,
+    /// When a request was last cancelled, for [`CANCEL_INTERVAL_MIN`].
     cancelled_at: Mutex<Option<Instant>>,
     /// False after a request was cancelled, until the next one is answered. Otherwise, a follower
     /// of a slow leader could receive nothing while many partitions are added.
     may_cancel: AtomicBool,
+
     /// Client for the leader, with the registration that it connects to.
     leader_client: Mutex<Option<(Registration, Arc<dyn Leader>)>>,
     failures: FailureLog,
@@ -99,12 +110,14 @@ impl Fetcher {
         })
     }
 
+    /// Adds a partition that has a new leader or leader epoch.
     pub fn add(&self, partition: Arc<Partition>) {
         let mut schedule = self.schedule.lock();
         if schedule.add(partition) {
             self.added.notify_one();
         }
         drop(schedule);
+
         self.wake.notify_one();
     }
 
@@ -115,6 +128,7 @@ impl Fetcher {
         is_removed
     }
 
+    /// Removes and returns all partitions.
     pub fn take(&self) -> Vec<Arc<Partition>> {
         self.schedule.lock().take_all()
     }
@@ -153,21 +167,26 @@ impl Fetcher {
     async fn follow_log_start_offsets(&self) {
         loop {
             sleep(LOG_START_CHECK_INTERVAL).await;
+
             let partitions = self.schedule.lock().unwritable();
-            if !partitions.is_empty()
-                && let Some((_, endpoint)) = self.registration()
-            {
-                // On the connection of the fetch session, each request would wait for the Fetch
-                // request in flight.
-                let leader = (self.connect)(&endpoint);
-                for partition in partitions {
-                    self.follow_log_start_offset(partition, &*leader).await;
-                }
+            if partitions.is_empty() {
+                continue;
+            }
+            let Some(registration) = self.registration() else {
+                continue;
+            };
+
+            // On the connection of the fetch session, each request would wait for the Fetch request
+            // in flight.
+            let leader = (self.connect)(&registration.endpoint);
+            for partition in partitions {
+                self.follow_log_start_offset(partition, &*leader).await;
             }
         }
     }
 
-    /// Returns `None` after a failure. The next round repeats the request.
+    /// Requests the leader's log start offset and applies it to one replica. Returns `None` after a
+    /// failure; the next round repeats the request.
     async fn follow_log_start_offset(
         &self,
         partition: Arc<Partition>,
@@ -181,6 +200,7 @@ impl Fetcher {
             spec: OffsetSpec::Earliest,
         };
         let start = leader.offset(query).await.ok()?.ok()?;
+
         let data = LeaderData {
             // The leader's high watermark is never below its log start offset.
             high_watermark: start,
@@ -188,47 +208,51 @@ impl Fetcher {
             records: Bytes::new(),
         };
         if partition.has_changes(&data) {
-            let (replica, now_ms) = (partition.clone(), self.cluster.wall_ms());
+            let replica = partition.clone();
+            let now_ms = self.cluster.wall_ms();
             let applied = partition.queue(move || replica.append_fetched(&position, &data, now_ms));
             applied.await?.ok()?;
         }
+
         Some(())
     }
 
     fn next_step(&self) -> Step {
         let throttled_until = self.cluster.throttles.fetched.closed_until();
         let mut schedule = self.schedule.lock();
+
         // The next request contains all partitions that were added before.
         let _ = self.added.notified().now_or_never();
-        schedule.set_offline_dirs(
-            self.dirs
-                .dirs()
-                .iter()
-                .filter(|dir| dir.is_offline())
-                .count(),
-        );
+
+        let offline_dirs = self.dirs.dirs().iter().filter(|dir| dir.is_offline());
+        schedule.set_offline_dirs(offline_dirs.count());
         schedule.next(self.leader_id, Instant::now(), throttled_until)
     }
 
+    /// Sends one fetch request and processes the partitions of its response.
     async fn send_fetch(self: &Arc<Self>, changes: SessionChanges) {
         let (leader, fetched) = match self.fetch(changes).await {
             Ok(fetched) => fetched,
-            Err(next_fetch) => return self.schedule.lock().reset_session(next_fetch),
+            Err(next_fetch) => {
+                self.schedule.lock().reset_session(next_fetch);
+                return;
+            }
         };
+
         let mut busy = Vec::new();
         for response in fetched.partitions {
             let Some(requested) = self.schedule.lock().begin_response(response.partition) else {
                 continue;
             };
-            let mut work = Box::pin(self.clone().process_response(
-                requested,
-                response,
-                leader.clone(),
-            ));
+
+            // Only a partition that has to wait, for example for its disk, gets a task of its own.
+            let fetcher = self.clone();
+            let mut work = Box::pin(fetcher.process_response(requested, response, leader.clone()));
             if (&mut work).now_or_never().is_none() {
                 busy.push(tokio::spawn(critical("replica fetcher", work)));
             }
         }
+
         if !busy.is_empty() {
             // Partitions that take longer wake this fetcher when they are finished.
             let _ = timeout(BUSY_WAIT_MAX, join_all(busy)).await;
@@ -243,16 +267,19 @@ impl Fetcher {
         let (registration, leader) = self.leader()?;
         let request = self.request(&changes);
         let in_flight = leader.fetch(request, changes.removed, self.settings.response_wait_max);
+
         let response = tokio::select! {
             biased;
             response = self.response_or_cancel(&*leader, in_flight) => response,
             () = self.registration_changed(&registration) => None,
         };
         let response = response.ok_or(NextFetch::Now)?;
+
         let now_ms = self.cluster.now_ms();
         self.cluster
             .disconnected_leaders
             .record(self.leader_id, &response, now_ms);
+
         let error = match response {
             Ok(fetched) if fetched.error == ErrorCode::None => {
                 self.failures.clear();
@@ -261,9 +288,10 @@ impl Fetcher {
             Ok(fetched) => fetched.error.to_string(),
             Err(error) => error.to_string(),
         };
-        let (_, Endpoint { host, port, .. }) = registration;
+
+        let Endpoint { host, port, .. } = registration.endpoint;
         self.log_failure(&Address { host, port }, &error);
-        Err(self.later())
+        Err(self.after_backoff())
     }
 
     fn log_failure(&self, address: &dyn Display, error: &dyn Display) {
@@ -290,6 +318,7 @@ impl Fetcher {
                         *self.cancelled_at.lock() = Some(Instant::now());
                         return in_flight.await.ok().map(Ok);
                     }
+
                     // The connection is still being opened.
                     self.added.notify_one();
                 }
@@ -302,10 +331,13 @@ impl Fetcher {
     /// meanwhile, their records cannot be committed.
     async fn must_cancel(&self) {
         self.added.notified().await;
+
         let cancelled_at = *self.cancelled_at.lock();
-        let earliest = cancelled_at.map(|at| at + CANCEL_INTERVAL_MIN);
-        let due = Instant::now() + CANCEL_DELAY;
-        sleep_until(earliest.map_or(due, |earliest| earliest.max(due))).await;
+        let mut due = Instant::now() + CANCEL_DELAY;
+        if let Some(cancelled_at) = cancelled_at {
+            due = due.max(cancelled_at + CANCEL_INTERVAL_MIN);
+        }
+        sleep_until(due).await;
     }
 
     /// Returns the client for the leader. Fails if its endpoint is unknown or its registration has
@@ -319,24 +351,29 @@ impl Fetcher {
             );
             self.log_failure(&"unknown", &error);
             *client = None;
-            return Err(self.later());
+            return Err(self.after_backoff());
         };
+
         let (connected, leader) =
-            client.get_or_insert_with(|| (current.clone(), (self.connect)(&current.1)));
+            client.get_or_insert_with(|| (current.clone(), (self.connect)(&current.endpoint)));
+
         if *connected != current {
             *client = None;
             return Err(NextFetch::Now);
         }
+
         Ok((current, leader.clone()))
     }
 
+    /// Returns the leader's registration in the current metadata, or `None` if it has none with the
+    /// inter-broker listener.
     pub(super) fn registration(&self) -> Option<Registration> {
         let image = self.cluster.now().image;
         let broker = image.brokers.get(&self.leader_id)?;
-        Some((
-            broker.epoch,
-            broker.endpoint(&self.settings.listener)?.clone(),
-        ))
+        Some(Registration {
+            broker_epoch: broker.epoch,
+            endpoint: broker.endpoint(&self.settings.listener)?.clone(),
+        })
     }
 
     /// Resolves when the leader has registered again. If its previous machine is gone, the request
@@ -350,11 +387,9 @@ impl Fetcher {
         }
     }
 
+    /// Builds the Fetch request for the updated partitions of the session.
     pub(super) fn request(&self, changes: &SessionChanges) -> Fetch {
-        let wait_ms = changes
-            .until
-            .map(|until| until.duration_since(Instant::now()).as_millis() + 1);
-        let wait_ms = wait_ms.and_then(|wait_ms| i32::try_from(wait_ms).ok());
+        let max_wait_ms = self.max_wait_ms(changes.until);
         let moment = self.cluster.now();
         let partitions = changes.updated.iter().map(|(id, position)| From {
             partition: *id,
@@ -366,24 +401,36 @@ impl Fetcher {
             directory_id: Uuid::nil(),
             high_watermark: None,
         });
+
         Fetch {
             version_max: moment.image.features.metadata_version().fetch_version(),
             cluster_id: None,
             replica_id: moment.node_id,
             replica_epoch: moment.broker_epoch(),
-            max_wait_ms: wait_ms.map_or(self.settings.max_wait_ms, |ms| {
-                ms.min(self.settings.max_wait_ms)
-            }),
+            max_wait_ms,
             min_bytes: self.settings.min_bytes,
             max_bytes: self.settings.max_bytes,
             partitions: partitions.collect(),
         }
     }
 
-    fn later(&self) -> NextFetch {
+    /// Returns how long the leader may wait for records, if other partitions are due at `until`.
+    fn max_wait_ms(&self, until: Option<Instant>) -> i32 {
+        let Some(until) = until else {
+            return self.settings.max_wait_ms;
+        };
+
+        // Round up, so that the response does not arrive just before the partitions are due.
+        let remaining_ms = until.duration_since(Instant::now()).as_millis() + 1;
+        let remaining_ms = i32::try_from(remaining_ms).unwrap_or(i32::MAX);
+        remaining_ms.min(self.settings.max_wait_ms)
+    }
+
+    fn after_backoff(&self) -> NextFetch {
         NextFetch::At(Instant::now() + self.settings.backoff)
     }
 
+    /// Handles the response for one partition and schedules its next fetch.
     async fn process_response(
         self: Arc<Self>,
         fetch: RequestedPartition,
@@ -392,7 +439,7 @@ impl Fetcher {
     ) {
         let next_fetch = match response.error {
             ErrorCode::None => self.apply_response(&fetch, response).await,
-            ErrorCode::OffsetOutOfRange => self.find_range(&fetch, &*leader).await,
+            ErrorCode::OffsetOutOfRange => self.handle_out_of_range(&fetch, &*leader).await,
             ErrorCode::OffsetMovedToTieredStorage => {
                 Ok(self.skip_remote(&fetch, response.log_start_offset).await)
             }
@@ -404,55 +451,72 @@ impl Fetcher {
             | ErrorCode::UnknownLeaderEpoch
             | ErrorCode::UnknownTopicId
             | ErrorCode::UnknownTopicOrPartition) => {
-                tracing::debug!(partition = %fetch.partition.name(), error = error.name(), "partition fetch failed");
+                tracing::debug!(
+                    partition = %fetch.partition.name(),
+                    error = error.name(),
+                    "partition fetch failed"
+                );
                 let delay = METADATA_DELAY_MIN.saturating_mul(1 << fetch.delays.min(16));
-                Ok(NextFetch::At(
-                    Instant::now() + delay.min(self.settings.backoff),
-                ))
+                let delay = delay.min(self.settings.backoff);
+                Ok(NextFetch::At(Instant::now() + delay))
             }
             error => {
-                tracing::warn!(partition = %fetch.partition.name(), error = error.name(), "partition fetch failed");
-                Ok(self.later())
+                tracing::warn!(
+                    partition = %fetch.partition.name(),
+                    error = error.name(),
+                    "partition fetch failed"
+                );
+                Ok(self.after_backoff())
             }
         };
+
         let next_fetch = next_fetch.unwrap_or_else(|error| {
-            tracing::error!(partition = %fetch.partition.name(), position = ?fetch.position, %error, "failed to append fetched records");
+            tracing::error!(
+                partition = %fetch.partition.name(),
+                position = ?fetch.position,
+                %error,
+                "failed to append fetched records"
+            );
             fetch.partition.record_failed_write(&error);
-            self.later()
+            self.after_backoff()
         });
+
         self.schedule
             .lock()
             .finish_response(fetch.partition.id(), next_fetch);
         self.wake.notify_one();
     }
 
+    /// Applies a response without an error: appends its records, or truncates the log if it has
+    /// diverged from the leader's.
     async fn apply_response(
         &self,
         fetch: &RequestedPartition,
         response: FetchedPartition,
     ) -> Result<NextFetch, ReplicaError> {
-        let RequestedPartition {
-            partition,
-            position,
-            ..
-        } = fetch;
+        let partition = &fetch.partition;
+        let position = fetch.position;
+
         if let Some(diverging) = response.diverging_epoch {
-            let (replica, position) = (partition.clone(), *position);
-            let cut = partition.queue(move || replica.truncate_diverging(&position, diverging));
-            cut.await.unwrap_or(Err(ReplicaError::Offline))?;
+            let replica = partition.clone();
+            let truncated =
+                partition.queue(move || replica.truncate_diverging(&position, diverging));
+            truncated.await.unwrap_or(Err(ReplicaError::Offline))?;
             return Ok(self.after_truncation(partition));
         }
-        partition.stall.record_accepted(position);
+        partition.stall.record_accepted(&position);
+
         let data = LeaderData {
             high_watermark: response.high_watermark,
             log_start_offset: response.log_start_offset,
             records: response.records,
         };
-        let bytes = data.records.len();
+        let fetched_bytes = data.records.len();
         if partition.has_changes(&data) && self.may_append(fetch, &data).await? {
             self.append(fetch, data).await?;
         }
-        if partition.moving.record_fetched(bytes) {
+
+        if partition.moving.record_fetched(fetched_bytes) {
             partition.start_sync();
         }
         Ok(NextFetch::Now)
@@ -463,9 +527,10 @@ impl Fetcher {
     fn after_truncation(&self, partition: &Partition) -> NextFetch {
         match partition.stall.repetitions() {
             0 => NextFetch::Now,
-            repetitions => NextFetch::At(
-                Instant::now() + self.settings.backoff * repetitions.min(TRUNCATION_BACKOFFS_MAX),
-            ),
+            repetitions => {
+                let delay = self.settings.backoff * repetitions.min(TRUNCATION_BACKOFFS_MAX);
+                NextFetch::At(Instant::now() + delay)
+            }
         }
     }
 
@@ -474,16 +539,21 @@ impl Fetcher {
         fetch: &RequestedPartition,
         data: LeaderData,
     ) -> Result<(), ReplicaError> {
-        let (partition, position) = (&fetch.partition, fetch.position);
-        let (replica, now_ms) = (partition.clone(), self.cluster.wall_ms());
+        let partition = &fetch.partition;
+        let position = fetch.position;
+        let replica = partition.clone();
+        let now_ms = self.cluster.wall_ms();
+
+        // An append that may sync files must not run on a runtime thread.
         let may_sync = partition.append_may_sync(&position, &data);
         let append = move || replica.append_fetched(&position, &data, now_ms);
-        let taken = if may_sync {
+        let job = if may_sync {
             SubmittedJob::Queued(partition.queue(append))
         } else {
             partition.run_in_dir_queue(append)
         };
-        match taken.done().await.unwrap_or(Err(ReplicaError::Offline))? {
+
+        match job.done().await.unwrap_or(Err(ReplicaError::Offline))? {
             // If required, sync the records before the next fetch, which confirms to the leader
             // that this replica has them.
             Some(appended) => partition.sync_if_required(&appended).await,
@@ -493,45 +563,58 @@ impl Fetcher {
 
     /// Continues after the records that the leader has only in remote storage.
     async fn skip_remote(&self, fetch: &RequestedPartition, leader_start: i64) -> NextFetch {
-        let (partition, position) = (&fetch.partition, fetch.position);
+        let partition = &fetch.partition;
         if partition.log().config().remote.is_none() && partition.remote_tier().is_ok() {
             // This broker has not received the configuration of the topic yet.
-            return self.later();
+            return self.after_backoff();
         }
-        let restarted = async {
-            let prefix = partition.remote_tier()?.follower_start(
-                partition.clone(),
-                self.leader_id,
-                position,
-            );
-            let (replica, prefix) = (partition.clone(), prefix.await?);
-            let restarted = partition
-                .queue(move || replica.restart_after_remote(&position, leader_start, &prefix));
-            restarted.await.unwrap_or(Err(ReplicaError::Offline))
-        };
-        let restarted = restarted.await;
+
+        let restarted = self.restart_after_remote(fetch, leader_start).await;
         partition.update_remote_stats(|stats| stats.follower_starts.record(restarted.is_ok(), 0));
+
         match restarted {
             Ok(()) => NextFetch::Now,
             Err(error) => {
-                tracing::warn!(partition = %partition.name(), %error, "failed to start the follower after the remote segments");
-                self.later()
+                tracing::warn!(
+                    partition = %partition.name(),
+                    %error,
+                    "failed to start the follower after the remote segments"
+                );
+                self.after_backoff()
             }
         }
     }
 
+    /// Reads the state of the log at the end of the remote segments, and restarts the local log
+    /// there.
+    async fn restart_after_remote(
+        &self,
+        fetch: &RequestedPartition,
+        leader_start: i64,
+    ) -> Result<(), ReplicaError> {
+        let partition = &fetch.partition;
+        let position = fetch.position;
+        let prefix = partition
+            .remote_tier()?
+            .follower_start(partition.clone(), self.leader_id, position)
+            .await?;
+
+        let replica = partition.clone();
+        let restarted =
+            partition.queue(move || replica.restart_after_remote(&position, leader_start, &prefix));
+        restarted.await.unwrap_or(Err(ReplicaError::Offline))
+    }
+
     /// Handles an out-of-range error: requests the leader's log start and log end offsets to find
     /// the position from which to continue.
-    async fn find_range(
+    async fn handle_out_of_range(
         &self,
         fetch: &RequestedPartition,
         leader: &dyn Leader,
     ) -> Result<NextFetch, ReplicaError> {
-        let RequestedPartition {
-            partition,
-            position,
-            ..
-        } = fetch;
+        let partition = &fetch.partition;
+        let position = fetch.position;
+
         let query = |spec| OffsetQuery {
             replica_id: self.cluster.node_id,
             partition: partition.name().clone(),
@@ -540,18 +623,27 @@ impl Fetcher {
         };
         let end = leader.offset(query(OffsetSpec::Latest)).await;
         let start = leader.offset(query(OffsetSpec::Earliest)).await;
-        let (Ok(Ok(start)), Ok(Ok(end))) = (&start, &end) else {
-            tracing::debug!(partition = %partition.name(), ?start, ?end, "failed to read offsets from the leader");
-            return Ok(self.later());
+        let (log_start, log_end) = match (&start, &end) {
+            (Ok(Ok(log_start)), Ok(Ok(log_end))) => (*log_start, *log_end),
+            _ => {
+                tracing::debug!(
+                    partition = %partition.name(),
+                    ?start,
+                    ?end,
+                    "failed to read offsets from the leader"
+                );
+                return Ok(self.after_backoff());
+            }
         };
-        let (replica, position, start, end) = (partition.clone(), *position, *start, *end);
-        let moved = partition
-            .queue(move || replica.move_into_leader_range(&position, start, end))
-            .await;
-        if moved.unwrap_or(Err(ReplicaError::Offline))? {
+
+        let replica = partition.clone();
+        let moved =
+            partition.queue(move || replica.move_into_leader_range(&position, log_start, log_end));
+        let has_moved = moved.await.unwrap_or(Err(ReplicaError::Offline))?;
+        if has_moved {
             Ok(NextFetch::Now)
         } else {
-            Ok(self.later())
+            Ok(self.after_backoff())
         }
     }
 }

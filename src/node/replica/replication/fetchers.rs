@@ -20,22 +20,28 @@ use super::{Connect, FetchSettings};
 use crate::Partition;
 use crate::manager::cluster_view::Cluster;
 
+/// Assigns partitions to fetchers. A fetcher starts with its first partition, and ends when it has
+/// none left.
 pub(crate) struct Fetchers {
     cluster: Arc<Cluster>,
     dirs: Arc<LogDirs>,
     connect: Connect,
     settings: FetchSettings,
     runtime: Handle,
+
     /// Number of fetchers per leader.
     count: AtomicI32,
     /// Running fetchers. `None` after the shutdown.
     running: Mutex<Option<HashMap<Key, Running>>>,
 }
 
+/// Identifies a fetcher.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Key {
     leader: i32,
+    /// Index among the fetchers of this leader.
     number: u128,
+    /// Whether the fetcher serves the replicas that the balancer adds.
     is_for_moves: bool,
 }
 
@@ -64,24 +70,31 @@ impl Fetchers {
 
     /// Starts fetching a partition from `leader`.
     pub fn follow(self: &Arc<Self>, partition: Arc<Partition>, leader: i32) {
-        if let Some(running) = &mut *self.running.lock() {
-            let key = Key {
-                leader,
-                number: self.number_of(&partition.id()),
-                is_for_moves: partition.moving.is_destination(),
-            };
-            let running = running.entry(key).or_insert_with(|| self.start(key));
-            running.fetcher.add(partition);
-        }
+        let mut running = self.running.lock();
+        let Some(running) = &mut *running else {
+            return;
+        };
+
+        let key = Key {
+            leader,
+            number: self.number_of(&partition.id()),
+            is_for_moves: partition.moving.is_destination(),
+        };
+        let entry = running.entry(key).or_insert_with(|| self.start(key));
+        entry.fetcher.add(partition);
     }
 
     /// Passes a partition to another fetcher after a move to this node has started or ended.
     pub fn reassign(self: &Arc<Self>, partition: &Arc<Partition>) {
-        let running = self.running.lock();
-        let fetchers = running.iter().flat_map(HashMap::iter);
-        let previous = fetchers.filter(|(_, running)| running.fetcher.remove(partition.id()));
-        let leaders: Vec<i32> = previous.map(|(key, _)| key.leader).collect();
-        drop(running);
+        let mut leaders = Vec::new();
+        if let Some(running) = &*self.running.lock() {
+            for (key, entry) in running {
+                if entry.fetcher.remove(partition.id()) {
+                    leaders.push(key.leader);
+                }
+            }
+        }
+
         for leader in leaders {
             self.follow(partition.clone(), leader);
         }
@@ -93,11 +106,14 @@ impl Fetchers {
         if self.count.swap(count, Ordering::AcqRel) == count {
             return;
         }
-        let running = self.running.lock();
-        let fetchers = running.iter().flat_map(HashMap::iter);
-        let taken = fetchers.map(|(key, running)| (key.leader, running.fetcher.take()));
-        let taken: Vec<_> = taken.collect();
-        drop(running);
+
+        let mut taken = Vec::new();
+        if let Some(running) = &*self.running.lock() {
+            for (key, entry) in running {
+                taken.push((key.leader, entry.fetcher.take()));
+            }
+        }
+
         for (leader, partitions) in taken {
             for partition in partitions {
                 self.follow(partition, leader);
@@ -105,18 +121,16 @@ impl Fetchers {
         }
     }
 
+    /// Aborts all fetchers. Later calls of [`Self::follow`] have no effect.
     pub(super) fn stop(&self) {
-        for running in self
-            .running
-            .lock()
-            .take()
-            .into_iter()
-            .flat_map(HashMap::into_values)
-        {
-            running.task.abort();
+        if let Some(running) = self.running.lock().take() {
+            for entry in running.into_values() {
+                entry.task.abort();
+            }
         }
     }
 
+    /// Returns which of a leader's fetchers is responsible for a partition.
     fn number_of(&self, id: &TopicIdPartition) -> u128 {
         let count = self.count.load(Ordering::Acquire).max(1).unsigned_abs();
         let hash = id
@@ -134,28 +148,35 @@ impl Fetchers {
             self.connect.clone(),
             self.settings.clone(),
         );
-        let (all, own) = (self.clone(), fetcher.clone());
+
+        let fetchers = self.clone();
+        let task_fetcher = fetcher.clone();
         let task = self.runtime.spawn(critical("replica fetcher", async move {
+            // A partition may be added after the fetcher has become idle and before it is removed.
             loop {
-                own.run().await;
-                if all.leave(key) {
+                task_fetcher.run().await;
+                if fetchers.remove_if_idle(key) {
                     return;
                 }
             }
         }));
-        let task = task.abort_handle();
-        Running { fetcher, task }
+
+        Running {
+            fetcher,
+            task: task.abort_handle(),
+        }
     }
 
     /// Removes an idle fetcher. Returns false if it has partitions again.
-    fn leave(&self, key: Key) -> bool {
+    fn remove_if_idle(&self, key: Key) -> bool {
         let mut running = self.running.lock();
         let Some(running) = &mut *running else {
             return true;
         };
+
         let is_idle = running
             .get(&key)
-            .is_none_or(|running| running.fetcher.is_idle());
+            .is_none_or(|entry| entry.fetcher.is_idle());
         if is_idle {
             running.remove(&key);
         }

@@ -1,16 +1,20 @@
 //! Replication between this node and other brokers.
 //!
 //! ```text
-//! metadata -> Partition::apply -> "leader is 2" -> fetchers -> fetcher for broker 2 -> Partition::append_fetched ...
-//! Partition (as leader): "3 has caught up" -> isr_changes -> AlterPartition to the controller -> Partition::handle_isr_response
+//! As a follower:
+//!   metadata -> Partition::apply -> fetchers -> fetcher of the leader -> Partition::append_fetched
+//! As the leader:
+//!   Partition -> isr_changes -> AlterPartition to the controller -> Partition::handle_isr_response
 //! ```
+//!
 //! Only the partition stores which leader it follows. A fetcher checks this after each response for
 //! the partition, and at intervals. It drops partitions that follow a different leader, so fetchers
 //! need not be stopped explicitly.
 //!
 //! Reading order: `fetchers` (one or more for each leader), `fetcher` (the fetch loop), `schedule`
 //! (the partitions of the next request), `reconciliation` (followers of compacted topics that have
-//! missed records), `isr_changes` (requests to the controller).
+//! missed records), `isr_changes` (requests to the controller), `throttle` (rate limits), `moves`
+//! (replicas that the balancer adds).
 
 mod fetcher;
 pub(super) mod fetchers;
@@ -113,8 +117,8 @@ impl Leader for FollowedPeer {
                 leader_epoch,
                 spec,
             } = request;
-            let peer = &self.peer;
-            let response = peer.list_offset(
+
+            let response = self.peer.list_offset(
                 replica_id,
                 &partition,
                 leader_epoch,
@@ -159,31 +163,30 @@ pub struct Replication {
 impl Replication {
     /// Starts replication. Must be called once, on a runtime, before the manager receives its first
     /// image.
-    pub fn start(manager: &Arc<ReplicaManager>, links: PeerClients) -> Self {
+    pub fn start(manager: &Arc<ReplicaManager>, clients: PeerClients) -> Self {
         let settings = FetchSettings::of(&manager.config());
         let repairs = Repairs::run(
             manager.clone(),
-            links.connect.clone(),
+            clients.connect.clone(),
             settings.listener.clone(),
         );
+
         let fetchers = Fetchers::new(
             manager.cluster.clone(),
             manager.dirs.clone(),
-            links.connect,
+            clients.connect,
             settings,
         );
         let fetchers = manager.fetchers.get_or_init(|| fetchers).clone();
+
+        let send_isr_changes = isr_changes::run(manager.cluster.clone(), clients.controller);
+        let check_followers = isr_changes::watch(manager.clone());
         let tasks = vec![
-            tokio::spawn(critical(
-                "ISR changes",
-                isr_changes::run(manager.cluster.clone(), links.controller),
-            )),
-            tokio::spawn(critical(
-                "ISR expiration",
-                isr_changes::watch(manager.clone()),
-            )),
+            tokio::spawn(critical("ISR changes", send_isr_changes)),
+            tokio::spawn(critical("ISR expiration", check_followers)),
             tokio::spawn(critical("repairs", repairs)),
         ];
+
         Self { fetchers, tasks }
     }
 
@@ -201,19 +204,24 @@ impl Replication {
 struct FetchSettings {
     /// Listener for connections between brokers, `inter.broker.listener.name`.
     listener: String,
+    /// Initial number of fetchers per leader, `num.replica.fetchers`.
     fetchers: i32,
     max_wait_ms: i32,
     min_bytes: i32,
+    /// Limit for a whole response, `replica.fetch.response.max.bytes`.
     max_bytes: i32,
+    /// Limit for each partition, `replica.fetch.max.bytes`.
     partition_max_bytes: i32,
     backoff: Duration,
+    /// Timeout of a request, `replica.socket.timeout.ms`.
     response_wait_max: Duration,
 }
 
 impl FetchSettings {
     fn of(config: &EffectiveConfig) -> Self {
-        let backoff_ms = config.get(keys::REPLICA_FETCH_BACKOFF_MS);
-        let response_wait_max_ms = config.get(keys::REPLICA_SOCKET_TIMEOUT_MS);
+        let duration =
+            |key| Duration::from_millis(u64::try_from(config.get::<i32>(key)).unwrap_or(0));
+
         Self {
             listener: config.node().listeners.inter_broker.clone(),
             fetchers: config.get(keys::NUM_REPLICA_FETCHERS),
@@ -221,10 +229,8 @@ impl FetchSettings {
             min_bytes: config.get(keys::REPLICA_FETCH_MIN_BYTES),
             max_bytes: config.get(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),
             partition_max_bytes: config.get(keys::REPLICA_FETCH_MAX_BYTES),
-            backoff: Duration::from_millis(u64::try_from(backoff_ms).unwrap_or(0)),
-            response_wait_max: Duration::from_millis(
-                u64::try_from(response_wait_max_ms).unwrap_or(0),
-            ),
+            backoff: duration(keys::REPLICA_FETCH_BACKOFF_MS),
+            response_wait_max: duration(keys::REPLICA_SOCKET_TIMEOUT_MS),
         }
     }
 }

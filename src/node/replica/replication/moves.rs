@@ -16,10 +16,12 @@ use ottla_metadata::image::{self, ConfigResource};
 /// segment at once, long after the copy, and a lower rate would not shorten that stall.
 const UNSYNCED_BYTES_MAX: usize = 8 << 20;
 
+/// The role of this node's replica in the balancer's move of the partition, if there is one.
 #[derive(Debug, Default)]
 pub(crate) struct MoveState {
     is_source: AtomicBool,
     is_destination: AtomicBool,
+    /// Bytes that the destination has fetched since it last started an fsync.
     unsynced_bytes: AtomicUsize,
 }
 
@@ -29,14 +31,17 @@ impl MoveState {
         let topic = image.topics.by_id(id.topic_id);
         let state = topic.and_then(|topic| topic.partitions.get(&id.partition));
         let moving = state.filter(|state| {
-            state.adding.iter().any(|id| !state.isr.contains(id))
-                && belongs_to_balancer(image, id, state)
+            let is_copying = state.adding.iter().any(|id| !state.isr.contains(id));
+            is_copying && belongs_to_balancer(image, id, state)
         });
+
         let is_source = moving.is_some_and(|state| state.leader == node_id);
+        self.is_source.store(is_source, Ordering::Relaxed);
+
         let is_destination = moving
             .is_some_and(|state| state.adding.contains(&node_id) && !state.isr.contains(&node_id));
-        self.is_source.store(is_source, Ordering::Relaxed);
-        self.is_destination.swap(is_destination, Ordering::Relaxed) != is_destination
+        let was_destination = self.is_destination.swap(is_destination, Ordering::Relaxed);
+        was_destination != is_destination
     }
 
     /// Returns whether this node is the leader, and a new replica is not in the ISR yet.
@@ -52,9 +57,12 @@ impl MoveState {
     /// Counts bytes that this node has fetched as a follower. Returns whether the log must be
     /// synced.
     pub fn record_fetched(&self, bytes: usize) -> bool {
-        let must_sync = self.is_destination()
-            && self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes
-                >= UNSYNCED_BYTES_MAX;
+        if !self.is_destination() {
+            return false;
+        }
+
+        let unsynced_bytes = self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let must_sync = unsynced_bytes >= UNSYNCED_BYTES_MAX;
         if must_sync {
             self.unsynced_bytes.store(0, Ordering::Relaxed);
         }
@@ -62,21 +70,27 @@ impl MoveState {
     }
 }
 
+/// Returns whether the balancer has recorded a move with the target of the ongoing reassignment.
 fn belongs_to_balancer(image: &Image, id: TopicIdPartition, state: &image::Partition) -> bool {
     let prefix = format!(
         "{PREFIX}move.{}.{}.",
         uuid_to_string(id.topic_id),
         id.partition
     );
-    let target = || {
-        state
+    let has_same_target = |name: &str| {
+        let Some(Directive::Move(directive)) = Directive::parse(name) else {
+            return false;
+        };
+        let target = state
             .replicas
             .iter()
-            .filter(|id| !state.removing.contains(id))
+            .filter(|id| !state.removing.contains(id));
+        directive.target.iter().eq(target)
     };
+
     let defaults = image.configs.get(&ConfigResource::cluster_default());
     defaults
         .range(prefix.clone()..)
         .take_while(|(name, _)| name.starts_with(&prefix))
-        .any(|(name, _)| matches!(Directive::parse(name), Some(Directive::Move(found)) if found.target.iter().eq(target())))
+        .any(|(name, _)| has_same_target(name))
 }

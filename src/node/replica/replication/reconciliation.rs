@@ -67,8 +67,11 @@ struct Connection {
     partition: Option<TopicIdPartition>,
 }
 
+/// The header of a batch, and all of its bytes.
+type Batch = (AnyBatch, Bytes);
+
 /// Complete batches of the leader. `None` follows the last ones.
-type Chunk = Option<Vec<(AnyBatch, Bytes)>>;
+type Chunk = Option<Vec<Batch>>;
 
 impl Fetcher {
     /// Returns whether the records may be appended. If not, the log has been reconciled, and they
@@ -78,47 +81,58 @@ impl Fetcher {
         fetch: &RequestedPartition,
         data: &LeaderData,
     ) -> Result<bool, ReplicaError> {
-        let (partition, position) = (&fetch.partition, &fetch.position);
-        let (log, now_ms) = (partition.log(), self.cluster.wall_ms());
+        let partition = &fetch.partition;
+        let position = &fetch.position;
+        let log = partition.log();
+        let now_ms = self.cluster.wall_ms();
         if data.records.is_empty() || !log.config().cleanup_compact {
             return Ok(true);
         }
+
+        // The leader retains tombstones and markers for a follower that has been catching up since
+        // it was empty or reconciled.
         let batches = split(&data.records);
-        let progress = self
-            .reconciliation
-            .catching_up
-            .lock()
-            .remove(&partition.id());
-        let progress = progress.filter(|progress| {
-            progress.position.leader_epoch == position.leader_epoch
-                && (0..PAUSE_MAX_MS).contains(&(now_ms - progress.at_ms))
-        });
+        let progress = self.take_progress(fetch, now_ms);
         if position.offset == 0 || progress.is_some() {
             // An outdated response is not appended, so it does not count as progress.
-            if position.offset == log.log_end_offset()
-                && batches
-                    .last()
-                    .is_some_and(|(last, _)| last.next_offset() < data.high_watermark)
-            {
-                // If the previous append has failed, the leader has seen no progress.
-                let stalled =
-                    progress.filter(|progress| progress.position.offset == position.offset);
-                self.record_progress(fetch, stalled.map_or(now_ms, |stalled| stalled.at_ms));
+            let is_current = position.offset == log.log_end_offset();
+            let stays_behind = batches
+                .last()
+                .is_some_and(|(last, _)| last.next_offset() < data.high_watermark);
+            if is_current && stays_behind {
+                let at_ms = match progress {
+                    // If the previous append has failed, the leader has seen no progress.
+                    Some(previous) if previous.position.offset == position.offset => previous.at_ms,
+                    _ => now_ms,
+                };
+                self.record_progress(fetch, at_ms);
             }
             return Ok(true);
         }
+
         if !has_gap(position.offset, &batches) {
             return Ok(true);
         }
-        let may_have_expired = partition.queue(move || may_have_expired(&log, now_ms));
-        if !may_have_expired.await.ok_or(ReplicaError::Offline)??
-            || !self.may_remove_records(partition)?
-        {
+        let age_check = partition.queue(move || may_have_expired(&log, now_ms));
+        let may_have_missed_tombstones = age_check.await.ok_or(ReplicaError::Offline)??;
+        if !may_have_missed_tombstones || !self.may_remove_records(partition)? {
             return Ok(true);
         }
+
         self.reconcile(fetch, data.log_start_offset).await?;
         self.record_progress(fetch, self.cluster.wall_ms());
         Ok(false)
+    }
+
+    /// Removes the recorded progress of a partition. Returns it if the follower may still rely on
+    /// it: the leader epoch is the same, and the pause was short enough.
+    fn take_progress(&self, fetch: &RequestedPartition, now_ms: i64) -> Option<Progress> {
+        let id = fetch.partition.id();
+        let progress = self.reconciliation.catching_up.lock().remove(&id)?;
+
+        let is_valid = progress.position.leader_epoch == fetch.position.leader_epoch
+            && (0..PAUSE_MAX_MS).contains(&(now_ms - progress.at_ms));
+        is_valid.then_some(progress)
     }
 
     fn record_progress(&self, fetch: &RequestedPartition, at_ms: i64) {
@@ -133,11 +147,10 @@ impl Fetcher {
     /// Returns false if the controller may elect this replica. Fails for a member of the ISR:
     /// either its metadata is outdated, or the leader is about to remove it.
     fn may_remove_records(&self, partition: &Partition) -> Result<bool, ReplicaError> {
-        let (image, name, id) = (
-            self.cluster.image(),
-            partition.name(),
-            &self.cluster.node_id,
-        );
+        let image = self.cluster.image();
+        let name = partition.name();
+        let id = &self.cluster.node_id;
+
         match image.partition(&name.topic, name.partition) {
             Some(state) if !state.isr.contains(id) => {
                 Ok(!state.elr.contains(id) && !state.last_known_elr.contains(id))
@@ -146,6 +159,8 @@ impl Fetcher {
         }
     }
 
+    /// Removes the local records that the leader no longer has. This task reads the leader's log,
+    /// and a blocking thread compares its offsets with the local log.
     async fn reconcile(
         &self,
         fetch: &RequestedPartition,
@@ -157,43 +172,65 @@ impl Fetcher {
             .ok_or_else(|| failed("the leader is not registered"))?;
         connection.take_if(|connection| connection.registration != registration);
         let connection = connection.get_or_insert_with(|| Connection {
-            leader: (self.connect)(&registration.1),
+            leader: (self.connect)(&registration.endpoint),
             registration,
             partition: None,
         });
-        let (partition, position) = (&fetch.partition, &fetch.position);
+        let partition = &fetch.partition;
+        let position = &fetch.position;
+
         // The first request precedes all disk work, which a leader with a damaged first batch would
         // cause at every retry.
         let start = leader_start.max(position.log_start_offset);
-        let mut chunk = self.read_leader(connection, fetch, start).await?;
-        tracing::info!(partition = %partition.name(), offset = position.offset,
+        let first_chunk = self.read_leader(connection, fetch, start).await?;
+        tracing::info!(
+            partition = %partition.name(),
+            offset = position.offset,
             "follower may have missed tombstones or transaction markers; removing the records that \
-             the leader has compacted");
+             the leader has compacted"
+        );
+
         let (sender, receiver) = mpsc::channel(1);
-        let (log, now_ms) = (partition.log(), self.cluster.wall_ms());
+        let log = partition.log();
+        let now_ms = self.cluster.wall_ms();
         let removal = spawn_blocking(move || log.reconcile(offsets(receiver), now_ms));
-        let read = async move {
-            loop {
-                let next = chunk
-                    .iter()
-                    .flatten()
-                    .last()
-                    .map(|(last, _)| last.next_offset());
-                match (sender.send(chunk).await, next) {
-                    (Ok(()), Some(next)) => {
-                        chunk = self.read_leader(connection, fetch, next).await?
-                    }
-                    _ => return Ok::<(), ReplicaError>(()),
-                }
-            }
-        };
-        let read = read.await;
+        let read = self
+            .send_chunks(connection, fetch, first_chunk, sender)
+            .await;
+
         match removal.await.map_err(failed)? {
             Ok(()) => Ok(()),
             Err(CleanError::Storage(error)) => Err(error.into()),
-            Err(_) => read.and(Err(failed(
-                "the log is being compacted, or the leader sent an invalid batch",
-            ))),
+            Err(_) => {
+                // A failed read also aborts the removal, and is the more precise error.
+                read?;
+                Err(failed(
+                    "the log is being compacted, or the leader sent an invalid batch",
+                ))
+            }
+        }
+    }
+
+    /// Sends `chunk` and the following chunks of the leader, until the last one is sent or the
+    /// receiver is gone.
+    async fn send_chunks(
+        &self,
+        connection: &mut Connection,
+        fetch: &RequestedPartition,
+        mut chunk: Chunk,
+        sender: mpsc::Sender<Chunk>,
+    ) -> Result<(), ReplicaError> {
+        loop {
+            let last_batch = chunk.as_ref().and_then(|batches| batches.last());
+            let next_offset = last_batch.map(|(header, _)| header.next_offset());
+            if sender.send(chunk).await.is_err() {
+                return Ok(());
+            }
+
+            let Some(next_offset) = next_offset else {
+                return Ok(());
+            };
+            chunk = self.read_leader(connection, fetch, next_offset).await?;
         }
     }
 
@@ -205,7 +242,8 @@ impl Fetcher {
         fetch: &RequestedPartition,
         offset: i64,
     ) -> Result<Chunk, ReplicaError> {
-        let (partition, id) = (&fetch.partition, fetch.partition.id());
+        let partition = &fetch.partition;
+        let id = partition.id();
         let position = FetchPosition {
             offset,
             last_fetched_epoch: NO_EPOCH,
@@ -215,51 +253,60 @@ impl Fetcher {
             updated: vec![(id, position)],
             ..SessionChanges::default()
         };
+
         let deadline = Instant::now() + RECORDS_WAIT_MAX;
         while Instant::now() < deadline {
             let current = partition.fetch_position(self.leader_id);
-            if current.is_none_or(|current| current.leader_epoch != position.leader_epoch)
-                || partition.log().is_closed()
-            {
+            let is_same_epoch =
+                current.is_some_and(|current| current.leader_epoch == position.leader_epoch);
+            if !is_same_epoch || partition.log().is_closed() {
                 return Err(failed("the leader has changed"));
             }
             if offset >= fetch.position.offset {
                 return Ok(None);
             }
+
             let throttle = &self.cluster.throttles.fetched;
-            if let Some(until) = throttle.closed_until().filter(|_| partition.is_throttled()) {
+            if let Some(until) = throttle.closed_until()
+                && partition.is_throttled()
+            {
                 sleep_until(until).await;
             }
-            let removed = Vec::from_iter(
-                connection
-                    .partition
-                    .replace(id)
-                    .filter(|previous| *previous != id),
-            );
+
+            // The session of this connection contains only the partition that is being reconciled.
+            let removed = match connection.partition.replace(id) {
+                Some(previous) if previous != id => vec![previous],
+                _ => Vec::new(),
+            };
             let response = connection.leader.fetch(
                 self.request(&changes),
                 removed,
                 self.settings.response_wait_max,
             );
             let response = response.await.map_err(failed)?;
-            let found = response
+
+            let fetched = response
                 .partitions
                 .into_iter()
-                .find(|found| found.partition == id);
-            let (error, records) = found.map_or((response.error, Bytes::new()), |found| {
-                (found.error, found.records)
-            });
+                .find(|fetched| fetched.partition == id);
+            let (error, records) = match fetched {
+                Some(fetched) => (fetched.error, fetched.records),
+                None => (response.error, Bytes::new()),
+            };
             if error != ErrorCode::None {
                 return Err(failed(format_args!("{} at offset {offset}", error.name())));
             }
+
             if partition.throttled.as_follower() {
                 throttle.record(records.len());
             }
+
             // A leader sends no records while it throttles this replica, or waits for a repair.
             if !records.is_empty() {
                 return in_order(split(&records), offset).map(Some);
             }
         }
+
         Err(failed(format_args!(
             "the leader sends no records at offset {offset}"
         )))
@@ -274,77 +321,87 @@ fn may_have_expired(log: &Log, now_ms: i64) -> Result<bool, ReplicaError> {
     let age_max_ms = config
         .delete_retention_ms
         .saturating_sub(config.timestamp_after_max_ms);
+
     let newest_ms = log.newest_record_ms()?;
     Ok(newest_ms.is_none_or(|newest_ms| now_ms.saturating_sub(newest_ms).max(0) >= age_max_ms))
 }
 
 /// Returns the complete batches at the start of `records`.
-fn split(records: &Bytes) -> Vec<(AnyBatch, Bytes)> {
+fn split(records: &Bytes) -> Vec<Batch> {
     headers_in(records)
         .map_while(Result::ok)
-        .map(|at| {
-            (
-                at.batch,
-                records.slice(at.position as usize..at.end() as usize),
-            )
+        .map(|positioned| {
+            let range = positioned.position as usize..positioned.end() as usize;
+            (positioned.batch, records.slice(range))
         })
         .collect()
 }
 
 /// Returns whether an offset between `offset` and the end of the batches has no record. The header
 /// of a message set of magic 0 or 1 does not show this, so it counts as a gap.
-fn has_gap(mut offset: i64, batches: &[(AnyBatch, Bytes)]) -> bool {
-    batches.iter().any(|(batch, _)| {
+fn has_gap(mut offset: i64, batches: &[Batch]) -> bool {
+    for (batch, _) in batches {
         let AnyBatch::Current(header) = batch else {
             return true;
         };
+
         offset = offset.saturating_add(header.record_count.into());
-        offset < header.next_offset()
-    })
+        if offset < header.next_offset() {
+            return true;
+        }
+    }
+    false
 }
 
 /// Checks the order of the batches. The checksum does not cover their offsets, and one that is too
 /// high would make the following records appear to be removed. The last batch of several is left
 /// for the next response, which also has its successor.
-fn in_order(
-    mut batches: Vec<(AnyBatch, Bytes)>,
-    offset: i64,
-) -> Result<Vec<(AnyBatch, Bytes)>, ReplicaError> {
+fn in_order(mut batches: Vec<Batch>, offset: i64) -> Result<Vec<Batch>, ReplicaError> {
     let starts_at_offset = batches
         .first()
         .is_some_and(|(first, _)| first.last_offset() >= offset);
-    if !starts_at_offset
-        || !batches.is_sorted_by(|(a, _), (b, _)| a.last_offset() < b.last_offset())
-    {
+    let is_ascending = batches.is_sorted_by(|(a, _), (b, _)| a.last_offset() < b.last_offset());
+    if !starts_at_offset || !is_ascending {
         return Err(failed(format_args!("invalid batches at offset {offset}")));
     }
-    batches.truncate(batches.len().max(2) - 1);
+
+    if batches.len() > 1 {
+        batches.pop();
+    }
     Ok(batches)
 }
 
 /// Returns the offsets of the received records, for [`Log::reconcile`]. Ends early at a damaged
 /// batch. Blocks.
 fn offsets(mut receiver: mpsc::Receiver<Chunk>) -> impl Iterator<Item = i64> {
-    let of_batch = |(batch, bytes): (AnyBatch, Bytes)| {
-        let mut offsets = Vec::new();
-        let visit = || {
-            visit_records(&bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
-                offsets.push(record.offset)
-            })
-        };
-        batch.crc_is_valid(&bytes).then(visit)?.ok()?;
-        Some(offsets)
-    };
     let chunks = std::iter::from_fn(move || receiver.blocking_recv());
-    let batches = chunks.flat_map(|chunk| {
-        chunk.map_or(vec![None], |batches| {
-            batches.into_iter().map(Some).collect()
-        })
+    let batches = chunks.flat_map(|chunk| match chunk {
+        Some(batches) => batches.into_iter().map(Some).collect(),
+        None => vec![None],
     });
+
     batches
-        .map_while(move |batch| batch.map_or(Some(vec![i64::MAX]), of_batch))
+        .map_while(|batch| match batch {
+            Some(batch) => record_offsets(&batch),
+            // The log takes this offset as the proof that the sequence is complete.
+            None => Some(vec![i64::MAX]),
+        })
         .flatten()
         .fuse()
+}
+
+/// Returns the offsets of the records in a batch, or `None` if it is damaged.
+fn record_offsets((header, bytes): &Batch) -> Option<Vec<i64>> {
+    if !header.crc_is_valid(bytes) {
+        return None;
+    }
+
+    let mut offsets = Vec::new();
+    let visited = visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
+        offsets.push(record.offset);
+    });
+    visited.ok()?;
+    Some(offsets)
 }
 
 fn failed(why: impl ToString) -> ReplicaError {

@@ -24,6 +24,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Delay before an unwritable replica is examined again.
 const UNWRITABLE_DELAY: Duration = Duration::from_millis(500);
 
+/// The partitions of a fetcher, and their state in its fetch session.
 #[derive(Default)]
 pub(super) struct FetchSchedule {
     partitions: BTreeMap<TopicIdPartition, PartitionState>,
@@ -31,7 +32,10 @@ pub(super) struct FetchSchedule {
     pending: BTreeSet<TopicIdPartition>,
     /// Partitions that the next request removes from the session.
     removed: BTreeSet<TopicIdPartition>,
+
+    /// When the positions of all partitions are checked next. `None` means with the next request.
     next_check: Option<Instant>,
+    /// Number of offline log directories, to detect a change.
     offline_dirs: usize,
 }
 
@@ -86,8 +90,11 @@ pub(super) enum Step {
 
 /// What the next request does with a pending partition.
 enum Decision {
+    /// Fetches it from this position.
     Fetch(FetchPosition),
+    /// Leaves it out until this time, or until its state changes.
     Wait(Option<Instant>),
+    /// Forgets it, because it no longer follows this leader.
     Drop,
 }
 
@@ -99,6 +106,7 @@ impl FetchSchedule {
         let previous = self.partitions.get(&id);
         let is_processing =
             previous.is_some_and(|state| state.next_fetch == NextFetch::AfterResponse);
+
         let state = PartitionState {
             // A replica that was removed from this node and assigned to it again is a new object.
             partition,
@@ -112,6 +120,7 @@ impl FetchSchedule {
         };
         self.partitions.insert(id, state);
         self.pending.insert(id);
+
         !is_processing
     }
 
@@ -130,60 +139,79 @@ impl FetchSchedule {
             self.next_check = Some(now + CHECK_INTERVAL);
             self.check_positions(leader);
         }
+
+        // Only the partitions that wait remain pending.
         let mut changes = SessionChanges::default();
         let mut has_busy = false;
         self.pending.retain(|id| {
             let Some(state) = self.partitions.get_mut(id) else {
                 return false;
             };
-            let decision = state.decide(leader, now, throttled_until);
-            if let Decision::Fetch(position) = decision {
-                state.next_fetch = NextFetch::Now;
-                if state.position.replace(position) != Some(position) {
-                    self.removed.remove(id);
-                    changes.updated.push((*id, position));
+
+            match state.decide(leader, now, throttled_until) {
+                Decision::Fetch(position) => {
+                    state.next_fetch = NextFetch::Now;
+                    if state.position != Some(position) {
+                        state.position = Some(position);
+                        self.removed.remove(id);
+                        changes.updated.push((*id, position));
+                    }
+                    false
                 }
-                return false;
+                Decision::Wait(until) => {
+                    if state.position.take().is_some() {
+                        self.removed.insert(*id);
+                    }
+                    changes.until = earliest(changes.until, until);
+                    has_busy |= state.next_fetch == NextFetch::AfterResponse;
+                    true
+                }
+                Decision::Drop => {
+                    if state.position.is_some() {
+                        self.removed.insert(*id);
+                    }
+                    self.partitions.remove(id);
+                    false
+                }
             }
-            if state.position.take().is_some() {
-                self.removed.insert(*id);
-            }
-            let Decision::Wait(until) = decision else {
-                self.partitions.remove(id);
-                return false;
-            };
-            changes.until = changes.until.into_iter().chain(until).min();
-            has_busy |= state.next_fetch == NextFetch::AfterResponse;
-            true
         });
+
         if self.partitions.is_empty() {
-            Step::Stop
-        } else if self.pending.len() == self.partitions.len() {
-            Step::Sleep(changes.until)
-        } else {
-            let busy_until = has_busy.then(|| now + BUSY_WAIT_MAX);
-            changes.until = changes.until.into_iter().chain(busy_until).min();
-            changes.removed = std::mem::take(&mut self.removed).into_iter().collect();
-            Step::Fetch(changes)
+            return Step::Stop;
         }
+        let all_wait = self.pending.len() == self.partitions.len();
+        if all_wait {
+            return Step::Sleep(changes.until);
+        }
+
+        if has_busy {
+            changes.until = earliest(changes.until, Some(now + BUSY_WAIT_MAX));
+        }
+        changes.removed = std::mem::take(&mut self.removed).into_iter().collect();
+        Step::Fetch(changes)
     }
 
+    /// Marks the partitions as pending whose position differs from the one in the session.
     fn check_positions(&mut self, leader: i32) {
-        let states = self.partitions.iter();
-        let outdated =
-            states.filter(|(_, state)| state.partition.fetch_position(leader) != state.position);
-        self.pending.extend(outdated.map(|(id, _)| *id));
+        for (id, state) in &self.partitions {
+            if state.partition.fetch_position(leader) != state.position {
+                self.pending.insert(*id);
+            }
+        }
     }
 
     /// Returns a partition of the response, or `None` if it was not requested. It is not fetched
     /// again before [`Self::finish_response`].
     pub fn begin_response(&mut self, id: TopicIdPartition) -> Option<RequestedPartition> {
         let state = self.partitions.get_mut(&id)?;
-        let position = state
-            .position
-            .filter(|_| state.next_fetch != NextFetch::AfterResponse)?;
+        let position = state.position?;
+        if state.next_fetch == NextFetch::AfterResponse {
+            return None;
+        }
+
         state.next_fetch = NextFetch::AfterResponse;
         self.pending.insert(id);
+
         Some(RequestedPartition {
             partition: state.partition.clone(),
             position,
@@ -218,11 +246,14 @@ impl FetchSchedule {
     /// Removes a partition. Returns whether the schedule contained it.
     pub fn remove(&mut self, id: TopicIdPartition) -> bool {
         self.pending.remove(&id);
-        let state = self.partitions.remove(&id);
-        if state.as_ref().is_some_and(|state| state.position.is_some()) {
+        let Some(state) = self.partitions.remove(&id) else {
+            return false;
+        };
+
+        if state.position.is_some() {
             self.removed.insert(id);
         }
-        state.is_some()
+        true
     }
 
     /// Removes and returns all partitions.
@@ -230,6 +261,7 @@ impl FetchSchedule {
         let partitions = std::mem::take(&mut self.partitions);
         self.pending.clear();
         self.removed.extend(partitions.keys());
+
         partitions
             .into_values()
             .map(|state| state.partition)
@@ -238,9 +270,12 @@ impl FetchSchedule {
 
     /// Returns the partitions that are not fetched because they cannot write.
     pub fn unwritable(&self) -> Vec<Arc<Partition>> {
-        let pending = self.pending.iter().filter_map(|id| self.partitions.get(id));
-        let unwritable = pending.filter(|state| state.partition.is_unwritable());
-        unwritable.map(|state| state.partition.clone()).collect()
+        self.pending
+            .iter()
+            .filter_map(|id| self.partitions.get(id))
+            .filter(|state| state.partition.is_unwritable())
+            .map(|state| state.partition.clone())
+            .collect()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -256,6 +291,7 @@ impl PartitionState {
         let Some(position) = self.partition.fetch_position(leader) else {
             return Decision::Drop;
         };
+
         match self.next_fetch {
             NextFetch::At(at) if at > now => Decision::Wait(Some(at)),
             NextFetch::AfterLeaderEpoch(epoch) if position.leader_epoch <= epoch => {
@@ -269,4 +305,9 @@ impl PartitionState {
             _ => Decision::Fetch(position),
         }
     }
+}
+
+/// Returns the earlier of two optional deadlines.
+fn earliest(a: Option<Instant>, b: Option<Instant>) -> Option<Instant> {
+    a.into_iter().chain(b).min()
 }

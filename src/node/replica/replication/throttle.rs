@@ -18,19 +18,17 @@ use tokio::time::Instant;
 /// Periods over which a limit is measured. They correspond to Kafka's sample windows, of which the
 /// oldest one is dropped.
 #[derive(Clone, Copy, Debug)]
-struct Memory {
+struct Periods {
     /// Maximum burst after a short pause, in seconds at the configured rate: one window.
     burst_max_s: f64,
     /// Maximum delay after a burst, in seconds: all windows.
     delay_max_s: f64,
 }
 
-impl Memory {
+impl Periods {
     fn windows(self) -> Windows {
-        Windows::new(
-            (self.delay_max_s / self.burst_max_s) as i32,
-            self.burst_max_s as i32,
-        )
+        let count = (self.delay_max_s / self.burst_max_s) as i32;
+        Windows::new(count, self.burst_max_s as i32)
     }
 
     fn of(config: &impl Settings, windows_key: Key<i32>, window_seconds_key: Key<i32>) -> Self {
@@ -55,16 +53,17 @@ pub(crate) struct Throttles {
 
 impl Throttles {
     pub fn set_limits(&self, broker: &impl Settings) {
-        let replication = Memory::of(
+        let replication = Periods::of(
             broker,
             keys::REPLICATION_QUOTA_WINDOW_NUM,
             keys::REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
         );
-        let moves = Memory::of(
+        let moves = Periods::of(
             broker,
             keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_NUM,
             keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
         );
+
         self.sent.set_limit(
             broker.get(keys::LEADER_REPLICATION_THROTTLED_RATE),
             replication,
@@ -89,65 +88,77 @@ pub(crate) struct Throttle {
     has_limit: AtomicBool,
 }
 
+/// Token bucket of a throttle that has a limit.
 struct Budget {
     /// Bytes per second.
     limit: i64,
-    memory: Memory,
-    /// Bytes that may be transferred now. Negative if the limit was exceeded.
-    left: f64,
-    at: Instant,
-    /// Transferred bytes, for the metrics. Its times are relative to `created`.
+    periods: Periods,
+
+    /// Bytes that may be transferred as of `refilled_at`. Negative if the limit was exceeded.
+    available_bytes: f64,
+    refilled_at: Instant,
+
+    /// Transferred bytes, for the metrics. Its times are relative to `created_at`.
     rate: WindowedRate,
-    created: Instant,
+    created_at: Instant,
 }
 
 impl Throttle {
     /// Sets the limit in bytes per second; `i64::MAX` removes it. Bytes in excess of the previous
     /// limit still count, so frequent changes do not raise the rate.
-    fn set_limit(&self, limit: i64, memory: Memory) {
+    fn set_limit(&self, limit: i64, periods: Periods) {
         let mut budget = self.budget.lock();
-        let left = budget.as_mut().map_or(0.0, |budget| {
-            budget.refill();
-            budget.left
-        });
-        let (rate, created) = match budget.take() {
-            Some(old) => (old.rate, old.created),
-            None => (WindowedRate::default(), Instant::now()),
+        let (available_bytes, rate, created_at) = match budget.take() {
+            Some(mut old) => {
+                old.refill();
+                (old.available_bytes, old.rate, old.created_at)
+            }
+            None => (0.0, WindowedRate::default(), Instant::now()),
         };
-        *budget = (limit != i64::MAX).then(|| Budget {
-            limit,
-            memory,
-            left,
-            at: Instant::now(),
-            rate,
-            created,
-        });
+
+        if limit != i64::MAX {
+            *budget = Some(Budget {
+                limit,
+                periods,
+                available_bytes,
+                refilled_at: Instant::now(),
+                rate,
+                created_at,
+            });
+        }
         self.has_limit.store(budget.is_some(), Ordering::Relaxed);
     }
 
     /// Counts transferred bytes, even if they exceed the limit.
     pub fn record(&self, bytes: usize) {
-        if let Some(budget) = &mut *self.budget.lock() {
-            budget.refill();
-            let now_ms = budget.age_ms();
-            // As in Kafka, an idle throttle accumulates no burst.
-            if budget.rate.per_second(budget.memory.windows(), now_ms) == 0.0 {
-                budget.left = budget.left.min(0.0);
-            }
-            budget.left -= bytes as f64;
-            budget
-                .rate
-                .record(budget.memory.windows(), bytes as f64, now_ms);
-            budget.limit_left();
+        let mut budget = self.budget.lock();
+        let Some(budget) = budget.as_mut() else {
+            return;
+        };
+
+        budget.refill();
+        let now_ms = budget.age_ms();
+        let windows = budget.periods.windows();
+
+        // As in Kafka, an idle throttle accumulates no burst.
+        if budget.rate.per_second(windows, now_ms) == 0.0 {
+            budget.available_bytes = budget.available_bytes.min(0.0);
         }
+
+        budget.available_bytes -= bytes as f64;
+        budget.rate.record(windows, bytes as f64, now_ms);
+        budget.clamp();
     }
 
     /// Returns the rate of the throttled replicas, or 0 if there is no limit.
     pub fn bytes_per_second(&self) -> f64 {
-        self.budget.lock().as_mut().map_or(0.0, |budget| {
-            let now_ms = budget.age_ms();
-            budget.rate.per_second(budget.memory.windows(), now_ms)
-        })
+        let mut budget = self.budget.lock();
+        let Some(budget) = budget.as_mut() else {
+            return 0.0;
+        };
+
+        let now_ms = budget.age_ms();
+        budget.rate.per_second(budget.periods.windows(), now_ms)
     }
 
     /// Returns the time until which transfers must pause, or `None` if they are permitted now.
@@ -155,11 +166,17 @@ impl Throttle {
         if !self.has_limit.load(Ordering::Relaxed) {
             return None;
         }
+
         let mut budget = self.budget.lock();
         let budget = budget.as_mut()?;
         budget.refill();
-        (budget.left < 0.0)
-            .then(|| budget.at + Duration::from_secs_f64(-budget.left / budget.bytes_for(1.0)))
+        if budget.available_bytes >= 0.0 {
+            return None;
+        }
+
+        let excess_bytes = -budget.available_bytes;
+        let delay = Duration::from_secs_f64(excess_bytes / budget.bytes_for(1.0));
+        Some(budget.refilled_at + delay)
     }
 }
 
@@ -171,27 +188,29 @@ impl Budget {
     }
 
     fn age_ms(&self) -> i64 {
-        i64::try_from(self.created.elapsed().as_millis()).unwrap_or(i64::MAX)
+        i64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
+    /// Adds the bytes that the limit permits for the time since the last refill.
     fn refill(&mut self) {
         let now = Instant::now();
-        let come = self.bytes_for(now.saturating_duration_since(self.at).as_secs_f64());
-        self.limit_left();
-        self.left += come;
-        self.limit_left();
-        self.at = now;
+        let elapsed = now.saturating_duration_since(self.refilled_at);
+
+        // The balance may have been carried over from a different limit.
+        self.clamp();
+        self.available_bytes += self.bytes_for(elapsed.as_secs_f64());
+        self.clamp();
+        self.refilled_at = now;
     }
 
-    fn limit_left(&mut self) {
-        let Memory {
-            burst_max_s,
-            delay_max_s,
-        } = self.memory;
-        self.left = self
-            .left
-            .min(self.bytes_for(burst_max_s))
-            .max(-self.bytes_for(delay_max_s));
+    /// Keeps the balance between the maximum debt and the maximum burst.
+    fn clamp(&mut self) {
+        let burst_max_bytes = self.bytes_for(self.periods.burst_max_s);
+        let debt_max_bytes = self.bytes_for(self.periods.delay_max_s);
+        self.available_bytes = self
+            .available_bytes
+            .min(burst_max_bytes)
+            .max(-debt_max_bytes);
     }
 }
 
@@ -203,14 +222,17 @@ pub(crate) struct Throttled {
 }
 
 impl Throttled {
+    /// Applies the topic's lists of throttled replicas.
     pub fn update(&self, image: &Image, topic: &str, partition: i32, node_id: i32) {
-        let own = image.configs.get(&ConfigResource::topic(topic));
-        let is_named = |key: &str| {
-            own.get(key)
-                .is_some_and(|list| names(list, partition, node_id))
+        let config = image.configs.get(&ConfigResource::topic(topic));
+        let is_listed = |key: &str| {
+            config
+                .get(key)
+                .is_some_and(|list| contains_replica(list, partition, node_id))
         };
-        let as_leader = is_named(keys::topic::LEADER_REPLICATION_THROTTLED_REPLICAS.name());
-        let as_follower = is_named(keys::topic::FOLLOWER_REPLICATION_THROTTLED_REPLICAS.name());
+
+        let as_leader = is_listed(keys::topic::LEADER_REPLICATION_THROTTLED_REPLICAS.name());
+        let as_follower = is_listed(keys::topic::FOLLOWER_REPLICATION_THROTTLED_REPLICAS.name());
         self.as_leader.store(as_leader, Ordering::Relaxed);
         self.as_follower.store(as_follower, Ordering::Relaxed);
     }
@@ -225,13 +247,15 @@ impl Throttled {
 }
 
 /// Whether the list contains the replica. It is `*` or a list of `partition:broker` pairs.
-fn names(list: &str, partition: i32, node_id: i32) -> bool {
-    let is_meant = |item: &str| {
-        let pair = item.split_once(':');
-        let pair = pair.map(|(partition, broker)| (partition.parse(), broker.parse()));
-        item == "*" || pair == Some((Ok(partition), Ok(node_id)))
-    };
-    list.split(',').map(str::trim).any(is_meant)
+fn contains_replica(list: &str, partition: i32, node_id: i32) -> bool {
+    list.split(',')
+        .map(str::trim)
+        .any(|item| match item.split_once(':') {
+            Some((index, broker)) => {
+                index.parse() == Ok(partition) && broker.parse() == Ok(node_id)
+            }
+            None => item == "*",
+        })
 }
 
 #[cfg(test)]
@@ -240,7 +264,7 @@ mod tests {
 
     use super::*;
 
-    const KAFKAS: Memory = Memory {
+    const KAFKA_DEFAULTS: Periods = Periods {
         burst_max_s: 1.0,
         delay_max_s: 11.0,
     };
@@ -250,8 +274,10 @@ mod tests {
         let throttle = Throttle::default();
         throttle.record(1 << 30);
         assert_eq!(throttle.closed_until(), None);
-        throttle.set_limit(1000, KAFKAS);
-        let (started_at, mut moved) = (Instant::now(), 0);
+
+        throttle.set_limit(1000, KAFKA_DEFAULTS);
+        let started_at = Instant::now();
+        let mut moved = 0;
         while started_at.elapsed() < Duration::from_secs(60) {
             if let Some(until) = throttle.closed_until() {
                 sleep_until(until).await;
@@ -265,14 +291,16 @@ mod tests {
         throttle.record(1 << 30);
         let held_back = throttle.closed_until().unwrap() - Instant::now();
         assert_eq!(held_back.as_secs(), 11, "what came at once is forgotten");
-        throttle.set_limit(1 << 20, KAFKAS);
+
+        throttle.set_limit(1 << 20, KAFKA_DEFAULTS);
         sleep_until(Instant::now() + Duration::from_millis(11)).await;
         assert_eq!(throttle.closed_until(), None);
-        throttle.set_limit(0, KAFKAS);
+
+        throttle.set_limit(0, KAFKA_DEFAULTS);
         throttle.record(2);
         assert!(throttle.closed_until().is_some());
 
-        let short = Memory {
+        let short = Periods {
             burst_max_s: 2.0,
             delay_max_s: 4.0,
         };
@@ -283,9 +311,11 @@ mod tests {
             throttle.closed_until(),
             Some(Instant::now() + Duration::from_secs(1))
         );
+
         sleep_until(Instant::now() + Duration::from_millis(3500)).await;
         throttle.record(2000);
         assert_eq!(throttle.closed_until(), None, "two seconds were saved");
+
         throttle.record(1 << 30);
         let held_back = throttle.closed_until().unwrap() - Instant::now();
         assert_eq!(held_back.as_secs(), 4);
@@ -293,22 +323,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn frequent_changes_of_the_rate_do_not_exceed_it() {
-        let (throttle, mut moved) = (Throttle::default(), 0);
+        let throttle = Throttle::default();
+        let mut moved = 0;
+
         for second in 0..100 {
-            throttle.set_limit(999 + second % 2, KAFKAS);
+            throttle.set_limit(999 + second % 2, KAFKA_DEFAULTS);
             if throttle.closed_until().is_none() {
                 throttle.record(5000);
                 moved += 5000;
             }
             sleep_until(Instant::now() + Duration::from_secs(1)).await;
         }
+
         assert_eq!(moved, 100_000);
     }
 
     #[test]
     fn a_list_names_replicas_of_brokers() {
-        assert!(names("*", 3, 1));
-        assert!(names("0:1, 3:1,3:2", 3, 1));
-        assert!(!names("", 3, 1) && !names("1:3,3:2", 3, 1));
+        assert!(contains_replica("*", 3, 1));
+        assert!(contains_replica("0:1, 3:1,3:2", 3, 1));
+        assert!(!contains_replica("", 3, 1) && !contains_replica("1:3,3:2", 3, 1));
     }
 }

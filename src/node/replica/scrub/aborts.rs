@@ -17,7 +17,7 @@ use ottla_storage::txn_index::AbortedTxn;
 use ottla_storage::{Blocking, Log, ReadBound, ReadError, ReadOptions, ReadResult, StorageError};
 use parking_lot::Mutex;
 
-use super::indexes::Transactions;
+use super::indexes::{Transactions, is_entry_for};
 
 /// Size of a read that follows transactions.
 const READ_BYTES: usize = 256 << 10;
@@ -27,6 +27,7 @@ const RANGES_MAX: usize = 64;
 /// The offsets of a log whose transactions are verified.
 #[derive(Default)]
 pub(crate) struct VerifiedAborts {
+    /// The verified ranges, in the order in which they were last extended.
     ranges: Mutex<Vec<Range<i64>>>,
     /// Base offsets of the segments whose index was rejected. A rebuilt index is trusted, so that
     /// rewrites cannot repeat.
@@ -38,15 +39,22 @@ impl VerifiedAborts {
     /// the fetch waits.
     pub fn read(&self, log: &Log, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
         loop {
-            let segments = (options.offset < log.unchecked_end()).then(|| log.segments());
-            let read = log.read(options);
-            match read.and_then(|read| self.verify(log, &read, options.blocking).map(|()| read)) {
+            let needs_verification = options.offset < log.unchecked_end();
+            let segments_before = needs_verification.then(|| log.segments());
+
+            let read = match self.read_and_verify(log, options) {
                 Err(ReadError::Storage(StorageError::WrongTxnIndex)) => {
                     return Ok(log.empty_result(options));
                 }
-                // The read may have used a wrong index, and the verification its replacement.
-                Ok(_) if segments.is_some_and(|before| !Arc::ptr_eq(&before, &log.segments())) => {}
-                read => return read,
+                read => read?,
+            };
+
+            // If a segment was replaced meanwhile, the read may have used a wrong index, and the
+            // verification its replacement.
+            let is_outdated =
+                segments_before.is_some_and(|before| !Arc::ptr_eq(&before, &log.segments()));
+            if !is_outdated {
+                return Ok(read);
             }
         }
     }
@@ -56,23 +64,44 @@ impl VerifiedAborts {
     /// wrong, the compaction fails. Blocks.
     pub fn verify_all(&self, log: &Log) {
         if let Err(error) = self.verify_range(log, log.local_start_offset()..i64::MAX) {
-            tracing::warn!(partition = %log.topic_partition(), %error, "failed to verify the transaction indexes");
+            tracing::warn!(
+                partition = %log.topic_partition(),
+                %error,
+                "failed to verify the transaction indexes"
+            );
         }
     }
 
     /// Verifies the transactions with records at `offsets`, unless this process has written or
     /// verified them. Blocks.
     pub fn verify_range(&self, log: &Log, offsets: Range<i64>) -> Result<(), ReadError> {
-        self.follow(
-            log,
-            self.verified_end(offsets.start)..offsets.end.min(log.unchecked_end()),
-        )
+        let start = self.verified_end(offsets.start);
+        let end = offsets.end.min(log.unchecked_end());
+        self.follow(log, start..end)
     }
 
+    fn read_and_verify(
+        &self,
+        log: &Log,
+        options: &ReadOptions<'_>,
+    ) -> Result<ReadResult, ReadError> {
+        let read = log.read(options)?;
+        self.verify(log, &read, options.blocking)?;
+        Ok(read)
+    }
+
+    /// Verifies the transactions with records in the result of a read, unless they are verified
+    /// already.
     fn verify(&self, log: &Log, read: &ReadResult, blocking: Blocking) -> Result<(), ReadError> {
-        let (Some(slice), true) = (&read.slice, read.first_offset < log.unchecked_end()) else {
+        let Some(slice) = &read.slice else {
             return Ok(());
         };
+        if read.first_offset >= log.unchecked_end() {
+            return Ok(());
+        }
+
+        // A read ends within its segment. If the rest of that segment is verified, no disk access
+        // is needed.
         let first_offset = read.first_offset.max(log.local_start_offset());
         let start = self.verified_end(first_offset);
         let segments = log.segments();
@@ -83,29 +112,29 @@ impl VerifiedAborts {
         if start >= segment_end.min(log.unchecked_end()) {
             return Ok(());
         }
+
         if blocking == Blocking::Forbidden {
             return Err(StorageError::WouldBlock.into());
         }
-        let mut headers = BatchIter::headers(
-            &slice.file,
-            slice.position,
-            slice.position + slice.len as u64,
-        );
+
+        let mut headers = headers_of(slice);
         let last = std::iter::from_fn(|| headers.next_header()?.ok()).last();
-        self.follow(
-            log,
-            start..last.map_or(start, |last| last.batch.next_offset()),
-        )
+        let end = last.map_or(start, |last| last.batch.next_offset());
+        self.follow(log, start..end)
     }
 
-    /// Verifies the transactions with records at `offsets`.
+    /// Verifies the transactions with records at `offsets`. It reads beyond them until these
+    /// transactions have ended.
     fn follow(&self, log: &Log, offsets: Range<i64>) -> Result<(), ReadError> {
         if offsets.is_empty() {
             return Ok(());
         }
+
         let mut transactions = Transactions::default();
         transactions.log_start_offset = log.local_start_offset();
-        let (mut offset, mut verified_end) = (offsets.start, offsets.start);
+        let mut offset = offsets.start;
+        let mut verified_end = offsets.start;
+
         while verified_end < offsets.end {
             offset = offset.max(log.local_start_offset());
             let read = match log.read(&ReadOptions::new(offset, READ_BYTES, ReadBound::LogEnd)) {
@@ -113,15 +142,21 @@ impl VerifiedAborts {
                 Err(ReadError::Corrupt { .. }) => return Ok(()),
                 read => read?,
             };
-            let Some((batches, Some(end))) = read.slice.as_ref().map(transactional_batches) else {
+            let Some(slice) = &read.slice else {
                 break;
             };
+            let (batches, Some(end)) = transactional_batches(slice) else {
+                break;
+            };
+
             for base in wrong_indexes(log, offset..end, &batches, &mut transactions)? {
                 self.reject(log, base)?;
             }
+
             offset = end.max(offset + 1);
             verified_end = transactions.first_open_offset().unwrap_or(offset);
         }
+
         self.add(offsets.start..verified_end.max(offsets.end));
         Ok(())
     }
@@ -130,11 +165,18 @@ impl VerifiedAborts {
     fn reject(&self, log: &Log, base: i64) -> Result<(), StorageError> {
         let mut rejected = self.rejected.lock();
         if rejected.insert(base) {
-            tracing::warn!(partition = %log.topic_partition(), segment = base, "transaction index does not match the markers; rebuilding it");
+            tracing::warn!(
+                partition = %log.topic_partition(),
+                segment = base,
+                "transaction index does not match the markers; rebuilding it"
+            );
             log.reject_txn_index(base);
         }
         drop(rejected);
-        log.aborted_transactions(base, base).map(drop)
+
+        // The lookup fails as long as the rejected index is in place.
+        log.aborted_transactions(base, base)?;
+        Ok(())
     }
 
     /// Returns the first offset from `offset` on that is not verified.
@@ -144,31 +186,38 @@ impl VerifiedAborts {
         containing.map_or(offset, |range| range.end)
     }
 
-    fn add(&self, mut new: Range<i64>) {
+    /// Records a verified range, and merges it with the ranges that it overlaps or touches.
+    fn add(&self, new: Range<i64>) {
         let mut ranges = self.ranges.lock();
-        let (start, end) = (new.start, new.end);
-        for old in ranges.extract_if(.., |old| old.start <= end && start <= old.end) {
-            new = new.start.min(old.start)..new.end.max(old.end);
+
+        let mut merged = new.clone();
+        for old in ranges.extract_if(.., |old| old.start <= new.end && new.start <= old.end) {
+            merged = merged.start.min(old.start)..merged.end.max(old.end);
         }
+
         if ranges.len() >= RANGES_MAX {
             ranges.remove(0);
         }
-        ranges.push(new);
+        ranges.push(merged);
     }
 }
 
+/// The header of a batch, and its outcome if it is a transaction marker.
 type TransactionalBatch = (BatchHeader, Option<EndTxn>);
+
+fn headers_of(slice: &FileSlice) -> BatchIter<'_> {
+    let end = slice.position + slice.len as u64;
+    BatchIter::headers(&slice.file, slice.position, end)
+}
 
 /// Returns the transactional batches in a slice with the outcomes of the markers, and the offset
 /// after the last intact batch.
 fn transactional_batches(slice: &FileSlice) -> (Vec<TransactionalBatch>, Option<i64>) {
-    let mut walk = BatchIter::headers(
-        &slice.file,
-        slice.position,
-        slice.position + slice.len as u64,
-    );
-    let (mut batches, mut next_offset) = (Vec::new(), None);
-    while let Some(Ok(positioned)) = walk.next_header() {
+    let mut headers = headers_of(slice);
+    let mut batches = Vec::new();
+    let mut next_offset = None;
+
+    while let Some(Ok(positioned)) = headers.next_header() {
         match positioned.batch {
             AnyBatch::Current(header) if header.is_control() => {
                 let mut batch =
@@ -184,6 +233,7 @@ fn transactional_batches(slice: &FileSlice) -> (Vec<TransactionalBatch>, Option<
         }
         next_offset = Some(positioned.batch.next_offset());
     }
+
     (batches, next_offset)
 }
 
@@ -198,50 +248,54 @@ fn wrong_indexes(
     let Some((first, _)) = batches.first() else {
         return Ok(Vec::new());
     };
+
     let segments = log.segments();
     let index = segments.partition_point(|segment| segment.base_offset() <= first.base_offset);
     let segments = segments.get(index.saturating_sub(1)..).unwrap_or_default();
+
+    // Collect the entries as a fetch does, each with the base offset of its segment.
     let mut entries: Vec<(i64, AbortedTxn)> = Vec::new();
     for segment in segments {
-        let mut found = Vec::new();
-        let is_last = match segment.txn_index().collect(
+        let base = segment.base_offset();
+        let mut aborted = Vec::new();
+        let collected = segment.txn_index().collect(
             offsets.start,
             offsets.end,
-            &mut found,
+            &mut aborted,
             Blocking::Allowed,
-        ) {
-            Err(StorageError::Corrupt { .. }) => return Ok(vec![segment.base_offset()]),
+        );
+        let is_last = match collected {
+            Err(StorageError::Corrupt { .. }) => return Ok(vec![base]),
             collected => collected?,
         };
-        entries.extend(
-            found
-                .into_iter()
-                .map(|entry| (segment.base_offset(), entry)),
-        );
+
+        entries.extend(aborted.into_iter().map(|entry| (base, entry)));
         if is_last {
             break;
         }
     }
+
+    // Pair each abort marker with its entry. Both are in the order of their offsets.
     let base = segments.first().map_or(0, |segment| segment.base_offset());
-    let (mut entries, mut wrong) = (entries.into_iter().peekable(), Vec::new());
+    let mut entries = entries.into_iter().peekable();
+    let mut wrong = Vec::new();
     for (header, marker) in batches {
-        let is_match = |(_, entry): &(i64, AbortedTxn)| {
-            (entry.last_offset, entry.producer_id, *marker)
-                == (
-                    header.last_offset(),
-                    header.producer_id,
-                    Some(EndTxn::Abort),
-                )
-        };
-        let entry = entries.next_if(is_match).map(|(_, entry)| entry);
+        let entry = entries
+            .next_if(|(_, entry)| is_entry_for(entry, header, *marker))
+            .map(|(_, entry)| entry);
         if !transactions.check(header, *marker, entry, base) {
             wrong.push(base);
         }
     }
-    let hiding = transactions.hiding_segment.take();
-    let remaining = entries.filter(|(_, entry)| {
-        entry.last_offset < offsets.end || !transactions.follows_last_marker(entry)
-    });
-    wrong.extend(remaining.map(|(base, _)| base).chain(hiding));
+
+    // The remaining entries must belong to later markers, and must not cover transactions that have
+    // ended.
+    for (base, entry) in entries {
+        if entry.last_offset < offsets.end || !transactions.follows_last_marker(&entry) {
+            wrong.push(base);
+        }
+    }
+
+    wrong.extend(transactions.hiding_segment.take());
     Ok(wrong)
 }

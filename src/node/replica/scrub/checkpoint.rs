@@ -19,7 +19,9 @@ const FILE_BYTES_MAX: u64 = 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Checkpoint {
+    /// Start of the latest pass, which may still be running.
     pub started_ms: Option<i64>,
+    /// End of the latest complete pass.
     pub completed_ms: Option<i64>,
     /// Partition and offset at which the current pass continues.
     pub next: Option<(TopicPartition, i64)>,
@@ -28,12 +30,15 @@ pub(super) struct Checkpoint {
 impl Checkpoint {
     /// Returns an empty checkpoint if the file is missing or invalid.
     pub fn read(dir: &Path) -> Self {
+        let Ok(file) = std::fs::File::open(dir.join(FILE_NAME)) else {
+            return Self::default();
+        };
+
         let mut text = String::new();
-        let file = std::fs::File::open(dir.join(FILE_NAME));
-        let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
-        read.ok()
-            .and_then(|_| Self::parse(&text))
-            .unwrap_or_default()
+        match file.take(FILE_BYTES_MAX).read_to_string(&mut text) {
+            Ok(_) => Self::parse(&text).unwrap_or_default(),
+            Err(_) => Self::default(),
+        }
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -41,15 +46,17 @@ impl Checkpoint {
         let ["0", started, completed, next @ ..] = words.as_slice() else {
             return None;
         };
-        let time = |text: &str| text.parse().ok().filter(|ms| *ms >= 0);
+
         let next = match next {
             [] => None,
-            [topic, partition, offset] => Some((
-                TopicPartition::new(*topic, partition.parse().ok()?),
-                offset.parse().ok()?,
-            )),
+            [topic, partition, offset] => {
+                let name = TopicPartition::new(*topic, partition.parse().ok()?);
+                Some((name, offset.parse().ok()?))
+            }
             _ => return None,
         };
+
+        let time = |text: &str| text.parse().ok().filter(|ms| *ms >= 0);
         Some(Self {
             started_ms: time(started),
             completed_ms: time(completed),
@@ -57,14 +64,15 @@ impl Checkpoint {
         })
     }
 
+    /// Returns the contents of the file.
     pub fn text(&self) -> String {
-        let (started, completed) = (
-            self.started_ms.unwrap_or(-1),
-            self.completed_ms.unwrap_or(-1),
-        );
-        let next = self.next.as_ref();
-        let next =
-            next.map(|(name, offset)| format!("{} {} {offset}\n", name.topic, name.partition));
-        format!("0\n{started} {completed}\n{}", next.unwrap_or_default())
+        let started = self.started_ms.unwrap_or(-1);
+        let completed = self.completed_ms.unwrap_or(-1);
+        let next = match &self.next {
+            Some((name, offset)) => format!("{} {} {offset}\n", name.topic, name.partition),
+            None => String::new(),
+        };
+
+        format!("0\n{started} {completed}\n{next}")
     }
 }

@@ -20,11 +20,13 @@ use super::reader::{DirectReader, Throttle};
 /// Maximum number of producers whose last marker is remembered.
 const PRODUCERS_MAX: usize = 100_000;
 
-/// Reads the entries of an index file in order.
+/// Reads the entries of an index file in order. Each has `N` bytes.
 struct Entries<'a, const N: usize> {
     /// `None` if the file is missing or unreadable.
     reader: Option<DirectReader<'a>>,
+    /// The next entry to verify, or `None` at the end.
     next: Option<[u8; N]>,
+    /// Whether the file is unreadable or one of its entries has failed a check.
     is_wrong: bool,
 }
 
@@ -35,11 +37,13 @@ impl<'a, const N: usize> Entries<'a, N> {
             next: None,
             is_wrong: false,
         };
+
         match DirectReader::open(path, u64::MAX, throttle) {
             Ok(reader) => entries.reader = Some(reader),
             Err(error) if error.kind() == ErrorKind::NotFound && !is_required => {}
             Err(error) => entries.failed(error)?,
         }
+
         entries.advance()?;
         Ok(entries)
     }
@@ -50,6 +54,7 @@ impl<'a, const N: usize> Entries<'a, N> {
         let Some(reader) = &mut self.reader else {
             return Ok(());
         };
+
         match reader.peek(N) {
             Ok(bytes) => {
                 self.next = bytes.try_into().ok();
@@ -60,11 +65,14 @@ impl<'a, const N: usize> Entries<'a, N> {
         }
     }
 
+    /// Marks the index as wrong if the error shows damage, and returns any other error.
     fn failed(&mut self, error: io::Error) -> io::Result<()> {
         if !super::reader::is_damage(&error) {
             return Err(error);
         }
-        (self.reader, self.is_wrong) = (None, true);
+
+        self.reader = None;
+        self.is_wrong = true;
         Ok(())
     }
 }
@@ -75,14 +83,18 @@ pub(super) struct Indexes<'a> {
     offsets: Entries<'a, { offset_index::ENTRY_BYTES }>,
     times: Entries<'a, { time_index::ENTRY_BYTES }>,
     aborts: Entries<'a, { txn_index::ENTRY_BYTES }>,
+
     /// Offset of the last verified entry of the offset index.
     indexed_offset: i64,
     /// Timestamp of the last verified entry of the time index.
     indexed_timestamp: i64,
+    /// Largest timestamp of the batches so far.
     max_timestamp: i64,
 }
 
 impl<'a> Indexes<'a> {
+    /// Opens the indexes of a segment. A closed segment must have an offset index and a time index;
+    /// the transaction index is always optional.
     pub fn open(
         dir: &Path,
         base_offset: i64,
@@ -111,6 +123,7 @@ impl<'a> Indexes<'a> {
     ) -> io::Result<()> {
         self.check_offset_entry(positioned)?;
         self.check_time_entry(&positioned.batch)?;
+
         match &positioned.batch {
             AnyBatch::Current(header) if header.is_transactional() || header.is_control() => {
                 self.check_abort_entry(header, marker, transactions)
@@ -123,15 +136,19 @@ impl<'a> Indexes<'a> {
     /// before the next entry: older releases of Apache Kafka write one entry for all batches of an
     /// append.
     fn check_offset_entry(&mut self, positioned: &PositionedBatch) -> io::Result<()> {
-        let is_reached = |(_, position): &(i64, u64)| *position < positioned.end();
-        while let Some((offset, position)) = self.next_offset_entry().filter(is_reached) {
+        while let Some((offset, position)) = self.next_offset_entry()
+            && position < positioned.end()
+        {
             let first_offset = positioned.first_offset();
             // The header of a compressed message set of magic 0 or 1 has only its last offset.
             let is_legacy = matches!(positioned.batch, AnyBatch::Legacy(_));
-            self.offsets.is_wrong |= position != positioned.position
-                || self.indexed_offset >= first_offset
-                || offset <= self.indexed_offset
-                || (offset < first_offset && !is_legacy);
+
+            let points_to_batch = position == positioned.position;
+            let follows_previous =
+                self.indexed_offset < first_offset && self.indexed_offset < offset;
+            let precedes_batch = offset < first_offset && !is_legacy;
+            self.offsets.is_wrong |= !points_to_batch || !follows_previous || precedes_batch;
+
             self.indexed_offset = offset;
             self.offsets.advance()?;
         }
@@ -141,13 +158,16 @@ impl<'a> Indexes<'a> {
     /// An entry refers to the first batch with its timestamp, and no earlier batch has a larger
     /// one.
     fn check_time_entry(&mut self, batch: &AnyBatch) -> io::Result<()> {
-        let is_reached = |(_, offset): &(i64, i64)| *offset <= batch.last_offset();
-        while let Some((timestamp, _)) = self.next_time_entry().filter(is_reached) {
-            self.times.is_wrong |= timestamp != batch.max_timestamp()
-                || timestamp <= self.max_timestamp.max(self.indexed_timestamp);
+        while let Some((timestamp, offset)) = self.next_time_entry()
+            && offset <= batch.last_offset()
+        {
+            let is_new_maximum = timestamp > self.max_timestamp.max(self.indexed_timestamp);
+            self.times.is_wrong |= timestamp != batch.max_timestamp() || !is_new_maximum;
+
             self.indexed_timestamp = timestamp;
             self.times.advance()?;
         }
+
         self.max_timestamp = self.max_timestamp.max(batch.max_timestamp());
         Ok(())
     }
@@ -163,17 +183,12 @@ impl<'a> Indexes<'a> {
         while let Some(bytes) = self.aborts.next {
             match AbortedTxn::decode(&bytes) {
                 Ok(txn) if txn.last_offset > header.last_offset() => break,
-                Ok(txn)
-                    if (txn.last_offset, txn.producer_id)
-                        == (header.last_offset(), header.producer_id)
-                        && marker == Some(EndTxn::Abort) =>
-                {
-                    entry = Some(txn);
-                }
+                Ok(txn) if is_entry_for(&txn, header, marker) => entry = Some(txn),
                 _ => self.aborts.is_wrong = true,
             }
             self.aborts.advance()?;
         }
+
         self.aborts.is_wrong |= !transactions.check(header, marker, entry, self.base_offset);
         Ok(())
     }
@@ -184,34 +199,40 @@ impl<'a> Indexes<'a> {
         let is_stray = |offset: i64| !(end_offset..appended_to).contains(&offset);
         let is_stray_abort =
             |bytes| AbortedTxn::decode(&bytes).map_or(true, |txn| is_stray(txn.last_offset));
-        let offsets = self.offsets.is_wrong
+
+        let offsets_are_wrong = self.offsets.is_wrong
             || self.indexed_offset >= end_offset
             || self
                 .next_offset_entry()
                 .is_some_and(|(offset, _)| is_stray(offset));
+
         // Retention uses the last entry of a closed segment as its maximum timestamp.
-        let times = self.times.is_wrong
-            || (is_closed && self.indexed_timestamp != self.max_timestamp)
+        let lacks_max_timestamp = is_closed && self.indexed_timestamp != self.max_timestamp;
+        let times_are_wrong = self.times.is_wrong
+            || lacks_max_timestamp
             || self
                 .next_time_entry()
                 .is_some_and(|(_, offset)| is_stray(offset));
-        let aborts = self.aborts.is_wrong || self.aborts.next.is_some_and(is_stray_abort);
+
+        let aborts_are_wrong = self.aborts.is_wrong || self.aborts.next.is_some_and(is_stray_abort);
+
         let results = [
-            (FileKind::OffsetIndex, offsets),
-            (FileKind::TimeIndex, times),
-            (FileKind::TxnIndex, aborts),
+            (FileKind::OffsetIndex, offsets_are_wrong),
+            (FileKind::TimeIndex, times_are_wrong),
+            (FileKind::TxnIndex, aborts_are_wrong),
         ];
-        let wrong = results.into_iter().filter(|(_, is_wrong)| *is_wrong);
-        wrong.map(|(kind, _)| kind).collect()
+        results
+            .into_iter()
+            .filter(|(_, is_wrong)| *is_wrong)
+            .map(|(kind, _)| kind)
+            .collect()
     }
 
     /// Returns an offset and a position.
     fn next_offset_entry(&self) -> Option<(i64, u64)> {
         let [delta @ .., a, b, c, d] = self.offsets.next?;
-        Some((
-            self.absolute(delta),
-            u32::from_be_bytes([a, b, c, d]).into(),
-        ))
+        let position = u32::from_be_bytes([a, b, c, d]);
+        Some((self.absolute(delta), position.into()))
     }
 
     /// Returns a timestamp and an offset.
@@ -220,10 +241,22 @@ impl<'a> Indexes<'a> {
         Some((i64::from_be_bytes(timestamp), self.absolute([a, b, c, d])))
     }
 
+    /// Converts the relative offset of an index entry to an offset in the log.
     fn absolute(&self, delta: [u8; 4]) -> i64 {
         self.base_offset
             .saturating_add(u32::from_be_bytes(delta).into())
     }
+}
+
+/// Returns whether a batch is the abort marker to which an entry of the transaction index refers.
+pub(super) fn is_entry_for(
+    entry: &AbortedTxn,
+    header: &BatchHeader,
+    marker: Option<EndTxn>,
+) -> bool {
+    marker == Some(EndTxn::Abort)
+        && entry.last_offset == header.last_offset()
+        && entry.producer_id == header.producer_id
 }
 
 /// The transactions in consecutive segments. The scrub may start after the first records of a
@@ -233,9 +266,12 @@ impl<'a> Indexes<'a> {
 pub(super) struct Transactions {
     /// Records below this offset are deleted, and need no entry.
     pub log_start_offset: i64,
+
     /// First offset with a record of each open transaction, by producer id.
     open: HashMap<i64, i64>,
+    /// Offset of the latest marker, by producer id.
     last_markers: HashMap<i64, i64>,
+
     /// Highest last stable offset of an entry, and the base offset of its segment.
     stable: Option<(i64, i64)>,
     /// Base offset of a segment with an entry whose last stable offset hides a later entry from
@@ -267,12 +303,10 @@ impl Transactions {
         segment_base: i64,
     ) -> bool {
         if !header.is_control() {
-            if header.record_count > 0 && header.last_offset() >= self.log_start_offset {
-                let first_offset = header.base_offset.max(self.log_start_offset);
-                self.open.entry(header.producer_id).or_insert(first_offset);
-            }
+            self.add_records(header);
             return true;
         }
+
         if self.last_markers.len() >= PRODUCERS_MAX {
             self.last_markers.clear();
         }
@@ -280,22 +314,38 @@ impl Transactions {
             .last_markers
             .insert(header.producer_id, header.base_offset);
         let first_record = self.open.remove(&header.producer_id);
+
         let Some(entry) = entry else {
+            // An abort marker needs no entry if none of its records remain.
             return marker != Some(EndTxn::Abort) || first_record.is_none();
         };
+
+        // A fetch stops searching at an entry whose last stable offset is beyond its records, so no
+        // later transaction may start below that offset.
         if let Some((stable, segment)) = self.stable
             && first_record.is_some_and(|first| first < stable)
         {
             self.hiding_segment = Some(segment);
         }
+
         // Followers of Apache Kafka may write a last stable offset far above the marker. Fetches
         // ignore it.
         if entry.last_stable_offset <= entry.last_offset.saturating_add(1) {
-            self.stable = self
-                .stable
-                .max(Some((entry.last_stable_offset, segment_base)));
+            let stable = Some((entry.last_stable_offset, segment_base));
+            self.stable = self.stable.max(stable);
         }
-        entry.first_offset > previous_marker.unwrap_or(-1)
-            && entry.first_offset <= first_record.unwrap_or(entry.last_offset)
+
+        let follows_previous_marker = entry.first_offset > previous_marker.unwrap_or(-1);
+        let covers_first_record = entry.first_offset <= first_record.unwrap_or(entry.last_offset);
+        follows_previous_marker && covers_first_record
+    }
+
+    /// Opens the producer's transaction at a data batch, unless it is open or the records are
+    /// removed.
+    fn add_records(&mut self, header: &BatchHeader) {
+        if header.record_count > 0 && header.last_offset() >= self.log_start_offset {
+            let first_offset = header.base_offset.max(self.log_start_offset);
+            self.open.entry(header.producer_id).or_insert(first_offset);
+        }
     }
 }

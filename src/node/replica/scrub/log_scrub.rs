@@ -18,12 +18,13 @@ pub(super) struct LogScrub {
     log: Arc<Log>,
     next_offset: i64,
     end_offset: i64,
+
     transactions: Transactions,
     /// The segment up to which `transactions` is complete.
     previous: Option<SegmentExtent>,
     /// Starts of the first and the last offset gap. The repair gets them at the end, so that it
     /// searches the log only once.
-    gaps: Option<[i64; 2]>,
+    gaps: Option<(i64, i64)>,
 }
 
 impl LogScrub {
@@ -43,13 +44,12 @@ impl LogScrub {
     /// the same file, and the active segment of a busy partition is closed before the next pass.
     pub fn without_recent_segment(mut self, age: Duration) -> Self {
         let base = self.log.extent_at(i64::MAX).offsets.start;
-        let metadata = self
-            .log
-            .path()
-            .join(FileKind::Log.file_name(base))
-            .metadata();
-        let created = metadata.and_then(|metadata| metadata.created());
-        if created.is_ok_and(|created| created.elapsed().is_ok_and(|elapsed| elapsed < age)) {
+        let path = self.log.path().join(FileKind::Log.file_name(base));
+
+        if let Ok(created) = path.metadata().and_then(|metadata| metadata.created())
+            && let Ok(elapsed) = created.elapsed()
+            && elapsed < age
+        {
             self.end_offset = self.end_offset.min(base);
         }
         self
@@ -69,15 +69,15 @@ impl LogScrub {
         let extent = log.extent_at(self.next_offset);
         let is_current =
             |extent: &SegmentExtent| log.extent_at(extent.offsets.start).continues(extent);
-        // Compaction removes the records of an aborted transaction, and later its index entry.
-        if !self
-            .previous
-            .take()
-            .is_some_and(|previous| is_current(&previous))
-        {
+
+        // The transactions carry over only from an unchanged segment: compaction removes the
+        // records of an aborted transaction, and later its index entry.
+        let previous = self.previous.take();
+        if !previous.is_some_and(|previous| is_current(&previous)) {
             self.transactions = Transactions::default();
         }
         self.transactions.log_start_offset = log.local_start_offset();
+
         // The open file keeps the disk space of a deleted segment in use.
         let while_needed = |bytes| {
             throttle(bytes) && !log.is_closed() && log.local_start_offset() < extent.offsets.end
@@ -90,93 +90,114 @@ impl LogScrub {
             &while_needed,
             appended_to,
         );
+
         let is_deleted = log.is_closed() || log.local_start_offset() >= extent.offsets.end;
         let is_obsolete = is_deleted || !is_current(&extent);
-        let found = match verified {
+        let segment_findings = match verified {
             _ if is_deleted => segment::Findings::new(),
             // The change of the log may have caused the findings, so the next call repeats the
             // segment.
-            Ok(found) if is_obsolete && !found.is_empty() => return Ok(Vec::new()),
+            Ok(findings) if is_obsolete && !findings.is_empty() => return Ok(Vec::new()),
             verified => verified?,
         };
         self.next_offset = extent.offsets.end.max(self.next_offset + 1);
+
         let finding = |(kind, offsets)| Finding {
             partition: log.topic_partition().clone(),
             kind,
             offsets,
         };
-        let mut findings: Vec<Finding> = found.into_iter().map(finding).collect();
-        findings.retain(|found| !precedes_epoch_reset(log, found));
-        if let Some(offset) = self
-            .transactions
-            .hiding_segment
-            .take()
-            .filter(|_| !is_obsolete)
+        let mut findings: Vec<Finding> = segment_findings.into_iter().map(finding).collect();
+        findings.retain(|finding| !precedes_epoch_reset(log, finding));
+
+        // A marker in this segment can reveal a wrong entry in the index of an earlier one.
+        let hiding_segment = self.transactions.hiding_segment.take();
+        if let Some(offset) = hiding_segment
+            && !is_obsolete
         {
             let hiding = finding((FindingKind::TransactionIndex, log.extent_at(offset).offsets));
             if !findings.contains(&hiding) {
                 findings.push(hiding);
             }
         }
+
         // The outcome of transactions with missing records or markers is unknown.
         if !is_obsolete && findings.is_empty() {
             self.previous = Some(extent.clone());
         }
+
         request_repair(log, &extent, &mut findings);
-        if let Some(gap) = findings
-            .iter()
-            .find(|found| found.kind == FindingKind::OffsetGap)
-        {
-            self.gaps.get_or_insert([gap.offsets.start; 2])[1] = gap.offsets.start;
-        }
-        if self.next_offset().is_none() {
-            self.gaps
-                .take()
-                .into_iter()
-                .flatten()
-                .for_each(|offset| log.suspect_offset_gap(offset));
-        }
+        self.report_gaps(&findings);
         Ok(findings)
+    }
+
+    /// Notes the offset gap among the findings of a segment. After the last segment, passes the
+    /// first and the last gap of the log to the repair.
+    fn report_gaps(&mut self, findings: &[Finding]) {
+        let gap = findings
+            .iter()
+            .find(|finding| finding.kind == FindingKind::OffsetGap);
+        if let Some(gap) = gap {
+            let first = self.gaps.map_or(gap.offsets.start, |(first, _)| first);
+            self.gaps = Some((first, gap.offsets.start));
+        }
+
+        if self.next_offset().is_none()
+            && let Some((first, last)) = self.gaps.take()
+        {
+            self.log.suspect_offset_gap(first);
+            self.log.suspect_offset_gap(last);
+        }
     }
 }
 
 /// A follower of Apache Kafka can keep entries from before an epoch reset in its cache. The
 /// verification removes them.
-fn precedes_epoch_reset(log: &Log, found: &Finding) -> bool {
-    found.kind == FindingKind::LeaderEpoch
+fn precedes_epoch_reset(log: &Log, finding: &Finding) -> bool {
+    finding.kind == FindingKind::LeaderEpoch
         && log.verify_epochs(i32::MIN, Blocking::Allowed).is_ok()
-        && log.epoch_of(found.offsets.start).is_none()
+        && log.epoch_of(finding.offsets.start).is_none()
 }
 
 /// Passes the findings of a segment to the repair. If the log finds damaged ranges, they replace
 /// the findings.
 fn request_repair(log: &Log, extent: &SegmentExtent, findings: &mut Vec<Finding>) {
     let base = extent.offsets.start;
+
     // An index may be the only evidence of lost batches, so the log must scan the segment before
     // that index is rebuilt.
-    if findings
+    let needs_scan = findings
         .iter()
-        .any(|found| found.kind != FindingKind::OffsetGap)
-        && let Err(error) = log.rescan(base)
-    {
-        tracing::warn!(partition = %log.topic_partition(), %error, "failed to scan a segment for damaged ranges");
+        .any(|finding| finding.kind != FindingKind::OffsetGap);
+    if needs_scan && let Err(error) = log.rescan(base) {
+        tracing::warn!(
+            partition = %log.topic_partition(),
+            %error,
+            "failed to scan a segment for damaged ranges"
+        );
     }
+
     let damaged_ranges = log.damaged_ranges();
     let mut damaged = damaged_ranges
         .iter()
         .filter(|range| range.segment_base == base);
-    if let (Some(first), Some(found)) = (damaged.next(), findings.first_mut()) {
-        found.offsets = first.first_offset..damaged.next_back().unwrap_or(first).next_offset;
-        if found.kind != FindingKind::ReadError {
-            found.kind = FindingKind::DamagedBatch;
+    if let Some(first) = damaged.next()
+        && let Some(finding) = findings.first_mut()
+    {
+        let last = damaged.next_back().unwrap_or(first);
+        finding.offsets = first.first_offset..last.next_offset;
+        if finding.kind != FindingKind::ReadError {
+            finding.kind = FindingKind::DamagedBatch;
         }
-        return findings.truncate(1);
+        findings.truncate(1);
+        return;
     }
-    for found in findings {
-        match found.kind {
+
+    for finding in findings {
+        match finding.kind {
             FindingKind::OffsetGap => {}
-            FindingKind::LeaderEpoch => log.request_rewrite(found.offsets.clone()),
-            FindingKind::TransactionIndex => log.reject_txn_index(found.offsets.start),
+            FindingKind::LeaderEpoch => log.request_rewrite(finding.offsets.clone()),
+            FindingKind::TransactionIndex => log.reject_txn_index(finding.offsets.start),
             // After a damaged batch or a read error, the page cache still has the intact batches.
             _ => log.request_rewrite(base..base),
         }

@@ -47,6 +47,7 @@ pub struct ScrubSettings {
     pub bytes_per_second_max: u64,
 }
 
+/// The kinds of problems that the scrubber detects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FindingKind {
     /// A batch is incomplete, or has a wrong checksum or offset.
@@ -130,14 +131,18 @@ pub struct Scrubber {
     dirs: Arc<LogDirs>,
     clock: Arc<dyn Clock>,
     settings: Box<dyn Fn() -> ScrubSettings + Send + Sync>,
+
     /// Changes make the tasks cancel their current work.
     command: watch::Sender<Command>,
+
     requested: Mutex<Option<RequestedScrub>>,
+    /// The latest checkpoint of each log directory, by directory id.
     checkpoints: Mutex<BTreeMap<Uuid, Checkpoint>>,
     finding_counts: Mutex<BTreeMap<FindingKind, u64>>,
     read_bytes: AtomicU64,
 }
 
+/// The instruction that the tasks of all log directories follow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Command {
     /// Id of the latest [`RequestedScrub`], or 0.
@@ -148,8 +153,10 @@ struct Command {
 impl Scrubber {
     /// Creates the scrubber of a node. It does nothing before [`Scrubber::spawn`].
     pub fn of(replicas: &Arc<ReplicaManager>) -> Arc<Self> {
-        let (dirs, clock) = (replicas.dirs.clone(), replicas.clock.clone());
+        let dirs = replicas.dirs.clone();
+        let clock = replicas.clock.clone();
         let replicas = replicas.clone();
+
         Self::new(dirs, clock, move || {
             let config = replicas.config();
             let is_enabled = config.get(keys::OTTLA_SCRUB_ENABLE);
@@ -185,11 +192,10 @@ impl Scrubber {
     pub fn spawn(self: &Arc<Self>, initial_delay: Duration) -> ScrubTasks {
         let mut tasks = JoinSet::new();
         for dir in self.dirs.dirs() {
-            tasks.spawn(critical(
-                "scrubber",
-                worker::run(self.clone(), dir.clone(), initial_delay),
-            ));
+            let worker = worker::run(self.clone(), dir.clone(), initial_delay);
+            tasks.spawn(critical("scrubber", worker));
         }
+
         ScrubTasks {
             scrubber: self.clone(),
             tasks,
@@ -204,12 +210,12 @@ impl Scrubber {
     /// Cancels the previous request.
     pub fn request(&self, topics: BTreeSet<String>) -> RequestedScrub {
         let mut requested = self.requested.lock();
+
         // Derive the id from the time, so that a client does not mistake a scrub after a restart
         // for its own.
-        let id = self
-            .clock
-            .now_ms()
-            .max(self.command.borrow().request_id + 1);
+        let previous_id = self.command.borrow().request_id;
+        let id = self.clock.now_ms().max(previous_id + 1);
+
         let scrub = requested.insert(RequestedScrub {
             id,
             topics,
@@ -217,6 +223,7 @@ impl Scrubber {
             ..RequestedScrub::default()
         });
         self.command.send_modify(|command| command.request_id = id);
+
         scrub.clone()
     }
 
@@ -230,9 +237,13 @@ impl Scrubber {
         if !self.settings().is_enabled {
             return Vec::new();
         }
-        let (checkpoints, now_ms) = (self.checkpoints.lock(), self.clock.now_ms());
-        let online = self.dirs.dirs().iter().filter(|dir| !dir.is_offline());
-        online
+
+        let checkpoints = self.checkpoints.lock();
+        let now_ms = self.clock.now_ms();
+        self.dirs
+            .dirs()
+            .iter()
+            .filter(|dir| !dir.is_offline())
             .filter_map(|dir| {
                 let checkpoint = checkpoints.get(&dir.id())?;
                 let since_ms = checkpoint.completed_ms.or(checkpoint.started_ms);

@@ -24,16 +24,19 @@ const ALIGNMENT_BYTES: usize = 4096;
 /// scrub.
 pub(super) type Throttle<'a> = &'a dyn Fn(u64) -> bool;
 
+/// A throttled, buffered reader that bypasses the page cache.
 pub(super) struct DirectReader<'a> {
     path: PathBuf,
     file: File,
     throttle: Throttle<'a>,
+
     /// Contains an aligned range for one read.
     chunk: Vec<u8>,
     /// Bytes of the file up to `read_to`. The first `consumed` of them are no longer needed.
     window: Vec<u8>,
     consumed: usize,
     read_to: u64,
+    /// Position in the file at which reading stops.
     end: u64,
 }
 
@@ -45,6 +48,7 @@ impl<'a> DirectReader<'a> {
             Err(error) if error.kind() == ErrorKind::InvalidInput => open_buffered(path)?,
             opened => opened?,
         };
+
         Ok(Self {
             path: path.to_owned(),
             end: end.min(file.metadata()?.len()),
@@ -63,6 +67,7 @@ impl<'a> DirectReader<'a> {
         while self.window.len() - self.consumed < len && self.read_to < self.end {
             self.read_chunk()?;
         }
+
         let rest = &self.window[self.consumed..];
         Ok(&rest[..len.min(rest.len())])
     }
@@ -72,18 +77,23 @@ impl<'a> DirectReader<'a> {
         self.consumed = (self.consumed + len).min(self.window.len());
     }
 
+    /// Appends the next chunk of the file to the window, and drops the consumed bytes from it.
     fn read_chunk(&mut self) -> io::Result<()> {
-        let wanted = usize::try_from(self.end - self.read_to)
-            .map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
+        let remaining = usize::try_from(self.end - self.read_to).unwrap_or(usize::MAX);
+        let wanted = remaining.min(CHUNK_BYTES);
         if !(self.throttle)(wanted as u64) {
             return Err(ErrorKind::Interrupted.into());
         }
         background::yield_if_due();
-        let aligned = wanted.next_multiple_of(ALIGNMENT_BYTES);
-        self.chunk.resize(aligned + ALIGNMENT_BYTES, 0);
+
+        // A `Vec` has no particular alignment, so the buffer starts at the first aligned address
+        // within a larger one.
+        let aligned_len = wanted.next_multiple_of(ALIGNMENT_BYTES);
+        self.chunk.resize(aligned_len + ALIGNMENT_BYTES, 0);
         let address = self.chunk.as_ptr().addr();
-        let buffer =
-            &mut self.chunk[address.next_multiple_of(ALIGNMENT_BYTES) - address..][..aligned];
+        let padding = address.next_multiple_of(ALIGNMENT_BYTES) - address;
+        let buffer = &mut self.chunk[padding..][..aligned_len];
+
         // After a short read, the next read reports the error. It is not aligned, so it uses the
         // page cache.
         let read = match self.file.read_at(buffer, self.read_to) {
@@ -93,11 +103,14 @@ impl<'a> DirectReader<'a> {
             }
             read => read?,
         };
+
         let read = read.min(wanted);
         self.window.drain(..self.consumed);
         self.consumed = 0;
         self.window.extend_from_slice(&buffer[..read]);
         self.read_to += read as u64;
+
+        // The file has been truncated since it was opened.
         if read == 0 {
             self.end = self.read_to;
         }

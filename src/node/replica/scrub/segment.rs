@@ -42,24 +42,29 @@ pub(super) fn verify(
         next_offset: extent.offsets.start,
         findings: Findings::new(),
     };
+
     let damage = match scan.check_batches(&mut indexes, transactions, throttle) {
         Ok(true) => None,
         Ok(false) => Some(FindingKind::DamagedBatch),
         Err(error) if is_damage(&error) => {
-            tracing::warn!(partition = %log.topic_partition(), segment = extent.offsets.start, %error, "scrubber failed to read a segment");
+            tracing::warn!(
+                partition = %log.topic_partition(),
+                segment = extent.offsets.start,
+                %error,
+                "scrubber failed to read a segment"
+            );
             Some(FindingKind::ReadError)
         }
         Err(error) => return Err(error),
     };
+
     if let Some(kind) = damage {
         // The offset of the previous batch may be the damaged part.
-        let first_offset = scan
-            .findings
-            .get(&FindingKind::OffsetGap)
-            .map(|gap| gap.start);
-        let offsets = first_offset.unwrap_or(scan.next_offset)..extent.offsets.end;
-        return Ok(Findings::from([(kind, offsets)]));
+        let gap = scan.findings.get(&FindingKind::OffsetGap);
+        let first_offset = gap.map_or(scan.next_offset, |gap| gap.start);
+        return Ok(Findings::from([(kind, first_offset..extent.offsets.end)]));
     }
+
     scan.check_gap(extent.offsets.end);
     for index in indexes.finish(extent.offsets.end, appended_to(), extent.is_closed) {
         let kind = match index {
@@ -69,12 +74,15 @@ pub(super) fn verify(
         };
         scan.add(kind, extent.offsets.clone());
     }
+
     Ok(scan.findings)
 }
 
+/// State of the pass over the batches of a segment.
 struct Scan<'a> {
     log: &'a Log,
     extent: &'a SegmentExtent,
+    /// Whether offset gaps are findings. Compaction leaves gaps.
     is_uncompacted: bool,
     /// Offset after the last intact batch.
     next_offset: i64,
@@ -96,6 +104,7 @@ impl Scan<'_> {
         } = self.extent;
         let path = self.log.path().join(FileKind::Log.file_name(offsets.start));
         let mut reader = DirectReader::open(&path, *size_bytes, throttle)?;
+
         let mut position = 0;
         while position < *size_bytes {
             let Some((batch, marker)) = read_batch(&mut reader)? else {
@@ -105,6 +114,7 @@ impl Scan<'_> {
             if positioned.first_offset() < self.next_offset || batch.next_offset() > offsets.end {
                 return Ok(false);
             }
+
             // The header of a compressed message set of magic 0 or 1 has neither a first offset nor
             // a leader epoch.
             if let AnyBatch::Current(header) = &batch {
@@ -114,12 +124,15 @@ impl Scan<'_> {
                     header.base_offset..header.next_offset(),
                 );
             }
+
             indexes.check(&positioned, marker, transactions)?;
-            (position, self.next_offset) = (positioned.end(), batch.next_offset());
+            position = positioned.end();
+            self.next_offset = batch.next_offset();
         }
         Ok(true)
     }
 
+    /// Reports the offsets between the last intact batch and `offset`, unless they are deleted.
     fn check_gap(&mut self, offset: i64) {
         if self.is_uncompacted
             && offset > self.next_offset
@@ -140,6 +153,7 @@ impl Scan<'_> {
         }
     }
 
+    /// Adds a finding, or extends the earlier one of the same kind to the end of `offsets`.
     fn add(&mut self, kind: FindingKind, offsets: Range<i64>) {
         let end = offsets.end;
         self.findings.entry(kind).or_insert(offsets).end = end;
@@ -152,14 +166,18 @@ fn read_batch(reader: &mut DirectReader<'_>) -> io::Result<Option<(AnyBatch, Opt
     let Ok(batch) = AnyBatch::parse(reader.peek(HEADER_BYTES)?) else {
         return Ok(None);
     };
+
     let size_bytes = batch.size_bytes();
     if size_bytes > CHUNK_BYTES {
-        return Ok(consume_large_batch(reader, &batch)?.then_some((batch, None)));
+        let is_intact = consume_large_batch(reader, &batch)?;
+        return Ok(is_intact.then_some((batch, None)));
     }
+
     let bytes = reader.peek(size_bytes)?;
     if bytes.len() < size_bytes || !batch.crc_is_valid(bytes) {
         return Ok(None);
     }
+
     let marker = match &batch {
         AnyBatch::Current(header) => control::end_txn_of(header, bytes).ok().flatten(),
         AnyBatch::Legacy(_) => None,
@@ -171,21 +189,25 @@ fn read_batch(reader: &mut DirectReader<'_>) -> io::Result<Option<(AnyBatch, Opt
 /// Verifies the checksum one chunk at a time, because a damaged length may announce the rest of the
 /// segment.
 fn consume_large_batch(reader: &mut DirectReader<'_>, batch: &AnyBatch) -> io::Result<bool> {
-    let (algorithm, from, crc) = match batch {
+    let (algorithm, crc_from, crc) = match batch {
         AnyBatch::Current(batch) => (CrcAlgorithm::Crc32Iscsi, header::CRC_FROM, batch.crc),
         AnyBatch::Legacy(message) => (CrcAlgorithm::Crc32IsoHdlc, header::MAGIC_AT, message.crc),
     };
-    reader.consume(from);
-    let (mut digest, mut left) = (Digest::new(algorithm), batch.size_bytes() - from);
-    while left > 0 {
-        let part = reader.peek(left.min(CHUNK_BYTES))?;
+    reader.consume(crc_from);
+
+    let mut digest = Digest::new(algorithm);
+    let mut remaining = batch.size_bytes() - crc_from;
+    while remaining > 0 {
+        let part = reader.peek(remaining.min(CHUNK_BYTES))?;
         let len = part.len();
         if len == 0 {
             return Ok(false);
         }
+
         digest.update(part);
         reader.consume(len);
-        left -= len;
+        remaining -= len;
     }
+
     Ok(digest.finalize() == u64::from(crc))
 }

@@ -34,6 +34,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Interval at which a sleeping thread checks whether its work is cancelled.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
+/// Runs the worker of a log directory until the scrubber stops. It occupies a blocking thread only
+/// while it has work.
 pub(super) async fn run(scrubber: Arc<Scrubber>, dir: Arc<LogDir>, initial_delay: Duration) {
     let mut commands = scrubber.command.subscribe();
     let mut worker = Worker {
@@ -42,11 +44,13 @@ pub(super) async fn run(scrubber: Arc<Scrubber>, dir: Arc<LogDir>, initial_delay
         command: Command::default(),
         passes_from: Instant::now().checked_add(initial_delay),
     };
+
     loop {
         let command = *commands.borrow_and_update();
         if command.is_stopping {
             return;
         }
+
         let round = spawn_blocking(critical_blocking("scrubber", move || {
             let idle = background::run(|| worker.run_due_work(command));
             (worker, idle)
@@ -55,15 +59,18 @@ pub(super) async fn run(scrubber: Arc<Scrubber>, dir: Arc<LogDir>, initial_delay
             return;
         };
         worker = returned;
+
         let _ = tokio::time::timeout(idle, commands.changed()).await;
     }
 }
 
+/// The scrubber of one log directory.
 pub(super) struct Worker {
     pub scrubber: Arc<Scrubber>,
     pub dir: Arc<LogDir>,
     /// The command under which the current work has started.
     pub command: Command,
+    /// Earliest start of a background pass. `None` if the initial delay never ends.
     pub passes_from: Option<Instant>,
 }
 
@@ -71,12 +78,37 @@ impl Worker {
     /// Runs a requested scrub or continues a pass. Returns the time until the next call. Blocks.
     pub fn run_due_work(&mut self, command: Command) -> Duration {
         let previous = std::mem::replace(&mut self.command, command);
-        let (settings, mut checkpoint) = (self.scrubber.settings(), self.checkpoint());
+        let settings = self.scrubber.settings();
+        let mut checkpoint = self.checkpoint();
+
         if command.request_id != previous.request_id {
             self.run_request(&settings);
             return Duration::ZERO;
         }
+
         let now_ms = self.scrubber.clock.now_ms();
+        let wait = self.time_until_pass(&checkpoint, &settings, now_ms);
+        if !wait.is_zero() {
+            return wait;
+        }
+
+        if checkpoint.next.is_none() {
+            // No legal topic name sorts before "-", so the new pass includes all logs.
+            checkpoint.started_ms = Some(now_ms);
+            checkpoint.next = Some((TopicPartition::new("-", 0), 0));
+        }
+        self.continue_pass(checkpoint, &settings);
+        Duration::ZERO
+    }
+
+    /// Returns zero if a pass must start or continue now, and otherwise the time until the next
+    /// check.
+    fn time_until_pass(
+        &self,
+        checkpoint: &Checkpoint,
+        settings: &ScrubSettings,
+        now_ms: i64,
+    ) -> Duration {
         let wait_ms = match checkpoint.started_ms {
             _ if !settings.is_enabled || self.dir.is_offline() => IDLE_MAX_MS,
             // A start in the future means that the clock was wrong.
@@ -85,71 +117,81 @@ impl Worker {
             }
             _ => 0,
         };
-        let delay = self
-            .passes_from
-            .map(|from| from.saturating_duration_since(Instant::now()));
-        let wait =
-            Duration::from_millis(wait_ms.unsigned_abs()).max(delay.unwrap_or(Duration::MAX));
-        if wait.is_zero() {
-            if checkpoint.next.is_none() {
-                checkpoint.started_ms = Some(now_ms);
-                checkpoint.next = Some((TopicPartition::new("-", 0), 0));
-            }
-            self.continue_pass(checkpoint, &settings);
-        }
-        wait
+        let initial_delay = match self.passes_from {
+            Some(from) => from.saturating_duration_since(Instant::now()),
+            None => Duration::MAX,
+        };
+
+        Duration::from_millis(wait_ms.unsigned_abs()).max(initial_delay)
     }
 
+    /// Runs the background pass from the checkpoint on, until it is complete or cancelled.
     fn continue_pass(&self, mut checkpoint: Checkpoint, settings: &ScrubSettings) {
         let Some((first, offset)) = checkpoint.next.clone() else {
             return;
         };
         self.publish(&checkpoint);
+
         let size_bytes = self.logs().map(|log| log.size_bytes()).sum();
         let pace = Pace::new(self, background_rate(size_bytes, settings), None);
-        let recent =
-            Duration::from_millis(settings.interval_ms.unsigned_abs()) / RECENT_SEGMENT_DIVISOR;
+        let interval = Duration::from_millis(settings.interval_ms.unsigned_abs());
+        let recent = interval / RECENT_SEGMENT_DIVISOR;
+
         let mut written_at = Instant::now();
         for log in self.logs().filter(|log| *log.topic_partition() >= first) {
             let name = log.topic_partition();
-            let scrub = LogScrub::new(log.clone(), if *name == first { offset } else { 0 });
-            let is_complete =
-                pace.scrub_log(name, scrub.without_recent_segment(recent), |next_offset| {
-                    checkpoint.next = Some((name.clone(), next_offset));
-                    if written_at.elapsed() >= CHECKPOINT_INTERVAL {
-                        self.write(&checkpoint);
-                        written_at = Instant::now();
-                    }
-                });
+            let start_offset = if *name == first { offset } else { 0 };
+            let scrub = LogScrub::new(log.clone(), start_offset).without_recent_segment(recent);
+
+            let is_complete = pace.scrub_log(name, scrub, |next_offset| {
+                checkpoint.next = Some((name.clone(), next_offset));
+                if written_at.elapsed() >= CHECKPOINT_INTERVAL {
+                    self.write(&checkpoint);
+                    written_at = Instant::now();
+                }
+            });
             if !is_complete {
-                return self.write(&checkpoint);
+                self.write(&checkpoint);
+                return;
             }
         }
+
         self.complete_pass(checkpoint.started_ms);
     }
 
+    /// Runs the scrub that an operator has requested, at the maximum rate.
     fn run_request(&self, settings: &ScrubSettings) {
-        let (id, started_ms) = (self.command.request_id, self.scrubber.clock.now_ms());
+        let id = self.command.request_id;
+        let started_ms = self.scrubber.clock.now_ms();
         let Some(RequestedScrub { topics, .. }) = self.scrubber.requested() else {
             return;
         };
+
         let pace = Pace::new(self, settings.bytes_per_second_max, Some(id));
         for log in self.logs() {
-            if topics.is_empty() || topics.contains(&*log.topic_partition().topic) {
-                if !pace.scrub_log(log.topic_partition(), LogScrub::new(log.clone(), 0), |_| {}) {
-                    return;
-                }
-                pace.update_request(|request| request.replicas += 1);
+            let name = log.topic_partition();
+            let is_requested = topics.is_empty() || topics.contains(&*name.topic);
+            if !is_requested {
+                continue;
             }
+
+            let is_complete = pace.scrub_log(name, LogScrub::new(log.clone(), 0), |_| {});
+            if !is_complete {
+                return;
+            }
+            pace.update_request(|request| request.replicas += 1);
         }
+
+        // A scrub of all topics also counts as a background pass.
         if topics.is_empty() {
             self.complete_pass(Some(started_ms));
         }
+
         pace.update_request(|request| {
             request.remaining_dirs -= 1;
-            request
-                .failed_dirs
-                .extend(self.dir.is_offline().then(|| self.dir.path().to_owned()));
+            if self.dir.is_offline() {
+                request.failed_dirs.push(self.dir.path().to_owned());
+            }
         });
     }
 
@@ -157,6 +199,7 @@ impl Worker {
         if self.dir.is_offline() {
             return;
         }
+
         self.write(&Checkpoint {
             started_ms,
             completed_ms: Some(self.scrubber.clock.now_ms()),
@@ -169,24 +212,24 @@ impl Worker {
     /// not keep deleted logs alive.
     fn logs(&self) -> impl Iterator<Item = Arc<Log>> + use<> {
         let logs = self.scrubber.dirs.logs();
-        let in_dir = logs.iter().filter(|log| log.dir_id() == self.dir.id());
-        Vec::from_iter(in_dir.map(Arc::downgrade))
-            .into_iter()
-            .filter_map(|log| log.upgrade())
+        let in_dir: Vec<_> = logs
+            .iter()
+            .filter(|log| log.dir_id() == self.dir.id())
+            .map(Arc::downgrade)
+            .collect();
+        in_dir.into_iter().filter_map(|log| log.upgrade())
     }
 
+    /// Returns the checkpoint of the directory. Only the first call reads the file.
     fn checkpoint(&self) -> Checkpoint {
-        let known = self
-            .scrubber
-            .checkpoints
-            .lock()
-            .get(&self.dir.id())
-            .cloned();
-        let checkpoint = known.unwrap_or_else(|| Checkpoint::read(self.dir.path()));
+        let id = self.dir.id();
+        let cached = self.scrubber.checkpoints.lock().get(&id).cloned();
+        let checkpoint = cached.unwrap_or_else(|| Checkpoint::read(self.dir.path()));
         self.publish(&checkpoint);
         checkpoint
     }
 
+    /// Makes a checkpoint visible to [`Scrubber::progress`].
     fn publish(&self, checkpoint: &Checkpoint) {
         let mut checkpoints = self.scrubber.checkpoints.lock();
         checkpoints.insert(self.dir.id(), checkpoint.clone());
@@ -213,6 +256,7 @@ pub(super) fn background_rate(size_bytes: u64, settings: &ScrubSettings) -> u64 
 struct Pace<'a> {
     worker: &'a Worker,
     bytes_per_second: u64,
+    /// The requested scrub that the reads and findings count towards. `None` in a background pass.
     request_id: Option<i64>,
     next_read_at: Cell<Instant>,
 }
@@ -238,42 +282,48 @@ impl<'a> Pace<'a> {
         while let Some(next_offset) = scrub.next_offset() {
             before_segment(next_offset);
             match scrub.scrub_segment(&|bytes| self.before_read(bytes)) {
-                Ok(findings) => findings
-                    .into_iter()
-                    .for_each(|finding| self.record(finding)),
+                Ok(findings) => {
+                    for finding in findings {
+                        self.record(finding);
+                    }
+                }
                 Err(_) if self.is_cancelled() => return false,
                 Err(error) => {
-                    tracing::warn!(partition = %name, %error, "scrubber failed to open a segment; retrying");
+                    tracing::warn!(
+                        partition = %name,
+                        %error,
+                        "scrubber failed to open a segment; retrying"
+                    );
                     self.sleep_until(Instant::now() + RETRY_DELAY);
                 }
             }
         }
+
         !self.is_cancelled()
     }
 
+    /// Waits until the rate permits a read, and counts its bytes. Returns false if the scrub is
+    /// cancelled.
     fn before_read(&self, bytes: u64) -> bool {
         self.sleep_until(self.next_read_at.get());
         if self.is_cancelled() {
             return false;
         }
+
         let cost_s = bytes.max(READ_COST_BYTES_MIN) as f64 / self.bytes_per_second as f64;
         self.next_read_at
             .set(Instant::now() + Duration::from_secs_f64(cost_s));
-        self.worker
-            .scrubber
-            .read_bytes
-            .fetch_add(bytes, Ordering::Relaxed);
+
+        let scrubber = &self.worker.scrubber;
+        scrubber.read_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.update_request(|request| request.read_bytes += bytes);
         true
     }
 
     fn sleep_until(&self, until: Instant) {
         while Instant::now() < until && !self.is_cancelled() {
-            std::thread::sleep(
-                until
-                    .saturating_duration_since(Instant::now())
-                    .min(SLEEP_MAX),
-            );
+            let remaining = until.saturating_duration_since(Instant::now());
+            std::thread::sleep(remaining.min(SLEEP_MAX));
         }
     }
 
@@ -289,13 +339,11 @@ impl<'a> Pace<'a> {
             next_offset = finding.offsets.end,
             "scrubber found a problem"
         );
-        *self
-            .worker
-            .scrubber
-            .finding_counts
-            .lock()
-            .entry(finding.kind)
-            .or_default() += 1;
+
+        let mut counts = self.worker.scrubber.finding_counts.lock();
+        *counts.entry(finding.kind).or_default() += 1;
+        drop(counts);
+
         self.update_request(|request| {
             if request.findings.len() < FINDINGS_MAX {
                 request.findings.push(finding);
@@ -305,11 +353,12 @@ impl<'a> Pace<'a> {
         });
     }
 
+    /// Updates the report of the requested scrub, unless this is a background pass or a newer
+    /// request has replaced it.
     fn update_request(&self, update: impl FnOnce(&mut RequestedScrub)) {
         let mut requested = self.worker.scrubber.requested.lock();
-        if let Some(request) = requested
-            .as_mut()
-            .filter(|request| Some(request.id) == self.request_id)
+        if let Some(request) = requested.as_mut()
+            && Some(request.id) == self.request_id
         {
             update(request);
         }

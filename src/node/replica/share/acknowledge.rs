@@ -33,7 +33,7 @@ impl Acknowledgement {
             Self::Reject,
             Self::Renew,
         ];
-        all.into_iter().find(|one| *one as i8 == code)
+        all.into_iter().find(|kind| *kind as i8 == code)
     }
 }
 
@@ -77,24 +77,28 @@ impl Records {
         settings: &ShareSettings,
         now_ms: i64,
     ) -> Result<Option<u64>, InvalidAcknowledgement> {
+        // Check all batches before the first change. Records before the start offset are finished
+        // or deleted, so their acknowledgements are ignored.
         let mut acknowledged_until = i64::MIN;
-        for batch in batches
-            .iter()
-            .filter(|batch| batch.last_offset >= self.start)
-        {
+        for batch in batches {
+            if batch.last_offset < self.start {
+                continue;
+            }
             if batch.first_offset <= acknowledged_until {
                 return Err(InvalidAcknowledgement::AlreadyAcknowledged);
             }
             self.check_acquired(member, batch, settings)?;
             acknowledged_until = batch.last_offset;
         }
+
         let mut must_write = false;
         for batch in batches {
-            for (offsets, acknowledgement) in batch.stretches() {
+            for (offsets, acknowledgement) in batch.ranges() {
                 must_write |=
                     self.apply_acknowledgement(offsets, acknowledgement, settings, now_ms);
             }
         }
+
         self.has_unwritten_changes |= must_write;
         Ok(must_write.then_some(self.write))
     }
@@ -103,27 +107,29 @@ impl Records {
     /// other members can acquire them.
     pub fn release(&mut self, member: &str, settings: &ShareSettings) -> Option<u64> {
         let write = self.write;
-        let mut has_held = false;
+        let mut has_released = false;
+
         self.runs.change_all(|run| {
-            if run
-                .acquired_by()
-                .is_some_and(|(holder, _)| **holder == *member)
+            if let Some((holder, _)) = run.acquired_by()
+                && **holder == *member
             {
                 run.acknowledgement = Some((write, released_state(run.delivery_count, settings)));
-                has_held = true;
+                has_released = true;
             }
         });
-        self.has_unwritten_changes |= has_held;
-        has_held.then_some(write)
+
+        self.has_unwritten_changes |= has_released;
+        has_released.then_some(write)
     }
 
+    /// Checks that the member has acquired all records of the batch, and has not acknowledged them
+    /// yet.
     fn check_acquired(
         &self,
         member: &str,
         batch: &AcknowledgedBatch,
         settings: &ShareSettings,
     ) -> Result<(), InvalidAcknowledgement> {
-        let first = batch.first_offset.max(self.start);
         if self.runs.is_empty() {
             return Err(InvalidAcknowledgement::NotHeld);
         }
@@ -133,19 +139,21 @@ impl Records {
         if batch.acknowledgements.contains(&Acknowledgement::Renew) && !settings.may_renew {
             return Err(InvalidAcknowledgement::NotRenewable);
         }
-        let mut expected = first;
-        for (first, last, run) in self.runs.within(first, batch.last_offset) {
+
+        // The runs must cover the batch without a gap.
+        let mut expected = batch.first_offset.max(self.start);
+        for (first, last, run) in self.runs.within(expected, batch.last_offset) {
             if first > expected {
                 return Err(InvalidAcknowledgement::NotHeld);
             }
             check_run(member, run)?;
             expected = last + 1;
         }
-        if expected > batch.last_offset {
-            Ok(())
-        } else {
-            Err(InvalidAcknowledgement::NotHeld)
+        if expected <= batch.last_offset {
+            return Err(InvalidAcknowledgement::NotHeld);
         }
+
+        Ok(())
     }
 
     /// Records an acknowledgement. Returns whether it must be written.
@@ -159,10 +167,12 @@ impl Records {
         let write = self.write;
         let first = self.start.max(*offsets.start());
         let mut must_write = false;
+
         self.runs.change(first, *offsets.end(), |run| {
             let DeliveryState::Acquired { until_ms, .. } = &mut run.state else {
                 return;
             };
+
             let outcome = match acknowledgement {
                 Acknowledgement::Renew => {
                     *until_ms = now_ms + i64::from(settings.lock_duration_ms);
@@ -173,13 +183,16 @@ impl Records {
                 Acknowledgement::Reject => discarded_state(Cause::Rejected, settings),
                 Acknowledgement::Gap => Outcome::Archived,
             };
+
             run.acknowledgement = Some((write, outcome));
             must_write = true;
         });
+
         must_write
     }
 }
 
+/// Checks that the member may acknowledge the offsets of a run.
 fn check_run(member: &str, run: &OffsetRange) -> Result<(), InvalidAcknowledgement> {
     match &run.state {
         DeliveryState::Absent => Ok(()),
@@ -199,20 +212,18 @@ fn check_run(member: &str, run: &OffsetRange) -> Result<(), InvalidAcknowledgeme
 
 impl AcknowledgedBatch {
     /// Splits the batch into ranges with the same acknowledgement type.
-    fn stretches(&self) -> Vec<(RangeInclusive<i64>, Acknowledgement)> {
+    fn ranges(&self) -> Vec<(RangeInclusive<i64>, Acknowledgement)> {
         if let [acknowledgement] = self.acknowledgements.as_slice() {
             return vec![(self.first_offset..=self.last_offset, *acknowledgement)];
         }
+
+        let mut ranges = Vec::new();
         let mut first = self.first_offset;
-        let stretches = self.acknowledgements.chunk_by(|one, next| one == next);
-        let stretches = stretches.filter_map(|stretch| {
-            let last = first + i64::try_from(stretch.len()).ok()? - 1;
-            let offsets = first..=last.min(self.last_offset);
+        for chunk in self.acknowledgements.chunk_by(|a, b| a == b) {
+            let last = first + chunk.len() as i64 - 1;
+            ranges.push((first..=last.min(self.last_offset), chunk[0]));
             first = last + 1;
-            stretch
-                .first()
-                .map(|acknowledgement| (offsets, *acknowledgement))
-        });
-        stretches.collect()
+        }
+        ranges
     }
 }

@@ -55,53 +55,55 @@ impl Records {
         from: i64,
         batches: &[LogBatch],
     ) -> Vec<AcquiredRecords> {
-        let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
+        let Some(first_batch) = batches.first() else {
             return Vec::new();
         };
-        self.mark_absent(from, first.first);
-        let first = first.first.max(self.start);
-        let Some((last, records_max)) = self.allowed(request, settings, from, last.last) else {
+        let last_batch = batches.last().unwrap_or(first_batch);
+        self.mark_absent(from, first_batch.first);
+
+        let first = first_batch.first.max(self.start);
+        let (last, records_max) = self.limits(request, settings, from, last_batch.last);
+        if records_max <= 0 {
             return Vec::new();
-        };
+        }
+
         let pieces = self.pieces(first, last);
-        let mut taking = Acquisition {
+        let mut acquisition = Acquisition {
             records: self,
             request,
             settings,
             batches,
             first,
             last,
-            left: records_max,
+            remaining: records_max,
             acquired: Vec::new(),
         };
         for piece in pieces {
-            if taking.left <= 0 || taking.acquire_piece(piece).is_break() {
+            if acquisition.remaining <= 0 || acquisition.acquire_piece(piece).is_break() {
                 break;
             }
         }
-        let acquired = taking.acquired;
+
+        let acquired = acquisition.acquired;
         self.without_aborted(acquired, batches)
     }
 
     /// Returns the last offset that may be acquired, and the maximum number of records.
-    fn allowed(
+    fn limits(
         &self,
         request: &AcquireRequest,
         settings: &ShareSettings,
         from: i64,
         last: i64,
-    ) -> Option<(i64, i64)> {
+    ) -> (i64, i64) {
         let locks_remaining = settings.record_locks_max - self.in_flight();
-        let allowed = if locks_remaining > 0 {
-            (last, request.records_max.min(locks_remaining))
-        } else {
-            // Released records can be acquired again even if the limit of record locks is reached.
-            (
-                last.min(self.next - 1),
-                request.records_max.min(self.next - from),
-            )
-        };
-        (allowed.1 > 0).then_some(allowed)
+        if locks_remaining > 0 {
+            return (last, request.records_max.min(locks_remaining));
+        }
+
+        // Released records can be acquired again even if the limit of record locks is reached.
+        let last_delivered = last.min(self.next - 1);
+        (last_delivered, request.records_max.min(self.next - from))
     }
 
     /// Marks the offsets from `first` up to but not including `end` as absent, because compaction
@@ -111,13 +113,16 @@ impl Records {
         if first >= end {
             return;
         }
+
+        // Records that were waiting for another delivery no longer exist.
         self.runs.change(first, end - 1, |run| {
-            if run.is_open() {
+            if run.is_available() {
                 run.state = DeliveryState::Archived;
             }
         });
+
         for piece in self.pieces(first, end - 1) {
-            if let Piece::New(first, last) = piece {
+            if let Piece::New { first, last } = piece {
                 let absent = OffsetRange {
                     last,
                     batch: (first, last),
@@ -129,30 +134,45 @@ impl Records {
                 self.runs.insert(first, absent);
             }
         }
+
         self.next = self.next.max(end);
         self.advance();
     }
 
+    /// Divides the offsets from `first` to `last` into batches that were delivered before and
+    /// ranges without a state.
     fn pieces(&self, first: i64, last: i64) -> Vec<Piece> {
         let mut pieces = Vec::new();
         let mut expected = first;
-        for (first, last, run) in self.runs.within(first, last) {
-            if first > expected {
-                pieces.push(Piece::New(expected, first - 1));
+
+        for (run_first, run_last, run) in self.runs.within(first, last) {
+            if run_first > expected {
+                pieces.push(Piece::New {
+                    first: expected,
+                    last: run_first - 1,
+                });
             }
-            let known = Piece::Known(run.batch.0, run.batch.1);
-            if pieces.last() != Some(&known) {
-                pieces.push(known);
+
+            // Several runs may belong to the same batch.
+            let (first, last) = run.batch;
+            let delivered = Piece::Delivered { first, last };
+            if pieces.last() != Some(&delivered) {
+                pieces.push(delivered);
             }
-            expected = last + 1;
+            expected = run_last + 1;
         }
+
         if expected <= last {
-            pieces.push(Piece::New(expected, last));
+            pieces.push(Piece::New {
+                first: expected,
+                last,
+            });
         }
         pieces
     }
 
-    /// Removes the records of aborted transactions, which are never delivered.
+    /// Archives the acquired records of aborted transactions, which are never delivered. Returns
+    /// the other acquired records.
     fn without_aborted(
         &mut self,
         acquired: Vec<AcquiredRecords>,
@@ -162,20 +182,29 @@ impl Records {
         if aborted.is_empty() {
             return acquired;
         }
+
         let mut remaining = Vec::new();
         for records in acquired {
             let mut first = records.first_offset;
-            let from = aborted.partition_point(|batch| batch.last < first);
-            let overlapping = aborted.iter().skip(from);
-            for batch in overlapping.take_while(|batch| batch.first <= records.last_offset) {
-                let (from, to) = (batch.first.max(first), batch.last.min(records.last_offset));
-                self.runs
-                    .change(from, to, |run| run.state = DeliveryState::Archived);
-                remaining.extend(records.part(first, from - 1));
-                first = to + 1;
+            let preceding = aborted.partition_point(|batch| batch.last < first);
+            let overlapping = aborted
+                .iter()
+                .skip(preceding)
+                .take_while(|batch| batch.first <= records.last_offset);
+
+            for batch in overlapping {
+                let aborted_first = batch.first.max(first);
+                let aborted_last = batch.last.min(records.last_offset);
+                self.runs.change(aborted_first, aborted_last, |run| {
+                    run.state = DeliveryState::Archived
+                });
+
+                remaining.extend(records.part(first, aborted_first - 1));
+                first = aborted_last + 1;
             }
             remaining.extend(records.part(first, records.last_offset));
         }
+
         self.advance();
         remaining
     }
@@ -184,12 +213,14 @@ impl Records {
 /// Part of the offset range that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Piece {
-    /// First and last offset of a batch that was acquired before.
-    Known(i64, i64),
-    New(i64, i64),
+    /// A batch that was acquired before.
+    Delivered { first: i64, last: i64 },
+    /// Offsets that are in no run.
+    New { first: i64, last: i64 },
 }
 
 impl AcquiredRecords {
+    /// Returns these offsets with the same delivery count, or `None` if the range is empty.
     fn part(self, first_offset: i64, last_offset: i64) -> Option<Self> {
         (first_offset <= last_offset).then_some(Self {
             first_offset,
@@ -205,46 +236,55 @@ struct Acquisition<'a> {
     request: &'a AcquireRequest,
     settings: &'a ShareSettings,
     batches: &'a [LogBatch],
+
+    /// The offsets that may be acquired. Both are inclusive.
     first: i64,
     last: i64,
     /// Remaining number of records that the member may acquire.
-    left: i64,
+    remaining: i64,
     acquired: Vec<AcquiredRecords>,
 }
 
 impl Acquisition<'_> {
     fn acquire_piece(&mut self, piece: Piece) -> ControlFlow<()> {
         match piece {
-            Piece::Known(first, last) => self.reacquire(first, last),
-            Piece::New(first, last) => {
+            Piece::Delivered { first, last } => self.reacquire(first, last),
+            Piece::New { first, last } => {
                 self.acquire_new(first, last);
                 ControlFlow::Continue(())
             }
         }
     }
 
+    /// Acquires records that have no state yet, up to the end of the log batch in which the
+    /// member's limit is reached.
     fn acquire_new(&mut self, first: i64, last: i64) {
-        let last_needed = last.min(first + self.left - 1);
+        let last_needed = last.min(first + self.remaining - 1);
         let last = end_of_batch(self.batches, last_needed).min(last);
+
         if self.request.counts_records {
             self.add((first, last), last_needed);
-            self.left -= last_needed - first + 1;
+            self.remaining -= last_needed - first + 1;
             return;
         }
+
+        // Start a new acquired batch at the first boundary of the log's batches after every
+        // `batch_size` offsets.
         let batch_size = self.request.batch_size.max(1);
         let mut begin = first;
         if last - first >= batch_size {
-            let from = self.batches.partition_point(|batch| batch.first <= first);
-            let behind = self.batches.iter().skip(from);
-            for batch in behind.take_while(|batch| batch.first <= last) {
+            let started = self.batches.partition_point(|batch| batch.first <= first);
+            let following = self.batches.iter().skip(started);
+            for batch in following.take_while(|batch| batch.first <= last) {
                 if batch.first - begin >= batch_size {
                     self.add((begin, batch.first - 1), batch.first - 1);
                     begin = batch.first;
                 }
             }
         }
+
         self.add((begin, last), last);
-        self.left -= last - first + 1;
+        self.remaining -= last - first + 1;
     }
 
     /// Acquires a batch up to `last_taken`. The rest remains available and stays part of the batch.
@@ -253,11 +293,12 @@ impl Acquisition<'_> {
         let taken = OffsetRange {
             last: last_taken,
             batch,
-            state: self.lock(),
+            state: self.acquired_state(),
             delivery_count: 1,
             acknowledgement: None,
             is_unsaved: false,
         };
+
         if last_taken < last {
             let rest = OffsetRange {
                 last,
@@ -267,8 +308,10 @@ impl Acquisition<'_> {
             };
             self.records.runs.insert(last_taken + 1, rest);
         }
+
         self.records.runs.insert(first, taken);
         self.records.next = self.records.next.max(last + 1);
+
         self.acquired.push(AcquiredRecords {
             first_offset: first,
             last_offset: last_taken,
@@ -276,54 +319,70 @@ impl Acquisition<'_> {
         });
     }
 
-    fn lock(&self) -> DeliveryState {
+    fn acquired_state(&self) -> DeliveryState {
         DeliveryState::Acquired {
             member: self.request.member.clone(),
             until_ms: self.request.now_ms + i64::from(self.settings.lock_duration_ms),
         }
     }
 
-    /// Acquires the available records of a batch that was delivered before.
+    /// Acquires the available records of a batch that was delivered before. Breaks if the response
+    /// must contain no further records, because some are suspected of crashing their consumers.
     fn reacquire(&mut self, batch_first: i64, batch_last: i64) -> ControlFlow<()> {
-        let (first, last) = (batch_first.max(self.first), batch_last.min(self.last));
-        let within = self.records.runs.within(first, last);
-        let open: Vec<(i64, i64, i16)> = within
-            .filter(|(_, _, run)| run.is_open())
+        let first = batch_first.max(self.first);
+        let last = batch_last.min(self.last);
+        let available: Vec<(i64, i64, i16)> = self
+            .records
+            .runs
+            .within(first, last)
+            .filter(|(_, _, run)| run.is_available())
             .map(|(first, last, run)| (first, last, run.delivery_count))
             .collect();
+
+        // Suspect records do not share a response with the records of other batches.
         let delivery_count_max = self.settings.delivery_count_max;
         let suspect_from = suspicious_delivery_count(delivery_count_max);
-        let is_suspect = open.iter().any(|(_, _, count)| *count >= suspect_from);
-        if is_suspect && !self.acquired.is_empty() {
+        let has_suspects = available.iter().any(|(_, _, count)| *count >= suspect_from);
+        if has_suspects && !self.acquired.is_empty() {
             return ControlFlow::Break(());
         }
-        let mut most = if self.request.counts_records {
-            self.left
+
+        let mut limit = if self.request.counts_records {
+            self.remaining
         } else {
             i64::MAX
         };
         let mut has_shrunk = false;
-        let (mut taken, begin) = (0, self.acquired.len());
-        for (first, last, count) in open {
-            let is_last_time = delivery_count_max > 2 && count == delivery_count_max - 1;
-            if count >= suspect_from && !has_shrunk {
+        let mut taken = 0;
+        let begin = self.acquired.len();
+
+        for (first, last, delivery_count) in available {
+            // The first suspect record halves the size of the batch for each suspect delivery.
+            if delivery_count >= suspect_from && !has_shrunk {
                 has_shrunk = true;
-                let size = batch_last - batch_first + 1;
-                most = most.min((size >> (count - suspect_from + 1).min(62)).max(1));
+                let batch_size = batch_last - batch_first + 1;
+                let halvings = (delivery_count - suspect_from + 1).min(62);
+                limit = limit.min((batch_size >> halvings).max(1));
             }
-            if taken >= most || (is_last_time && taken > 0) {
+
+            // In its last attempt, a record is delivered alone.
+            let is_last_attempt =
+                delivery_count_max > 2 && delivery_count == delivery_count_max - 1;
+            if taken >= limit || (is_last_attempt && taken > 0) {
                 break;
             }
-            let allowed = if is_last_time { 1 } else { most - taken };
-            let end = last.min(first.saturating_add(allowed - 1));
-            self.acquire_range(first, end, count.saturating_add(1), begin);
-            taken += end - first + 1;
-            if is_last_time || end < last {
+
+            let allowed = if is_last_attempt { 1 } else { limit - taken };
+            let last_taken = last.min(first.saturating_add(allowed - 1));
+            self.acquire_range(first, last_taken, delivery_count.saturating_add(1), begin);
+            taken += last_taken - first + 1;
+            if is_last_attempt || last_taken < last {
                 break;
             }
         }
-        self.left -= taken;
-        if is_suspect && taken > 0 {
+
+        self.remaining -= taken;
+        if has_suspects && taken > 0 {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
@@ -334,35 +393,38 @@ impl Acquisition<'_> {
     /// range if both belong to the same batch; the acquired ranges of that batch start at index
     /// `begin`.
     fn acquire_range(&mut self, first: i64, last: i64, delivery_count: i16, begin: usize) {
-        let lock = self.lock();
+        let state = self.acquired_state();
         self.records.runs.change(first, last, |run| {
-            run.state = lock.clone();
+            run.state = state.clone();
             run.delivery_count = delivery_count;
         });
-        let has_before = self.acquired.len() > begin;
-        match self.acquired.last_mut().filter(|_| has_before) {
-            Some(before)
-                if before.last_offset + 1 == first && before.delivery_count == delivery_count =>
-            {
-                before.last_offset = last;
-            }
-            _ => self.acquired.push(AcquiredRecords {
+
+        if let Some(previous) = self.acquired[begin..].last_mut()
+            && previous.last_offset + 1 == first
+            && previous.delivery_count == delivery_count
+        {
+            previous.last_offset = last;
+        } else {
+            self.acquired.push(AcquiredRecords {
                 first_offset: first,
                 last_offset: last,
                 delivery_count,
-            }),
+            });
         }
     }
 }
 
-/// Returns the delivery count at which a record is first suspected of crashing its consumers.
+/// Returns the delivery count at which a record is first suspected of crashing its consumers: half
+/// of the limit, rounded up, and at least 2.
 fn suspicious_delivery_count(delivery_count_max: i16) -> i16 {
     (delivery_count_max / 2 + delivery_count_max % 2).max(2)
 }
 
 /// Returns the last offset of the batch that contains `offset`.
 fn end_of_batch(batches: &[LogBatch], offset: i64) -> i64 {
-    let at = batches.partition_point(|batch| batch.first <= offset);
-    let holder = at.checked_sub(1).and_then(|at| batches.get(at));
-    holder.map_or(offset, |batch| batch.last.max(offset))
+    let started = batches.partition_point(|batch| batch.first <= offset);
+    match batches[..started].last() {
+        Some(batch) => batch.last.max(offset),
+        None => offset,
+    }
 }

@@ -41,25 +41,28 @@ impl Records {
     /// Returns the records to write to the queue, or `None` if there are none or such a write is in
     /// flight. The caller must then call [`Self::dead_letters_written`].
     pub fn take_dead_letters(&mut self) -> Option<Vec<DeadLetterRange>> {
-        if !self.dead_letters_in_flight.is_empty() {
+        if self.is_writing_dead_letters() {
             return None;
         }
-        let ranges = self
-            .runs
-            .iter()
-            .filter_map(|(first_offset, run)| match run.state {
-                DeliveryState::Archiving(cause) if run.acknowledgement.is_none() => {
-                    Some(DeadLetterRange {
-                        first_offset,
-                        last_offset: run.last,
-                        delivery_count: run.delivery_count,
-                        cause,
-                    })
-                }
-                _ => None,
-            });
-        self.dead_letters_in_flight = ranges.collect();
-        (!self.dead_letters_in_flight.is_empty()).then(|| self.dead_letters_in_flight.clone())
+
+        for (first_offset, run) in self.runs.iter() {
+            // A pending acknowledgement means that the state `Archiving` is not persisted yet.
+            if let DeliveryState::Archiving(cause) = run.state
+                && run.acknowledgement.is_none()
+            {
+                self.dead_letters_in_flight.push(DeadLetterRange {
+                    first_offset,
+                    last_offset: run.last,
+                    delivery_count: run.delivery_count,
+                    cause,
+                });
+            }
+        }
+
+        if self.dead_letters_in_flight.is_empty() {
+            return None;
+        }
+        Some(self.dead_letters_in_flight.clone())
     }
 
     /// Archives the records of the last [`Self::take_dead_letters`], even if the write to the queue

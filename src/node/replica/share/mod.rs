@@ -1,10 +1,14 @@
 //! Share groups (KIP-932) on the leaders of their partitions. The members of a group share the
 //! records of a partition, and each record goes to one member.
 //!
-//! Reading order: [`records`] (delivery state of the records, a state machine without I/O) with
-//! [`acquire`], [`acknowledge`], [`dead_letters`] and [`offset_ranges`]; [`settings`]; [`states`]
-//! (interface to the persisted state); [`partition`] (connects the state machine to the log and the
-//! coordinator), [`reading`] (reads from the log), [`partitions`] (all share partitions).
+//! Reading order:
+//!
+//! 1. [`records`]: the delivery state of the records, a state machine without I/O. Its transitions
+//!    are in [`acquire`], [`acknowledge`] and [`dead_letters`], and its data in [`offset_ranges`].
+//! 2. [`settings`], and [`states`], the interface to the persisted state.
+//! 3. [`partition`]: connects the state machine to the coordinator. [`reading`] connects it to the
+//!    log.
+//! 4. [`partitions`]: all share partitions of the node.
 
 pub mod acknowledge;
 pub mod acquire;

@@ -84,7 +84,7 @@ impl From<Outcome> for DeliveryState {
     }
 }
 
-/// Range of consecutive offsets with the same state.
+/// A run: consecutive offsets with the same state. Its first offset is its key in [`OffsetRanges`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetRange {
     pub last: i64,
@@ -101,7 +101,7 @@ pub struct OffsetRange {
 
 impl OffsetRange {
     /// Whether members can acquire these records.
-    pub fn is_open(&self) -> bool {
+    pub fn is_available(&self) -> bool {
         self.state == DeliveryState::Available
     }
 
@@ -153,6 +153,7 @@ impl OffsetRanges {
         self.0.len()
     }
 
+    /// Returns the ranges in order, each with its first offset.
     pub fn iter(&self) -> impl Iterator<Item = (i64, &OffsetRange)> {
         self.0.iter().map(|(first, run)| (*first, run))
     }
@@ -172,6 +173,7 @@ impl OffsetRanges {
             self.within(first, last).next().is_none(),
             "the offset ranges of a share partition must not overlap"
         );
+
         self.0.insert(first, run);
         self.join(first, last);
     }
@@ -179,14 +181,16 @@ impl OffsetRanges {
     /// Returns the ranges that overlap the offsets from `first` to `last`, clipped to these
     /// offsets.
     pub fn within(&self, first: i64, last: i64) -> impl Iterator<Item = (i64, i64, &OffsetRange)> {
-        let before = self.0.range(..=first).next_back();
-        let from = before
-            .filter(|(_, run)| run.last >= first)
-            .map_or(first, |(at, _)| *at);
+        let from = match self.0.range(..=first).next_back() {
+            Some((run_first, run)) if run.last >= first => *run_first,
+            _ => first,
+        };
+
+        // `BTreeMap::range` panics if the range is inverted.
         let runs = (first <= last).then(|| self.0.range(from..=last));
         runs.into_iter()
             .flatten()
-            .map(move |(at, run)| ((*at).max(first), run.last.min(last), run))
+            .map(move |(run_first, run)| (first.max(*run_first), last.min(run.last), run))
     }
 
     /// Changes the state of the offsets from `first` to `last`. Ranges that extend beyond them are
@@ -195,11 +199,14 @@ impl OffsetRanges {
         if first > last {
             return;
         }
+
         self.split(first);
         self.split(last.saturating_add(1));
+
         for (_, run) in self.0.range_mut(first..=last) {
             change(run);
         }
+
         self.join(first, last);
     }
 
@@ -207,6 +214,7 @@ impl OffsetRanges {
         self.change(i64::MIN, i64::MAX, change);
     }
 
+    /// Removes all offsets below `offset`.
     pub fn remove_before(&mut self, offset: i64) {
         self.split(offset);
         self.0 = self.0.split_off(&offset);
@@ -218,9 +226,9 @@ impl OffsetRanges {
             return;
         };
         if run.last >= at {
-            let behind = run.clone();
+            let tail = run.clone();
             run.last = at - 1;
-            self.0.insert(at, behind);
+            self.0.insert(at, tail);
         }
     }
 
@@ -231,16 +239,19 @@ impl OffsetRanges {
         let from = before.map_or(first, |(at, _)| *at);
         let candidates = self.0.range(from..=last.saturating_add(1));
         let firsts: Vec<i64> = candidates.map(|(at, _)| *at).collect();
-        let mut behind = None;
+
+        // Going backwards, each range absorbs its successor, so the keys still to be visited remain
+        // valid.
+        let mut successor = None;
         for at in firsts.into_iter().rev() {
-            if let Some(next) = behind
+            if let Some(next) = successor
                 && self.can_merge(at, next)
                 && let Some(joined) = self.0.remove(&next)
                 && let Some(run) = self.0.get_mut(&at)
             {
                 run.last = joined.last;
             }
-            behind = Some(at);
+            successor = Some(at);
         }
     }
 
@@ -269,8 +280,7 @@ mod tests {
     }
 
     fn shown(runs: &OffsetRanges) -> Vec<(i64, i64, i16)> {
-        let shown = runs.iter();
-        shown
+        runs.iter()
             .map(|(first, run)| (first, run.last, run.delivery_count))
             .collect()
     }
@@ -279,6 +289,7 @@ mod tests {
     fn ranges_are_split_and_merged() {
         let mut runs = OffsetRanges::default();
         runs.insert(0, run(99, 0));
+
         runs.change(10, 19, |run| run.delivery_count = 1);
         assert_eq!(shown(&runs), [(0, 9, 0), (10, 19, 1), (20, 99, 0)]);
         let within: Vec<_> = runs
@@ -286,8 +297,10 @@ mod tests {
             .map(|(first, last, _)| (first, last))
             .collect();
         assert_eq!(within, [(5, 9), (10, 12)]);
+
         runs.change(15, 15, |run| run.delivery_count = 2);
         assert_eq!(runs.len(), 5);
+
         runs.change_all(|run| run.delivery_count = 0);
         assert_eq!(shown(&runs), [(0, 99, 0)]);
     }
@@ -300,8 +313,10 @@ mod tests {
         assert_eq!(runs.within(12, 15).count(), 0);
         assert_eq!(runs.within(9, 8).count(), 0);
         assert_eq!(runs.within(5, 25).count(), 2);
+
         runs.remove_before(25);
         assert_eq!(shown(&runs), [(25, 29, 0)]);
+
         runs.remove_before(40);
         assert!(runs.is_empty());
     }

@@ -25,7 +25,7 @@ use super::acknowledge::{AcknowledgedBatch, InvalidAcknowledgement};
 use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
 use super::dead_letters::{DeadLetterQueues, DeadLetters};
 use super::partitions::SharePartitions;
-use super::records::{Records, Write};
+use super::records::Records;
 use super::settings::ShareSettings;
 use super::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates};
 use crate::error::ReplicaError;
@@ -37,29 +37,35 @@ use crate::share::offset_ranges::DeadLetterRange;
 /// can take minutes, and an administrator may meanwhile delete the group or change its offsets.
 const DEAD_LETTER_WAIT: Duration = Duration::from_secs(1);
 
+/// The delivery of one partition's records to the members of one share group.
 pub struct SharePartition {
     key: SharePartitionKey,
     /// A weak reference, so that the files of a deleted partition are closed even if share groups
     /// have read it.
     partition: Weak<Partition>,
     leader_epoch: i32,
+
     states: Arc<dyn ShareStates>,
     dead_letters: Arc<dyn DeadLetterQueues>,
     clock: Arc<dyn Clock>,
     /// Registry from which this share partition is removed when it ends.
     registry: Weak<SharePartitions>,
+
     state: Mutex<State>,
+    /// Fetches that wait for the load to finish or for released records.
     waiters: Arc<Purgatory>,
 }
 
+/// Lifecycle of a share partition.
 enum State {
     /// The state was requested from the coordinator and has not arrived yet.
     Loading,
     Active(Active),
     /// No more records are acquired or acknowledged. Contains the reason.
-    Over(ErrorCode),
+    Ended(ErrorCode),
 }
 
+/// A share partition whose state is loaded.
 struct Active {
     records: Records,
     state_epoch: i32,
@@ -68,10 +74,13 @@ struct Active {
     /// Requests that wait for a write, with the number of the write.
     waiting: Vec<(u64, oneshot::Sender<Result<(), ErrorCode>>)>,
     /// Time at which the expiry task checks the locks, if one is running.
-    watched_ms: Option<i64>,
+    next_expiry_check_ms: Option<i64>,
     /// The group has no members left on this node. The share partition ends after the last write.
-    is_left: bool,
+    is_abandoned: bool,
 }
+
+/// Receives the result of a write to the coordinator.
+type WriteReceiver = oneshot::Receiver<Result<(), ErrorCode>>;
 
 /// Reason why an acknowledgement is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -98,20 +107,21 @@ impl SharePartition {
         partition: &Arc<Partition>,
         leader_epoch: i32,
         settings: ShareSettings,
-        owner: &Arc<SharePartitions>,
+        registry: &Arc<SharePartitions>,
     ) -> Arc<Self> {
         let share = Arc::new(Self {
             key,
             partition: Arc::downgrade(partition),
             leader_epoch,
-            states: Arc::clone(&owner.states),
-            dead_letters: Arc::clone(&owner.dead_letters),
-            clock: Arc::clone(&owner.clock),
-            registry: Arc::downgrade(owner),
+            states: Arc::clone(&registry.states),
+            dead_letters: Arc::clone(&registry.dead_letters),
+            clock: Arc::clone(&registry.clock),
+            registry: Arc::downgrade(registry),
             state: Mutex::new(State::Loading),
             waiters: Arc::default(),
         });
-        share.spawn(Arc::clone(&share).start_load(settings));
+
+        share.spawn(Arc::clone(&share).load_state(settings));
         share
     }
 
@@ -128,31 +138,32 @@ impl SharePartition {
 
     /// Whether this share partition can still serve requests.
     pub(super) fn is_current(&self) -> bool {
-        self.led().is_ok() && !matches!(*self.lock_state(), State::Over(_))
+        self.led_partition().is_ok() && !matches!(*self.lock_state(), State::Ended(_))
     }
 
     /// Returns the partition if this node still leads it in the same leader epoch.
-    pub(super) fn led(&self) -> Result<Arc<Partition>, ErrorCode> {
-        let partition = self.partition.upgrade();
-        // Share fetches contain no leader epoch, so FENCED_LEADER_EPOCH does not apply. With
-        // NOT_LEADER_OR_FOLLOWER, the client refreshes its metadata.
-        partition
-            .filter(|partition| partition.check_leader(self.leader_epoch).is_ok())
-            .ok_or(ErrorCode::NotLeaderOrFollower)
+    pub(super) fn led_partition(&self) -> Result<Arc<Partition>, ErrorCode> {
+        match self.partition.upgrade() {
+            Some(partition) if partition.check_leader(self.leader_epoch).is_ok() => Ok(partition),
+            // Share fetches contain no leader epoch, so FENCED_LEADER_EPOCH does not apply. With
+            // NOT_LEADER_OR_FOLLOWER, the client refreshes its metadata.
+            _ => Err(ErrorCode::NotLeaderOrFollower),
+        }
     }
 
     /// Returns the offset from which to read for the next fetch, or `None` if no records can be
     /// acquired now.
     pub fn next_read_offset(&self, settings: &ShareSettings) -> Result<Option<i64>, ErrorCode> {
-        let log_start = self.led()?.log().log_start_offset();
+        let log_start = self.led_partition()?.log().log_start_offset();
+
         match &mut *self.lock_state() {
             State::Loading => Ok(None),
             // The next fetch loads the state again. Share consumers would treat this error as
             // fatal.
-            State::Over(ErrorCode::CoordinatorNotAvailable) => Ok(None),
-            State::Over(error) => Err(*error),
+            State::Ended(ErrorCode::CoordinatorNotAvailable) => Ok(None),
+            State::Ended(error) => Err(*error),
             State::Active(active) => {
-                active.is_left = false;
+                active.is_abandoned = false;
                 active.settings = *settings;
                 active.records.log_starts_at(log_start);
                 Ok(active.records.next_read_offset(settings))
@@ -160,8 +171,8 @@ impl SharePartition {
         }
     }
 
-    /// Acquires the available records in `found`, which contains the batches of the log starting at
-    /// offset `from`.
+    /// Acquires the available records in `batches`, which contains the batches of the log starting
+    /// at offset `from`.
     pub fn acquire(
         self: &Arc<Self>,
         request: &AcquireRequest,
@@ -173,6 +184,7 @@ impl SharePartition {
         let State::Active(active) = &mut *state else {
             return Vec::new();
         };
+
         active.settings = *settings;
         let acquired = active.records.acquire(request, settings, from, batches);
         self.watch_locks(active);
@@ -186,26 +198,42 @@ impl SharePartition {
         batches: &[AcknowledgedBatch],
         settings: &ShareSettings,
     ) -> impl Future<Output = Result<(), AcknowledgeError>> + Send + use<> {
-        let result = match &mut *self.lock_state() {
-            State::Active(active) => {
-                active.settings = *settings;
-                let now_ms = self.clock.monotonic_ms();
-                let result = active
-                    .records
-                    .acknowledge(member, batches, settings, now_ms);
-                result
-                    .map(|write| write.map(|number| self.write_until(active, number)))
-                    .map_err(AcknowledgeError::from)
-            }
-            State::Loading => Err(InvalidAcknowledgement::NotHeld.into()),
-            State::Over(error) => Err(AcknowledgeError::Unwritten(*error)),
-        };
+        // The acknowledgements are applied now, even if the caller never polls the future.
+        let applied = self.apply_acknowledgements(member, batches, settings);
+
         async move {
-            match result? {
-                Some(written) => ended(written).await.map_err(AcknowledgeError::Unwritten),
+            match applied? {
+                Some(written) => wait_written(written)
+                    .await
+                    .map_err(AcknowledgeError::Unwritten),
                 None => Ok(()),
             }
         }
+    }
+
+    /// Applies acknowledgements and starts their write. Returns `None` if they need none.
+    fn apply_acknowledgements(
+        self: &Arc<Self>,
+        member: &str,
+        batches: &[AcknowledgedBatch],
+        settings: &ShareSettings,
+    ) -> Result<Option<WriteReceiver>, AcknowledgeError> {
+        let mut state = self.lock_state();
+        let active = match &mut *state {
+            State::Active(active) => active,
+            State::Loading => return Err(InvalidAcknowledgement::NotHeld.into()),
+            State::Ended(error) => return Err(AcknowledgeError::Unwritten(*error)),
+        };
+
+        active.settings = *settings;
+        let now_ms = self.clock.monotonic_ms();
+        let Some(number) = active
+            .records
+            .acknowledge(member, batches, settings, now_ms)?
+        else {
+            return Ok(None);
+        };
+        Ok(Some(self.request_write(active, number)))
     }
 
     /// Releases the records of a member that has left. Returns when other members can acquire them.
@@ -214,15 +242,16 @@ impl SharePartition {
             State::Active(active) => {
                 let settings = active.settings;
                 let write = active.records.release(member, &settings);
-                write.map(|number| self.write_until(active, number))
+                write.map(|number| self.request_write(active, number))
             }
             _ => None,
         };
+
         async move {
             if let Some(written) = written {
                 // Ignore errors: if the write fails, the records become available when their locks
                 // expire.
-                let _ = ended(written).await;
+                let _ = wait_written(written).await;
             }
         }
     }
@@ -235,12 +264,14 @@ impl SharePartition {
         if let State::Active(active) = &mut *state
             && !active.records.has_no_pending_writes()
         {
-            if !std::mem::replace(&mut active.is_left, true) {
+            if !active.is_abandoned {
+                active.is_abandoned = true;
                 self.spawn(Arc::clone(self).end_if_queue_is_slow());
             }
             return false;
         }
-        *state = State::Over(ErrorCode::NotLeaderOrFollower);
+
+        *state = State::Ended(ErrorCode::NotLeaderOrFollower);
         true
     }
 
@@ -249,16 +280,19 @@ impl SharePartition {
     async fn end_if_queue_is_slow(self: Arc<Self>) {
         loop {
             sleep(DEAD_LETTER_WAIT).await;
-            match &*self.lock_state() {
-                State::Active(active)
-                    if active.is_left && active.records.is_writing_dead_letters() =>
-                {
-                    break;
-                }
-                State::Active(active) if active.is_left => {}
-                _ => return,
+
+            let state = self.lock_state();
+            let State::Active(active) = &*state else {
+                return;
+            };
+            if !active.is_abandoned {
+                return;
+            }
+            if active.records.is_writing_dead_letters() {
+                break;
             }
         }
+
         self.retire_and_remove();
     }
 
@@ -266,7 +300,7 @@ impl SharePartition {
     /// the stored state.
     fn lock_state(&self) -> impl DerefMut<Target = State> {
         poison::on_panic(self.state.lock(), move |state: &mut State| {
-            *state = State::Over(ErrorCode::NotLeaderOrFollower);
+            *state = State::Ended(ErrorCode::NotLeaderOrFollower);
             self.waiters.wake();
         })
     }
@@ -276,7 +310,11 @@ impl SharePartition {
         let share = Arc::clone(self);
         let task = AssertUnwindSafe(task).catch_unwind().map(move |result| {
             if result.is_err() {
-                tracing::error!(group_id = %share.key.group_id, partition = ?share.key.partition, "share partition panicked; unloading it");
+                tracing::error!(
+                    group_id = %share.key.group_id,
+                    partition = ?share.key.partition,
+                    "share partition panicked; unloading it"
+                );
                 share.retire_and_remove();
             }
         });
@@ -285,81 +323,96 @@ impl SharePartition {
 
     fn retire_and_remove(self: &Arc<Self>) {
         self.retire();
-        if let Some(owner) = self.registry.upgrade() {
-            owner.remove(self);
+        if let Some(registry) = self.registry.upgrade() {
+            registry.remove(self);
         }
     }
 
     /// Ends this share partition after its leader epoch has ended or a new one has replaced it.
     pub(super) fn retire(&self) {
-        *self.lock_state() = State::Over(ErrorCode::NotLeaderOrFollower);
+        *self.lock_state() = State::Ended(ErrorCode::NotLeaderOrFollower);
         self.waiters.wake();
     }
 
-    async fn start_load(self: Arc<Self>, settings: ShareSettings) {
+    /// Reads the state from the coordinator. Afterwards, the share partition is active or has
+    /// ended.
+    async fn load_state(self: Arc<Self>, settings: ShareSettings) {
         let read = self
             .states
             .clone()
-            .read(self.key.clone(), self.leader_epoch)
-            .await;
-        let initialized = match read {
-            Ok(state) => self.records_of(&state, &settings).await,
+            .read(self.key.clone(), self.leader_epoch);
+        let loaded = match read.await {
+            Ok(stored) => self.restore(&stored, settings).await,
             Err(error) => Err(member_error(error)),
         };
-        if let (Err(error), Some(owner)) = (&initialized, self.registry.upgrade()) {
-            owner.log_failed_load(&self.key, *error);
+        if let Err(error) = &loaded
+            && let Some(registry) = self.registry.upgrade()
+        {
+            registry.log_failed_load(&self.key, *error);
         }
+
+        // The share partition may have ended during the load.
         let mut state = self.lock_state();
         if matches!(*state, State::Loading) {
-            *state = match initialized {
-                Ok((records, state_epoch)) => State::Active(Active {
-                    records,
-                    state_epoch,
-                    settings,
-                    waiting: Vec::new(),
-                    watched_ms: None,
-                    is_left: false,
-                }),
-                Err(error) => State::Over(error),
+            *state = match loaded {
+                Ok(active) => State::Active(active),
+                Err(error) => State::Ended(error),
             };
         }
+
+        // The previous leader may have left records in the state `Archiving`.
         if let State::Active(active) = &mut *state {
             self.write_dead_letters(active);
         }
         drop(state);
+
         self.waiters.wake();
     }
 
-    async fn records_of(
+    /// Builds the in-memory state from the coordinator's.
+    async fn restore(
         &self,
-        state: &ShareState,
-        settings: &ShareSettings,
-    ) -> Result<(Records, i32), ErrorCode> {
-        let start = match state.start_offset {
-            0.. => state.start_offset,
-            _ => {
-                let (partition, now_ms) = (self.led()?, self.clock.now_ms());
-                let first = first_offset(&partition, settings.offset_reset, now_ms).await;
-                first.map_err(|error| error.code())?
-            }
+        stored: &ShareState,
+        settings: ShareSettings,
+    ) -> Result<Active, ErrorCode> {
+        let start = if stored.start_offset >= 0 {
+            stored.start_offset
+        } else {
+            let partition = self.led_partition()?;
+            let now_ms = self.clock.now_ms();
+            first_offset(&partition, settings.offset_reset, now_ms)
+                .await
+                .map_err(|error| error.code())?
         };
-        let records = Records::load(start, state, settings).ok_or(ErrorCode::UnknownServerError)?;
-        Ok((records, state.state_epoch))
+
+        let records =
+            Records::load(start, stored, &settings).ok_or(ErrorCode::UnknownServerError)?;
+        Ok(Active {
+            records,
+            state_epoch: stored.state_epoch,
+            settings,
+            waiting: Vec::new(),
+            next_expiry_check_ms: None,
+            is_abandoned: false,
+        })
     }
 
-    /// Starts a task that releases records when their locks expire.
+    /// Starts a task that releases records when their locks expire, unless one is due early enough.
     fn watch_locks(self: &Arc<Self>, active: &mut Active) {
-        if let Some(next_ms) = active.records.next_expiry_ms()
-            && active
-                .watched_ms
-                .is_none_or(|watched_ms| next_ms < watched_ms)
+        let Some(next_ms) = active.records.next_expiry_ms() else {
+            return;
+        };
+
+        if active
+            .next_expiry_check_ms
+            .is_none_or(|check_ms| next_ms < check_ms)
         {
-            active.watched_ms = Some(next_ms);
-            self.spawn(Arc::clone(self).end_locks(next_ms));
+            active.next_expiry_check_ms = Some(next_ms);
+            self.spawn(Arc::clone(self).expire_locks(next_ms));
         }
     }
 
-    async fn end_locks(self: Arc<Self>, mut next_ms: i64) {
+    async fn expire_locks(self: Arc<Self>, mut next_ms: i64) {
         loop {
             let wait_ms = next_ms.saturating_sub(self.clock.monotonic_ms()).max(1);
             sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
@@ -373,32 +426,32 @@ impl SharePartition {
     /// Releases records with expired locks. Returns the expiry time of the next lock, or `None` if
     /// there is none or another task handles it. The latter happens if the group's lock duration
     /// was reduced.
-    fn expire(self: &Arc<Self>, watched_ms: i64) -> Option<i64> {
+    fn expire(self: &Arc<Self>, check_ms: i64) -> Option<i64> {
         let mut state = self.lock_state();
         let State::Active(active) = &mut *state else {
             return None;
         };
-        if active.watched_ms != Some(watched_ms) {
+        if active.next_expiry_check_ms != Some(check_ms) {
             return None;
         }
-        let has_expired = active
-            .records
-            .expire(self.clock.monotonic_ms(), &active.settings);
+
+        let now_ms = self.clock.monotonic_ms();
+        let has_expired = active.records.expire(now_ms, &active.settings);
         self.write(active);
-        active.watched_ms = active.records.next_expiry_ms();
-        let next_ms = active.watched_ms;
+
+        let next_ms = active.records.next_expiry_ms();
+        active.next_expiry_check_ms = next_ms;
         drop(state);
+
         if has_expired {
             self.waiters.wake();
         }
         next_ms
     }
 
-    fn write_until(
-        self: &Arc<Self>,
-        active: &mut Active,
-        number: u64,
-    ) -> oneshot::Receiver<Result<(), ErrorCode>> {
+    /// Starts a write if none is in flight, and returns a receiver for the result of write
+    /// `number`.
+    fn request_write(self: &Arc<Self>, active: &mut Active, number: u64) -> WriteReceiver {
         let (sender, written) = oneshot::channel();
         active.waiting.push((number, sender));
         self.write(active);
@@ -411,33 +464,29 @@ impl SharePartition {
         let Some(write) = active.records.take_write() else {
             return;
         };
-        let Write {
-            number,
-            start_offset,
-            delivery_complete_count,
-            batches,
-        } = write;
+
         let change = ShareStateChange {
             state_epoch: active.state_epoch,
             leader_epoch: self.leader_epoch,
-            start_offset,
-            delivery_complete_count,
-            batches,
+            start_offset: write.start_offset,
+            delivery_complete_count: write.delivery_complete_count,
+            batches: write.batches,
         };
         let written = self.states.clone().write(self.key.clone(), change);
-        self.spawn(Arc::clone(self).follow(number, written));
+        self.spawn(Arc::clone(self).await_write(write.number, written));
     }
 
-    async fn follow(
+    /// Waits for the coordinator's response to a write, and applies it.
+    async fn await_write(
         self: Arc<Self>,
         number: u64,
         written: BoxFuture<'static, Result<(), ErrorCode>>,
     ) {
         let written = written.await.map_err(member_error);
-        if self.end_write(number, written)
-            && let Some(owner) = self.registry.upgrade()
-        {
-            owner.remove(&self);
+
+        let has_ended = self.end_write(number, written);
+        if has_ended && let Some(registry) = self.registry.upgrade() {
+            registry.remove(&self);
         }
         self.waiters.wake();
     }
@@ -449,25 +498,31 @@ impl SharePartition {
         let State::Active(active) = &mut *state else {
             return false;
         };
+
         active.records.written(number, written.is_ok());
         let is_complete = |(write, _): &mut (u64, _)| *write == number;
         for (_, waiting) in active.waiting.extract_if(.., is_complete) {
             let _ = waiting.send(written);
         }
-        let end = match written {
-            Err(error) if is_final(error) => Some(error),
-            _ => {
-                self.write(active);
-                self.write_dead_letters(active);
-                self.watch_locks(active);
-                let is_left = active.is_left && active.records.has_no_pending_writes();
-                is_left.then_some(ErrorCode::NotLeaderOrFollower)
-            }
-        };
-        if let Some(error) = end {
-            *state = State::Over(error);
+
+        if let Err(error) = written
+            && is_final(error)
+        {
+            *state = State::Ended(error);
+            return true;
         }
-        end.is_some()
+
+        // Start the work that has waited for this write. After a failed one, members hold their
+        // locks again.
+        self.write(active);
+        self.write_dead_letters(active);
+        self.watch_locks(active);
+
+        let has_ended = active.is_abandoned && active.records.has_no_pending_writes();
+        if has_ended {
+            *state = State::Ended(ErrorCode::NotLeaderOrFollower);
+        }
+        has_ended
     }
 
     /// Sends records to the dead-letter queue. If such a write is in flight, they wait until it
@@ -478,8 +533,9 @@ impl SharePartition {
         }
     }
 
+    /// Writes records to the dead-letter queue, and then archives them.
     async fn archive(self: Arc<Self>, ranges: Vec<DeadLetterRange>) {
-        if let Ok(source) = self.led() {
+        if let Ok(source) = self.led_partition() {
             let letters = DeadLetters {
                 group_id: self.key.group_id.clone(),
                 source,
@@ -488,7 +544,8 @@ impl SharePartition {
             };
             self.dead_letters.clone().write(letters).await;
         }
-        if self.led().is_err() {
+
+        if self.led_partition().is_err() {
             // The write may have stopped early. The records keep their state, so that the next
             // leader writes them.
             self.retire_and_remove();
@@ -512,17 +569,19 @@ async fn first_offset(
         ShareOffsetReset::Latest => None,
         ShareOffsetReset::ByDuration { duration_ms } => Some(duration_ms),
     };
+
     partition.check_offsets_available()?;
     let end = log.high_watermark();
     let Some(duration_ms) = duration_ms else {
         return Ok(end);
     };
+
     let since_ms = now_ms.saturating_sub(duration_ms);
     let offset = partition.offset_for_timestamp(since_ms).await?;
     Ok(offset.map_or(end, |offset| offset.offset.min(end)))
 }
 
-async fn ended(written: oneshot::Receiver<Result<(), ErrorCode>>) -> Result<(), ErrorCode> {
+async fn wait_written(written: WriteReceiver) -> Result<(), ErrorCode> {
     // The channel is closed without a result if the share partition has ended. The new leader does
     // not know about the acknowledgement, so the client must refresh its metadata.
     written.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))

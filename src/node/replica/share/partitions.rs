@@ -36,6 +36,7 @@ pub(super) struct FailedLoads {
     logged: Mutex<Option<(Instant, HashSet<String>)>>,
 }
 
+/// The share partitions of one group.
 type Group = HashMap<TopicIdPartition, Arc<SharePartition>>;
 
 impl SharePartitions {
@@ -65,30 +66,35 @@ impl SharePartitions {
         partition
             .check_leader(leader_epoch)
             .map_err(|error| error.code())?;
+
         let mut groups = self.groups.lock();
+        // `entry` alone would allocate the key on every fetch.
         let group = match groups.get_mut(group_id) {
             Some(group) => group,
             None => groups.entry(group_id.to_owned()).or_default(),
         };
-        let existing = group.get(&partition.id());
-        if let Some(current) = existing.filter(|existing| existing.is_current()) {
+        if let Some(current) = group.get(&partition.id())
+            && current.is_current()
+        {
             return Ok(Arc::clone(current));
         }
+
         // Remove share partitions that have moved to another leader or were deleted, because no
         // request asks for them any more. This only runs when the number of partitions is a power
         // of two, so that a request for many partitions does not scan all of them each time.
         if group.len().is_power_of_two() {
-            group
-                .extract_if(|_, share| share.led().is_err())
-                .for_each(|(_, before)| before.retire());
+            for (_, stale) in group.extract_if(|_, share| share.led_partition().is_err()) {
+                stale.retire();
+            }
         }
+
         let key = SharePartitionKey {
             group_id: group_id.to_owned(),
             partition: partition.id(),
         };
         let share = SharePartition::load(key, partition, leader_epoch, *settings, self);
-        if let Some(before) = group.insert(partition.id(), Arc::clone(&share)) {
-            before.retire();
+        if let Some(replaced) = group.insert(partition.id(), Arc::clone(&share)) {
+            replaced.retire();
         }
         Ok(share)
     }
@@ -99,7 +105,13 @@ impl SharePartitions {
             partition,
         } = key;
         if let Some(suppressed) = self.failed_loads.admit(group_id, Instant::now()) {
-            tracing::warn!(%group_id, ?partition, %error, suppressed, "could not load the share group's state of partitions");
+            tracing::warn!(
+                %group_id,
+                ?partition,
+                %error,
+                suppressed,
+                "could not load the share group's state of partitions"
+            );
         }
     }
 
@@ -116,6 +128,7 @@ impl SharePartitions {
             Some(group) => group.values().cloned().collect(),
             None => Vec::new(),
         };
+
         let released: Vec<_> = partitions
             .iter()
             .map(|share| share.release(member))
@@ -143,9 +156,10 @@ impl SharePartitions {
         let Some(group) = groups.get_mut(&key.group_id) else {
             return;
         };
-        if group
-            .get(&key.partition)
-            .is_some_and(|known| Arc::ptr_eq(known, share))
+
+        // A newer share partition may have replaced this one.
+        if let Some(current) = group.get(&key.partition)
+            && Arc::ptr_eq(current, share)
         {
             group.remove(&key.partition);
         }
@@ -160,16 +174,15 @@ impl FailedLoads {
     /// groups.
     fn admit(&self, group_id: &str, now: Instant) -> Option<u32> {
         let mut logged = self.logged.lock();
-        let (_, groups) = match &mut *logged {
-            Some(current) if now < current.0 + LOG_INTERVAL => current,
-            before => before.insert((now, HashSet::new())),
-        };
+        logged.take_if(|(started_at, _)| now >= *started_at + LOG_INTERVAL);
+        let (_, groups) = logged.get_or_insert_with(|| (now, HashSet::new()));
         if groups.contains(group_id) {
             return None;
         }
-        let admitted = self.limit.admit(now)?;
+
+        let suppressed = self.limit.admit(now)?;
         groups.insert(group_id.to_owned());
-        Some(admitted)
+        Some(suppressed)
     }
 }
 
@@ -179,17 +192,20 @@ mod tests {
 
     #[test]
     fn a_group_that_cannot_be_loaded_is_logged_once_a_minute() {
-        let (failed, now) = (FailedLoads::default(), Instant::now());
+        let failed = FailedLoads::default();
+        let now = Instant::now();
         let lines = |group: &str, now| {
             (0..1000)
                 .filter(|_| failed.admit(group, now).is_some())
                 .count()
         };
+
         assert_eq!(
             (lines("a", now), lines("b", now), lines("a", now)),
             (1, 1, 0)
         );
         assert_eq!(lines("a", now + LOG_INTERVAL), 1);
+
         let many = (0..1000).filter(|group| failed.admit(&group.to_string(), now).is_some());
         assert!(many.count() < 100);
     }

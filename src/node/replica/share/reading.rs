@@ -55,7 +55,7 @@ impl Batches {
         (positions.end - positions.start) as usize
     }
 
-    /// `positions` must be within [`Self::positions`].
+    /// Returns the batches at `positions`, which must be within [`Self::positions`].
     fn part(self, positions: Range<u64>) -> Option<Self> {
         let len = usize::try_from(positions.end.checked_sub(positions.start)?).ok()?;
         Some(match self {
@@ -125,35 +125,38 @@ impl SharePartition {
             blocking: read.blocking,
             ..ReadOptions::new(from, read.max_bytes, bound)
         });
-        let partition = self.led().map_err(|_| ReplicaError::NotLeader)?;
+
+        let partition = self.led_partition().map_err(|_| ReplicaError::NotLeader)?;
         let reader = RemoteReader {
             records_max: Some(read.records_max),
             response_bytes: read.response_bytes,
         };
-        let found = match partition.read(&request) {
+        let result = match partition.read(&request) {
             Err(ReplicaError::Read(ReadError::Tiered)) => {
                 match partition.read_remote(&request.options, reader) {
                     Err(ReplicaError::RemotePending) => return Ok(None),
-                    found => found?,
+                    result => result?,
                 }
             }
             // Either the log start offset has advanced, which is taken into account before the next
             // read, or the log was truncated and will reach this offset again.
             Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Ok(None),
             Err(error) if partition.awaits_repair(&error) => return Ok(None),
-            found => found?,
+            result => result?,
         };
+
         // Up to `record_locks_max` offsets after the first available record may already be acquired
         // by other members.
         let reach = settings.record_locks_max.saturating_add(read.records_max);
-        UnacquiredBatches::of(from, reach, found, read.blocking)
+        UnacquiredBatches::of(from, reach, result, read.blocking)
     }
 }
 
 impl AcquiredData {
+    /// Returns the number of acquired offsets.
     pub fn count(&self) -> i64 {
-        let counts = self.acquired.iter();
-        counts
+        self.acquired
+            .iter()
             .map(|records| records.last_offset - records.first_offset + 1)
             .sum()
     }
@@ -168,15 +171,15 @@ impl UnacquiredBatches {
         read: ReadResult,
         blocking: Blocking,
     ) -> Result<Option<Self>, ReplicaError> {
-        let Some(slice) = read
-            .slice
-            .map(Batches::File)
-            .or(read.downloaded.map(Batches::Downloaded))
-        else {
-            return Ok(None);
+        let slice = match (read.slice, read.downloaded) {
+            (Some(slice), _) => Batches::File(slice),
+            (None, Some(bytes)) => Batches::Downloaded(bytes),
+            (None, None) => return Ok(None),
         };
+
         let mut aborted = Aborted::new(read.aborted.unwrap_or_default());
-        let (mut batches, mut ends) = (Vec::new(), Vec::new());
+        let mut batches: Vec<LogBatch> = Vec::new();
+        let mut ends = Vec::new();
         for next in slice.headers(blocking) {
             let positioned = match next {
                 Ok(positioned) => positioned,
@@ -189,16 +192,18 @@ impl UnacquiredBatches {
                 Err(BatchIterError::WouldBlock) => return Err(StorageError::WouldBlock.into()),
                 Err(BatchIterError::Io { .. }) => return Err(ReplicaError::Offline),
             };
+
             let last = positioned.batch.last_offset();
             let first = match positioned.batch {
                 AnyBatch::Current(header) => header.base_offset,
                 // The first field of a legacy batch contains the offset of its last record. Its
                 // first record follows the previous batch.
-                AnyBatch::Legacy(_) => batches
-                    .last()
-                    .map_or(from, |before: &LogBatch| before.last + 1)
-                    .min(last),
+                AnyBatch::Legacy(_) => match batches.last() {
+                    Some(previous) => last.min(previous.last + 1),
+                    None => last.min(from),
+                },
             };
+
             let is_aborted = aborted.contains(&positioned.batch);
             batches.push(LogBatch {
                 first,
@@ -206,10 +211,12 @@ impl UnacquiredBatches {
                 is_aborted,
             });
             ends.push(positioned.end());
+
             if last.saturating_sub(from) >= reach {
                 break;
             }
         }
+
         Ok(Some(Self {
             from,
             slice,
@@ -232,15 +239,21 @@ impl UnacquiredBatches {
         settings: &ShareSettings,
     ) -> Option<AcquiredData> {
         let acquired = share.acquire(request, settings, self.from, &self.batches);
-        let (first, last) = (acquired.first()?.first_offset, acquired.last()?.last_offset);
+        let first = acquired.first()?.first_offset;
+        let last = acquired.last()?.last_offset;
+
         // Send the batches from the one that contains the first record to the one that contains the
         // last.
-        let begin = self.batches.partition_point(|batch| batch.last < first);
-        let behind = self.batches.partition_point(|batch| batch.first <= last);
-        let end_of = |count: usize| count.checked_sub(1).and_then(|at| self.ends.get(at));
-        let position = end_of(begin).map_or(self.slice.positions().start, |end| *end);
-        let slice = self.slice.part(position..*end_of(behind)?)?;
-        if let Ok(partition) = share.led() {
+        let skipped = self.batches.partition_point(|batch| batch.last < first);
+        let started = self.batches.partition_point(|batch| batch.first <= last);
+        let start_position = match self.ends[..skipped].last() {
+            Some(end) => *end,
+            None => self.slice.positions().start,
+        };
+        let end_position = *self.ends[..started].last()?;
+        let slice = self.slice.part(start_position..end_position)?;
+
+        if let Ok(partition) = share.led_partition() {
             partition.traffic().consumed(slice.len_bytes());
         }
         Some(AcquiredData { acquired, slice })
@@ -268,12 +281,12 @@ impl Aborted {
         let AnyBatch::Current(header) = batch else {
             return false;
         };
-        while let Some(range) = self
-            .upcoming
-            .pop_if(|range| range.first_offset <= header.last_offset())
-        {
+
+        let has_started = |range: &mut AbortedRange| range.first_offset <= header.last_offset();
+        while let Some(range) = self.upcoming.pop_if(has_started) {
             self.producers.insert(range.producer_id);
         }
+
         if header.is_control() {
             self.producers.remove(&header.producer_id);
             false

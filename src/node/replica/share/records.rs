@@ -22,15 +22,20 @@ use super::offset_ranges::{
 use super::settings::ShareSettings;
 use super::states::{ShareState, StateBatch};
 
+/// The records between the start offset and the end offset of a share partition.
 #[derive(Clone, Debug)]
 pub struct Records {
+    /// The share-partition start offset (SPSO) of KIP-932: all records before it are finished.
     pub(super) start: i64,
+    /// The offset after the last one that was ever delivered.
     pub(super) next: i64,
     pub(super) runs: OffsetRanges,
+
     /// Number of the next write, which will contain new acknowledgements.
     pub(super) write: u64,
     /// Whether there are changes for the next write.
     pub(super) has_unwritten_changes: bool,
+    /// Whether a write to the coordinator is in flight.
     is_writing: bool,
     /// Records that are being written to the dead-letter queue.
     pub(super) dead_letters_in_flight: Vec<DeadLetterRange>,
@@ -68,6 +73,7 @@ impl Records {
             if batch.first_offset < records.next || batch.last_offset < batch.first_offset {
                 return None;
             }
+
             // The cause is not stored. Kafka derives it from the delivery count as well.
             let cause = if batch.delivery_count >= settings.delivery_count_max {
                 Cause::DeliveryLimit
@@ -85,6 +91,7 @@ impl Records {
             records.runs.insert(batch.first_offset, run);
             records.next = batch.last_offset.checked_add(1)?;
         }
+
         records.advance();
         Some(records)
     }
@@ -100,27 +107,29 @@ impl Records {
     /// Returns the offset for the next read, if there are records to deliver again or the limit of
     /// record locks is not reached.
     pub fn next_read_offset(&self, settings: &ShareSettings) -> Option<i64> {
-        let offset = self.first_open();
-        let is_again = offset < self.next;
-        (is_again || self.in_flight() < settings.record_locks_max).then_some(offset)
+        let offset = self.first_available();
+        let is_redelivery = offset < self.next;
+        let may_acquire = is_redelivery || self.in_flight() < settings.record_locks_max;
+        may_acquire.then_some(offset)
     }
 
     /// Returns the number of records between `start` and `next`, excluding offsets without a
     /// record.
     pub fn in_flight(&self) -> i64 {
-        let absent = self
+        let absent: i64 = self
             .runs
             .iter()
-            .filter(|(_, run)| run.state == DeliveryState::Absent);
-        let absent: i64 = absent.map(|(first, run)| run.last - first + 1).sum();
+            .filter(|(_, run)| run.state == DeliveryState::Absent)
+            .map(|(first, run)| run.last - first + 1)
+            .sum();
         self.next - self.start - absent
     }
 
     /// Returns the first offset that is neither acquired nor finished.
-    fn first_open(&self) -> i64 {
+    fn first_available(&self) -> i64 {
         let mut expected = self.start;
         for (first, run) in self.runs.iter() {
-            if first > expected || run.is_open() {
+            if first > expected || run.is_available() {
                 return expected;
             }
             expected = run.last + 1;
@@ -136,23 +145,28 @@ impl Records {
 
     /// Releases records whose locks have expired. Returns whether there were any.
     pub fn expire(&mut self, now_ms: i64, settings: &ShareSettings) -> bool {
-        let (write, mut has_expired) = (self.write, false);
+        let write = self.write;
+        let mut has_expired = false;
+
         self.runs.change_all(|run| {
-            if run
+            let is_expired = run
                 .acquired_by()
-                .is_some_and(|(_, until_ms)| until_ms <= now_ms)
-            {
-                let outcome = released_state(run.delivery_count, settings);
-                run.state = outcome.into();
-                match outcome {
-                    // The write to the dead-letter queue waits for this write, as after an
-                    // acknowledgement.
-                    Outcome::Archiving(_) => run.acknowledgement = Some((write, outcome)),
-                    _ => run.is_unsaved = true,
-                }
-                has_expired = true;
+                .is_some_and(|(_, until_ms)| until_ms <= now_ms);
+            if !is_expired {
+                return;
             }
+
+            let outcome = released_state(run.delivery_count, settings);
+            run.state = outcome.into();
+            match outcome {
+                // The write to the dead-letter queue waits for this write, as after an
+                // acknowledgement.
+                Outcome::Archiving(_) => run.acknowledgement = Some((write, outcome)),
+                _ => run.is_unsaved = true,
+            }
+            has_expired = true;
         });
+
         self.has_unwritten_changes |= has_expired;
         has_expired
     }
@@ -166,8 +180,10 @@ impl Records {
         if offset <= self.start {
             return;
         }
+
         let archiving = self.runs.iter().find(|(_, run)| run.is_archiving());
         let offset = archiving.map_or(offset, |(first, _)| first.min(offset));
+
         self.runs.remove_before(offset);
         self.start = offset;
         self.next = self.next.max(offset);
@@ -180,17 +196,20 @@ impl Records {
         if self.is_writing || !self.has_unwritten_changes {
             return None;
         }
+
         let write = Write {
             number: self.write,
             start_offset: self.start,
             delivery_complete_count: self.complete_count(),
             batches: self.unwritten_changes(),
         };
+
         self.runs.change_all(|run| run.is_unsaved = false);
         self.is_writing = true;
         self.has_unwritten_changes = false;
         self.write += 1;
         self.advance();
+
         Some(write)
     }
 
@@ -205,18 +224,20 @@ impl Records {
     }
 
     /// Completes a write. If it failed, members keep the records that they had acquired.
-    pub fn written(&mut self, number: u64, is_done: bool) {
+    pub fn written(&mut self, number: u64, has_succeeded: bool) {
         self.is_writing = false;
+
         self.runs.change_all(|run| {
             if let Some((write, outcome)) = run.acknowledgement
                 && write == number
             {
                 run.acknowledgement = None;
-                if is_done {
+                if has_succeeded {
                     run.state = outcome.into();
                 }
             }
         });
+
         self.advance();
     }
 
@@ -229,18 +250,21 @@ impl Records {
             self.start = run.last + 1;
             self.runs.remove_first();
         }
+
         debug_assert!(
             self.start <= self.next,
             "the start offset of a share partition must not exceed its end offset"
         );
     }
 
+    /// Returns the state batches of the next write. Adjacent runs with the same change are merged.
     fn unwritten_changes(&self) -> Vec<StateBatch> {
         let mut batches: Vec<StateBatch> = Vec::new();
         for (first_offset, run) in self.runs.iter() {
             let Some((outcome, delivery_count)) = unwritten_change(run, self.write) else {
                 continue;
             };
+
             let batch = StateBatch {
                 first_offset,
                 last_offset: run.last,
@@ -252,23 +276,27 @@ impl Records {
                 _ => batches.push(batch),
             }
         }
+
         batches
     }
 
     /// Returns the number of acknowledged and archived offsets, including those in the current
     /// write.
     fn complete_count(&self) -> i32 {
-        let complete =
-            self.runs
-                .iter()
-                .filter(|(_, run)| match (&run.state, run.acknowledgement) {
-                    (_, Some((_, outcome))) => {
-                        matches!(outcome, Outcome::Acknowledged | Outcome::Archived)
-                    }
-                    (DeliveryState::Acknowledged | DeliveryState::Archived, None) => true,
-                    _ => false,
-                });
-        let count: i64 = complete.map(|(first, run)| run.last - first + 1).sum();
+        let is_complete = |run: &OffsetRange| match run.acknowledgement {
+            Some((_, outcome)) => matches!(outcome, Outcome::Acknowledged | Outcome::Archived),
+            None => matches!(
+                run.state,
+                DeliveryState::Acknowledged | DeliveryState::Archived
+            ),
+        };
+
+        let count: i64 = self
+            .runs
+            .iter()
+            .filter(|(_, run)| is_complete(run))
+            .map(|(first, run)| run.last - first + 1)
+            .sum();
         i32::try_from(count).unwrap_or(i32::MAX)
     }
 
@@ -281,8 +309,10 @@ impl Records {
             expected = run.last + 1;
         }
         assert_eq!(expected, self.next, "{self:?}");
-        let (first, run) = self.runs.first().unzip();
-        assert!(first != Some(self.start) || run.is_some_and(|run| !run.is_final()));
+
+        if let Some((first, run)) = self.runs.first() {
+            assert!(first != self.start || !run.is_final());
+        }
     }
 }
 
@@ -320,6 +350,7 @@ fn unwritten_change(run: &OffsetRange, write: u64) -> Option<(Outcome, i16)> {
     }
 }
 
+/// Whether `next` directly follows `last` and has the same state.
 fn continues(last: &StateBatch, next: &StateBatch) -> bool {
     last.last_offset + 1 == next.first_offset
         && last.delivery_state == next.delivery_state

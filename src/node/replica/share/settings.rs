@@ -18,7 +18,9 @@ pub struct ShareSettings {
     pub lock_duration_ms: i32,
     /// Whether members may renew their locks.
     pub may_renew: bool,
+    /// Whether `share.isolation.level` is `read_committed`.
     pub reads_committed: bool,
+    /// Where a group without a stored start offset begins.
     pub offset_reset: ShareOffsetReset,
     /// Whether rejected and undeliverable records go to a dead-letter queue before they are
     /// archived.
@@ -29,16 +31,17 @@ impl ShareSettings {
     /// Returns the settings of a group. Its own values are limited to the broker's bounds, which
     /// may have changed since the values were set.
     pub fn of(broker: &EffectiveConfig, image: &Image, group_id: &str) -> Self {
-        let own = image
-            .configs
-            .get(&ConfigResource::new(ConfigKind::Group, group_id));
+        let resource = ConfigResource::new(ConfigKind::Group, group_id);
+        let overrides = image.configs.get(&resource);
         let group = broker.group(
-            own.iter()
+            overrides
+                .iter()
                 .map(|(key, value)| (key.as_str(), value.as_str())),
         );
-        let bounded = |key: Key<i32, keys::Group>, least: Key<i32>, most: Key<i32>| {
-            if own.contains_key(key.name()) {
-                group.get(key).max(broker.get(least)).min(broker.get(most))
+
+        let bounded = |key: Key<i32, keys::Group>, min: Key<i32>, max: Key<i32>| {
+            if overrides.contains_key(key.name()) {
+                group.get(key).max(broker.get(min)).min(broker.get(max))
             } else {
                 group.get(key)
             }
@@ -58,8 +61,10 @@ impl ShareSettings {
             keys::GROUP_SHARE_MIN_RECORD_LOCK_DURATION_MS,
             keys::GROUP_SHARE_MAX_RECORD_LOCK_DURATION_MS,
         );
+
         let offset_reset = group.get(keys::group::SHARE_AUTO_OFFSET_RESET);
         let queue = group.get(keys::group::ERRORS_DEADLETTERQUEUE_TOPIC_NAME);
+
         Self {
             record_locks_max: record_locks_max.into(),
             delivery_count_max: i16::try_from(delivery_count_max).unwrap_or(i16::MAX),

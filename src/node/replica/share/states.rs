@@ -20,6 +20,8 @@ pub struct SharePartitionKey {
 /// State of a share partition, as stored by the coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShareState {
+    /// Increases when the state is initialized again, which fences the writes of leaders that still
+    /// have the old state.
     pub state_epoch: i32,
     /// -1 if it was never set.
     pub start_offset: i64,

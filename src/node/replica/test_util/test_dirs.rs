@@ -31,11 +31,10 @@ pub fn open_on(paths: &[&Path], disk: impl Fn(&Path) -> Disk) -> Arc<LogDirs> {
         };
         meta.write(&Disk::new(*path)).unwrap();
     }
+
     let paths: Vec<_> = paths.iter().map(|path| path.to_path_buf()).collect();
-    let dirs = LogDirs::open_available(&paths, paths.first().map(PathBuf::as_path), |path| {
-        disk(path)
-    })
-    .unwrap();
+    let first = paths.first().map(PathBuf::as_path);
+    let dirs = LogDirs::open_available(&paths, first, |path| disk(path)).unwrap();
     load(&dirs);
     Arc::new(dirs)
 }

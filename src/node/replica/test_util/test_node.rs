@@ -1,4 +1,5 @@
-//! Replica manager in a temporary directory, for the unit tests of this module and of `api::data`.
+//! Replica manager in a temporary directory, for the unit tests of this crate and of the crates
+//! that use it.
 
 // Test code, which other crates compile without `cfg(test)`.
 #![allow(clippy::unwrap_used, clippy::panic)]
@@ -10,6 +11,7 @@ use ottla_base::{ManualClock, TopicIdPartition, Uuid};
 use ottla_config::balancer::{Directive, MoveDirective};
 use ottla_config::effective::EffectiveConfig;
 use ottla_config::{BrokerConfig, broker::Source};
+use ottla_metadata::image::ConfigKind;
 use ottla_metadata::records::{
     ConfigRecord, PartitionChangeRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
 };
@@ -25,9 +27,11 @@ use crate::{Partition, ReplicaManager};
 pub const NODE_ID: i32 = 1;
 pub const TOPIC_ID: Uuid = Uuid::from_u128(0x1234);
 
+/// A replica manager whose metadata the test changes directly, without a controller.
 pub struct TestNode {
     pub manager: Arc<ReplicaManager>,
     pub image: Image,
+    /// Ids of the log directories.
     pub dirs: Vec<Uuid>,
     pub clock: Arc<ManualClock>,
     id: i32,
@@ -75,6 +79,7 @@ impl TestNode {
         let paths: Vec<_> = (0..dir_count)
             .map(|i| folder.path().join(format!("dir{i}")))
             .collect();
+
         let mut dirs = Vec::new();
         for path in &paths {
             let disk = Disk::new(path);
@@ -89,6 +94,7 @@ impl TestNode {
             meta.write(&disk).unwrap();
             dirs.push(meta.directory_id);
         }
+
         let clock = Arc::new(ManualClock::at(1_000_000));
         let image = Image::empty();
         let log_dirs = LogDirs::open_on(&paths, None, disk).unwrap();
@@ -113,6 +119,7 @@ impl TestNode {
             .map(|i| self.folder.path().join(format!("dir{i}")))
             .collect();
         let log_dirs = LogDirs::open_on(&paths, None, disk).unwrap();
+
         self.manager = manager(self.id, log_dirs, &self.clock, &image, &[]);
         self.manager.apply(&image, &Delta::from_empty(&image));
         self.image = image;
@@ -125,20 +132,25 @@ impl TestNode {
         let Ok(entries) = std::fs::read_dir(self.folder.path().join("dir0/t-0")) else {
             return false;
         };
-        let paths = entries.map(|entry| entry.unwrap().path());
-        let logs = paths.filter(|path| path.extension().is_some_and(|suffix| suffix == "log"));
-        let Some(path) = logs.max() else { return false };
+        let newest_segment = entries
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.extension().is_some_and(|suffix| suffix == "log"))
+            .max();
+        let Some(path) = newest_segment else {
+            return false;
+        };
+
         let mut bytes = std::fs::read(&path).unwrap();
         let at = at as usize % bytes.len().max(1);
         match kind % 3 {
             0 => bytes.truncate(at),
             // Overwrite enough bytes to reach the part of a batch that the checksum covers.
-            _ => bytes
-                .iter_mut()
-                .skip(at)
-                .take(24)
-                .for_each(|byte| *byte = 0xff),
+            _ => {
+                let end = bytes.len().min(at + 24);
+                bytes[at..end].fill(0xff);
+            }
         }
+
         std::fs::write(&path, &bytes).unwrap();
         !bytes.is_empty()
     }
@@ -151,13 +163,13 @@ impl TestNode {
         (node, partition)
     }
 
+    /// Returns a partition of the topic [`TOPIC_ID`].
     pub fn partition(&self, index: i32) -> Arc<Partition> {
-        self.manager
-            .get(&TopicIdPartition {
-                topic_id: TOPIC_ID,
-                partition: index,
-            })
-            .unwrap()
+        let id = TopicIdPartition {
+            topic_id: TOPIC_ID,
+            partition: index,
+        };
+        self.manager.get(&id).unwrap()
     }
 
     pub fn create_topic(&mut self, name: &str, id: Uuid, partitions: Vec<PartitionRecord>) {
@@ -172,6 +184,7 @@ impl TestNode {
                 ..partition
             }));
         }
+
         self.apply(&records);
     }
 
@@ -180,23 +193,24 @@ impl TestNode {
     }
 
     pub fn set_config(&mut self, topic: &str, name: &str, value: &str) {
-        self.set_config_of(2, topic, name, value);
+        self.set_config_of(ConfigKind::Topic, topic, name, value);
     }
 
     /// Sets a cluster-wide default of the broker configuration.
     pub fn set_broker_config(&mut self, name: &str, value: &str) {
-        self.set_config_of(4, "", name, value);
+        self.set_config_of(ConfigKind::Broker, "", name, value);
     }
 
-    fn set_config_of(&mut self, resource_type: i8, resource: &str, name: &str, value: &str) {
+    fn set_config_of(&mut self, kind: ConfigKind, resource: &str, name: &str, value: &str) {
         self.apply(&[Record::Config(ConfigRecord {
-            resource_type,
+            resource_type: kind.code(),
             resource_name: resource.into(),
             name: name.into(),
             value: Some(value.into()),
         })]);
     }
 
+    /// Applies a change to partition 0 of the topic [`TOPIC_ID`].
     pub fn change(&mut self, change: PartitionChangeRecord) {
         self.apply(&[Record::PartitionChange(PartitionChangeRecord {
             topic_id: TOPIC_ID,
@@ -213,12 +227,14 @@ impl TestNode {
         });
     }
 
+    /// Applies metadata records to the image, and passes it to the replica manager.
     pub fn apply(&mut self, records: &[Record]) {
         let mut delta = Delta::default();
         for record in records {
             let offset = self.image.offset + 1;
             self.image.apply(record, offset, &mut delta).unwrap();
         }
+
         self.manager.apply(&self.image, &delta);
     }
 }
@@ -230,18 +246,19 @@ fn manager(
     image: &Image,
     settings: &[(&str, &str)],
 ) -> Arc<ReplicaManager> {
-    let settings = settings
-        .iter()
-        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let overrides: Vec<_> = settings
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
         .chain([("node.id".to_owned(), id.to_string())])
         .collect();
+
     let source = Source {
         file: None,
         overrides: &overrides,
         environment: &|_| None,
     };
     let config = EffectiveConfig::of_file(Arc::new(BrokerConfig::load(&source).unwrap()));
+
     let manager = ReplicaManager::new(config, Arc::new(log_dirs), clock.clone());
     manager.load(image).unwrap();
     manager
