@@ -59,30 +59,31 @@ impl EndOffsets {
                 by_leader.entry(state.leader).or_default().push(partition);
             }
         }
-        let own = by_leader
+        let led_here = by_leader
             .remove(&self.replicas.node_id())
             .unwrap_or_default();
-        let requests = by_leader
+
+        let requests: Vec<_> = by_leader
             .iter()
-            .map(|(leader, partitions)| self.remote(image, *leader, partitions, is_stable));
-        let remote = join_all(requests.collect::<Vec<_>>()).await;
-        let local = own
+            .map(|(leader, partitions)| self.remote(image, *leader, partitions, is_stable))
+            .collect();
+        let responses = join_all(requests).await;
+
+        let remote = responses.into_iter().flatten();
+        let local = led_here
             .into_iter()
             .filter_map(|partition| self.local(partition, is_stable));
-        remote
-            .into_iter()
-            .flatten()
-            .flatten()
-            .chain(local)
-            .collect()
+        remote.chain(local).collect()
     }
 
+    /// Returns the end offset of a partition that this node leads.
     fn local(&self, partition: TopicPartition, is_stable: bool) -> Option<(TopicPartition, i64)> {
         let replica = self
             .replicas
             .by_name(&partition.topic, partition.partition)?;
         replica.check_leader(NO_EPOCH).ok()?;
         replica.check_offsets_available().ok()?;
+
         let log = replica.log();
         let end = if is_stable {
             log.last_stable_offset()
@@ -92,20 +93,35 @@ impl EndOffsets {
         Some((partition, end))
     }
 
+    /// Requests end offsets from another leader. The result is empty after a failure.
     async fn remote(
         &self,
         image: &Image,
         leader_id: i32,
         partitions: &[TopicPartition],
         is_stable: bool,
-    ) -> Option<Vec<(TopicPartition, i64)>> {
-        let leader = self.others.as_ref()?.get(image, leader_id)?;
-        let response = leader
+    ) -> Vec<(TopicPartition, i64)> {
+        let Some(leader) = self
+            .others
+            .as_ref()
+            .and_then(|others| others.get(image, leader_id))
+        else {
+            return Vec::new();
+        };
+
+        let request = leader
             .peer
-            .end_offsets(partitions, is_stable, RESPONSE_WAIT_MAX)
-            .await;
-        response
-            .inspect_err(|error| tracing::warn!(leader = leader_id, %error, "failed to read end offsets; lag is unknown"))
-            .ok()
+            .end_offsets(partitions, is_stable, RESPONSE_WAIT_MAX);
+        match request.await {
+            Ok(offsets) => offsets,
+            Err(error) => {
+                tracing::warn!(
+                    leader = leader_id,
+                    %error,
+                    "failed to read end offsets; lag is unknown"
+                );
+                Vec::new()
+            }
+        }
     }
 }

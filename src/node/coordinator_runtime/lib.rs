@@ -1,10 +1,15 @@
 //! Runs the group, transaction and share coordinators of `ottla_coordinator` on the partitions of
 //! their internal topics.
 //!
-//! Reading order: `coordinator_loop` (one task per partition: load, append, answer after the
-//! commit) with [`group_coordinator`], [`transaction_coordinator`] and [`share_coordinator`];
-//! `other_brokers` (requests to other nodes), `local_markers` (transaction markers for partitions
-//! of this node) and `dead_letter_queue` (records that share groups could not process).
+//! Reading order:
+//!
+//! 1. `coordinator_loop`: one task per partition, which loads it, appends records, and responds
+//!    after their commit.
+//! 2. [`group_coordinator`], [`transaction_coordinator`] and [`share_coordinator`]: route requests
+//!    and metadata changes to these tasks.
+//! 3. Their I/O: `other_brokers` (requests to other nodes), `local_markers` (transaction markers
+//!    for partitions of this node), `end_offsets` (for the lag of groups) and `dead_letter_queue`
+//!    (records that share groups could not process).
 
 mod coordinator_loop;
 mod dead_letter_queue;

@@ -33,6 +33,7 @@ pub struct TxnMarker {
 }
 
 impl TxnMarker {
+    /// Builds the control batch of this marker.
     pub(super) fn batch(&self, now_ms: i64) -> Result<ValidBatch, ErrorCode> {
         let batch = end_txn_marker(
             self.kind,
@@ -79,15 +80,13 @@ impl MarkerWriter {
     /// one result per partition, in the given order. Writing the same marker again is allowed.
     pub async fn write(&self, marker: TxnMarker, partitions: &[TopicPartition]) -> Vec<ErrorCode> {
         let deadline = Instant::now() + self.timeout;
+
         // Appends to all partitions before it waits for the first one.
         let written: Vec<_> = partitions
             .iter()
             .map(|partition| {
-                self.synced_if_abort(
-                    marker,
-                    partition,
-                    self.write_one(marker, partition, deadline),
-                )
+                let written = self.write_one(marker, partition, deadline);
+                self.synced_if_abort(marker, partition, written)
             })
             .collect();
         join_all(written).await
@@ -128,10 +127,14 @@ impl MarkerWriter {
         let Some(partition) = self.replicas.by_name(&name.topic, name.partition) else {
             return ErrorCode::UnknownTopicOrPartition;
         };
-        let synced = partition.sync_if_only_replica().await;
-        synced.err().map_or(ErrorCode::None, |error| error.code())
+        match partition.sync_if_only_replica().await {
+            Ok(()) => ErrorCode::None,
+            Err(error) => error.code(),
+        }
     }
 
+    /// Queues the append of a marker. The future resolves when the marker is committed or has
+    /// failed.
     fn write_one(
         &self,
         marker: TxnMarker,
@@ -144,27 +147,34 @@ impl MarkerWriter {
         if marker.producer_id < 0 || marker.producer_epoch < 0 {
             return ready(ErrorCode::InvalidRequest).boxed();
         }
+
         if *name.topic == *CONSUMER_OFFSETS {
             let ended = self.groups.end_transaction(name.partition, marker);
             return ended
-                .map(|ended| ended.err().map_or(ErrorCode::None, coordinator_error))
+                .map(|result| match result {
+                    Ok(()) => ErrorCode::None,
+                    Err(error) => coordinator_error(error),
+                })
                 .boxed();
         }
+
         let now_ms = self.clock.now_ms();
-        match marker.batch(now_ms) {
-            Ok(mut batch) => {
-                batch
-                    .header
-                    .set_timestamp_type(partition.client_rules().timestamp_type);
-                batch.header.crc = batch.header.compute_crc(&batch.body);
-                let appended = partition.append_queued(batch, marker.origin(), Acks::All, now_ms);
-                committed(partition, appended, deadline).boxed()
-            }
-            Err(error) => ready(error).boxed(),
-        }
+        let mut batch = match marker.batch(now_ms) {
+            Ok(batch) => batch,
+            Err(error) => return ready(error).boxed(),
+        };
+
+        // The timestamp type is among the attributes that the checksum covers.
+        let timestamp_type = partition.client_rules().timestamp_type;
+        batch.header.set_timestamp_type(timestamp_type);
+        batch.header.crc = batch.header.compute_crc(&batch.body);
+
+        let appended = partition.append_queued(batch, marker.origin(), Acks::All, now_ms);
+        committed(partition, appended, deadline).boxed()
     }
 }
 
+/// Waits for an append, for its fsync if one is required, and for the in-sync replicas.
 async fn committed(
     partition: Arc<Partition>,
     appended: impl Future<Output = Result<AppendInfo, ReplicaError>>,
@@ -178,9 +188,11 @@ async fn committed(
             return error.code();
         }
     };
+
     if let Err(error) = partition.sync_if_required(&info).await {
         return error.code();
     }
+
     let waited = partition.wait_committed(&info, deadline).await;
     waited.err().unwrap_or(ErrorCode::None)
 }

@@ -25,8 +25,9 @@ pub struct OtherBroker {
     pub peer: Arc<Peer>,
     /// Time limit of a request.
     pub limit: Duration,
+
     id: i32,
-    /// Of its registration.
+    /// Broker epoch of its registration.
     epoch: i64,
     /// Offset of the metadata image in which the broker was looked up.
     looked_up_at: i64,
@@ -58,6 +59,7 @@ impl OtherBrokers {
             host: endpoint.host.clone(),
             port: endpoint.port,
         };
+
         Some(OtherBroker {
             peer: self.peers.registered(broker_id, broker.epoch, address),
             limit: self.limit,
@@ -82,7 +84,10 @@ impl OtherBroker {
         tokio::select! {
             biased;
             response = response => {
-                response.inspect_err(|error| self.peer.log_failure("request to another broker failed", error))
+                if let Err(error) = &response {
+                    self.peer.log_failure("request to another broker failed", error);
+                }
+                response
             }
             () = self.fenced() => {
                 // Close the connection, so that later requests do not wait behind this one.
@@ -101,8 +106,11 @@ impl OtherBroker {
             image.offset > self.looked_up_at
                 && broker.is_none_or(|broker| broker.fenced || broker.epoch != self.epoch)
         };
-        if self.published.clone().wait_for(is_gone).await.is_err() {
-            // The node stops.
+
+        let mut published = self.published.clone();
+        let is_stopping = published.wait_for(is_gone).await.is_err();
+        if is_stopping {
+            // The node is shutting down, so no further metadata arrives.
             std::future::pending().await
         }
     }
@@ -157,6 +165,7 @@ mod tests {
         let port = hanging.local_addr().unwrap().port();
         let image = apply(&Image::empty(), &registered(port));
         let publisher = watch::Sender::new(image.clone());
+
         let settings = PeerSettings {
             client_id: "test".to_owned(),
             security: Arc::new(Security::none(LISTENER)),
@@ -170,6 +179,7 @@ mod tests {
             publisher.subscribe(),
         );
         let broker = others.get(&image, BROKER).unwrap();
+
         let ended = EndedTransaction {
             producer_id: 1,
             producer_epoch: 0,
@@ -178,6 +188,7 @@ mod tests {
             transaction_version: 2,
         };
         let request = broker.peer.write_txn_markers(&ended, &[], broker.limit);
+
         let fence = async {
             let (mut stream, _) = hanging.accept().await.unwrap();
             stream.read_i32().await.unwrap();
@@ -188,6 +199,7 @@ mod tests {
             publisher.send_replace(apply(&image, &fence.into()));
             stream
         };
+
         let (response, _stream) = tokio::join!(broker.unless_fenced(request), fence);
         assert!(
             matches!(response, Err(PeerError::Fenced { .. })),

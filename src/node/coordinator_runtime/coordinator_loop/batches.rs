@@ -15,10 +15,13 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 /// Records that are appended together, and the action that follows their commit.
 pub(super) struct Unit<M: Machine> {
     pub records: Vec<M::Record>,
+    /// The encoding of each of `records`.
     pub encoded: Vec<Encoded>,
+    /// Responses to send after the commit.
     pub delayed_responses: Vec<(Token, M::Response)>,
     pub then: AfterCommit<M>,
     pub transaction: Option<InTransaction>,
+    /// Upper limit of the size of the records in a batch.
     size_bytes: usize,
 }
 
@@ -36,6 +39,7 @@ pub(super) fn units<M: Machine>(
         then,
         ..
     } = outcome;
+
     let capacity = batch_bytes_max.saturating_sub(HEADER_BYTES);
     let bytes_max = if splittable { usize::MAX } else { capacity };
     let Some(encoded) = encode_all::<M>(&records, bytes_max) else {
@@ -59,6 +63,8 @@ pub(super) fn units<M: Machine>(
             size_bytes,
         }]);
     }
+
+    // The records may be split: fill one unit after the other.
     let mut units: Vec<Unit<M>> = Vec::with_capacity(1);
     for (record, encoded) in records.into_iter().zip(encoded) {
         let size_bytes = size_in_batch(&encoded);
@@ -79,6 +85,8 @@ pub(super) fn units<M: Machine>(
             }),
         }
     }
+
+    // The responses wait for the last unit, which is committed after the others.
     match units.last_mut() {
         Some(last) if last.size_bytes <= capacity => {
             last.delayed_responses = delayed_responses;
@@ -93,16 +101,17 @@ pub(super) fn units<M: Machine>(
     }
 }
 
-/// Stops as soon as the records exceed `bytes_max`. Each may repeat a long id that the request
-/// contains only once.
+/// Encodes the records. Returns `None` if one cannot be encoded, or as soon as they exceed
+/// `bytes_max`: each may repeat a long id that the request contains only once.
 fn encode_all<M: Machine>(records: &[M::Record], bytes_max: usize) -> Option<Vec<Encoded>> {
+    let mut all = Vec::new();
     let mut bytes_left = bytes_max;
-    let encoded = records.iter().map(|record| {
+    for record in records {
         let encoded = M::encode(record).ok()?;
         bytes_left = bytes_left.checked_sub(size_in_batch(&encoded))?;
-        Some(encoded)
-    });
-    encoded.collect()
+        all.push(encoded);
+    }
+    Some(all)
 }
 
 fn size_in_batch(record: &Encoded) -> usize {
@@ -116,6 +125,7 @@ pub(super) struct Refused<M: Machine> {
     pub error: ErrorCode,
 }
 
+/// Returns the action for the units before the last one. Only the last unit resumes a command.
 fn replayed_like<M: Machine>(then: &AfterCommit<M>) -> AfterCommit<M> {
     match then {
         AfterCommit::Replay => AfterCommit::Replay,
@@ -129,18 +139,20 @@ pub(super) fn next_batch<M: Machine>(
     units: &mut Vec<Unit<M>>,
     batch_bytes_max: usize,
 ) -> Vec<Unit<M>> {
-    let mut size_bytes = HEADER_BYTES;
     let transaction = units.first().and_then(|unit| unit.transaction);
-    let fits = |unit: &&Unit<M>| {
+    let mut size_bytes = HEADER_BYTES;
+    let mut count = 0;
+
+    for unit in units.iter() {
         size_bytes += unit.size_bytes;
-        size_bytes <= batch_bytes_max && unit.transaction == transaction
-    };
-    let count = units
-        .iter()
-        .take_while(fits)
-        .count()
-        .max(1)
-        .min(units.len());
+        let fits = size_bytes <= batch_bytes_max && unit.transaction == transaction;
+        if !fits {
+            break;
+        }
+        count += 1;
+    }
+
+    let count = count.max(1).min(units.len());
     units.drain(..count).collect()
 }
 
@@ -151,6 +163,7 @@ pub(super) fn build<M: Machine>(units: &[Unit<M>], codec: Codec, timestamp_ms: i
         codec,
         ..batch_options(transaction)
     });
+
     for record in units.iter().flat_map(|unit| &unit.encoded) {
         builder.append(
             timestamp_ms,

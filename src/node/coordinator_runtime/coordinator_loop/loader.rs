@@ -22,7 +22,7 @@ use tracing::{error, warn};
 
 use super::LoopOptions;
 use super::partition_log::{CoordinatorLog, CoordinatorLogError};
-use super::superseded_records::{Notes, SupersededRecords};
+use super::superseded_records::{SupersededFinder, SupersededRecords};
 
 /// Maximum decompressed size of a batch; larger than Kafka lets a coordinator write.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
@@ -46,10 +46,12 @@ pub(super) enum LoadError {
     Task(tokio::task::JoinError),
 }
 
+/// Statistics of a load.
 #[derive(Debug, Default)]
 pub(super) struct Summary {
     pub records: u64,
     pub bytes: u64,
+
     /// Number of records with a type that this release does not know.
     unknown: u64,
     /// Number of records that cannot be decoded.
@@ -59,6 +61,28 @@ pub(super) struct Summary {
     /// Whether an undecodable record may have superseded a valid record of its key in the first
     /// pass.
     ignored_latest_value: bool,
+}
+
+impl Summary {
+    fn log_ignored_records(&self, partition: &str) {
+        if self.unknown > 0 {
+            warn!(
+                %partition,
+                unknown = self.unknown,
+                "ignored coordinator records of unknown types, written by a newer release"
+            );
+        }
+
+        if let Some((first_offset, error)) = &self.first_invalid {
+            error!(
+                %partition,
+                count = self.invalid,
+                first_offset,
+                %error,
+                "ignored coordinator records that cannot be decoded"
+            );
+        }
+    }
 }
 
 /// Loads the batches before `end` into a new machine. Blocks until they have been read.
@@ -72,7 +96,7 @@ pub(super) fn load<M: Machine>(
         wall_ms: options.clock.now_ms(),
         uptime_ms: 0,
     };
-    let stretch = LogRange {
+    let range = LogRange {
         log,
         // Both passes must read the same range: a record may only be skipped if the second pass
         // replays the later record that supersedes it.
@@ -80,30 +104,27 @@ pub(super) fn load<M: Machine>(
         end,
         read_bytes: options.load_buffer_bytes,
     };
-    let replay = |overtaken| {
+    let replay = |superseded| -> Result<Loader<M>, LoadError> {
         let mut loader = Loader {
             machine: new_machine(),
             now,
-            overtaken,
+            superseded,
             summary: Summary::default(),
         };
-        stretch
-            .each_batch(|batch| loader.replay_batch(batch))
-            .map(|()| loader)
+        range.each_batch(|batch| loader.replay_batch(batch))?;
+        Ok(loader)
     };
-    let mut loader = replay(stretch.find_superseded::<M>()?)?;
+
+    let superseded = range.find_superseded::<M>()?;
+    let mut loader = replay(superseded)?;
     if loader.summary.ignored_latest_value {
+        // A valid record may have been skipped in favor of an undecodable one, so replay all
+        // records. The first machine is dropped before the second one takes memory.
         drop(loader);
         loader = replay(SupersededRecords::none())?;
     }
-    if loader.summary.unknown > 0 {
-        let unknown = loader.summary.unknown;
-        warn!(partition = %options.name, unknown, "ignored coordinator records of unknown types, written by a newer release");
-    }
-    if let Some((first_offset, error)) = &loader.summary.first_invalid {
-        let count = loader.summary.invalid;
-        error!(partition = %options.name, count, first_offset, %error, "ignored coordinator records that cannot be decoded");
-    }
+
+    loader.summary.log_ignored_records(&options.name);
     Ok((loader.machine, loader.summary))
 }
 
@@ -121,36 +142,43 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
         if self.end - self.start < FEW_OFFSETS {
             return Ok(SupersededRecords::none());
         }
-        let mut notes = Notes::begin(self.start, self.end);
+
+        let mut finder = SupersededFinder::new(self.start, self.end);
         self.each_batch(|batch| {
             if batch.is_control() || batch.producer_id() != NO_PRODUCER {
                 return Ok(());
             }
+
             batch.each_record(|record| {
                 if let (Some(key), Some(value)) = (record.key, record.value)
                     && M::replaces_earlier(key, value)
                 {
-                    notes.value_at(key, record.offset);
+                    finder.add(key, record.offset);
                 }
                 Ok(())
             })
         })?;
-        Ok(notes.end())
+
+        Ok(finder.finish())
     }
 
+    /// Calls `visit` for each batch that ends within the range.
     fn each_batch(
         &self,
         mut visit: impl FnMut(&BatchToReplay<'_>) -> Result<(), LoadError>,
     ) -> Result<(), LoadError> {
         let mut buffer = Vec::new();
         let mut offset = self.start;
+
         while offset < self.end {
             self.log.read(offset, self.read_bytes, &mut buffer)?;
             if buffer.is_empty() {
                 // The last records before the end were compacted away.
                 break;
             }
-            let (mut bytes, mut next) = (buffer.as_slice(), offset);
+
+            let mut bytes = buffer.as_slice();
+            let mut next = offset;
             while let Some(batch) = next_batch(&mut bytes, next, offset)? {
                 if batch.header.next_offset() > self.end {
                     return Ok(());
@@ -158,6 +186,7 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
                 visit(&batch)?;
                 next = batch.header.next_offset();
             }
+
             if next <= offset {
                 return Err(LoadError::Short(offset));
             }
@@ -167,32 +196,37 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
     }
 }
 
+/// Second pass: replays the records that are not superseded.
 struct Loader<M> {
     machine: M,
     now: Now,
-    overtaken: SupersededRecords,
+    superseded: SupersededRecords,
     summary: Summary,
 }
 
 impl<M: Machine> Loader<M> {
     fn replay_batch(&mut self, batch: &BatchToReplay<'_>) -> Result<(), LoadError> {
         self.summary.bytes += batch.bytes.len() as u64;
+
         if let AnyBatch::Current(header) = &batch.header
             && header.is_control()
         {
             return self.replay_marker(header, batch);
         }
+
+        // If all records are superseded, the batch need not be decompressed.
         if let AnyBatch::Current(header) = &batch.header
             && self
-                .overtaken
+                .superseded
                 .contains_all(header.base_offset..=header.last_offset())
         {
             self.summary.records += u64::from(header.record_count.unsigned_abs());
             return Ok(());
         }
+
         batch.each_record(|record| {
             self.summary.records += 1;
-            if self.overtaken.contains(record.offset) {
+            if self.superseded.contains(record.offset) {
                 Ok(())
             } else {
                 self.replay_record(record, batch)
@@ -218,27 +252,38 @@ impl<M: Machine> Loader<M> {
         record: &RecordView<'_>,
         batch: &BatchToReplay<'_>,
     ) -> Result<(), LoadError> {
-        let (offset, summary) = (record.offset, &mut self.summary);
         let key = record.key.ok_or(RecordError::NoKey);
-        let error = match key.and_then(|key| M::decode(key, record.value)) {
+        match key.and_then(|key| M::decode(key, record.value)) {
             Ok(decoded) => {
                 self.machine
-                    .replay(offset, batch.producer_id(), decoded, self.now);
-                return Ok(());
+                    .replay(record.offset, batch.producer_id(), decoded, self.now);
+                Ok(())
             }
-            Err(error) => error,
-        };
+            Err(error) => self.ignore_record(record, batch, error),
+        }
+    }
+
+    /// Counts a record that cannot be decoded. Fails if the cause may be damage to its batch.
+    fn ignore_record(
+        &mut self,
+        record: &RecordView<'_>,
+        batch: &BatchToReplay<'_>,
+        error: RecordError,
+    ) -> Result<(), LoadError> {
         if !batch.has_valid_crc() {
             return Err(batch.invalid_batch(BatchError::BadCrc));
         }
-        let pair = record.key.zip(record.value);
-        summary.ignored_latest_value |=
-            pair.is_some_and(|(key, value)| M::replaces_earlier(key, value));
+
+        let summary = &mut self.summary;
+        if let (Some(key), Some(value)) = (record.key, record.value) {
+            summary.ignored_latest_value |= M::replaces_earlier(key, value);
+        }
+
         if let RecordError::UnknownType(_) = error {
             summary.unknown += 1;
         } else {
             summary.invalid += 1;
-            summary.first_invalid.get_or_insert((offset, error));
+            summary.first_invalid.get_or_insert((record.offset, error));
         }
         Ok(())
     }
@@ -250,6 +295,7 @@ struct BatchToReplay<'a> {
     header: AnyBatch,
     bytes: &'a [u8],
     from: i64,
+    /// Computed on demand, because only a record that cannot be decoded needs it.
     has_valid_crc: OnceCell<bool>,
 }
 
@@ -271,6 +317,7 @@ impl BatchToReplay<'_> {
         }
     }
 
+    /// Calls `visit` for each record from `from` on, until it fails.
     fn each_record(
         &self,
         mut visit: impl FnMut(&RecordView<'_>) -> Result<(), LoadError>,
@@ -293,26 +340,30 @@ impl BatchToReplay<'_> {
     }
 }
 
-/// Takes the next batch, or returns `None` if it is incomplete.
+/// Takes the next batch from `bytes`, or returns `None` if it is incomplete. `offset` is its
+/// position for errors, and `from` the first offset to replay.
 fn next_batch<'a>(
     bytes: &mut &'a [u8],
     offset: i64,
     from: i64,
 ) -> Result<Option<BatchToReplay<'a>>, LoadError> {
-    /// Base offset and length, from which the total size of the batch follows.
+    /// Position of the length, which follows the base offset.
+    const LENGTH_AT: usize = 8;
+    /// Size of the base offset and the length, which the length does not include.
     const PREFIX_BYTES: usize = 12;
-    let Some(length) = bytes
-        .get(8..PREFIX_BYTES)
-        .map(|mut length| length.get_i32())
-    else {
+
+    let Some(mut length_field) = bytes.get(LENGTH_AT..PREFIX_BYTES) else {
         return Ok(None);
     };
-    let size =
-        usize::try_from(length).map_or(usize::MAX, |length| length.saturating_add(PREFIX_BYTES));
+    let Ok(length) = usize::try_from(length_field.get_i32()) else {
+        return Ok(None);
+    };
+    let size = length.saturating_add(PREFIX_BYTES);
     let Some((batch, rest)) = bytes.split_at_checked(size) else {
         return Ok(None);
     };
     *bytes = rest;
+
     let header = AnyBatch::parse(batch).map_err(|error| LoadError::Batch { offset, error })?;
     Ok(Some(BatchToReplay {
         header,
@@ -453,8 +504,11 @@ mod tests {
         let producer = prop_oneof![4 => Just(None), 1 => (0i64..2).prop_map(Some)];
         let end = prop_oneof![Just(EndTxn::Commit), Just(EndTxn::Abort)];
         prop_oneof![
-            8 => (0..GROUPS, 0i32..3, producer).prop_map(|(group, partition, producer)| LogEntry::Offset(group, partition, producer)),
-            1 => (0..GROUPS, 0i32..3).prop_map(|(group, partition)| LogEntry::NoOffset(group, partition)),
+            8 => (0..GROUPS, 0i32..3, producer).prop_map(|(group, partition, producer)| {
+                LogEntry::Offset(group, partition, producer)
+            }),
+            1 => (0..GROUPS, 0i32..3)
+                .prop_map(|(group, partition)| LogEntry::NoOffset(group, partition)),
             1 => (0..GROUPS).prop_map(LogEntry::Group),
             1 => (0..GROUPS).prop_map(LogEntry::NoGroup),
             1 => (0i64..2, end).prop_map(|(producer, end)| LogEntry::Ended(producer, end)),
@@ -479,6 +533,7 @@ mod tests {
             let group_key = |group: &u8| GroupKey {
                 group: format!("g{group}"),
             };
+
             Some(match self {
                 Self::Offset(group, partition, _) => {
                     let value = OffsetCommitValue {
@@ -509,6 +564,7 @@ mod tests {
                 };
                 return end_txn_marker(*end, *producer_id, 0, 0, 1);
             };
+
             let mut batch = BatchBuilder::new(BatchOptions {
                 producer_id: self.producer_id(),
                 transactional: self.producer_id() != NO_PRODUCER,
@@ -530,18 +586,18 @@ mod tests {
             member_id: None,
             member_epoch: -1,
         };
+
         let mut state: Vec<String> = (0..GROUPS)
             .map(|group| ask(Command::FetchOffsets(fetch(group))))
             .collect();
         let ids = (0..GROUPS).map(|group| format!("g{group}")).collect();
         state.push(ask(Command::Describe(ids)));
-        let Some((_, Response::Listed(mut listed))) = shard
-            .handle(Command::List(Arc::default()), Token(1), NOW)
-            .responses
-            .pop()
-        else {
+
+        let mut outcome = shard.handle(Command::List(Arc::default()), Token(1), NOW);
+        let Some((_, Response::Listed(mut listed))) = outcome.responses.pop() else {
             panic!("no list")
         };
+
         listed.sort_by(|a, b| a.group_id.cmp(&b.group_id));
         state.push(format!("{listed:?}"));
         state
@@ -559,28 +615,26 @@ mod tests {
     fn records_that_cannot_be_decoded_do_not_change_the_state() {
         for length in [1, FEW_OFFSETS] {
             let entry = LogEntry::Offset(0, 0, None);
-            let (mut log, mut clean) = (Batches::default(), Batches::default());
+            let mut log = Batches::default();
+            let mut clean = Batches::default();
             for offset in 0..length {
                 log.push(&entry.batch(offset));
                 clean.push(&entry.batch(offset));
             }
+
             let key = entry.record(0).unwrap().encode().unwrap().key;
             log.push(&raw_batch(None, Some(b"no key")));
             log.push(&raw_batch(Some(&[0, 0]), None));
             log.push(&raw_batch(Some(&key), Some(&[0, 3, 1])));
             log.push(&raw_batch(Some(&key), Some(&[0, 99])));
+
             for log in [&mut log, &mut clean] {
                 log.push(&LogEntry::Offset(1, 0, None).batch(7));
             }
+
             let (mut loaded, summary) = load(shard, &log, log.end_offset(), &options()).unwrap();
-            assert_eq!(
-                state(&mut loaded),
-                state(
-                    &mut load(shard, &clean, clean.end_offset(), &options())
-                        .unwrap()
-                        .0
-                )
-            );
+            let (mut expected, _) = load(shard, &clean, clean.end_offset(), &options()).unwrap();
+            assert_eq!(state(&mut loaded), state(&mut expected));
             assert_eq!(
                 (summary.invalid, summary.first_invalid),
                 (4, Some((length, RecordError::NoKey)))
@@ -594,6 +648,7 @@ mod tests {
         log.push(&raw_batch(Some(&[0, 0]), Some(b"value")));
         let in_value = log.bytes.len() - 2;
         log.bytes[in_value] ^= 1;
+
         let error = load(shard, &log, log.end_offset(), &options()).err();
         assert!(matches!(
             error,
@@ -608,20 +663,27 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
         #[test]
-        fn skipped_records_do_not_change_the_state(script in proptest::collection::vec(log_entry(), 1000..1100)) {
+        fn skipped_records_do_not_change_the_state(
+            script in proptest::collection::vec(log_entry(), 1000..1100),
+        ) {
             let mut log = Batches::default();
             let mut in_full = shard();
             for (offset, entry) in (0..).zip(&script) {
                 log.push(&entry.batch(offset));
                 match (entry.record(offset), entry) {
                     (Some(record), _) => in_full.replay(offset, entry.producer_id(), record, NOW),
-                    (None, LogEntry::Ended(producer_id, end)) => in_full.end_transaction(*producer_id, *end == EndTxn::Commit),
+                    (None, LogEntry::Ended(producer_id, end)) => {
+                        in_full.end_transaction(*producer_id, *end == EndTxn::Commit)
+                    }
                     (None, _) => {}
                 }
             }
+
             let (mut loaded, summary) = load(shard, &log, log.end_offset(), &options()).unwrap();
             prop_assert_eq!(state(&mut loaded), state(&mut in_full));
-            let markers = script.iter().filter(|entry| matches!(entry, LogEntry::Ended(..))).count();
+
+            let is_marker = |entry: &&LogEntry| matches!(entry, LogEntry::Ended(..));
+            let markers = script.iter().filter(is_marker).count();
             prop_assert_eq!(summary.records as usize, script.len() - markers);
         }
     }

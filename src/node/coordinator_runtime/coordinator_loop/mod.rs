@@ -4,7 +4,7 @@
 //! ```text
 //! commands ─┐                       ┌─► responses without records
 //! timers  ──┼─► machine ─► outcomes ┤
-//! commits ──┘                       └─► records ─► batch ─► append ─► wait for high watermark ─► replay, responses
+//! commits ──┘                       └─► records ─► batch ─► append ─► commit ─► replay, responses
 //! ```
 //!
 //! Each loaded partition has its own task, so a partition that loads or writes slowly does not
@@ -63,9 +63,11 @@ pub struct LoopOptions {
     /// Name of the partition for log lines.
     pub name: Arc<str>,
     pub clock: Arc<dyn Clock>,
+    /// Compression of the appended batches.
     pub codec: Codec,
     /// How long a response waits for its records to be committed.
     pub commit_timeout: Duration,
+    /// Size of a read during the load.
     pub load_buffer_bytes: usize,
 }
 
@@ -109,16 +111,27 @@ enum Queued<M: Machine> {
 /// Receives the result when the marker is committed or has failed.
 type MarkerResultSender = oneshot::Sender<Result<(), ErrorCode>>;
 
+/// Sends the result of a marker, unless its caller has timed out or stopped waiting.
+fn send_marker_result(sender: Option<MarkerResultSender>, result: Result<(), ErrorCode>) {
+    if let Some(sender) = sender {
+        let _ = sender.send(result);
+    }
+}
+
 /// Lifecycle phase of a shard; it only moves forward.
 #[derive(Default)]
 struct Phase {
-    now: AtomicU8,
+    /// [`LOADING`], [`ACTIVE`], [`CLOSED`] or [`PANICKED`].
+    current: AtomicU8,
+    /// Wakes the task when the shard is closed.
     closed: Notify,
     /// Start and end of the load. An empty log is not loaded.
     load: OnceLock<Range<Instant>>,
 }
 
+/// The log is being replayed, or its last records are not committed yet.
 const LOADING: u8 = 0;
+/// The shard serves requests.
 const ACTIVE: u8 = 1;
 /// The log could not be read, or this node no longer leads the partition. Clients have to look up
 /// the coordinator again.
@@ -131,25 +144,25 @@ const RELOAD_DELAY: Duration = Duration::from_secs(1);
 
 impl Phase {
     fn get(&self) -> u8 {
-        self.now.load(Ordering::Acquire)
+        self.current.load(Ordering::Acquire)
     }
 
     /// Returns false if the shard was closed while it was loading.
     fn activate(&self) -> bool {
-        self.now
+        self.current
             .compare_exchange(LOADING, ACTIVE, Ordering::AcqRel, Ordering::Acquire)
             .is_ok()
     }
 
     /// A shard that is already closed stays closed.
     fn set_panicked(&self) {
-        let _ = self
-            .now
-            .compare_exchange(ACTIVE, PANICKED, Ordering::AcqRel, Ordering::Acquire);
+        let _ =
+            self.current
+                .compare_exchange(ACTIVE, PANICKED, Ordering::AcqRel, Ordering::Acquire);
     }
 
     fn close(&self) {
-        self.now.store(CLOSED, Ordering::Release);
+        self.current.store(CLOSED, Ordering::Release);
         self.closed.notify_one();
     }
 }
@@ -165,7 +178,7 @@ impl<M: Machine> ShardHandle<M> {
         runtime: &tokio::runtime::Handle,
         reload: impl FnOnce() + Send + 'static,
     ) -> Self {
-        let (sender, mut commands) = mpsc::unbounded_channel();
+        let (sender, commands) = mpsc::unbounded_channel();
         let phase = Arc::new(Phase::default());
         let committed = Arc::new(Mutex::new(None));
         let handle = Self {
@@ -173,6 +186,7 @@ impl<M: Machine> ShardHandle<M> {
             phase: phase.clone(),
             committed: committed.clone(),
         };
+
         let log = Arc::new(log);
         let reload = reload_after_panic(phase.clone(), reload);
         if log.start_offset() == log.end_offset() && phase.activate() {
@@ -180,38 +194,11 @@ impl<M: Machine> ShardHandle<M> {
             // a coordinator creates the topic and then waits for the coordinator.
             let task = Task::new(new_machine(), log, options, commands, phase);
             runtime.spawn(critical("coordinator", task.run().then(|()| reload)));
-            return handle;
+        } else {
+            let task = load_and_serve(new_machine, log, options, commands, phase, committed);
+            runtime.spawn(critical("coordinator", task.then(|()| reload)));
         }
-        let task = async move {
-            let (name, started) = (options.name.clone(), Instant::now());
-            // Only this task appends to the log, so the log does not grow while it is loaded.
-            let end = log.end_offset();
-            let new_machine = Arc::new(new_machine);
-            let loaded = load_with_retries(&new_machine, &log, &options, &phase).await;
-            if loaded.is_ok() {
-                tokio::select! {
-                    () = wait_committed(&*log, end, &phase) => {}
-                    () = offer_committed(new_machine, &log, &options, &committed) => {}
-                }
-                *committed.lock() = None;
-            }
-            match loaded {
-                Ok(machine) if phase.activate() => {
-                    phase.load.get_or_init(|| started..Instant::now());
-                    Task::new(machine, log, options, commands, phase)
-                        .run()
-                        .await
-                }
-                Ok(_) => drain(&mut commands).await,
-                Err(_) if phase.get() == CLOSED => drain(&mut commands).await,
-                Err(error) => {
-                    phase.close();
-                    error!(partition = %name, %error, "the coordinator's records cannot be loaded");
-                    drain(&mut commands).await;
-                }
-            }
-        };
-        runtime.spawn(critical("coordinator", task.then(|()| reload)));
+
         handle
     }
 
@@ -238,6 +225,7 @@ impl<M: Machine> ShardHandle<M> {
                 sender: Some(sender),
             })
         };
+
         async move {
             match queued {
                 // If the task ends without a response, this node no longer coordinates the
@@ -282,6 +270,7 @@ impl<M: Machine> ShardHandle<M> {
             transaction: None,
             sender: Some(sender),
         };
+
         // If the task has ended, the command is dropped together with its response sender, and the
         // caller gets an error.
         let _ = self.commands.send(queued);
@@ -327,6 +316,7 @@ impl<M: Machine> ShardHandle<M> {
         self.phase.close();
     }
 
+    /// Queues a command if the shard is active, and returns the receiver of its response.
     fn enqueue<R>(
         &self,
         queued: impl FnOnce(oneshot::Sender<R>) -> Queued<M>,
@@ -336,6 +326,7 @@ impl<M: Machine> ShardHandle<M> {
             ACTIVE => {}
             _ => return Err(ErrorCode::NotCoordinator),
         }
+
         let (sender, response) = oneshot::channel();
         self.commands
             .send(queued(sender))
@@ -344,6 +335,54 @@ impl<M: Machine> ShardHandle<M> {
     }
 }
 
+/// Task of a shard whose log is not empty: loads the log, waits until all of it is committed, and
+/// serves commands.
+async fn load_and_serve<M: Machine>(
+    new_machine: impl Fn() -> M + Send + Sync + 'static,
+    log: Arc<impl CoordinatorLog>,
+    options: LoopOptions,
+    mut commands: mpsc::UnboundedReceiver<Queued<M>>,
+    phase: Arc<Phase>,
+    committed: Arc<Mutex<Option<CommittedState<M>>>>,
+) {
+    let started = Instant::now();
+    // Only this task appends to the log, so the log does not grow while it is loaded.
+    let end = log.end_offset();
+    let new_machine = Arc::new(new_machine);
+
+    let machine = match load_with_retries(&new_machine, &log, &options, &phase).await {
+        Ok(machine) => machine,
+        Err(error) => {
+            if phase.get() != CLOSED {
+                phase.close();
+                error!(
+                    partition = %options.name,
+                    %error,
+                    "the coordinator's records cannot be loaded"
+                );
+            }
+            drain(&mut commands).await;
+            return;
+        }
+    };
+
+    tokio::select! {
+        () = wait_committed(&*log, end, &phase) => {}
+        () = offer_committed(new_machine, &log, &options, &committed) => {}
+    }
+    *committed.lock() = None;
+
+    if !phase.activate() {
+        drain(&mut commands).await;
+        return;
+    }
+
+    phase.load.get_or_init(|| started..Instant::now());
+    let task = Task::new(machine, log, options, commands, phase);
+    task.run().await;
+}
+
+/// Runs after the task of a shard has ended.
 async fn reload_after_panic(phase: Arc<Phase>, reload: impl FnOnce()) {
     if phase.get() == PANICKED {
         tokio::time::sleep(RELOAD_DELAY).await;
@@ -362,12 +401,13 @@ async fn drain<M: Machine>(commands: &mut mpsc::UnboundedReceiver<Queued<M>>) {
 /// leader may end with records that its predecessor never acknowledged and that the next leader may
 /// not have. Clients must not see offsets or transaction results from such records.
 async fn wait_committed(log: &impl CoordinatorLog, end: i64, phase: &Phase) {
-    let moved = Arc::new(Notify::new());
-    let _watch = log.watch(&moved);
+    let log_changed = Arc::new(Notify::new());
+    let _watch = log.watch(&log_changed);
+
     // `committed_end` fails if this node has lost the leadership. The shard is then closed soon.
     while phase.get() == LOADING && !log.committed_end().is_ok_and(|committed| committed >= end) {
         tokio::select! {
-            () = moved.notified() => {}
+            () = log_changed.notified() => {}
             () = phase.closed.notified() => {}
         }
     }
@@ -380,6 +420,7 @@ struct CommittedState<M> {
 }
 
 impl<M: Machine> CommittedState<M> {
+    /// Responds at once. The response is in a channel, like that of a queued command.
     fn respond(
         &mut self,
         command: M::Command,
@@ -388,10 +429,13 @@ impl<M: Machine> CommittedState<M> {
             wall_ms: self.clock.now_ms(),
             uptime_ms: 0,
         };
-        let first = self.machine.handle(command, Token(0), now).responses.pop();
-        let (_, response) = first.ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+        let mut responses = self.machine.handle(command, Token(0), now).responses;
+        let (_, response) = responses
+            .pop()
+            .ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+
         let (sender, receiver) = oneshot::channel();
-        // The receiver exists.
+        // Sending cannot fail, because the receiver exists.
         let _ = sender.send(response);
         Ok(receiver)
     }
@@ -406,13 +450,18 @@ async fn offer_committed<M: Machine>(
     state: &Mutex<Option<CommittedState<M>>>,
 ) {
     tokio::time::sleep(options.commit_timeout).await;
+
     if let Ok(end) = log.committed_end() {
-        warn!(partition = %options.name, "coordinator waits until its last records are committed; check the ISR");
+        warn!(
+            partition = %options.name,
+            "coordinator waits until its last records are committed; check the ISR"
+        );
         if let Ok(machine) = load(new_machine, log.clone(), end, options.clone()).await {
             let clock = options.clock.clone();
             *state.lock() = Some(CommittedState { machine, clock });
         }
     }
+
     std::future::pending().await
 }
 
@@ -426,36 +475,36 @@ async fn load_with_retries<M: Machine>(
 ) -> Result<M, loader::LoadError> {
     let mut backoff = Backoff::default();
     while phase.get() == LOADING {
-        match load(
-            new_machine.clone(),
-            log.clone(),
-            log.end_offset(),
-            options.clone(),
-        )
-        .await
-        {
+        let end = log.end_offset();
+        match load(new_machine.clone(), log.clone(), end, options.clone()).await {
             Err(loader::LoadError::Log(error)) if error.is_transient() => {
                 warn!(partition = %options.name, %error, "failed to load coordinator; retrying");
             }
             loaded => return loaded,
         }
+
         tokio::select! {
             () = tokio::time::sleep(backoff.next_delay()) => {}
             () = phase.closed.notified() => {}
         }
     }
+
     Err(loader::LoadError::Stopped)
 }
 
+/// Replays the log up to `end` on a blocking thread.
 async fn load<M: Machine>(
     new_machine: Arc<impl Fn() -> M + Send + Sync + 'static>,
     log: Arc<impl CoordinatorLog>,
     end: i64,
     options: LoopOptions,
 ) -> Result<M, loader::LoadError> {
-    let (name, started) = (options.name.clone(), Instant::now());
+    let name = options.name.clone();
+    let started = Instant::now();
+
     let loading = spawn_blocking(move || loader::load(&*new_machine, &*log, end, &options));
     let (machine, summary) = loading.await.map_err(loader::LoadError::Task)??;
+
     info!(
         partition = %name,
         records = summary.records,

@@ -7,7 +7,7 @@ use ottla_base::{Clock, ErrorCode};
 use ottla_replica::purgatory::Registration;
 use ottla_replica::{Acks, NO_EPOCH, Partition, ReplicaError};
 use ottla_storage::batch::ValidBatch;
-use ottla_storage::{AppendOrigin, ReadBound, ReadError, ReadOptions};
+use ottla_storage::{AppendInfo, AppendOrigin, ReadBound, ReadError, ReadOptions};
 use ottla_tasks::critical;
 use tokio::sync::Notify;
 use tracing::warn;
@@ -95,28 +95,19 @@ impl CoordinatorLog for PartitionLog {
 
     async fn append(&self, batch: ValidBatch, origin: AppendOrigin) -> Result<i64, ErrorCode> {
         let now_ms = self.clock.now_ms();
-        let appended = self
-            .partition
-            .append(batch, origin, Acks::All, now_ms)
-            .done()
-            .await;
+        let job = self.partition.append(batch, origin, Acks::All, now_ms);
         // There is no result if the thread that writes to this log directory has stopped.
-        let info = appended
-            .unwrap_or(Err(ReplicaError::Offline))
-            .map_err(|error| error.code())?;
+        let appended = job.done().await.unwrap_or(Err(ReplicaError::Offline));
+        let info = appended.map_err(|error| error.code())?;
+
+        let first_offset = info.first_offset;
         if info.flush_due {
             // Sync in the background: the high watermark advances after the sync, which wakes the
             // loop.
-            let partition = self.partition.clone();
-            let first_offset = info.first_offset;
-            self.runtime.spawn(critical("coordinator log sync", async move {
-                if let Err(error) = partition.sync_if_required(&info).await {
-                    warn!(partition = %partition.name(), %error, "failed to sync coordinator records");
-                }
-            }));
-            return Ok(first_offset);
+            let sync = sync(self.partition.clone(), info);
+            self.runtime.spawn(critical("coordinator log sync", sync));
         }
-        Ok(info.first_offset)
+        Ok(first_offset)
     }
 
     fn committed_end(&self) -> Result<i64, ErrorCode> {
@@ -131,8 +122,8 @@ impl CoordinatorLog for PartitionLog {
 
     fn batch_bytes_max(&self) -> usize {
         let log = self.partition.log();
-        usize::try_from(log.setting(|config| config.max_message_bytes.min(config.segment_bytes)))
-            .unwrap_or(0)
+        let bytes_max = log.setting(|config| config.max_message_bytes.min(config.segment_bytes));
+        usize::try_from(bytes_max).unwrap_or(0)
     }
 
     fn watch(&self, waiter: &Arc<Notify>) -> Registration {
@@ -162,9 +153,16 @@ impl CoordinatorLog for PartitionLog {
             into.clear();
             return Ok(());
         };
+
         into.resize(slice.len, 0);
         slice.file.read_exact_at(into, slice.position)?;
         Ok(())
+    }
+}
+
+async fn sync(partition: Arc<Partition>, info: AppendInfo) {
+    if let Err(error) = partition.sync_if_required(&info).await {
+        warn!(partition = %partition.name(), %error, "failed to sync coordinator records");
     }
 }
 
@@ -183,14 +181,17 @@ mod tests {
                 .unwrap();
         }
         assert!(node.damage_log(1, 250));
+
         let log = PartitionLog::new(
             partition,
             node.clock.clone(),
             tokio::runtime::Handle::current(),
         );
+
         let mut bytes = Vec::new();
         log.read(0, 1 << 20, &mut bytes).unwrap();
         assert_eq!(bytes.len(), batch(1).size_bytes());
+
         let error = log.read(1, 1 << 20, &mut bytes).unwrap_err();
         assert!(matches!(
             error,

@@ -6,12 +6,13 @@ use ottla_base::ErrorCode;
 use ottla_coordinator::Machine;
 use tokio::time::Instant;
 
-use super::Queued;
+use super::{Queued, send_marker_result};
 
 /// Maximum number of queued commands whose callers have already received a timeout. Callers retry,
 /// and the log may be blocked for hours, so the queue needs a limit.
 const TIMED_OUT_MAX: usize = 10_000;
 
+/// Commands in the order of their arrival, and therefore of their deadlines.
 pub(super) struct PendingCommands<M: Machine>(VecDeque<Waiting<M>>);
 
 struct Waiting<M: Machine> {
@@ -39,6 +40,7 @@ impl<M: Machine> PendingCommands<M> {
         self.0.front().map(|first| &first.queued)
     }
 
+    /// Adds a command. `deadline` applies only if a caller waits for it with a time limit.
     pub fn push_back(&mut self, queued: Queued<M>, deadline: Instant) {
         let has_caller = match &queued {
             Queued::Command {
@@ -47,6 +49,7 @@ impl<M: Machine> PendingCommands<M> {
             Queued::End { sender, .. } => sender.is_some(),
             Queued::AdvanceTimers(_) => false,
         };
+
         self.0.push_back(Waiting {
             queued,
             deadline: has_caller.then_some(deadline),
@@ -70,24 +73,32 @@ impl<M: Machine> PendingCommands<M> {
     /// Sends the error to the callers whose deadline has passed. Their commands stay queued, up to
     /// a limit.
     pub fn time_out(&mut self, now: Instant, error: ErrorCode) {
-        let is_late =
-            |waiting: &&mut Waiting<M>| waiting.deadline.is_some_and(|deadline| deadline <= now);
-        for late in self.0.iter_mut().filter(is_late) {
-            late.deadline = None;
-            late.has_timed_out = true;
-            // The caller may have stopped waiting.
-            match &mut late.queued {
-                Queued::Command { sender, .. } => {
-                    let _ = sender.take().map(|sender| sender.send(M::failure(error)));
-                }
-                Queued::AdvanceTimers(_) => {}
-                Queued::End { sender, .. } => {
-                    let _ = sender.take().map(|sender| sender.send(Err(error)));
-                }
+        for waiting in &mut self.0 {
+            if waiting.deadline.is_some_and(|deadline| deadline <= now) {
+                waiting.time_out(error);
             }
         }
+
         if self.0.len() > TIMED_OUT_MAX {
             self.0.retain(|waiting| !waiting.has_timed_out);
+        }
+    }
+}
+
+impl<M: Machine> Waiting<M> {
+    /// Sends the error to the caller, which may have stopped waiting.
+    fn time_out(&mut self, error: ErrorCode) {
+        self.deadline = None;
+        self.has_timed_out = true;
+
+        match &mut self.queued {
+            Queued::Command { sender, .. } => {
+                if let Some(sender) = sender.take() {
+                    let _ = sender.send(M::failure(error));
+                }
+            }
+            Queued::End { sender, .. } => send_marker_result(sender.take(), Err(error)),
+            Queued::AdvanceTimers(_) => {}
         }
     }
 }
@@ -113,7 +124,8 @@ mod tests {
 
     #[test]
     fn expired_commands_are_removed() {
-        let (mut held, started) = (PendingCommands::<GroupShard>::new(), Instant::now());
+        let mut held = PendingCommands::<GroupShard>::new();
+        let started = Instant::now();
         let ask = |held: &mut PendingCommands<GroupShard>, deadline| {
             let (sender, response) = oneshot::channel();
             let queued = Queued::Command {
@@ -124,12 +136,15 @@ mod tests {
             held.push_back(queued, deadline);
             response
         };
+
         let mut late: Vec<_> = (0..TIMED_OUT_MAX)
             .map(|_| ask(&mut held, started))
             .collect();
+
         held.time_out(started, ErrorCode::RequestTimedOut);
         assert!(late.iter_mut().all(|response| response.try_recv().is_ok()));
         assert_eq!(held.len(), TIMED_OUT_MAX, "they are still carried out");
+
         let _not_expired = ask(&mut held, started + Duration::from_secs(1));
         held.time_out(started, ErrorCode::RequestTimedOut);
         assert_eq!(held.len(), 1);

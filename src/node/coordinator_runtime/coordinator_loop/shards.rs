@@ -16,19 +16,24 @@ use tracing::{debug, warn};
 use super::ShardHandle;
 use crate::group_coordinator::internal_topics::{partition_for, partition_for_hash};
 
+/// The state machines of the partitions of one internal topic that this node leads.
 pub struct Shards<M: Machine> {
     topic: &'static str,
     node_id: i32,
+
     /// Number of partitions to which keys are mapped: the partition count of the topic when this
     /// node first saw it, or the configured count until then. As in Apache Kafka, partitions that
     /// are added later are used only after a restart, because existing state does not move to them.
     partitions: AtomicI32,
     /// Whether `partitions` is the count of an existing topic.
     is_count_fixed: AtomicBool,
-    shards: ShardedLock<BTreeMap<i32, Led<M>>>,
+
+    /// By partition index.
+    shards: ShardedLock<BTreeMap<i32, Shard<M>>>,
 }
 
-struct Led<M: Machine> {
+/// A partition that this node leads, and the handle of its state machine.
+struct Shard<M: Machine> {
     topic_id: Uuid,
     partition: Arc<Partition>,
     leader_epoch: i32,
@@ -89,20 +94,20 @@ impl<M: Machine> Shards<M> {
     /// Returns the durations of the loads that have ended within `window`.
     pub fn load_times(&self, window: Duration) -> Vec<Duration> {
         let shards = self.shards.read();
-        let loads = shards
+        shards
             .values()
-            .filter_map(|shard| shard.handle.phase.load.get());
-        loads
+            .filter_map(|shard| shard.handle.phase.load.get())
             .filter(|load| load.end.elapsed() < window)
             .map(|load| load.end - load.start)
             .collect()
     }
 
-    pub fn for_each(&self, act: impl Fn(&ShardHandle<M>)) {
-        self.shards
-            .read()
-            .values()
-            .for_each(|shard| act(&shard.handle));
+    /// Calls `action` for each shard, under the read lock.
+    pub fn for_each(&self, action: impl Fn(&ShardHandle<M>)) {
+        let shards = self.shards.read();
+        for shard in shards.values() {
+            action(&shard.handle);
+        }
     }
 
     /// Opens the shards of partitions that this node now leads, with their leader epoch, and closes
@@ -119,12 +124,14 @@ impl<M: Machine> Shards<M> {
             self.close();
             self.is_count_fixed.store(false, Ordering::Relaxed);
         }
+
         let Some(topic) = image.topics.by_name(self.topic) else {
             return;
         };
         let Some(changed) = delta.topics.get(&topic.id) else {
             return;
         };
+
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         if !self.is_count_fixed.swap(true, Ordering::Relaxed) {
             self.partitions.store(count, Ordering::Relaxed);
@@ -139,17 +146,15 @@ impl<M: Machine> Shards<M> {
                  not find the state of most groups or transactional ids"
             );
         }
+
         for index in &changed.partitions {
-            let leads = topic
-                .partitions
-                .get(index)
-                .filter(|state| state.leader == self.node_id);
-            let local = leads.and_then(|_| replicas.by_name(self.topic, *index));
-            match (leads, local) {
-                (Some(state), Some(partition)) => {
-                    self.lead(*index, topic.id, partition, state.leader_epoch, &open);
-                }
-                _ => self.resign(*index),
+            if let Some(state) = topic.partitions.get(index)
+                && state.leader == self.node_id
+                && let Some(partition) = replicas.by_name(self.topic, *index)
+            {
+                self.lead(*index, topic.id, partition, state.leader_epoch, &open);
+            } else {
+                self.resign(*index);
             }
         }
     }
@@ -171,6 +176,7 @@ impl<M: Machine> Shards<M> {
         }
     }
 
+    /// Opens the shard of a partition that this node leads, unless the existing one is still valid.
     fn lead(
         &self,
         index: i32,
@@ -184,7 +190,8 @@ impl<M: Machine> Shards<M> {
             let is_stale = leader_epoch < shard.leader_epoch;
             // If an epoch was skipped, another node may have led the partition in it.
             let is_next = leader_epoch <= shard.leader_epoch + 1;
-            if shard.topic_id == topic_id && (is_stale || (is_next && !shard.handle.is_closed())) {
+            let is_still_valid = is_stale || (is_next && !shard.handle.is_closed());
+            if shard.topic_id == topic_id && is_still_valid {
                 // No other node has led the partition since then, so the loaded state is still
                 // valid.
                 shard.leader_epoch = shard.leader_epoch.max(leader_epoch);
@@ -192,17 +199,18 @@ impl<M: Machine> Shards<M> {
             }
             shard.handle.close();
         }
+
         debug!(
             topic = self.topic,
             index, leader_epoch, "loading coordinator partition"
         );
-        let led = Led {
+        let shard = Shard {
             topic_id,
             leader_epoch,
             handle: open(partition.clone(), leader_epoch),
             partition,
         };
-        shards.insert(index, led);
+        shards.insert(index, shard);
     }
 
     fn resign(&self, index: i32) {

@@ -18,15 +18,19 @@ const OFFSETS_MAX: u64 = 1 << 30;
 /// overlapping cache misses take less time.
 const KEYS_TOGETHER: usize = 64;
 
+/// Offsets of the records that the replay skips, with one bit for each offset from `start` on.
 pub(super) struct SupersededRecords {
     start: i64,
     bits: Vec<u64>,
 }
 
-pub(super) struct Notes {
+/// Builds [`SupersededRecords`] from the keys of a log.
+pub(super) struct SupersededFinder {
     superseded: SupersededRecords,
+    /// Offset of the latest value of each key.
     latest: OffsetMap,
-    collected: Vec<(KeyHash, i64)>,
+    /// Records that are not in `latest` yet; at most [`KEYS_TOGETHER`].
+    buffered: Vec<(KeyHash, i64)>,
 }
 
 impl SupersededRecords {
@@ -54,51 +58,54 @@ impl SupersededRecords {
         }
     }
 
+    /// Returns the index of the word and the mask of the bit. An offset before `start` wraps to a
+    /// word beyond the bitmap.
     fn bit_position(&self, offset: i64) -> (usize, u64) {
         let index = offset.wrapping_sub(self.start) as u64;
-        (
-            usize::try_from(index / 64).unwrap_or(usize::MAX),
-            1 << (index % 64),
-        )
+        let word = usize::try_from(index / 64).unwrap_or(usize::MAX);
+        (word, 1 << (index % 64))
     }
 }
 
-impl Notes {
-    /// Creates a set for the offsets from `start` to `end`.
-    pub fn begin(start: i64, end: i64) -> Self {
+impl SupersededFinder {
+    /// Creates a finder for the offsets from `start` to `end`.
+    pub fn new(start: i64, end: i64) -> Self {
         let span = u64::try_from(end.saturating_sub(start))
             .unwrap_or(0)
             .min(OFFSETS_MAX);
+
         Self {
             superseded: SupersededRecords {
                 start,
                 bits: vec![0; usize::try_from(span.div_ceil(64)).unwrap_or(0)],
             },
             latest: OffsetMap::growing(LATEST_BYTES_MAX),
-            collected: Vec::with_capacity(KEYS_TOGETHER),
+            buffered: Vec::with_capacity(KEYS_TOGETHER),
         }
     }
 
     /// Adds a record with this key. Must be called in log order.
-    pub fn value_at(&mut self, key: &[u8], offset: i64) {
-        self.collected.push((self.latest.hash(key), offset));
-        if self.collected.len() == KEYS_TOGETHER {
-            self.match_notes();
+    pub fn add(&mut self, key: &[u8], offset: i64) {
+        self.buffered.push((self.latest.hash(key), offset));
+        if self.buffered.len() == KEYS_TOGETHER {
+            self.flush();
         }
     }
 
-    pub fn end(mut self) -> SupersededRecords {
-        self.match_notes();
+    pub fn finish(mut self) -> SupersededRecords {
+        self.flush();
         self.superseded
     }
 
-    fn match_notes(&mut self) {
+    /// Moves the buffered records into the map, and marks the records that they replace.
+    fn flush(&mut self) {
         self.latest
-            .touch(self.collected.iter().map(|(hash, _)| *hash));
-        for (hash, offset) in self.collected.drain(..) {
+            .touch(self.buffered.iter().map(|(hash, _)| *hash));
+
+        for (hash, offset) in self.buffered.drain(..) {
             // If the map is full, all records of the key are replayed.
-            if let Ok(Some(before)) = self.latest.replace(hash, offset) {
-                self.superseded.insert(before);
+            if let Ok(Some(previous)) = self.latest.replace(hash, offset) {
+                self.superseded.insert(previous);
             }
         }
     }
@@ -111,28 +118,33 @@ mod tests {
 
     proptest! {
         #[test]
-        fn all_but_the_last_value_of_each_key(keys in proptest::collection::vec(0u8..20, 0..400), start in 0i64..1 << 40) {
-            let mut notes = Notes::begin(start, start + keys.len() as i64);
+        fn all_but_the_last_value_of_each_key(
+            keys in proptest::collection::vec(0u8..20, 0..400),
+            start in 0i64..1 << 40,
+        ) {
+            let mut finder = SupersededFinder::new(start, start + keys.len() as i64);
             for (offset, key) in (start..).zip(&keys) {
-                notes.value_at(&[*key], offset);
+                finder.add(&[*key], offset);
             }
-            let overtaken = notes.end();
+            let superseded = finder.finish();
+
             for (index, key) in keys.iter().enumerate() {
                 let is_last = !keys[index + 1..].contains(key);
-                prop_assert_eq!(overtaken.contains(start + index as i64), !is_last);
+                prop_assert_eq!(superseded.contains(start + index as i64), !is_last);
             }
-            prop_assert!(!overtaken.contains(start - 1) && !overtaken.contains(start + 1000));
+            prop_assert!(!superseded.contains(start - 1) && !superseded.contains(start + 1000));
         }
     }
 
     #[test]
-    fn a_batch_is_overtaken_when_all_of_it_is() {
-        let mut notes = Notes::begin(100, 104);
+    fn a_batch_is_superseded_when_all_of_it_is() {
+        let mut finder = SupersededFinder::new(100, 104);
         for (offset, key) in [(100, "a"), (101, "b"), (102, "a"), (103, "b")] {
-            notes.value_at(key.as_bytes(), offset);
+            finder.add(key.as_bytes(), offset);
         }
-        let overtaken = notes.end();
-        assert!(overtaken.contains_all(100..=101) && !overtaken.contains_all(101..=102));
+        let superseded = finder.finish();
+
+        assert!(superseded.contains_all(100..=101) && !superseded.contains_all(101..=102));
         assert!(!SupersededRecords::none().contains(0));
     }
 }

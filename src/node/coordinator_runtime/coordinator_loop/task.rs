@@ -1,5 +1,14 @@
 //! Loop of one coordinator partition: processes commands, writes their records, and sends the
 //! responses when they are committed.
+//!
+//! A command passes through these queues of the [`Task`]:
+//!
+//! 1. `commands`, or `held` if it cannot be processed at once.
+//! 2. `units`: the machine has handled it, and its records wait for the append of this round.
+//! 3. `uncommitted`: the records are in the log and wait for the high watermark.
+//!
+//! An exclusive command runs alone: it waits until the last two queues are empty, and later
+//! commands wait until its own records are committed.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -21,26 +30,36 @@ use tracing::error;
 use super::batches::{self, Refused, Unit};
 use super::pending_commands::PendingCommands;
 use super::transaction::{self, InTransaction};
-use super::{ACTIVE, CoordinatorLog, LoopOptions, MarkerResultSender, Phase, Queued, drain};
+use super::{
+    ACTIVE, CoordinatorLog, LoopOptions, MarkerResultSender, Phase, Queued, drain,
+    send_marker_result,
+};
 use crate::local_markers::TxnMarker;
 
 /// Maximum number of commands that are processed before their records are appended.
 const COMMANDS_PER_ROUND_MAX: usize = 512;
 /// Sleep time of a task without deadlines.
-const LONG: Duration = Duration::from_secs(24 * 60 * 60);
+const IDLE_SLEEP: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// Owner of the state machine of a loaded partition.
 pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     machine: M,
     log: Arc<J>,
     options: LoopOptions,
     commands: mpsc::UnboundedReceiver<Queued<M>>,
     phase: Arc<Phase>,
+    /// Origin of the machine's uptime.
     started: Instant,
+
     /// Notified when records may have been committed.
-    moved: Arc<Notify>,
+    log_changed: Arc<Notify>,
     _watch: J::Watch,
+
+    /// Callers that have no response yet.
     waiting: HashMap<Token, oneshot::Sender<M::Response>>,
-    tokens: u64,
+    /// The token of the latest command.
+    last_token: u64,
+
     /// Records to append in this round.
     units: Vec<Unit<M>>,
     /// Appended but uncommitted records, in log order.
@@ -48,9 +67,10 @@ pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     /// Commands to process next. The first one has woken the task, or is an exclusive command that
     /// waits until all appended records are committed.
     held: PendingCommands<M>,
+
     /// Whether the uncommitted records include those of an exclusive command, which blocks all
     /// later commands.
-    is_blocked: bool,
+    has_exclusive_write: bool,
     /// Whether a response was sent since the task last yielded to the other tasks of this thread.
     has_responded: bool,
     /// Number of queued commands to process before the expired timers, because they arrived
@@ -58,6 +78,7 @@ pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     commands_before_timers: Option<usize>,
 }
 
+/// Records in the log that the high watermark has not passed yet.
 struct UncommittedWrite<M: Machine> {
     written: Written<M>,
     first_offset: i64,
@@ -77,11 +98,11 @@ enum Written<M: Machine> {
 
 impl<M: Machine> UncommittedWrite<M> {
     fn next_offset(&self) -> i64 {
-        self.first_offset
-            + match &self.written {
-                Written::Records(unit) => unit.records.len() as i64,
-                Written::End { .. } => 1,
-            }
+        let record_count = match &self.written {
+            Written::Records(unit) => unit.records.len() as i64,
+            Written::End { .. } => 1,
+        };
+        self.first_offset + record_count
     }
 
     fn has_waiting_callers(&self) -> bool {
@@ -102,22 +123,22 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         commands: mpsc::UnboundedReceiver<Queued<M>>,
         phase: Arc<Phase>,
     ) -> Self {
-        let moved = Arc::new(Notify::new());
+        let log_changed = Arc::new(Notify::new());
         Self {
             machine,
-            _watch: log.watch(&moved),
+            _watch: log.watch(&log_changed),
             log,
             options,
             commands,
             phase,
             started: Instant::now(),
-            moved,
+            log_changed,
             waiting: HashMap::new(),
-            tokens: 0,
+            last_token: 0,
             units: Vec::new(),
             uncommitted: VecDeque::new(),
             held: PendingCommands::new(),
-            is_blocked: false,
+            has_exclusive_write: false,
             has_responded: false,
             commands_before_timers: None,
         }
@@ -127,8 +148,12 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     pub(super) async fn run(mut self) {
         if AssertUnwindSafe(self.serve()).catch_unwind().await.is_err() {
             self.phase.set_panicked();
-            error!(partition = %self.options.name, "coordinator panicked; reloading it from its log");
+            error!(
+                partition = %self.options.name,
+                "coordinator panicked; reloading it from its log"
+            );
         }
+
         for (_, sender) in self.waiting.drain() {
             let _ = sender.send(M::failure(ErrorCode::NotCoordinator));
         }
@@ -140,38 +165,44 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         let outcome = self.machine.loaded(self.now());
         self.apply_outcome(outcome);
         self.append_and_complete().await;
+
         let mut timer = pin!(sleep_until(self.next_deadline()));
         while self.phase.get() == ACTIVE {
             self.wait(timer.as_mut()).await;
             self.round().await;
         }
+
         for (token, response) in self.machine.unloaded() {
             self.respond(token, response);
         }
     }
 
+    /// Sleeps until there may be work: a command, a commit, a deadline, or the end of the shard.
     async fn wait(&mut self, mut timer: Pin<&mut Sleep>) {
         if !self.held.is_empty() && !self.is_blocked() {
             return;
         }
+
         let deadline = self.next_deadline();
-        // A new or an earlier timer takes a lock that all threads share. If this one fires early,
-        // the round finds nothing due.
+        // The timer is reused, because a new or an earlier timer takes a lock that all threads
+        // share. If it fires early, the round finds nothing due.
         if deadline < timer.deadline() || timer.is_elapsed() {
             timer.as_mut().reset(deadline);
         }
+
         tokio::select! {
             queued = self.commands.recv() => match queued {
                 Some(queued) => self.queue_command(queued),
                 // All handles have been dropped, so no more commands can arrive.
                 None => self.phase.close(),
             },
-            () = self.moved.notified(), if !self.uncommitted.is_empty() => {}
+            () = self.log_changed.notified(), if !self.uncommitted.is_empty() => {}
             () = self.phase.closed.notified() => {}
             () = timer => {}
         }
     }
 
+    /// Processes the available commands and the expired timers, and appends their records.
     async fn round(&mut self) {
         self.process_commands().await;
         if !self.units.is_empty() {
@@ -181,9 +212,11 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             self.has_responded = false;
             self.process_commands().await;
         }
+
         if self.has_processed_earlier_commands() {
             self.expire_timers();
         }
+
         self.append_and_complete().await;
         self.time_out_uncommitted();
         self.time_out_queued();
@@ -195,13 +228,17 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// While the loop is blocked, later commands wait in `held`, where they have a deadline.
+    /// Adds a command to `held`. While the loop is blocked, all later commands move there too,
+    /// where they have a deadline.
     fn queue_command(&mut self, queued: Queued<M>) {
-        let was_held_up = self.is_blocked();
+        let was_blocked = self.is_blocked();
         let deadline = Instant::now() + self.options.commit_timeout;
         self.held.push_back(queued, deadline);
-        while was_held_up && let Ok(queued) = self.commands.try_recv() {
-            self.held.push_back(queued, deadline);
+
+        if was_blocked {
+            while let Ok(queued) = self.commands.try_recv() {
+                self.held.push_back(queued, deadline);
+            }
         }
     }
 
@@ -214,20 +251,20 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             self.commands_before_timers = None;
             return false;
         }
-        let left = self
+
+        let remaining = self
             .commands_before_timers
             .unwrap_or_else(|| self.commands.len() + self.held.len());
-        self.commands_before_timers = (left > 0).then_some(left);
-        left == 0
+        self.commands_before_timers = (remaining > 0).then_some(remaining);
+        remaining == 0
     }
 
     /// Returns whether commands are blocked by uncommitted records.
     fn is_blocked(&self) -> bool {
-        self.is_blocked
-            || self
-                .held
-                .next()
-                .is_some_and(|next| is_exclusive(next) && !self.is_idle())
+        if self.has_exclusive_write {
+            return true;
+        }
+        self.held.next().is_some_and(is_exclusive) && !self.is_idle()
     }
 
     async fn process_commands(&mut self) {
@@ -239,12 +276,15 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// A command that deletes state must see the complete state. So it waits until all earlier
-    /// records are committed, and all later commands wait for it.
+    /// Returns the next command that may be processed now.
+    ///
+    /// An exclusive command deletes state, so it must see the complete state. It waits until all
+    /// earlier records are committed, and all later commands wait for it.
     fn next_command(&mut self) -> Option<Queued<M>> {
         if self.is_blocked() {
             return None;
         }
+
         let next = match self.held.pop_front() {
             Some(next) => next,
             None => self.commands.try_recv().ok()?,
@@ -253,9 +293,10 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             self.queue_command(next);
             return None;
         }
-        self.commands_before_timers = self
-            .commands_before_timers
-            .map(|left| left.saturating_sub(1));
+
+        if let Some(remaining) = &mut self.commands_before_timers {
+            *remaining = remaining.saturating_sub(1);
+        }
         Some(next)
     }
 
@@ -265,17 +306,19 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             !is_exclusive || self.is_idle(),
             "an exclusive command must wait until all earlier records are committed"
         );
+
         match queued {
             Queued::Command {
                 command,
                 transaction,
                 sender,
             } => {
-                self.tokens += 1;
-                let token = Token(self.tokens);
+                self.last_token += 1;
+                let token = Token(self.last_token);
                 if let Some(sender) = sender {
                     self.waiting.insert(token, sender);
                 }
+
                 let now = self.now();
                 let outcome = if self.machine.is_long_running(&command) {
                     run_blocking(|| self.machine.handle(command, token, now))
@@ -290,17 +333,21 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 self.expire_timers();
             }
         }
-        self.is_blocked = is_exclusive && !self.is_idle();
+
+        self.has_exclusive_write = is_exclusive && !self.is_idle();
     }
 
-    /// The marker must follow the records of its transaction, so those are appended first.
+    /// Appends a transaction marker. It must follow the records of its transaction, so those are
+    /// appended first.
     async fn end_transaction(&mut self, marker: TxnMarker, sender: Option<MarkerResultSender>) {
         self.append().await;
+
         self.release_woken_task();
         let appended = match marker.batch(self.options.clock.now_ms()) {
             Ok(batch) => self.log.append(batch, marker.origin()).await,
             Err(error) => Err(error),
         };
+
         match appended {
             Ok(first_offset) => self.uncommitted.push_back(UncommittedWrite {
                 written: Written::End {
@@ -311,7 +358,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 first_offset,
                 deadline: Instant::now() + self.options.commit_timeout,
             }),
-            Err(error) => drop(sender.map(|sender| sender.send(Err(client_error(error))))),
+            Err(error) => send_marker_result(sender, Err(client_error(error))),
         }
     }
 
@@ -327,6 +374,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         if outcome.records.is_empty() {
             return;
         }
+
         match batches::units(outcome, transaction, self.log.batch_bytes_max()) {
             Ok(units) => self.units.extend(units),
             Err(Refused {
@@ -346,26 +394,31 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 break;
             }
         }
+
         if self.is_idle() {
-            self.is_blocked = false;
+            self.has_exclusive_write = false;
         }
     }
 
+    /// Returns whether all records of the processed commands are committed or have failed.
     fn is_idle(&self) -> bool {
         self.uncommitted.is_empty() && self.units.is_empty()
     }
 
+    /// Appends all queued records, in as few batches as possible.
     async fn append(&mut self) {
         let batch_bytes_max = self.log.batch_bytes_max();
         while !self.units.is_empty() {
             let units = batches::next_batch(&mut self.units, batch_bytes_max);
             let batch = batches::build(&units, self.options.codec, self.options.clock.now_ms());
+
             self.release_woken_task();
             let origin = transaction::origin(units.first().and_then(|unit| unit.transaction));
             let appended = match ValidBatch::trusted(&batch) {
                 Ok(batch) => self.log.append(batch, origin).await,
                 Err(_) => Err(ErrorCode::UnknownServerError),
             };
+
             match appended {
                 Ok(first_offset) => self.add_uncommitted(units, first_offset),
                 Err(error) => {
@@ -398,21 +451,21 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
+    /// Completes the writes that the high watermark has passed, in log order.
     fn complete_committed(&mut self) {
         // If this node is no longer the leader, it cannot know whether the appended records will be
-        // committed. The next metadata update closes the shard. Since the shard was closed, this
-        // node may have truncated the records and become the leader again.
-        let (Ok(committed_end), ACTIVE) = (self.log.committed_end(), self.phase.get()) else {
+        // committed. The next metadata update closes the shard.
+        let Ok(committed_end) = self.log.committed_end() else {
             return;
         };
-        while self
-            .uncommitted
-            .front()
-            .is_some_and(|write| write.next_offset() <= committed_end)
-        {
-            let Some(write) = self.uncommitted.pop_front() else {
-                return;
-            };
+        // Since the shard was closed, this node may have truncated the records and become the
+        // leader again.
+        if self.phase.get() != ACTIVE {
+            return;
+        }
+
+        let is_committed = |write: &mut UncommittedWrite<M>| write.next_offset() <= committed_end;
+        while let Some(write) = self.uncommitted.pop_front_if(is_committed) {
             match write.written {
                 Written::Records(unit) => self.complete_unit(unit, write.first_offset),
                 Written::End {
@@ -421,16 +474,17 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                     sender,
                 } => {
                     self.machine.end_transaction(producer_id, committed);
-                    // The caller may have stopped waiting; the transaction has ended anyway.
-                    let _ = sender.map(|sender| sender.send(Ok(())));
+                    send_marker_result(sender, Ok(()));
                 }
             }
         }
     }
 
+    /// Applies committed records to the machine, and sends the responses that have waited for them.
     fn complete_unit(&mut self, unit: Unit<M>, first_offset: i64) {
         let producer_id = transaction::producer_id(unit.transaction);
         let now = self.now();
+
         match unit.then {
             AfterCommit::Replay => {
                 for (offset, record) in (first_offset..).zip(unit.records) {
@@ -443,11 +497,13 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 self.apply_outcome(outcome);
             }
         }
+
         for (token, response) in unit.delayed_responses {
             self.respond(token, response);
         }
     }
 
+    /// Reports a failed write to its callers and, if it waits for the result, to the machine.
     fn fail(
         &mut self,
         delayed_responses: Vec<(Token, M::Response)>,
@@ -457,6 +513,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         for (token, _) in delayed_responses {
             self.respond(token, M::failure(error));
         }
+
         if let AfterCommit::Resume(resume) = then {
             let outcome = self.machine.resume(resume, Err(error), self.now());
             self.apply_outcome(outcome);
@@ -468,34 +525,30 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     /// differ from the log.
     fn time_out_uncommitted(&mut self) {
         let now = Instant::now();
+        let error = client_error(ErrorCode::RequestTimedOut);
+
         let mut late = Vec::new();
-        for write in self
-            .uncommitted
-            .iter_mut()
-            .filter(|write| write.deadline <= now && write.has_waiting_callers())
-        {
-            let unit = match &mut write.written {
-                Written::Records(unit) => unit,
-                Written::End { sender, .. } => {
-                    let _ = sender
-                        .take()
-                        .map(|sender| sender.send(Err(client_error(ErrorCode::RequestTimedOut))));
-                    continue;
+        for write in &mut self.uncommitted {
+            if write.deadline > now || !write.has_waiting_callers() {
+                continue;
+            }
+
+            match &mut write.written {
+                Written::Records(unit) => {
+                    let delayed_responses = std::mem::take(&mut unit.delayed_responses);
+                    let then = if continues_after_timeout(&unit.then) {
+                        std::mem::replace(&mut unit.then, AfterCommit::Nothing)
+                    } else {
+                        AfterCommit::Nothing
+                    };
+                    late.push((delayed_responses, then));
                 }
-            };
-            let then = if continues_after_timeout(&unit.then) {
-                std::mem::replace(&mut unit.then, AfterCommit::Nothing)
-            } else {
-                AfterCommit::Nothing
-            };
-            late.push((std::mem::take(&mut unit.delayed_responses), then));
+                Written::End { sender, .. } => send_marker_result(sender.take(), Err(error)),
+            }
         }
+
         for (delayed_responses, then) in late {
-            self.fail(
-                delayed_responses,
-                then,
-                client_error(ErrorCode::RequestTimedOut),
-            );
+            self.fail(delayed_responses, then, error);
         }
     }
 
@@ -504,22 +557,26 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     /// group.
     fn time_out_queued(&mut self) {
         let now = Instant::now();
-        self.held
-            .time_out(now, client_error(ErrorCode::RequestTimedOut));
-        if self
-            .uncommitted
-            .front()
-            .is_some_and(|oldest| oldest.deadline <= now)
-        {
-            let limit_ms =
+        let error = client_error(ErrorCode::RequestTimedOut);
+        self.held.time_out(now, error);
+
+        // The machine itself may have deferred commands until an overdue write is committed.
+        if self.has_overdue_write(now) {
+            let timeout_ms =
                 i64::try_from(self.options.commit_timeout.as_millis()).unwrap_or(i64::MAX);
             let late = self
                 .machine
-                .deferred_before(self.now().uptime_ms - limit_ms);
+                .deferred_before(self.now().uptime_ms - timeout_ms);
             for token in late {
-                self.respond(token, M::failure(client_error(ErrorCode::RequestTimedOut)));
+                self.respond(token, M::failure(error));
             }
         }
+    }
+
+    fn has_overdue_write(&self, now: Instant) -> bool {
+        self.uncommitted
+            .front()
+            .is_some_and(|oldest| oldest.deadline <= now)
     }
 
     fn respond(&mut self, token: Token, response: M::Response) {
@@ -538,33 +595,46 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
+    /// Returns when the loop must run again without a command or a commit.
     fn next_deadline(&self) -> Instant {
-        let timer = self
-            .machine
-            .next_deadline_ms()
-            .filter(|_| !self.is_blocked());
-        let timer = timer
-            .map(|at_ms| self.started + Duration::from_millis(u64::try_from(at_ms).unwrap_or(0)));
-        let late = self
+        // Timers do not expire while the loop is blocked.
+        let machine_timer = match self.machine.next_deadline_ms() {
+            Some(at_ms) if !self.is_blocked() => {
+                Some(self.started + Duration::from_millis(u64::try_from(at_ms).unwrap_or(0)))
+            }
+            _ => None,
+        };
+
+        let write_timeout = self
             .uncommitted
             .iter()
             .find(|write| write.has_waiting_callers())
             .map(|write| write.deadline);
+
         // Commands that wait behind an overdue record arrived later and so time out later. It is
         // enough to check them periodically.
-        let behind = self
-            .uncommitted
-            .front()
-            .filter(|oldest| oldest.deadline <= Instant::now());
-        let behind = behind.map(|_| Instant::now() + self.options.commit_timeout / 8);
-        [timer, late, behind, self.held.deadline()]
-            .into_iter()
-            .flatten()
-            .min()
-            .unwrap_or_else(|| Instant::now() + LONG)
+        let deferred_check = match self.uncommitted.front() {
+            Some(oldest) if oldest.deadline <= Instant::now() => {
+                Some(Instant::now() + self.options.commit_timeout / 8)
+            }
+            _ => None,
+        };
+
+        [
+            machine_timer,
+            write_timeout,
+            deferred_check,
+            self.held.deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+        .unwrap_or_else(|| Instant::now() + IDLE_SLEEP)
     }
 }
 
+/// Returns whether the machine resumes with an error when the write times out, instead of waiting
+/// for the commit.
 fn continues_after_timeout<M: Machine>(then: &AfterCommit<M>) -> bool {
     matches!(then, AfterCommit::Resume(resume) if M::continues_after_timeout(resume))
 }

@@ -19,24 +19,27 @@ pub struct InTransaction {
 
 /// Returns the origin of an append.
 pub(super) fn origin(transaction: Option<InTransaction>) -> AppendOrigin {
-    let guard = transaction.and_then(|transaction| transaction.guard);
-    guard.map_or(AppendOrigin::Coordinator, AppendOrigin::VerifiedCoordinator)
+    match transaction.and_then(|transaction| transaction.guard) {
+        Some(guard) => AppendOrigin::VerifiedCoordinator(guard),
+        None => AppendOrigin::Coordinator,
+    }
 }
 
 /// Only transactional batches have a producer id and epoch. The sequence number is always 0, as in
 /// Kafka.
 pub(super) fn batch_options(transaction: Option<InTransaction>) -> BatchOptions {
-    let own = BatchOptions {
+    let plain = BatchOptions {
         base_sequence: 0,
         ..BatchOptions::default()
     };
+
     match transaction {
-        None => own,
+        None => plain,
         Some(transaction) => BatchOptions {
             producer_id: transaction.producer_id,
             producer_epoch: transaction.producer_epoch,
             transactional: true,
-            ..own
+            ..plain
         },
     }
 }

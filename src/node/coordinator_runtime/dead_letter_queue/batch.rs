@@ -11,6 +11,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 
 type Header<'a> = (&'a [u8], Option<&'a [u8]>);
 
+/// The dead letters to write, and the limits of their next batch.
 pub(super) struct BatchSpec {
     pub group_id: String,
     pub source: TopicPartition,
@@ -35,25 +36,46 @@ impl BatchSpec {
     pub fn build(&self, mut original: impl FnMut(i64) -> Option<Record>) -> Batch {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         let mut remaining = Vec::new();
+
         for range in &self.ranges {
-            let first_left = if remaining.is_empty() {
-                (range.first_offset..=range.last_offset).find(|offset| {
-                    *offset >= self.end_offset
-                        || !self.append(&mut builder, range, *offset, original(*offset))
-                })
+            let first_remaining = if remaining.is_empty() {
+                self.append_range(&mut builder, range, &mut original)
             } else {
                 Some(range.first_offset)
             };
-            remaining.extend(first_left.map(|first_offset| DeadLetterRange {
-                first_offset,
-                ..*range
-            }));
+            if let Some(first_offset) = first_remaining {
+                remaining.push(DeadLetterRange {
+                    first_offset,
+                    ..*range
+                });
+            }
         }
+
         Batch {
             record_count: builder.record_count().unsigned_abs().into(),
             bytes: builder.build(),
             remaining,
         }
+    }
+
+    /// Appends the records of a range. Returns the first offset that is left for the next batch.
+    fn append_range(
+        &self,
+        builder: &mut BatchBuilder,
+        range: &DeadLetterRange,
+        original: &mut impl FnMut(i64) -> Option<Record>,
+    ) -> Option<i64> {
+        for offset in range.first_offset..=range.last_offset {
+            if offset >= self.end_offset {
+                return Some(offset);
+            }
+
+            let is_appended = self.append(builder, range, offset, original(offset));
+            if !is_appended {
+                return Some(offset);
+            }
+        }
+        None
     }
 
     /// Appends the record for one offset. Returns false if the batch is full.
@@ -64,7 +86,8 @@ impl BatchSpec {
         offset: i64,
         original: Option<Record>,
     ) -> bool {
-        let (partition, offset) = (self.source.partition.to_string(), offset.to_string());
+        let partition = self.source.partition.to_string();
+        let offset = offset.to_string();
         let delivery_count = range.delivery_count.to_string();
         let message = match range.cause {
             Cause::Rejected => "Offset rejected by client.",
@@ -79,15 +102,16 @@ impl BatchSpec {
             ("__dlq.errors.message", message),
         ];
         let headers = headers.map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
+
         // As in Kafka, a record that is too large for the queue is not copied. The headers still
         // identify the original record.
-        let (key, value) = original
-            .iter()
-            .map(|record| (record.key.as_deref(), record.value.as_deref()))
-            .find(|(key, value)| {
-                HEADER_BYTES + record_bytes(0, *key, *value, &headers) <= self.bytes_max
-            })
-            .unwrap_or_default();
+        let mut key = original.as_ref().and_then(|record| record.key.as_deref());
+        let mut value = original.as_ref().and_then(|record| record.value.as_deref());
+        if HEADER_BYTES + record_bytes(0, key, value, &headers) > self.bytes_max {
+            key = None;
+            value = None;
+        }
+
         let index = usize::try_from(builder.record_count()).unwrap_or(0);
         let size_bytes = builder.size_bytes() + record_bytes(index, key, value, &headers);
         let fits = index == 0 || size_bytes <= self.bytes_max.min(BATCH_BYTES_MAX);
@@ -107,11 +131,17 @@ fn record_bytes(
     headers: &[Header<'_>],
 ) -> usize {
     const ATTRIBUTES_AND_TIMESTAMP_BYTES: usize = 2;
-    let field =
-        |bytes: Option<&[u8]>| bytes.map_or(1, |bytes| varint_bytes(bytes.len()) + bytes.len());
+
+    // A field is its length and its bytes. Null is the length -1, which takes one byte.
+    let field = |bytes: Option<&[u8]>| match bytes {
+        Some(bytes) => varint_bytes(bytes.len()) + bytes.len(),
+        None => 1,
+    };
+
     let header_bytes = headers
         .iter()
         .map(|(key, value)| field(Some(key)) + field(*value));
+
     let body = ATTRIBUTES_AND_TIMESTAMP_BYTES
         + varint_bytes(index)
         + field(key)

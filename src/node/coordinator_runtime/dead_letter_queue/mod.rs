@@ -33,7 +33,7 @@ use ottla_metadata::controller::unlimited;
 use ottla_peers::PeerError;
 use ottla_replica::share::dead_letters::{DeadLetterQueues, DeadLetters};
 use ottla_replica::share::offset_ranges::DeadLetterRange;
-use ottla_replica::{Acks, ReplicaManager};
+use ottla_replica::{Acks, ReplicaError, ReplicaManager};
 use ottla_storage::AppendOrigin;
 use ottla_storage::batch::{ValidationError, WorkBudget, validate};
 use ottla_storage::batch_iter::headers_in;
@@ -57,6 +57,7 @@ const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 /// with a hanging disk or slow replicas does not delay other groups.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
+/// Writes to the dead-letter queues of all share groups that read from this node.
 pub struct DeadLetterWriter {
     node_id: i32,
     has_authorizer: bool,
@@ -67,12 +68,14 @@ pub struct DeadLetterWriter {
     clock: Arc<dyn Clock>,
     /// How long an append waits for its replicas: `request.timeout.ms`.
     timeout: Duration,
+
     groups: Mutex<BTreeMap<String, Group>>,
     log_limit: LogLimit,
 }
 
 /// A group that has used its queue on this node.
 struct Group {
+    /// Enforces [`BATCHES_IN_FLIGHT_MAX`].
     batch_permits: Arc<Semaphore>,
     counts: DeadLetterCounts,
 }
@@ -187,17 +190,21 @@ impl DeadLetterWriter {
     async fn write_batch(&self, letters: &DeadLetters) -> Result<Vec<DeadLetterRange>, WriteError> {
         check_source(letters)?;
         let queue = self.queue(letters).await?;
+
         let permits = self.with_group(&letters.group_id, |group| group.batch_permits.clone());
         let _permit = permits.acquire().await;
         let batch = self.build(letters, &queue).await?;
+
         // After a leader change, the source log may have been truncated while it was read.
         check_source(letters)?;
+
         self.count(&letters.group_id, |counts| counts.produce_requests += 1);
         if queue.leader == self.node_id && !self.has_authorizer {
             self.append(&queue, batch.bytes).await?;
         } else {
             self.produce(&queue, batch.bytes).await?;
         }
+
         self.count(&letters.group_id, |counts| {
             counts.written_records += batch.record_count;
         });
@@ -207,17 +214,29 @@ impl DeadLetterWriter {
     /// Returns the queue for these records, and creates its topic if that is necessary and allowed.
     async fn queue(&self, letters: &DeadLetters) -> Result<Queue, WriteError> {
         let find = || {
-            let (config, partition) = (self.replicas.config(), letters.source.id().partition);
+            let config = self.replicas.config();
+            let partition = letters.source.id().partition;
             Queue::find(&config, &self.image(), &letters.group_id, partition)
         };
         let name = match find() {
             Err(QueueError::NotCreated(name)) => name,
-            found => return Ok(found?),
+            result => return Ok(result?),
         };
+
+        self.create_topic(name, &letters.group_id).await?;
+        Ok(find()?)
+    }
+
+    /// Creates the topic of a queue, unless it exists by now.
+    async fn create_topic(&self, name: String, group_id: &str) -> Result<(), WriteError> {
         let topics = vec![topic::create(name)];
         let created = if self.has_authorizer {
-            let own = self.broker(self.node_id)?;
-            own.peer.create_topics(&topics, own.limit).await?
+            // The request goes through the listener, so that the ACLs apply.
+            let this_broker = self.broker(self.node_id)?;
+            this_broker
+                .peer
+                .create_topics(&topics, this_broker.limit)
+                .await?
         } else if let Some(controllers) = self.controller.remote_controllers() {
             // Use the long timeout. With the short one for client requests, a controller outage
             // would exhaust the retries.
@@ -229,27 +248,29 @@ impl DeadLetterWriter {
             let created = self.controller.create_topics(topics, None, unlimited);
             created.await.map_err(WriteError::Create)?
         };
+
         for (topic, result) in created {
             match result {
-                Ok(_) => info!(
-                    topic,
-                    group_id = letters.group_id,
-                    "created dead-letter queue"
-                ),
+                Ok(_) => info!(topic, group_id, "created dead-letter queue"),
                 Err(problem) if problem.code == ErrorCode::TopicAlreadyExists => {}
                 Err(problem) => return Err(WriteError::Create(problem.code)),
             }
         }
-        Ok(find()?)
+        Ok(())
     }
 
+    /// Builds the next batch on a thread that may block on the disk.
     async fn build(&self, letters: &DeadLetters, queue: &Queue) -> Result<Batch, WriteError> {
         let downloaded = if queue.copies_records {
             originals::download(letters, self.timeout).await
         } else {
             Bytes::new()
         };
+
+        // After a download, the batch ends with the downloaded records; the next one downloads
+        // more.
         let last_downloaded = headers_in(&downloaded).map_while(Result::ok).last();
+
         let spec = BatchSpec {
             group_id: letters.group_id.clone(),
             source: letters.source.name().clone(),
@@ -258,6 +279,7 @@ impl DeadLetterWriter {
             bytes_max: queue.batch_bytes_max,
             now_ms: self.clock.now_ms(),
         };
+
         let copies_records = queue.copies_records;
         let batch = letters.source.cold_read(move |log| {
             let mut originals =
@@ -274,23 +296,27 @@ impl DeadLetterWriter {
             .replicas
             .by_name(&queue.partition.topic, queue.partition.partition)
             .ok_or(WriteError::Produce(ErrorCode::NotLeaderOrFollower))?;
-        let (rules, now_ms) = (partition.client_rules(), self.clock.now_ms());
+
+        let rules = partition.client_rules();
+        let now_ms = self.clock.now_ms();
         // The validation compresses the batch if the topic has a `compression.type`.
         let validated =
             spawn_blocking(move || validate(batch, &rules, now_ms, &mut WorkBudget::unlimited()));
         let cancelled = |_| WriteError::Produce(ErrorCode::RequestTimedOut);
         let batch = validated.await.map_err(cancelled)??;
+
         let deadline = Instant::now() + self.timeout;
-        let committed = async {
-            let appended = partition.append_queued(batch, AppendOrigin::Client, Acks::All, now_ms);
-            let info = appended.await.map_err(|error| error.code())?;
-            let synced = partition.sync_if_required(&info).await;
-            synced.map_err(|error| error.code())?;
-            partition.wait_committed(&info, deadline).await
-        };
-        committed.await.map_err(WriteError::Produce)
+        let failed = |error: ReplicaError| WriteError::Produce(error.code());
+        let appended = partition.append_queued(batch, AppendOrigin::Client, Acks::All, now_ms);
+        let info = appended.await.map_err(failed)?;
+        partition.sync_if_required(&info).await.map_err(failed)?;
+        partition
+            .wait_committed(&info, deadline)
+            .await
+            .map_err(WriteError::Produce)
     }
 
+    /// Sends a batch to the leader of the queue in a Produce request.
     async fn produce(&self, queue: &Queue, batch: Bytes) -> Result<(), WriteError> {
         let leader = self.broker(queue.leader)?;
         let request = leader.peer.produce(&queue.partition, batch, leader.limit);
@@ -306,15 +332,19 @@ impl DeadLetterWriter {
         broker.ok_or(WriteError::Produce(ErrorCode::LeaderNotAvailable))
     }
 
+    /// Counts and logs the records that could not be written.
     fn give_up(&self, letters: &DeadLetters, error: &WriteError) {
         if check_source(letters).is_err() {
             // The records are not lost: the next leader writes them.
             return;
         }
-        let ranges = letters.ranges.iter();
-        let records: u64 = ranges
+
+        let records: u64 = letters
+            .ranges
+            .iter()
             .map(|range| range.last_offset.abs_diff(range.first_offset) + 1)
             .sum();
+
         let has_produced = matches!(
             error,
             WriteError::Produce(_) | WriteError::Peer(_) | WriteError::Invalid(_)
@@ -323,6 +353,7 @@ impl DeadLetterWriter {
             counts.dropped_records += records;
             counts.failed_produce_requests += u64::from(has_produced);
         });
+
         if let Some(suppressed) = self.log_limit.admit(std::time::Instant::now()) {
             error!(
                 group_id = letters.group_id,
@@ -340,7 +371,7 @@ impl DeadLetterWriter {
         self.with_group(group_id, |group| change(&mut group.counts));
     }
 
-    fn with_group<T>(&self, group_id: &str, f: impl FnOnce(&mut Group) -> T) -> T {
+    fn with_group<T>(&self, group_id: &str, action: impl FnOnce(&mut Group) -> T) -> T {
         let image = self.image();
         let mut groups = self.groups.lock();
         if !groups.contains_key(group_id) {
@@ -348,10 +379,12 @@ impl DeadLetterWriter {
             // configurations.
             groups.retain(|group_id, _| topic::is_configured(&image, group_id));
         }
-        f(groups.entry(group_id.to_owned()).or_insert_with(|| Group {
+
+        let group = groups.entry(group_id.to_owned()).or_insert_with(|| Group {
             batch_permits: Arc::new(Semaphore::new(BATCHES_IN_FLIGHT_MAX)),
             counts: DeadLetterCounts::default(),
-        }))
+        });
+        action(group)
     }
 
     fn image(&self) -> Arc<Image> {
@@ -359,11 +392,13 @@ impl DeadLetterWriter {
     }
 }
 
+/// Fails if the leader epoch in which the records were selected has ended.
 fn check_source(letters: &DeadLetters) -> Result<(), WriteError> {
     let checked = letters.source.check_leader(letters.leader_epoch);
     checked.map_err(|_| WriteError::SourceMoved)
 }
 
+/// Makes up to [`ATTEMPTS_MAX`] attempts, as long as they fail with retriable errors.
 async fn with_retries<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, WriteError>
 where
     F: Future<Output = Result<T, WriteError>>,
@@ -374,6 +409,7 @@ where
             Err(error) if error.is_retriable() => {}
             result => return result,
         }
+
         sleep(backoff).await;
         backoff *= 2;
     }

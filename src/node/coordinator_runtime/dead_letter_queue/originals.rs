@@ -23,6 +23,7 @@ static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 /// batches. Kafka's limit is the `max.message.bytes` of the queue.
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
+/// Size of a read from remote storage.
 const DOWNLOAD_BYTES: usize = 1 << 20;
 /// Interval between reads. The tier can postpone a download, and then does not wake the reader.
 const DOWNLOAD_RETRY: Duration = Duration::from_millis(500);
@@ -30,9 +31,11 @@ const DOWNLOAD_RETRY: Duration = Duration::from_millis(500);
 /// Returns the batches from the first record that still exists, if it is only in remote storage.
 /// The result is empty if it is local, or if no download succeeds within `wait_max`.
 pub(super) async fn download(letters: &DeadLetters, wait_max: Duration) -> Bytes {
-    let (source, deadline) = (&letters.source, tokio::time::Instant::now() + wait_max);
+    let source = &letters.source;
+    let deadline = tokio::time::Instant::now() + wait_max;
     let reader = WaitingReader::new(ReadBound::HighWatermark);
     let _registration = source.register_reader(&reader);
+
     while let Some(offset) = first_remote_offset(letters) {
         let options = ReadOptions {
             blocking: Blocking::Forbidden,
@@ -51,9 +54,11 @@ pub(super) async fn download(letters: &DeadLetters, wait_max: Duration) -> Bytes
             }
         }
     }
+
     Bytes::new()
 }
 
+/// Returns the first offset of the records that is not deleted, if it is only in remote storage.
 fn first_remote_offset(letters: &DeadLetters) -> Option<i64> {
     let log = letters.source.log();
     let start = log.log_start_offset();
@@ -61,16 +66,26 @@ fn first_remote_offset(letters: &DeadLetters) -> Option<i64> {
         .ranges
         .iter()
         .find(|range| range.last_offset >= start)?;
-    Some(range.first_offset.max(start)).filter(|offset| *offset < log.local_start_offset())
+
+    let offset = range.first_offset.max(start);
+    (offset < log.local_start_offset()).then_some(offset)
 }
 
 fn log_failure(log: &Log, offset: i64, error: &dyn Error) {
     if let Some(suppressed) = LOG_LIMIT.admit(Instant::now()) {
         let partition = log.topic_partition();
-        warn!(%partition, offset, %error, suppressed, "failed to read records; their dead letters have no key and value");
+        warn!(
+            %partition,
+            offset,
+            %error,
+            suppressed,
+            "failed to read records; their dead letters have no key and value"
+        );
     }
 }
 
+/// A cursor over the records of the source partition: first the downloaded ones, then the local
+/// log.
 pub(super) struct Originals<'a> {
     log: &'a Log,
     /// Remote batches that have not been read yet.
@@ -102,15 +117,17 @@ impl<'a> Originals<'a> {
         {
             log_failure(self.log, offset, &*error);
         }
+
         let records = self.records.as_mut()?;
-        loop {
-            let record = records
-                .next_if(|record| record.as_ref().is_ok_and(|record| record.offset <= offset));
-            let record = record?.ok()?;
-            if record.offset == offset {
-                return Some(record);
-            }
+        while let Some(Ok(record)) = records.peek()
+            && record.offset < offset
+        {
+            records.next();
         }
+
+        let is_wanted =
+            |record: &Result<Record, _>| matches!(record, Ok(record) if record.offset == offset);
+        records.next_if(is_wanted)?.ok()
     }
 
     /// Reads the batch that contains `offset`, or the next one if compaction has removed it.
@@ -118,15 +135,18 @@ impl<'a> Originals<'a> {
         self.records = None;
         // A failed read is not repeated for every further offset.
         self.next_offset = i64::MAX;
+
         while let Some(first) = self.first_downloaded() {
             let bytes = self.downloaded.split_to(first.size_bytes());
             if first.last_offset() >= offset {
                 return self.open(first, &bytes);
             }
         }
+
         let read = self
             .log
             .read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
+
         // The records after a damaged or a remote range are readable.
         match read {
             Err(ReadError::Corrupt { next_offset, .. }) => self.next_offset = next_offset,
@@ -136,11 +156,9 @@ impl<'a> Originals<'a> {
         let Some(slice) = read?.slice else {
             return Ok(());
         };
-        let mut batches = BatchIter::batches(
-            &slice.file,
-            slice.position,
-            slice.position + slice.len as u64,
-        );
+
+        let end = slice.position + slice.len as u64;
+        let mut batches = BatchIter::batches(&slice.file, slice.position, end);
         let Some((positioned, bytes)) = batches.next_complete().transpose()? else {
             return Ok(());
         };
@@ -151,9 +169,12 @@ impl<'a> Originals<'a> {
         Some(headers_in(&self.downloaded).next()?.ok()?.batch)
     }
 
+    /// Makes a batch the current one. A control batch has no records to copy.
     fn open(&mut self, batch: AnyBatch, bytes: &[u8]) -> Result<(), Box<dyn Error>> {
         self.next_offset = batch.next_offset();
-        if !matches!(batch, AnyBatch::Current(header) if header.is_control()) {
+
+        let is_control = matches!(batch, AnyBatch::Current(header) if header.is_control());
+        if !is_control {
             self.records = Some(records(bytes, self.decompressed_bytes_max)?.peekable());
         }
         Ok(())

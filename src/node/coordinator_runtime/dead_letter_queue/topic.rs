@@ -43,19 +43,16 @@ pub(super) enum QueueError {
 }
 
 impl Queue {
+    /// Returns the queue partition for a source partition, if the group and the topic are
+    /// configured correctly.
     pub fn find(
         broker: &EffectiveConfig,
         image: &Image,
         group_id: &str,
         source_partition: i32,
     ) -> Result<Self, QueueError> {
-        let own = image
-            .configs
-            .get(&ConfigResource::new(ConfigKind::Group, group_id));
-        let group = broker.group(
-            own.iter()
-                .map(|(key, value)| (key.as_str(), value.as_str())),
-        );
+        let group = broker.group(overrides(image, ConfigKind::Group, group_id));
+
         let name = group.get(TOPIC_NAME);
         if name.is_empty() {
             return Err(QueueError::NotConfigured);
@@ -67,6 +64,7 @@ impl Queue {
         if !name.starts_with(&prefix) {
             return Err(QueueError::Prefix { name, prefix });
         }
+
         let Some(topic) = image.topics.by_name(&name) else {
             return Err(if broker.get(AUTO_CREATE) {
                 QueueError::NotCreated(name)
@@ -74,16 +72,11 @@ impl Queue {
                 QueueError::Missing(name)
             });
         };
-        let own = image
-            .configs
-            .get(&ConfigResource::new(ConfigKind::Topic, &name));
-        let settings = broker.topic(
-            own.iter()
-                .map(|(key, value)| (key.as_str(), value.as_str())),
-        );
+        let settings = broker.topic(overrides(image, ConfigKind::Topic, &name));
         if !settings.get(GROUP_ENABLE) {
             return Err(QueueError::NotEnabled(name));
         }
+
         let partition_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let partition = TopicPartition {
             topic: topic.name.clone(),
@@ -93,21 +86,33 @@ impl Queue {
         let Some(state) = state.filter(|state| state.has_leader()) else {
             return Err(QueueError::NoLeader(partition));
         };
+
+        let message_bytes_max = settings.get(keys::topic::MAX_MESSAGE_BYTES);
         Ok(Self {
             partition,
             leader: state.leader,
-            batch_bytes_max: usize::try_from(settings.get(keys::topic::MAX_MESSAGE_BYTES))
-                .unwrap_or(0),
+            batch_bytes_max: usize::try_from(message_bytes_max).unwrap_or(0),
             copies_records: group.get(COPY_RECORD),
         })
     }
 }
 
+/// Returns the settings that a group or a topic overrides.
+fn overrides<'a>(
+    image: &'a Image,
+    kind: ConfigKind,
+    name: &str,
+) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+    let configs = image.configs.get(&ConfigResource::new(kind, name));
+    configs
+        .iter()
+        .map(|(key, value)| (key.as_str(), value.as_str()))
+}
+
+/// Returns whether the group names a dead-letter queue.
 pub(super) fn is_configured(image: &Image, group_id: &str) -> bool {
-    let own = image
-        .configs
-        .get(&ConfigResource::new(ConfigKind::Group, group_id));
-    own.contains_key(TOPIC_NAME.name())
+    let resource = ConfigResource::new(ConfigKind::Group, group_id);
+    image.configs.get(&resource).contains_key(TOPIC_NAME.name())
 }
 
 /// Returns the request that creates a queue, with the same settings as in Kafka.
@@ -116,8 +121,10 @@ pub(super) fn create(name: String) -> CreateTopic {
         (GROUP_ENABLE.name(), "true"),
         ("message.timestamp.type", "CreateTime"),
     ];
+
     CreateTopic {
         name,
+        // -1 selects the defaults of the cluster.
         partitions: -1,
         replication_factor: -1,
         configs: configs

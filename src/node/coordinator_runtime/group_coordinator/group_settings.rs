@@ -29,9 +29,13 @@ pub struct GroupOptions {
     pub assignors: Vec<Assignor>,
     /// Partition count of `__consumer_offsets` until the topic exists.
     pub partitions: i32,
+    /// `offsets.topic.compression.codec`.
     pub codec: Codec,
+    /// `offsets.commit.timeout.ms`.
     pub commit_timeout: Duration,
+    /// `offsets.load.buffer.size`.
     pub load_buffer_bytes: usize,
+    /// `offsets.retention.check.interval.ms`.
     pub expiry_interval: Duration,
     /// Number of threads that resolve the regular expressions of subscriptions.
     pub background_threads: usize,
@@ -43,24 +47,25 @@ impl GroupOptions {
         let millis = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
         let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
         let allows = |name: &str| protocols.iter().any(|protocol| protocol == name);
+
+        let retention_minutes = config.get(keys::OFFSETS_RETENTION_MINUTES);
+        let migration_policy = config.get(keys::GROUP_CONSUMER_MIGRATION_POLICY);
+        let groups = GroupConfig {
+            min_session_timeout_ms: config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS),
+            max_session_timeout_ms: config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS),
+            initial_rebalance_delay_ms: config.get(keys::GROUP_INITIAL_REBALANCE_DELAY_MS),
+            max_size: size(config, keys::GROUP_MAX_SIZE),
+            offset_metadata_max_chars: size(config, keys::OFFSET_METADATA_MAX_BYTES),
+            offsets_retention_ms: i64::from(retention_minutes) * MINUTE_MS,
+            consumer_migration: MigrationPolicy::by_name(&migration_policy).unwrap_or_default(),
+            managed: Arc::new(managed_config(config)),
+            executor: AssignorExecutor(|assign| run_blocking(assign)),
+            ..GroupConfig::default()
+        };
+
         Self {
             node_id,
-            groups: Arc::new(GroupConfig {
-                min_session_timeout_ms: config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS),
-                max_session_timeout_ms: config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS),
-                initial_rebalance_delay_ms: config.get(keys::GROUP_INITIAL_REBALANCE_DELAY_MS),
-                max_size: size(config, keys::GROUP_MAX_SIZE),
-                offset_metadata_max_chars: size(config, keys::OFFSET_METADATA_MAX_BYTES),
-                offsets_retention_ms: i64::from(config.get(keys::OFFSETS_RETENTION_MINUTES))
-                    * MINUTE_MS,
-                consumer_migration: MigrationPolicy::by_name(
-                    &config.get(keys::GROUP_CONSUMER_MIGRATION_POLICY),
-                )
-                .unwrap_or_default(),
-                managed: Arc::new(managed_config(config)),
-                executor: AssignorExecutor(|assign| run_blocking(assign)),
-                ..GroupConfig::default()
-            }),
+            groups: Arc::new(groups),
             allows_consumer_protocol: allows("consumer"),
             allows_streams_protocol: allows("streams"),
             assignors: assignors(config),
@@ -122,13 +127,14 @@ pub(super) fn managed_config(config: &impl Settings) -> ManagedConfig {
 /// become narrower since the overrides were set; the bounds take precedence.
 pub(super) fn group_managed_config(
     broker: &EffectiveConfig,
-    own: &BTreeMap<&str, &str>,
+    overrides: &BTreeMap<&str, &str>,
 ) -> ManagedConfig {
     let bounded = Bounded {
         broker,
-        own,
-        group: broker.group(own.iter().map(|(key, value)| (*key, *value))),
+        overrides,
+        group: broker.group(overrides.iter().map(|(key, value)| (*key, *value))),
     };
+
     let ManagedConfig {
         consumer,
         streams,
@@ -141,26 +147,30 @@ pub(super) fn group_managed_config(
     }
 }
 
+/// Reads the settings of a group. The broker's bounds limit only the values that the group
+/// overrides, not those that it inherits.
 struct Bounded<'a> {
     broker: &'a EffectiveConfig,
-    own: &'a BTreeMap<&'a str, &'a str>,
+    overrides: &'a BTreeMap<&'a str, &'a str>,
     group: GroupSettings<'a>,
 }
 
 impl Bounded<'_> {
-    fn at_most(&self, key: Key<i32, keys::Group>, most: Key<i32>) -> i32 {
-        if self.own.contains_key(key.name()) {
-            self.group.get(key).min(self.broker.get(most))
+    fn at_most(&self, key: Key<i32, keys::Group>, max: Key<i32>) -> i32 {
+        let value = self.group.get(key);
+        if self.overrides.contains_key(key.name()) {
+            value.min(self.broker.get(max))
         } else {
-            self.group.get(key)
+            value
         }
     }
 
-    fn between(&self, key: Key<i32, keys::Group>, least: Key<i32>, most: Key<i32>) -> i32 {
-        if self.own.contains_key(key.name()) {
-            (self.group.get(key).max(self.broker.get(least))).min(self.broker.get(most))
+    fn between(&self, key: Key<i32, keys::Group>, min: Key<i32>, max: Key<i32>) -> i32 {
+        let value = self.group.get(key);
+        if self.overrides.contains_key(key.name()) {
+            value.max(self.broker.get(min)).min(self.broker.get(max))
         } else {
-            self.group.get(key)
+            value
         }
     }
 
@@ -186,6 +196,12 @@ impl Bounded<'_> {
     }
 
     fn streams(&self, broker: StreamsGroupConfig) -> StreamsGroupConfig {
+        let group = &self.group;
+        let task_offset_interval_ms = group.get(keys::group::STREAMS_TASK_OFFSET_INTERVAL_MS);
+        let task_offset_interval_min_ms = self
+            .broker
+            .get(keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS);
+
         StreamsGroupConfig {
             session_timeout_ms: self.between(
                 keys::group::STREAMS_SESSION_TIMEOUT_MS,
@@ -202,22 +218,14 @@ impl Bounded<'_> {
                 keys::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
                 keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
             ),
-            initial_rebalance_delay_ms: self
-                .group
-                .get(keys::group::STREAMS_INITIAL_REBALANCE_DELAY_MS),
+            initial_rebalance_delay_ms: group.get(keys::group::STREAMS_INITIAL_REBALANCE_DELAY_MS),
             num_standby_replicas: self.at_most(
                 keys::group::STREAMS_NUM_STANDBY_REPLICAS,
                 keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS,
             ),
-            task_offset_interval_ms: (self.group.get(keys::group::STREAMS_TASK_OFFSET_INTERVAL_MS))
-                .max(
-                    self.broker
-                        .get(keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS),
-                ),
-            acceptable_recovery_lag: self.group.get(keys::group::STREAMS_ACCEPTABLE_RECOVERY_LAG),
-            rack_aware_tags: self
-                .group
-                .get(keys::group::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
+            task_offset_interval_ms: task_offset_interval_ms.max(task_offset_interval_min_ms),
+            acceptable_recovery_lag: group.get(keys::group::STREAMS_ACCEPTABLE_RECOVERY_LAG),
+            rack_aware_tags: group.get(keys::group::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
             ..broker
         }
     }
@@ -249,7 +257,7 @@ fn size(config: &impl Settings, key: Key<i32>) -> usize {
 }
 
 /// Returns the compression codec with this id in the batch attributes.
-fn codec(number: i32) -> Codec {
+pub(crate) fn codec(number: i32) -> Codec {
     i16::try_from(number)
         .ok()
         .and_then(|number| Codec::from_attributes(number).ok())

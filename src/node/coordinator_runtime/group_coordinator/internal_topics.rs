@@ -59,51 +59,40 @@ impl InternalTopic {
 
     /// Returns the request that creates the topic, with the same settings as in Kafka.
     pub fn create(self, config: &impl Settings) -> CreateTopic {
-        let setting = |key: &str, value: String| (key.to_owned(), Some(value));
+        let setting = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
+        let from_broker =
+            |key: &str, source: Key<i32>| setting(key, &config.get(source).to_string());
+
         let configs = match self {
             Self::ConsumerOffsets => vec![
-                setting("cleanup.policy", "compact".to_owned()),
-                setting("compression.type", "producer".to_owned()),
-                setting(
-                    "segment.bytes",
-                    config.get(keys::OFFSETS_TOPIC_SEGMENT_BYTES).to_string(),
-                ),
+                setting("cleanup.policy", "compact"),
+                setting("compression.type", "producer"),
+                from_broker("segment.bytes", keys::OFFSETS_TOPIC_SEGMENT_BYTES),
             ],
             Self::TransactionState => vec![
-                setting("cleanup.policy", "compact".to_owned()),
-                setting("compression.type", "uncompressed".to_owned()),
-                setting(
-                    "min.insync.replicas",
-                    config.get(keys::TRANSACTION_STATE_LOG_MIN_ISR).to_string(),
-                ),
-                setting(
-                    "segment.bytes",
-                    config
-                        .get(keys::TRANSACTION_STATE_LOG_SEGMENT_BYTES)
-                        .to_string(),
-                ),
-                setting("unclean.leader.election.enable", "false".to_owned()),
+                setting("cleanup.policy", "compact"),
+                setting("compression.type", "uncompressed"),
+                from_broker("min.insync.replicas", keys::TRANSACTION_STATE_LOG_MIN_ISR),
+                from_broker("segment.bytes", keys::TRANSACTION_STATE_LOG_SEGMENT_BYTES),
+                setting("unclean.leader.election.enable", "false"),
             ],
-            Self::ShareGroupState => vec![
-                // The share coordinator deletes obsolete records itself, so the topic is not
-                // compacted.
-                setting("cleanup.policy", "delete".to_owned()),
-                setting("compression.type", "producer".to_owned()),
-                setting(
-                    "min.insync.replicas",
-                    config
-                        .get(keys::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR)
-                        .to_string(),
-                ),
-                setting("retention.ms", "-1".to_owned()),
-                setting(
-                    "segment.bytes",
-                    config
-                        .get(keys::SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES)
-                        .to_string(),
-                ),
-            ],
+            Self::ShareGroupState => {
+                let min_isr = config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR);
+                vec![
+                    // The share coordinator deletes obsolete records itself, so the topic is not
+                    // compacted.
+                    setting("cleanup.policy", "delete"),
+                    setting("compression.type", "producer"),
+                    setting("min.insync.replicas", &min_isr.to_string()),
+                    setting("retention.ms", "-1"),
+                    from_broker(
+                        "segment.bytes",
+                        keys::SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES,
+                    ),
+                ]
+            }
         };
+
         CreateTopic {
             name: self.name().to_owned(),
             partitions: self.partitions(config),
@@ -121,10 +110,11 @@ impl InternalTopic {
         controller: &ControllerLink,
     ) -> Result<(), ErrorCode> {
         let topic = self.create(config);
-        for (name, result) in controller
+        let results = controller
             .create_topics(vec![topic], None, unlimited)
-            .await?
-        {
+            .await?;
+
+        for (name, result) in results {
             match result {
                 Ok(topic) => info!(
                     topic = name,
@@ -135,7 +125,12 @@ impl InternalTopic {
                 Err(problem) => {
                     let key = self.replication_key();
                     let replicas = config.get(key);
-                    warn!(topic = name, %problem, "cannot create internal topic with {key}={replicas}; its groups or transactions are unavailable");
+                    warn!(
+                        topic = name,
+                        %problem,
+                        "cannot create internal topic with {key}={replicas}; its groups or \
+                         transactions are unavailable"
+                    );
                     return Err(problem.code);
                 }
             }
@@ -152,10 +147,8 @@ pub fn partition_for(key: &str, partitions: i32) -> i32 {
 
 pub(crate) fn partition_for_hash(hash: i32, partitions: i32) -> i32 {
     // The minimum int has no absolute value; Kafka uses 0 for it.
-    hash.checked_abs()
-        .unwrap_or(0)
-        .checked_rem(partitions)
-        .unwrap_or(0)
+    let magnitude = hash.checked_abs().unwrap_or(0);
+    magnitude.checked_rem(partitions).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -41,6 +41,7 @@ pub(super) struct MetadataChanges {
 }
 
 impl MetadataView {
+    /// Applies a metadata change, and returns the commands that pass it on to the shards.
     pub fn apply(
         &mut self,
         image: &Image,
@@ -52,68 +53,82 @@ impl MetadataView {
         if self.update_topics(image, delta, is_first) {
             all.push(Command::SetTopics(self.topics.clone()));
         }
-        let affected: Vec<String> = if self.update_managed(delta, broker, is_first) {
+
+        let affected_groups: Vec<String> = if self.update_managed(delta, broker, is_first) {
             all.push(Command::SetManagedConfig(self.managed.clone()));
+
             // Update all groups with their own settings, because they inherit the other settings
             // from the broker.
-            let own = image
+            let configured = image
                 .configs
                 .of_kind(ConfigKind::Group)
                 .map(|(name, _)| name);
-            let had_own = self.groups.keys().map(String::as_str);
-            own.chain(had_own).map(str::to_owned).collect()
+            let previously_configured = self.groups.keys().map(String::as_str);
+            configured
+                .chain(previously_configured)
+                .map(str::to_owned)
+                .collect()
         } else {
-            let changed = delta.configs.iter();
-            let changed = changed.filter(|resource| resource.kind == ConfigKind::Group);
-            changed.map(|resource| resource.name.clone()).collect()
+            delta
+                .configs
+                .iter()
+                .filter(|resource| resource.kind == ConfigKind::Group)
+                .map(|resource| resource.name.clone())
+                .collect()
         };
-        let changed = affected
-            .into_iter()
-            .filter_map(|group| self.update_group(group, image, broker));
-        MetadataChanges {
-            all,
-            groups: changed.collect(),
+
+        let mut groups = Vec::new();
+        for group in affected_groups {
+            if let Some(command) = self.update_group(&group, image, broker) {
+                groups.push((group, command));
+            }
         }
+
+        MetadataChanges { all, groups }
     }
 
     /// Returns the complete state for a new shard that coordinates these groups.
     pub fn full_state(&self, is_of_shard: impl Fn(&str) -> bool) -> impl Iterator<Item = Command> {
+        let topics = Command::SetTopics(self.topics.clone());
         let groups = self
             .groups
             .iter()
-            .filter(move |(group, _)| is_of_shard(group));
-        let groups = groups
+            .filter(move |(group, _)| is_of_shard(group))
             .map(|(group, config)| Command::SetGroupConfig(group.clone(), Some(config.clone())));
-        [Command::SetTopics(self.topics.clone())]
-            .into_iter()
-            .chain(groups)
+        std::iter::once(topics).chain(groups)
     }
 
     /// Returns whether anything has changed that is visible to groups.
     fn update_topics(&mut self, image: &Image, delta: &Delta, is_first: bool) -> bool {
         let version = image.offset.max(NO_VERSION + 1);
+
+        // The rack of a broker may appear in any topic, so a change rebuilds all of them.
         let racks_changed = !delta.brokers.is_empty() && self.update_racks(image);
         if is_first || racks_changed {
             let topics = image.topics.iter().map(|topic| self.topic(topic));
             self.topics = Arc::new(Topics::new(version, topics));
             return true;
         }
+
         let is_known = |id: &Uuid| self.topics.by_id(*id).is_some();
-        let gone: Vec<Uuid> = delta
+        let deleted: Vec<Uuid> = delta
             .deleted_topics
             .keys()
             .copied()
             .filter(is_known)
             .collect();
-        let named = delta.topics.keys().filter_map(|id| image.topics.by_id(*id));
-        let changed: Vec<Topic> = named
+        let changed: Vec<Topic> = delta
+            .topics
+            .keys()
+            .filter_map(|id| image.topics.by_id(*id))
             .map(|topic| self.topic(topic))
             .filter(|topic| self.topics.by_id(topic.id) != Some(topic))
             .collect();
-        if gone.is_empty() && changed.is_empty() {
+        if deleted.is_empty() && changed.is_empty() {
             return false;
         }
-        self.topics = Arc::new(self.topics.changed(version, gone, changed));
+
+        self.topics = Arc::new(self.topics.changed(version, deleted, changed));
         true
     }
 
@@ -123,29 +138,37 @@ impl MetadataView {
         if !is_first && !delta.configs.iter().any(is_broker) {
             return false;
         }
+
         let managed = managed_config(broker);
         let has_changed = managed != self.managed;
         self.managed = managed;
         has_changed
     }
 
+    /// Returns whether the rack of a broker has changed.
     fn update_racks(&mut self, image: &Image) -> bool {
-        let brokers = image.brokers.values();
-        let racks = brokers.filter_map(|broker| Some((broker.id, broker.rack.clone()?)));
-        let racks: BTreeMap<i32, String> = racks.collect();
+        let racks: BTreeMap<i32, String> = image
+            .brokers
+            .values()
+            .filter_map(|broker| Some((broker.id, broker.rack.clone()?)))
+            .collect();
+
         let has_changed = racks != self.racks;
         self.racks = racks;
         has_changed
     }
 
+    /// Returns the parts of a topic that assignors use.
     fn topic(&self, topic: &image::Topic) -> Topic {
         let racks = |partition: &Arc<Partition>| {
-            let racks = partition
+            partition
                 .replicas
                 .iter()
-                .filter_map(|id| self.racks.get(id));
-            racks.cloned().collect()
+                .filter_map(|id| self.racks.get(id))
+                .cloned()
+                .collect()
         };
+
         Topic {
             id: topic.id,
             name: topic.name.clone(),
@@ -156,24 +179,30 @@ impl MetadataView {
     /// Returns the command for the group's shard if its settings have changed.
     fn update_group(
         &mut self,
-        group: String,
+        group: &str,
         image: &Image,
         broker: &EffectiveConfig,
-    ) -> Option<(String, Command)> {
-        let own = image
+    ) -> Option<Command> {
+        let resource = ConfigResource::new(ConfigKind::Group, group);
+        let overrides = image
             .configs
-            .get(&ConfigResource::new(ConfigKind::Group, group.as_str()));
-        let own = own
+            .get(&resource)
             .iter()
-            .map(|(key, value)| (key.as_str(), value.as_str()));
-        let config = group_managed_config(broker, &own.collect());
-        let differs = config != self.managed;
-        let config = differs.then_some(config);
-        let before = match config.clone() {
-            Some(config) => self.groups.insert(group.clone(), config),
-            None => self.groups.remove(&group),
+            .map(|(key, value)| (key.as_str(), value.as_str()))
+            .collect();
+        let config = group_managed_config(broker, &overrides);
+
+        // A group whose settings equal the broker's needs no entry.
+        let config = (config != self.managed).then_some(config);
+        let previous = match &config {
+            Some(config) => self.groups.insert(group.to_owned(), config.clone()),
+            None => self.groups.remove(group),
         };
-        (before != config).then(|| (group.clone(), Command::SetGroupConfig(group, config)))
+
+        if previous == config {
+            return None;
+        }
+        Some(Command::SetGroupConfig(group.to_owned(), config))
     }
 }
 
@@ -194,7 +223,7 @@ mod tests {
     #[derive(Default)]
     struct World {
         image: Image,
-        known: MetadataView,
+        view: MetadataView,
     }
 
     impl World {
@@ -205,6 +234,7 @@ mod tests {
                 let offset = self.image.offset + 1;
                 self.image.apply(record, offset, &mut delta).unwrap();
             }
+
             let source = Source {
                 file: None,
                 overrides: &[],
@@ -215,17 +245,15 @@ mod tests {
             let dynamic = dynamic
                 .iter()
                 .map(|(key, value)| (key.as_str(), value.as_str()));
-            let changes = self.known.apply(
-                &self.image,
-                &delta,
-                &EffectiveConfig::new(file, dynamic, []),
-            );
+            let broker = EffectiveConfig::new(file, dynamic, []);
+            let changes = self.view.apply(&self.image, &delta, &broker);
+
             let groups = changes.groups.into_iter().map(|(_, command)| command);
             changes
                 .all
                 .into_iter()
                 .chain(groups)
-                .map(|one| shown(&one))
+                .map(|command| shown(&command))
                 .collect()
         }
     }
@@ -296,6 +324,7 @@ mod tests {
         assert_eq!(world.change(&[broker(1, None)]), ["topics of 1:"]);
         let created = [topic("t"), partition(0, &[1, 2])];
         assert_eq!(world.change(&created), ["topics of 3: t [[]]"]);
+
         let leader = PartitionChangeRecord {
             topic_id: TOPIC,
             partition_id: 0,
@@ -304,6 +333,7 @@ mod tests {
         };
         assert_eq!(world.change(&[leader.into()]), [""; 0]);
         assert_eq!(world.change(&[broker(2, None)]), [""; 0]);
+
         assert_eq!(
             world.change(&[broker(2, Some("b"))]),
             [r#"topics of 6: t [["b"]]"#]
@@ -312,6 +342,7 @@ mod tests {
             world.change(&[partition(1, &[1])]),
             [r#"topics of 7: t [["b"], []]"#]
         );
+
         let gone = RemoveTopicRecord { topic_id: TOPIC };
         assert_eq!(world.change(&[gone.into()]), ["topics of 8:"]);
     }
@@ -322,6 +353,7 @@ mod tests {
         const INTERVAL: &str = "group.consumer.assignment.interval.ms";
         let mut world = World::default();
         world.change(&[broker(1, None)]);
+
         let heartbeat = |value| config(GROUP, "g", "consumer.heartbeat.interval.ms", value);
         let share = config(GROUP, "other", "share.auto.offset.reset", Some("earliest"));
         assert_eq!(
@@ -329,8 +361,10 @@ mod tests {
             [""; 0],
             "the least is what the broker has anyway"
         );
+
         let changed = world.change(&[heartbeat(Some("7000"))]);
         assert_eq!(changed, ["g: session 45000 heartbeat 7000 assignment 1000"]);
+
         let of_all = config(ConfigKind::Broker, "", INTERVAL, Some("300"));
         assert_eq!(
             world.change(&[of_all]),
@@ -339,13 +373,15 @@ mod tests {
                 "g: session 45000 heartbeat 7000 assignment 300"
             ]
         );
-        let everything = world.known.full_state(|group| group == "g");
+
+        let everything = world.view.full_state(|group| group == "g");
         let everything: Vec<String> = everything.map(|command| shown(&command)).collect();
         assert_eq!(
             everything[1..],
             ["g: session 45000 heartbeat 7000 assignment 300"]
         );
-        assert_eq!(world.known.full_state(|_| false).count(), 1);
+        assert_eq!(world.view.full_state(|_| false).count(), 1);
+
         assert_eq!(world.change(&[heartbeat(None)]), ["g: as the broker"]);
     }
 }

@@ -6,7 +6,7 @@
 //! `metadata_view` the topics that consumer groups subscribe to, and `regexes` resolves their
 //! regular expressions.
 
-mod group_settings;
+pub(crate) mod group_settings;
 pub mod internal_topics;
 mod metadata_view;
 mod regexes;
@@ -36,12 +36,15 @@ use internal_topics::CONSUMER_OFFSETS;
 use metadata_view::{MetadataChanges, MetadataView};
 use regexes::RegexWorker;
 
+/// Routes group requests and metadata changes to the shards of `__consumer_offsets`.
 pub struct GroupCoordinator {
     options: GroupOptions,
     clock: Arc<dyn Clock>,
     runtime: Handle,
     shards: Shards<GroupShard>,
-    known: Mutex<MetadataView>,
+    /// The metadata that the shards have received. It is locked while a shard opens, so that the
+    /// shard misses no change.
+    metadata: Mutex<MetadataView>,
     /// Permits for the threads that resolve regular expressions.
     regex_threads: Arc<Semaphore>,
 }
@@ -56,12 +59,13 @@ impl GroupCoordinator {
             options,
             clock,
             runtime,
-            known: Mutex::default(),
+            metadata: Mutex::default(),
         });
-        coordinator.runtime.spawn(critical(
-            "offset expiration",
-            expire_regularly(Arc::downgrade(&coordinator), interval),
-        ));
+
+        let expiration = expire_regularly(Arc::downgrade(&coordinator), interval);
+        coordinator
+            .runtime
+            .spawn(critical("offset expiration", expiration));
         coordinator
     }
 
@@ -105,7 +109,13 @@ impl GroupCoordinator {
         let shard = self.shards.get(self.partition_for(group_id));
         let response =
             shard.map(|shard| shard.submit_in(Some(transaction), request.into_command()));
-        async move { R::response(response.ok_or(ErrorCode::NotCoordinator)?.await) }
+
+        async move {
+            match response {
+                Some(response) => R::response(response.await),
+                None => Err(ErrorCode::NotCoordinator),
+            }
+        }
     }
 
     /// Ends a producer's transaction in a partition: its pending offsets are committed or
@@ -117,7 +127,13 @@ impl GroupCoordinator {
     ) -> impl Future<Output = Result<(), ErrorCode>> + Send + use<> {
         let shard = self.shards.get(partition);
         let ended = shard.map(|shard| shard.end_transaction(marker));
-        async move { ended.ok_or(ErrorCode::NotCoordinator)?.await }
+
+        async move {
+            match ended {
+                Some(ended) => ended.await,
+                None => Err(ErrorCode::NotCoordinator),
+            }
+        }
     }
 
     /// Returns the partitions that this node coordinates, including partitions that are still
@@ -143,10 +159,13 @@ impl GroupCoordinator {
         if !deleted.is_empty() {
             self.submit_to_all(&Command::TopicsDeleted(deleted));
         }
-        let mut known = self.known.lock();
-        self.notify_shards(known.apply(image, delta, &replicas.config()));
+
+        let mut metadata = self.metadata.lock();
+        let changes = metadata.apply(image, delta, &replicas.config());
+        self.notify_shards(changes);
+
         self.shards.apply(image, delta, replicas, |partition, _| {
-            self.open(partition, &known)
+            self.open(partition, &metadata)
         });
     }
 
@@ -160,16 +179,18 @@ impl GroupCoordinator {
         self.shards.close();
     }
 
+    /// Replaces a shard that has panicked.
     fn reload(self: &Arc<Self>, index: i32) {
-        let known = self.known.lock();
+        let metadata = self.metadata.lock();
         self.shards
-            .reload(index, |partition, _| self.open(partition, &known));
+            .reload(index, |partition, _| self.open(partition, &metadata));
     }
 
+    /// Starts the shard of a partition, and its worker for regular expressions.
     fn open(
         self: &Arc<Self>,
         partition: Arc<Partition>,
-        known: &MetadataView,
+        metadata: &MetadataView,
     ) -> ShardHandle<GroupShard> {
         let index = partition.name().partition;
         let options = LoopOptions {
@@ -179,25 +200,28 @@ impl GroupCoordinator {
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
         };
+
         let coordinator = Arc::downgrade(self);
         let reload = move || {
             if let Some(coordinator) = coordinator.upgrade() {
                 coordinator.reload(index);
             }
         };
+
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
-        let config = GroupConfig {
-            managed: Arc::new(known.managed.clone()),
+        let config = Arc::new(GroupConfig {
+            managed: Arc::new(metadata.managed.clone()),
             ..GroupConfig::clone(&self.options.groups)
-        };
-        let config = Arc::new(config);
+        });
         let new_machine = move || GroupShard::new(config.clone());
         let handle = ShardHandle::open(new_machine, log, options, &self.runtime, reload);
+
         // No other caller can access the shard yet, so the metadata comes before all other
         // commands.
-        for command in known.full_state(|group| self.partition_for(group) == index) {
+        for command in metadata.full_state(|group| self.partition_for(group) == index) {
             handle.notify(command);
         }
+
         let worker = RegexWorker {
             shard: handle.clone(),
             threads: self.regex_threads.clone(),
@@ -210,6 +234,7 @@ impl GroupCoordinator {
         for command in &changes.all {
             self.submit_to_all(command);
         }
+
         for (group, command) in changes.groups {
             if let Some(shard) = self.shards.get(self.partition_for(&group)) {
                 shard.notify(command);
@@ -222,6 +247,7 @@ impl GroupCoordinator {
     }
 }
 
+/// Deletes expired offsets at intervals, until the coordinator is dropped.
 async fn expire_regularly(coordinator: Weak<GroupCoordinator>, interval: Duration) {
     loop {
         tokio::time::sleep(interval).await;

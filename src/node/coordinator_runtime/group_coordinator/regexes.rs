@@ -15,6 +15,9 @@ use crate::coordinator_loop::ShardHandle;
 /// thousands of topics.
 const RESOLUTION_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// Maximum length of an expression in the log. An expression can be as long as a request.
+const LOGGED_CHARS_MAX: usize = 200;
+
 #[derive(Clone)]
 pub(super) struct RegexWorker {
     pub shard: ShardHandle<GroupShard>,
@@ -29,10 +32,8 @@ impl RegexWorker {
             self.shard.submit_after_load(Command::NextResolutions).await
         {
             for resolution in resolutions {
-                tokio::spawn(critical(
-                    "regex resolution",
-                    self.clone().resolve(resolution),
-                ));
+                let task = self.clone().resolve(resolution);
+                tokio::spawn(critical("regex resolution", task));
             }
         }
     }
@@ -43,17 +44,20 @@ impl RegexWorker {
             Ok(_thread) => spawn_blocking(move || run(resolution)).await.ok(),
             Err(_) => None,
         };
+
+        // The shard gets a result even if the thread has failed.
         let resolved = resolved.unwrap_or_else(|| ResolvedRegexes::none(group_id));
         self.shard.notify(Command::RegexesResolved(resolved));
     }
 }
 
+/// Matches the expressions of one group against the topics. Blocks.
 fn run(resolution: RegexResolution) -> ResolvedRegexes {
     let deadline = Instant::now() + RESOLUTION_TIME_MAX;
     let resolved = resolution.run(|| Instant::now() < deadline);
+
     if let Some((regex, error)) = resolved.new_failures().next() {
-        // Shortened for the log, because an expression can be as long as a request.
-        let regex: String = regex.chars().take(200).collect();
+        let regex: String = regex.chars().take(LOGGED_CHARS_MAX).collect();
         tracing::warn!(
             group = %resolved.group_id,
             regex,

@@ -5,6 +5,7 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_peers::list_offsets::OffsetSpec;
 
 use super::SharePersister;
+use crate::other_brokers::OtherBroker;
 
 /// Replica id that consumers use in ListOffsets requests. For a consumer, the leader returns the
 /// end of the committed records, not the log end offset.
@@ -12,35 +13,55 @@ const CONSUMER: i32 = -1;
 const ANY_EPOCH: i32 = -1;
 
 impl SharePersister {
+    /// Returns the high watermark of a partition from its leader.
     pub async fn end_offset(&self, partition: &TopicPartition) -> Result<i64, ErrorCode> {
         let image = self.local.image.load_full();
         let state = image.partition(&partition.topic, partition.partition);
         let leader = state.ok_or(ErrorCode::UnknownTopicOrPartition)?.leader;
-        let others = self.others.as_ref();
-        if let Some(others) = others.filter(|others| others.node_id != leader) {
-            let leader = others
-                .get(&image, leader)
-                .ok_or(ErrorCode::LeaderNotAvailable)?;
-            let latest = OffsetSpec::Latest;
-            let request =
-                leader
-                    .peer
-                    .list_offset(CONSUMER, partition, ANY_EPOCH, latest, leader.limit);
-            let (offset, _) = leader
-                .unless_fenced(request)
-                .await
-                .map_err(|_| ErrorCode::LeaderNotAvailable)??;
-            return Ok(offset);
+
+        match &self.others {
+            Some(others) if others.node_id != leader => {
+                let leader = others
+                    .get(&image, leader)
+                    .ok_or(ErrorCode::LeaderNotAvailable)?;
+                remote_end_offset(&leader, partition).await
+            }
+            _ => self.local_end_offset(partition),
         }
+    }
+
+    fn local_end_offset(&self, partition: &TopicPartition) -> Result<i64, ErrorCode> {
         let replica = self
             .local
             .replicas
-            .by_name(&partition.topic, partition.partition);
-        let replica = replica.ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let checked = replica
+            .by_name(&partition.topic, partition.partition)
+            .ok_or(ErrorCode::NotLeaderOrFollower)?;
+
+        replica
             .check_leader(ANY_EPOCH)
-            .and_then(|()| replica.check_offsets_available());
-        checked.map_err(|error| error.code())?;
+            .map_err(|error| error.code())?;
+        replica
+            .check_offsets_available()
+            .map_err(|error| error.code())?;
         Ok(replica.log().high_watermark())
     }
+}
+
+async fn remote_end_offset(
+    leader: &OtherBroker,
+    partition: &TopicPartition,
+) -> Result<i64, ErrorCode> {
+    let request = leader.peer.list_offset(
+        CONSUMER,
+        partition,
+        ANY_EPOCH,
+        OffsetSpec::Latest,
+        leader.limit,
+    );
+    let Ok(response) = leader.unless_fenced(request).await else {
+        return Err(ErrorCode::LeaderNotAvailable);
+    };
+
+    let (offset, _) = response?;
+    Ok(offset)
 }

@@ -34,6 +34,7 @@ use tracing::{debug, warn};
 use super::coordinator_loop::partition_log::PartitionLog;
 use super::coordinator_loop::shards::Shards;
 use super::coordinator_loop::{LoopOptions, ShardHandle};
+use super::group_coordinator::group_settings::codec;
 use super::group_coordinator::internal_topics::SHARE_GROUP_STATE;
 
 pub use persister::SharePersister;
@@ -48,6 +49,7 @@ pub struct ShareOptions {
     pub codec: Codec,
     pub commit_timeout: Duration,
     pub load_buffer_bytes: usize,
+    /// Interval at which obsolete records are deleted.
     pub prune_interval: Duration,
 }
 
@@ -55,31 +57,28 @@ impl ShareOptions {
     pub fn new(node_id: i32, config: &impl Settings) -> Self {
         let millis =
             |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
-        let refresh_interval = keys::SHARE_COORDINATOR_COLD_PARTITION_SNAPSHOT_INTERVAL_MS;
-        let codec =
-            i16::try_from(config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC));
+        let updates_per_snapshot =
+            config.get(keys::SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT);
+        let refresh_interval_ms =
+            config.get(keys::SHARE_COORDINATOR_COLD_PARTITION_SNAPSHOT_INTERVAL_MS);
+        let load_buffer_bytes = config.get(keys::SHARE_COORDINATOR_LOAD_BUFFER_SIZE);
+
         Self {
             node_id,
             states: ShareStateConfig {
-                updates_per_snapshot: config
-                    .get(keys::SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT),
-                refresh_interval_ms: config.get(refresh_interval).into(),
+                updates_per_snapshot,
+                refresh_interval_ms: refresh_interval_ms.into(),
             },
             partitions: config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS),
-            codec: codec
-                .ok()
-                .and_then(|codec| Codec::from_attributes(codec).ok())
-                .unwrap_or(Codec::None),
+            codec: codec(config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC)),
             commit_timeout: millis(keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS),
-            load_buffer_bytes: usize::try_from(
-                config.get(keys::SHARE_COORDINATOR_LOAD_BUFFER_SIZE),
-            )
-            .unwrap_or(0),
+            load_buffer_bytes: usize::try_from(load_buffer_bytes).unwrap_or(0),
             prune_interval: millis(keys::SHARE_COORDINATOR_STATE_TOPIC_PRUNE_INTERVAL_MS),
         }
     }
 }
 
+/// Routes operations on share state and metadata changes to the shards of `__share_group_state`.
 pub struct ShareCoordinator {
     options: ShareOptions,
     clock: Arc<dyn Clock>,
@@ -105,14 +104,13 @@ impl ShareCoordinator {
             image: ArcSwap::from_pointee(Image::empty()),
             replicas,
         });
-        let (refreshed, pruned) = (Arc::downgrade(&coordinator), Arc::downgrade(&coordinator));
-        coordinator.runtime.spawn(critical(
-            "share state snapshots",
-            refresh_regularly(refreshed),
-        ));
-        coordinator
-            .runtime
-            .spawn(critical("share state pruning", prune_regularly(pruned)));
+
+        let runtime = &coordinator.runtime;
+        let snapshots = refresh_regularly(Arc::downgrade(&coordinator));
+        runtime.spawn(critical("share state snapshots", snapshots));
+        let pruning = prune_regularly(Arc::downgrade(&coordinator));
+        runtime.spawn(critical("share state pruning", pruning));
+
         coordinator
     }
 
@@ -133,6 +131,7 @@ impl ShareCoordinator {
             key,
             operation,
         };
+
         self.shards.submit(partition, Command::OfPartition(command))
     }
 
@@ -144,6 +143,7 @@ impl ShareCoordinator {
         state.has_leader().then_some(state.leader)
     }
 
+    /// Like [`Self::partition_for_text`], but continues from the hash code of the group id.
     fn partition_for(&self, key: &ShareStateKey, group_hash: i32) -> i32 {
         let topic_id = uuid_to_string(key.topic_id);
         let suffix = format!(":{topic_id}:{}", key.partition);
@@ -161,11 +161,13 @@ impl ShareCoordinator {
     /// has applied the same change.
     pub fn apply(self: &Arc<Self>, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {
         self.image.store(image.clone());
+
         let deleted: BTreeSet<Uuid> = delta.deleted_topics.keys().copied().collect();
         if !deleted.is_empty() {
             self.shards
                 .for_each(|shard| shard.notify(Command::TopicsDeleted(deleted.clone())));
         }
+
         self.shards
             .apply(image, delta, replicas, |partition, _| self.open(partition));
     }
@@ -175,11 +177,13 @@ impl ShareCoordinator {
         self.shards.close();
     }
 
+    /// Replaces a shard that has panicked.
     fn reload(self: &Arc<Self>, index: i32) {
         self.shards
             .reload(index, |partition, _| self.open(partition));
     }
 
+    /// Starts the shard of a partition.
     fn open(self: &Arc<Self>, partition: Arc<Partition>) -> ShardHandle<ShareStateShard> {
         let options = LoopOptions {
             name: partition.name().to_string().into(),
@@ -188,6 +192,7 @@ impl ShareCoordinator {
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
         };
+
         let index = partition.name().partition;
         let coordinator = Arc::downgrade(self);
         let reload = move || {
@@ -195,6 +200,7 @@ impl ShareCoordinator {
                 coordinator.reload(index);
             }
         };
+
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
         let config = self.options.states.clone();
         let new_machine = move || ShareStateShard::new(config.clone());
@@ -205,10 +211,13 @@ impl ShareCoordinator {
     async fn prune(&self) {
         for index in self.shards.led() {
             let needed = self.shards.submit(index, Command::FindFirstNeeded).await;
-            let partition = self.replicas.by_name(SHARE_GROUP_STATE, index);
-            let (Response::FirstNeeded(Some(offset)), Some(partition)) = (needed, partition) else {
+            let Response::FirstNeeded(Some(offset)) = needed else {
                 continue;
             };
+            let Some(partition) = self.replicas.by_name(SHARE_GROUP_STATE, index) else {
+                continue;
+            };
+
             // Runs on a blocking thread, because the log may be rolling or syncing.
             let deleted = spawn_blocking(move || partition.delete_records_before(offset));
             match deleted.await {
@@ -226,15 +235,16 @@ impl ShareCoordinator {
     }
 }
 
+/// Makes the shards write new snapshots of idle share partitions, so that their old records can be
+/// pruned. Runs until the coordinator is dropped.
 async fn refresh_regularly(coordinator: Weak<ShareCoordinator>) {
     while let Some(interval_ms) = coordinator
         .upgrade()
         .map(|coordinator| coordinator.options.states.refresh_interval_ms)
     {
-        tokio::time::sleep(Duration::from_millis(
-            u64::try_from(interval_ms).unwrap_or(0),
-        ))
-        .await;
+        let interval = Duration::from_millis(u64::try_from(interval_ms).unwrap_or(0));
+        tokio::time::sleep(interval).await;
+
         if let Some(coordinator) = coordinator.upgrade() {
             coordinator
                 .shards
@@ -243,12 +253,14 @@ async fn refresh_regularly(coordinator: Weak<ShareCoordinator>) {
     }
 }
 
+/// Deletes obsolete records at intervals, until the coordinator is dropped.
 async fn prune_regularly(coordinator: Weak<ShareCoordinator>) {
     while let Some(interval) = coordinator
         .upgrade()
         .map(|coordinator| coordinator.options.prune_interval)
     {
         tokio::time::sleep(interval).await;
+
         if let Some(coordinator) = coordinator.upgrade() {
             coordinator.prune().await;
         }

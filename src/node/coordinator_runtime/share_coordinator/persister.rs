@@ -38,6 +38,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// record contains.
 const GROUP_ID_BYTES_MAX: usize = 1 << 20;
 
+/// Sends operations on share state to the responsible coordinator, and retries them.
 pub struct SharePersister {
     pub local: Arc<ShareCoordinator>,
     /// `None` if no connections to other brokers are configured; such a node is the only broker.
@@ -60,12 +61,8 @@ impl SharePersister {
         }
 
         let group_id = &Arc::<str>::from(group_id);
-        let ask = |(partition, operation): (TopicIdPartition, R)| async move {
-            let key = ShareStateKey {
-                group_id: Arc::clone(group_id),
-                topic_id: partition.topic_id,
-                partition: partition.partition,
-            };
+        let submit = |(partition, operation): (TopicIdPartition, R)| async move {
+            let key = state_key(Arc::clone(group_id), partition);
             (partition, self.submit(key, operation).await)
         };
 
@@ -73,7 +70,7 @@ impl SharePersister {
         let mut results = Vec::with_capacity(operations.len());
         let mut operations = operations.into_iter();
         while operations.len() > 0 {
-            let started = Vec::from_iter(operations.by_ref().take(concurrent).map(ask));
+            let started = Vec::from_iter(operations.by_ref().take(concurrent).map(submit));
             results.extend(join_all(started).await);
         }
         results
@@ -87,29 +84,28 @@ impl SharePersister {
         partitions: impl IntoIterator<Item = TopicIdPartition>,
     ) -> Vec<(TopicIdPartition, StateSummary)> {
         let group_id = &Arc::<str>::from(group_id);
-        let ask = |partition: TopicIdPartition| async move {
-            let key = ShareStateKey {
-                group_id: Arc::clone(group_id),
-                topic_id: partition.topic_id,
-                partition: partition.partition,
-            };
-            // Skip partitions without a coordinator: a read-only query must not create the topic
-            // `__share_group_state`.
-            self.local.broker_for(&key)?;
-            let response = timeout(
-                QUERY_TIMEOUT,
-                self.try_submit(&key, &StateOperation::Summarize),
-            )
-            .await;
-            Some((
-                partition,
-                response.ok()?.and_then(SummarizeState::response).ok()?,
-            ))
+        let summarize = |partition: TopicIdPartition| async move {
+            let key = state_key(Arc::clone(group_id), partition);
+            Some((partition, self.summary(&key).await?))
         };
-        let summaries = join_all(partitions.into_iter().map(ask)).await;
+
+        let summaries = join_all(partitions.into_iter().map(summarize)).await;
         summaries.into_iter().flatten().collect()
     }
 
+    async fn summary(&self, key: &ShareStateKey) -> Option<StateSummary> {
+        // Skip partitions without a coordinator: a read-only query must not create the topic
+        // `__share_group_state`.
+        self.local.broker_for(key)?;
+
+        let request = self.try_submit(key, &StateOperation::Summarize);
+        let Ok(Ok(response)) = timeout(QUERY_TIMEOUT, request).await else {
+            return None;
+        };
+        SummarizeState::response(response).ok()
+    }
+
+    /// Runs one operation, and retries it with a backoff after temporary errors.
     async fn submit<R: Request<StateOperation, Response>>(
         &self,
         key: ShareStateKey,
@@ -117,6 +113,7 @@ impl SharePersister {
     ) -> Result<R::Response, ErrorCode> {
         let operation = request.into_command();
         let mut pause = PAUSE_MIN;
+
         loop {
             let response = match self.try_submit(&key, &operation).await {
                 Ok(response) => response,
@@ -125,11 +122,13 @@ impl SharePersister {
             if !is_retriable(&response) || pause > PAUSE_MAX {
                 return R::response(response);
             }
+
             tokio::time::sleep(pause).await;
             pause *= 2;
         }
     }
 
+    /// Makes one attempt to run an operation.
     async fn try_submit(
         &self,
         key: &ShareStateKey,
@@ -139,20 +138,33 @@ impl SharePersister {
             Some(coordinator) => coordinator,
             None => self.find_coordinator(key).await?,
         };
-        let others = self.others.as_ref();
-        let Some(others) = others.filter(|others| others.node_id != coordinator) else {
-            let group_hash = java_hash_code(&key.group_id);
-            return Ok(self
-                .local
-                .submit(key.clone(), group_hash, operation.clone())
-                .await);
+
+        let response = match &self.others {
+            Some(others) if others.node_id != coordinator => {
+                self.submit_remote(others, coordinator, key, operation)
+                    .await
+            }
+            _ => {
+                let group_hash = java_hash_code(&key.group_id);
+                self.local
+                    .submit(key.clone(), group_hash, operation.clone())
+                    .await
+            }
         };
-        let partition = TopicIdPartition {
-            topic_id: key.topic_id,
-            partition: key.partition,
-        };
-        let (local, others, group_id) =
-            (self.local.clone(), others.clone(), key.group_id.to_string());
+        Ok(response)
+    }
+
+    /// Adds an operation to the next request to the coordinator on another node.
+    async fn submit_remote(
+        &self,
+        others: &Arc<OtherBrokers>,
+        coordinator: i32,
+        key: &ShareStateKey,
+        operation: &StateOperation,
+    ) -> Response {
+        let local = self.local.clone();
+        let others = others.clone();
+        let group_id = key.group_id.to_string();
         let send = move |operations| {
             send(
                 local.clone(),
@@ -162,11 +174,15 @@ impl SharePersister {
                 operations,
             )
         };
+
         let destination = (coordinator, key.group_id.to_string());
-        Ok(self
-            .batcher
+        let partition = TopicIdPartition {
+            topic_id: key.topic_id,
+            partition: key.partition,
+        };
+        self.batcher
             .submit(destination, (partition, operation.clone()), send)
-            .await)
+            .await
     }
 
     /// Returns the coordinator of a share partition, and creates the topic `__share_group_state` if
@@ -184,6 +200,7 @@ impl SharePersister {
                 .ensure(&*self.config, &self.controller)
                 .await?;
         }
+
         self.local
             .broker_for(key)
             .ok_or(ErrorCode::CoordinatorNotAvailable)
@@ -201,28 +218,25 @@ async fn send(
 ) -> Responses {
     let partitions: Vec<TopicIdPartition> =
         operations.iter().map(|(partition, _)| *partition).collect();
+
     let coordinator = others.get(&local.image.load_full(), coordinator);
-    let responses = match coordinator {
-        Some(coordinator) => coordinator
-            .unless_fenced(remote_coordinator::send_operations(
-                &coordinator.peer,
-                group_id,
-                operations,
-                coordinator.limit,
-            ))
-            .await
-            .ok(),
-        None => None,
-    };
-    responses.unwrap_or_else(|| {
-        let unavailable = |partition| {
-            (
-                partition,
-                Response::Failed(ErrorCode::CoordinatorNotAvailable),
-            )
-        };
-        partitions.into_iter().map(unavailable).collect()
-    })
+    if let Some(coordinator) = coordinator {
+        let request = remote_coordinator::send_operations(
+            &coordinator.peer,
+            group_id,
+            operations,
+            coordinator.limit,
+        );
+        if let Ok(responses) = coordinator.unless_fenced(request).await {
+            return responses;
+        }
+    }
+
+    let unavailable = || Response::Failed(ErrorCode::CoordinatorNotAvailable);
+    partitions
+        .into_iter()
+        .map(|partition| (partition, unavailable()))
+        .collect()
 }
 
 /// Returns whether the error is temporary.
@@ -246,9 +260,8 @@ impl ShareStates for SharePersister {
         leader_epoch: i32,
     ) -> BoxFuture<'static, Result<ShareState, ErrorCode>> {
         async move {
-            let state = self
-                .submit(state_key(key), ReadState { leader_epoch })
-                .await?;
+            let key = state_key(key.group_id.into(), key.partition);
+            let state = self.submit(key, ReadState { leader_epoch }).await?;
             Ok(ShareState {
                 state_epoch: state.state_epoch,
                 start_offset: state.start_offset,
@@ -270,14 +283,19 @@ impl ShareStates for SharePersister {
             delivery_complete_count: change.delivery_complete_count,
             batches: change.batches,
         };
-        async move { self.submit(state_key(key), change).await }.boxed()
+
+        async move {
+            let key = state_key(key.group_id.into(), key.partition);
+            self.submit(key, change).await
+        }
+        .boxed()
     }
 }
 
-fn state_key(key: SharePartitionKey) -> ShareStateKey {
+fn state_key(group_id: Arc<str>, partition: TopicIdPartition) -> ShareStateKey {
     ShareStateKey {
-        group_id: key.group_id.into(),
-        topic_id: key.partition.topic_id,
-        partition: key.partition.partition,
+        group_id,
+        topic_id: partition.topic_id,
+        partition: partition.partition,
     }
 }

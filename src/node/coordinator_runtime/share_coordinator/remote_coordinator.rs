@@ -18,6 +18,7 @@ pub async fn send_operations(
     let Some((_, first)) = operations.first() else {
         return Ok(Responses::new());
     };
+
     match first {
         StateOperation::Initialize { .. } => {
             call::<initialize::Request>(peer, group_id, operations, limit).await
@@ -33,6 +34,7 @@ pub async fn send_operations(
     }
 }
 
+/// Converts the operations to a request of type `C`, sends it, and converts the response.
 async fn call<C: OperationCall>(
     peer: &Peer,
     group_id: String,
@@ -42,11 +44,14 @@ async fn call<C: OperationCall>(
     let partitions = operations.into_iter().filter_map(|(id, operation)| {
         Some((id.topic_id, C::request_partition(id.partition, operation)?))
     });
+
     let results = share_group_state::ask::<C>(peer, group_id, partitions.collect(), limit).await?;
-    let results = results.into_iter();
-    Ok(results
-        .map(|(id, result)| (id, result.map_or_else(Response::Failed, C::response)))
-        .collect())
+
+    let responses = results.into_iter().map(|(id, result)| match result {
+        Ok(result) => (id, C::response(result)),
+        Err(error) => (id, Response::Failed(error)),
+    });
+    Ok(responses.collect())
 }
 
 /// Request type of one kind of share state operation.
@@ -56,6 +61,8 @@ trait OperationCall: StateCall {
         partition: i32,
         operation: StateOperation,
     ) -> Option<Self::RequestPartition>;
+
+    /// Converts the result of a partition without an error.
     fn response(result: Self::ResponsePartition) -> Response;
 }
 
@@ -71,6 +78,7 @@ impl OperationCall for initialize::Request {
         else {
             return None;
         };
+
         Some(initialize::Partition {
             partition,
             state_epoch,

@@ -54,7 +54,7 @@ impl RequestBatcher {
     where
         F: Future<Output = Responses> + Send + 'static,
     {
-        let line = BatchKey {
+        let key = BatchKey {
             node_id,
             group_id,
             kind: discriminant(&operation),
@@ -65,62 +65,67 @@ impl RequestBatcher {
             operation,
             sender,
         };
-        match self.pending.lock().entry(line.clone()) {
+
+        match self.pending.lock().entry(key.clone()) {
             Entry::Occupied(mut waiting) => waiting.get_mut().push(batched),
             Entry::Vacant(entry) => {
                 entry.insert(vec![batched]);
-                tokio::spawn(critical(
-                    "share state requests",
-                    self.clone().serve(line, send),
-                ));
+                let task = self.clone().serve(key, send);
+                tokio::spawn(critical("share state requests", task));
             }
         }
+
         // Operations are dropped only when the node is being stopped.
         response
             .await
             .unwrap_or(Response::Failed(ErrorCode::CoordinatorNotAvailable))
     }
 
+    /// Sends the requests of one key, one after the other, until no operation waits.
     async fn serve<F>(
         self: Arc<Self>,
-        line: BatchKey,
+        key: BatchKey,
         send: impl Fn(BatchedPartitions) -> F + Send + 'static,
     ) where
         F: Future<Output = Responses> + Send,
     {
-        while let Some(batch) = self.next(&line) {
-            let (operations, waiting): (BatchedPartitions, Vec<_>) = batch
-                .into_iter()
-                .map(|batched| {
-                    (
-                        (batched.partition, batched.operation),
-                        (batched.partition, batched.sender),
-                    )
-                })
-                .unzip();
+        while let Some(batch) = self.next_batch(&key) {
+            let mut operations = Vec::with_capacity(batch.len());
+            let mut senders = Vec::with_capacity(batch.len());
+            for batched in batch {
+                operations.push((batched.partition, batched.operation));
+                senders.push((batched.partition, batched.sender));
+            }
+
             let mut responses = send(operations).await;
-            for (partition, sender) in waiting {
-                let left_out = Response::Failed(ErrorCode::UnknownServerError);
+
+            for (partition, sender) in senders {
+                let response = responses
+                    .remove(&partition)
+                    .unwrap_or(Response::Failed(ErrorCode::UnknownServerError));
                 // The caller may have stopped waiting.
-                let _ = sender.send(responses.remove(&partition).unwrap_or(left_out));
+                let _ = sender.send(response);
             }
         }
     }
 
-    /// Includes each partition only once, because a response identifies an operation only by its
-    /// partition.
-    fn next(&self, line: &BatchKey) -> Option<Vec<BatchedOperation>> {
-        let mut lines = self.pending.lock();
-        let waiting = lines.get_mut(line)?;
+    /// Takes the operations for the next request. If there are none, removes the key, so that the
+    /// next operation starts a new task.
+    fn next_batch(&self, key: &BatchKey) -> Option<Vec<BatchedOperation>> {
+        let mut pending = self.pending.lock();
+        let waiting = pending.get_mut(key)?;
         if waiting.is_empty() {
-            lines.remove(line);
+            pending.remove(key);
             return None;
         }
+
+        // A request includes each partition only once, because a response identifies an operation
+        // only by its partition.
         let mut seen = HashSet::new();
-        let (taken, left) = std::mem::take(waiting)
+        let (taken, postponed) = std::mem::take(waiting)
             .into_iter()
             .partition(|operation| seen.len() < PARTITIONS_MAX && seen.insert(operation.partition));
-        *waiting = left;
+        *waiting = postponed;
         Some(taken)
     }
 }
@@ -143,10 +148,9 @@ mod tests {
 
     /// Submits one operation per partition, and returns the partitions of each request.
     async fn requests(partitions: &[i32]) -> Vec<Vec<i32>> {
-        let (gathered, sent) = (
-            Arc::new(RequestBatcher::default()),
-            Arc::new(Mutex::new(Vec::new())),
-        );
+        let batcher = Arc::new(RequestBatcher::default());
+        let sent = Arc::new(Mutex::new(Vec::new()));
+
         let responded = sent.clone();
         let send = move |operations: BatchedPartitions| {
             let sent = responded.clone();
@@ -160,9 +164,10 @@ mod tests {
                 responded.map(|(id, _)| (id, Response::Done)).collect()
             }
         };
+
         let calls = partitions.iter().map(|index| {
             let operation = (partition(*index), StateOperation::Delete);
-            gathered.submit((1, "g".to_owned()), operation, send.clone())
+            batcher.submit((1, "g".to_owned()), operation, send.clone())
         });
         for (index, response) in partitions.iter().zip(join_all(calls).await) {
             let expected = match index {
@@ -171,7 +176,8 @@ mod tests {
             };
             assert_eq!(response, expected, "partition {index}");
         }
-        assert!(gathered.pending.lock().is_empty(), "a line is left behind");
+
+        assert!(batcher.pending.lock().is_empty(), "a key is left behind");
         let sent = sent.lock();
         sent.clone()
     }

@@ -29,26 +29,29 @@ impl MarkerSender for ClusterMarkers {
         if !image.has_several_brokers() {
             return self.local.send(image, markers);
         }
-        let sent = by_leader(&image, &markers, self.others.node_id).into_iter();
-        let sent = sent.map(|(leader, partitions)| {
+
+        let mut sends: Vec<Sending> = Vec::new();
+        for (leader, partitions) in by_leader(&image, &markers, self.others.node_id) {
             let markers = Markers {
                 partitions: Arc::new(partitions),
                 ..markers.clone()
             };
-            if leader == self.others.node_id {
+            let sending = if leader == self.others.node_id {
                 self.local.send(image.clone(), markers)
             } else {
                 self.send_to(&image, leader, &markers)
-            }
-        });
-        let sent: Vec<Sending> = sent.collect();
-        Box::pin(async move { join_all(sent).await.into_iter().flatten().collect() })
+            };
+            sends.push(sending);
+        }
+
+        Box::pin(async move { join_all(sends).await.into_iter().flatten().collect() })
     }
 }
 
 impl ClusterMarkers {
+    /// Sends a WriteTxnMarkers request to another leader.
     fn send_to(&self, image: &Image, leader: i32, markers: &Markers) -> Sending {
-        let partitions = flat(&markers.partitions);
+        let partitions = flatten(&markers.partitions);
         let ended = EndedTransaction {
             producer_id: markers.producer_id,
             producer_epoch: markers.producer_epoch,
@@ -57,6 +60,7 @@ impl ClusterMarkers {
             transaction_version: i8::try_from(markers.transaction_version).unwrap_or(i8::MAX),
         };
         let broker = self.others.get(image, leader);
+
         Box::pin(async move {
             // Result if the leader cannot be reached. The coordinator sends the markers again after
             // this error.
@@ -68,12 +72,18 @@ impl ClusterMarkers {
                 match broker.unless_fenced(written).await {
                     Ok(responses) => codes = responses,
                     Err(error) => {
-                        tracing::debug!(leader, %error, "failed to send transaction markers to broker; retrying")
+                        tracing::debug!(
+                            leader,
+                            %error,
+                            "failed to send transaction markers to broker; retrying"
+                        );
                     }
                 }
             }
-            let partitions = partitions.into_iter().zip(codes);
+
             partitions
+                .into_iter()
+                .zip(codes)
                 .map(|(partition, code)| (partition.topic, partition.partition, code))
                 .collect()
         })
@@ -95,14 +105,14 @@ fn by_leader(image: &Image, markers: &Markers, node_id: i32) -> BTreeMap<i32, Pa
     leaders
 }
 
-fn flat(partitions: &Partitions) -> Vec<TopicPartition> {
-    let topics = partitions.iter();
-    let partitions = topics.flat_map(|(topic, indexes)| {
-        indexes
-            .iter()
-            .map(|index| TopicPartition::new(topic.clone(), *index))
-    });
-    partitions.collect()
+fn flatten(partitions: &Partitions) -> Vec<TopicPartition> {
+    let mut flat = Vec::new();
+    for (topic, indexes) in partitions {
+        for index in indexes {
+            flat.push(TopicPartition::new(topic.clone(), *index));
+        }
+    }
+    flat
 }
 
 /// Sends verification requests to the coordinator of a transactional id, on this node or another.
@@ -117,16 +127,19 @@ impl TransactionVerifier for ClusterVerifier {
         if !image.has_several_brokers() {
             return self.local.verify(request);
         }
-        let coordinator = self.local.broker_for(&request.transactional_id);
-        let Some(coordinator) = coordinator.filter(|id| *id != self.others.node_id) else {
-            return self.local.verify(request);
+
+        let coordinator = match self.local.broker_for(&request.transactional_id) {
+            Some(id) if id != self.others.node_id => id,
+            _ => return self.local.verify(request),
         };
+
         let broker = self.others.get(&image, coordinator);
         Box::pin(async move {
             let unavailable = vec![ErrorCode::CoordinatorNotAvailable; request.partitions.len()];
             let Some(broker) = broker else {
                 return unavailable;
             };
+
             let open = OpenTransaction {
                 transactional_id: request.transactional_id,
                 producer_id: request.producer_id,

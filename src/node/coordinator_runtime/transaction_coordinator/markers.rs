@@ -64,6 +64,8 @@ fn marker(markers: &Markers) -> TxnMarker {
     }
 }
 
+/// Returns false if the partition is deleted, or if it already has a marker of the producer that
+/// was written since `written_since_ms`.
 async fn needs_marker(
     writer: &MarkerWriter,
     image: &Image,

@@ -55,6 +55,7 @@ pub struct TransactionOptions {
     pub partitions: i32,
     pub commit_timeout: Duration,
     pub load_buffer_bytes: usize,
+    /// Interval at which expired transactional ids are removed.
     pub expiry_interval: Duration,
 }
 
@@ -63,24 +64,23 @@ impl TransactionOptions {
         let millis =
             |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
         let abort_interval = keys::TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS;
+        let concurrent_wait_ms = config.get(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS);
+        let transactions = TransactionConfig {
+            max_timeout_ms: config.get(keys::TRANSACTION_MAX_TIMEOUT_MS),
+            id_expiration_ms: config.get(keys::TRANSACTIONAL_ID_EXPIRATION_MS).into(),
+            abort_interval_ms: config.get(abort_interval).into(),
+            two_phase_commit: config.get(keys::TRANSACTION_TWO_PHASE_COMMIT_ENABLE),
+            concurrent_transactions_wait_ms: concurrent_wait_ms.into(),
+            ..TransactionConfig::default()
+        };
+
+        let load_buffer_bytes = config.get(keys::TRANSACTION_STATE_LOG_LOAD_BUFFER_SIZE);
         Self {
             node_id,
-            transactions: Arc::new(TransactionConfig {
-                max_timeout_ms: config.get(keys::TRANSACTION_MAX_TIMEOUT_MS),
-                id_expiration_ms: config.get(keys::TRANSACTIONAL_ID_EXPIRATION_MS).into(),
-                abort_interval_ms: config.get(abort_interval).into(),
-                two_phase_commit: config.get(keys::TRANSACTION_TWO_PHASE_COMMIT_ENABLE),
-                concurrent_transactions_wait_ms: config
-                    .get(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS)
-                    .into(),
-                ..TransactionConfig::default()
-            }),
+            transactions: Arc::new(transactions),
             partitions: config.get(keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS),
             commit_timeout: millis(keys::REQUEST_TIMEOUT_MS),
-            load_buffer_bytes: usize::try_from(
-                config.get(keys::TRANSACTION_STATE_LOG_LOAD_BUFFER_SIZE),
-            )
-            .unwrap_or(0),
+            load_buffer_bytes: usize::try_from(load_buffer_bytes).unwrap_or(0),
             expiry_interval: millis(
                 keys::TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS,
             ),
@@ -88,11 +88,13 @@ impl TransactionOptions {
     }
 }
 
+/// Routes transaction requests and metadata changes to the shards of `__transaction_state`.
 pub struct TransactionCoordinator {
     options: TransactionOptions,
     clock: Arc<dyn Clock>,
     runtime: Handle,
     shards: Shards<TransactionShard>,
+
     producer_ids: Arc<ProducerIds>,
     markers: Arc<dyn MarkerSender>,
     /// Cluster metadata, used to send the markers.
@@ -122,10 +124,11 @@ impl TransactionCoordinator {
             image: Arc::new(ArcSwap::from_pointee(Image::empty())),
             version: AtomicI16::new(0),
         });
-        coordinator.runtime.spawn(critical(
-            "transactional id expiration",
-            expire_regularly(Arc::downgrade(&coordinator), interval),
-        ));
+
+        let expiration = expire_regularly(Arc::downgrade(&coordinator), interval);
+        coordinator
+            .runtime
+            .spawn(critical("transactional id expiration", expiration));
         coordinator
     }
 
@@ -133,6 +136,7 @@ impl TransactionCoordinator {
     pub async fn init_producer_id(&self, request: InitProducerId) -> Result<(i64, i16), ErrorCode> {
         // An invalid timeout is rejected even by a node that does not coordinate the id.
         self.options.transactions.timeout_ms(&request)?;
+
         let partition = self.shards.partition_for(&request.transactional_id);
         let with_id = |fresh_producer_id| InitProducerId {
             fresh_producer_id,
@@ -147,6 +151,7 @@ impl TransactionCoordinator {
         if request.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
+
         let partition = self.shards.partition_for(&request.transactional_id);
         let with_id = |fresh_producer_id| EndTransaction {
             fresh_producer_id,
@@ -162,14 +167,12 @@ impl TransactionCoordinator {
         partition: i32,
         with_id: impl Fn(Option<i64>) -> R,
     ) -> Result<R::Response, ErrorCode> {
-        match self
-            .shards
-            .submit(partition, with_id(None).into_command())
-            .await
-        {
+        let command = with_id(None).into_command();
+        match self.shards.submit(partition, command).await {
             Response::NeedsProducerId => {}
             response => return R::response(response),
         }
+
         let producer_id = self.producer_ids.next().await?;
         self.submit_to(partition, with_id(Some(producer_id))).await
     }
@@ -183,9 +186,11 @@ impl TransactionCoordinator {
         if transactional_id.is_empty() {
             return Either::Left(std::future::ready(Err(ErrorCode::InvalidRequest)));
         }
+
         Either::Right(self.submit_to(self.shards.partition_for(transactional_id), request))
     }
 
+    /// Like [`Self::submit`], for a partition of `__transaction_state`.
     pub fn submit_to<R: Request<Command, Response>>(
         &self,
         partition: i32,
@@ -203,11 +208,10 @@ impl TransactionCoordinator {
         producer_ids: BTreeSet<i64>,
     ) -> Result<Vec<Description>, ErrorCode> {
         let image = self.image.load_full();
-        let topic = image.topics.by_name(TRANSACTION_STATE);
-        let partitions = topic
-            .ok_or(ErrorCode::CoordinatorNotAvailable)?
-            .partitions
-            .len();
+        let Some(topic) = image.topics.by_name(TRANSACTION_STATE) else {
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        };
+        let partitions = topic.partitions.len();
         let filters = Arc::new(ListTransactions {
             states: BTreeSet::new(),
             producer_ids,
@@ -227,15 +231,11 @@ impl TransactionCoordinator {
     /// Fences each producer that has used a later epoch than its coordinator has stored, and skips
     /// the epochs up to that one. `used` has these epochs by producer id.
     pub async fn skip_epochs(&self, used: &BTreeMap<i64, i16>) -> Result<(), ErrorCode> {
-        for stored in self
-            .describe_producers(used.keys().copied().collect())
-            .await?
-        {
-            let Some(&used_epoch) = used
-                .get(&stored.producer_id)
-                .filter(|used| **used > stored.producer_epoch)
-            else {
-                continue;
+        let producer_ids = used.keys().copied().collect();
+        for stored in self.describe_producers(producer_ids).await? {
+            let used_epoch = match used.get(&stored.producer_id) {
+                Some(&epoch) if epoch > stored.producer_epoch => epoch,
+                _ => continue,
             };
             warn!(
                 transactional_id = stored.transactional_id,
@@ -244,8 +244,14 @@ impl TransactionCoordinator {
                 "transaction coordinator has lost producer epochs; skipping them"
             );
 
-            let is_used = |(id, epoch): (i64, i16)| id == stored.producer_id && epoch <= used_epoch;
-            while is_used(self.fence(&stored.transactional_id).await?) {}
+            // Each fence bumps the epoch, or assigns a new producer id when the epochs are
+            // exhausted.
+            loop {
+                let (producer_id, epoch) = self.fence(&stored.transactional_id).await?;
+                if producer_id != stored.producer_id || epoch > used_epoch {
+                    break;
+                }
+            }
         }
         Ok(())
     }
@@ -290,11 +296,13 @@ impl TransactionCoordinator {
     /// the replica manager has applied the same change.
     pub fn apply(self: &Arc<Self>, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {
         self.image.store(image.clone());
+
         let version = image.features.level(TRANSACTION_VERSION);
         if self.version.swap(version, Ordering::Relaxed) != version {
             self.shards
                 .for_each(|shard| shard.notify(Command::SetVersion(version)));
         }
+
         self.shards
             .apply(image, delta, replicas, |partition, leader_epoch| {
                 self.open(partition, leader_epoch, version)
@@ -311,16 +319,15 @@ impl TransactionCoordinator {
         self.shards.close();
     }
 
+    /// Replaces a shard that has panicked.
     fn reload(self: &Arc<Self>, index: i32) {
         self.shards.reload(index, |partition, leader_epoch| {
-            self.open(
-                partition,
-                leader_epoch,
-                self.version.load(Ordering::Relaxed),
-            )
+            let version = self.version.load(Ordering::Relaxed);
+            self.open(partition, leader_epoch, version)
         });
     }
 
+    /// Starts the shard of a partition, and its worker.
     fn open(
         self: &Arc<Self>,
         partition: Arc<Partition>,
@@ -334,22 +341,26 @@ impl TransactionCoordinator {
             commit_timeout: self.options.commit_timeout,
             load_buffer_bytes: self.options.load_buffer_bytes,
         };
-        let state = self.image.load();
-        let state = state.partition(TRANSACTION_STATE, partition.name().partition);
+
+        let index = partition.name().partition;
+        let image = self.image.load();
+        let state = image.partition(TRANSACTION_STATE, index);
         let is_replicated = state.is_some_and(|state| state.replicas.len() > 1);
         let config = self.options.transactions.clone();
         let new_machine = move || {
             TransactionShard::new(config.clone(), leader_epoch, version).replicated(is_replicated)
         };
-        let index = partition.name().partition;
+
         let coordinator = Arc::downgrade(self);
         let reload = move || {
             if let Some(coordinator) = coordinator.upgrade() {
                 coordinator.reload(index);
             }
         };
+
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
         let handle = ShardHandle::open(new_machine, log, options, &self.runtime, reload);
+
         let worker = Worker {
             shard: handle.clone(),
             producer_ids: self.producer_ids.clone(),
@@ -362,6 +373,7 @@ impl TransactionCoordinator {
     }
 }
 
+/// Removes expired transactional ids at intervals, until the coordinator is dropped.
 async fn expire_regularly(coordinator: Weak<TransactionCoordinator>, interval: Duration) {
     loop {
         tokio::time::sleep(interval).await;

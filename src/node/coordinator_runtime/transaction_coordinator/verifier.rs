@@ -15,18 +15,19 @@ use crate::group_coordinator::internal_topics::TRANSACTION_STATE;
 
 impl TransactionVerifier for TransactionCoordinator {
     fn verify(&self, verification: VerifyTransaction) -> Verifying {
-        if self
+        let has_topic = self
             .image
             .load()
             .topics
             .by_name(TRANSACTION_STATE)
-            .is_none()
-        {
+            .is_some();
+        if !has_topic {
             // No client has requested a transaction coordinator yet; the first FindCoordinator
             // request creates the topic.
             let responses = vec![ErrorCode::CoordinatorNotAvailable; verification.partitions.len()];
             return Box::pin(std::future::ready(responses));
         }
+
         let command = AddOrVerifyPartitions {
             add: request(&verification),
             verify_only: !verification.adds_partitions,
@@ -44,6 +45,7 @@ fn request(verification: &VerifyTransaction) -> AddPartitions {
             .or_default()
             .insert(*partition);
     }
+
     AddPartitions {
         transactional_id: verification.transactional_id.clone(),
         producer_id: verification.producer_id,
@@ -58,18 +60,19 @@ fn request(verification: &VerifyTransaction) -> AddPartitions {
 /// Result of each partition of a verification; `None` if the partitions were added.
 type Verified = Option<Vec<(Arc<str>, i32, ErrorCode)>>;
 
+/// Returns one error code for each of `partitions`, in their order.
 fn errors(partitions: &[TopicPartition], response: Result<Verified, ErrorCode>) -> Vec<ErrorCode> {
-    match response {
-        Ok(None) => vec![ErrorCode::None; partitions.len()],
-        Err(error) => vec![error; partitions.len()],
-        Ok(Some(results)) => {
-            let of = |partition: &TopicPartition| {
-                let result = results.iter().find(|(topic, index, _)| {
-                    (topic, *index) == (&partition.topic, partition.partition)
-                });
-                result.map_or(ErrorCode::UnknownServerError, |(_, _, error)| *error)
-            };
-            partitions.iter().map(of).collect()
-        }
-    }
+    let results = match response {
+        Ok(Some(results)) => results,
+        Ok(None) => return vec![ErrorCode::None; partitions.len()],
+        Err(error) => return vec![error; partitions.len()],
+    };
+
+    let error_of = |partition: &TopicPartition| {
+        let result = results
+            .iter()
+            .find(|(topic, index, _)| *topic == partition.topic && *index == partition.partition);
+        result.map_or(ErrorCode::UnknownServerError, |(_, _, error)| *error)
+    };
+    partitions.iter().map(error_of).collect()
 }

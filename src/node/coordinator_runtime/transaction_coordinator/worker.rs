@@ -13,6 +13,7 @@ use ottla_tasks::critical;
 use super::markers::MarkerSender;
 use crate::coordinator_loop::ShardHandle;
 
+/// Performs the I/O of one shard.
 #[derive(Clone)]
 pub(super) struct Worker {
     pub shard: ShardHandle<TransactionShard>,
@@ -24,8 +25,8 @@ pub(super) struct Worker {
 impl Worker {
     /// Runs until the shard is closed.
     pub async fn run(self) {
-        while let Response::Work(work) = self.shard.submit_after_load(Command::NextWork).await {
-            for work in work {
+        while let Response::Work(items) = self.shard.submit_after_load(Command::NextWork).await {
+            for work in items {
                 // Work items run concurrently, so a partition that does not respond delays only its
                 // own transactions.
                 tokio::spawn(critical("transaction work", self.clone().execute(work)));
@@ -33,19 +34,26 @@ impl Worker {
         }
     }
 
+    /// Executes one work item, and reports its result to the shard.
     async fn execute(self, work: Work) {
-        let done = match work {
-            Work::WriteMarkers(markers) => Command::MarkersWritten(self.write(markers).await),
+        let result = match work {
+            Work::WriteMarkers(markers) => {
+                let written = self.write(markers).await;
+                Command::MarkersWritten(written)
+            }
             Work::FetchProducerId(id) => {
-                Command::ProducerIdFetched(id, self.producer_ids.next().await)
+                let producer_id = self.producer_ids.next().await;
+                Command::ProducerIdFetched(id, producer_id)
             }
         };
-        self.shard.notify(done);
+        self.shard.notify(result);
     }
 
     async fn write(&self, markers: Markers) -> MarkersWritten {
-        let (producer_id, producer_epoch) = (markers.producer_id, markers.producer_epoch);
+        let producer_id = markers.producer_id;
+        let producer_epoch = markers.producer_epoch;
         let transactional_id = markers.transactional_id.clone();
+
         let results = self.markers.send(self.image.load_full(), markers).await;
         MarkersWritten {
             transactional_id,
