@@ -1,5 +1,8 @@
-//! Slows down password guessing, so that wrong passwords from one address do not lock a user out at
-//! another.
+//! Slows down password guessing.
+//!
+//! Failed logins are counted for each network, each user, and each user at a network. An attempt
+//! must wait for the longest delay of these counts. Wrong passwords from one address therefore do
+//! not lock a user out at another.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -10,15 +13,21 @@ use parking_lot::Mutex;
 const FREE_PER_USER_AT_NETWORK: u32 = 5;
 const FREE_PER_NETWORK: u32 = 20;
 /// This limit applies to each period of [`MEMORY_MS`]. One address has at most 25 attempts in that
-/// time.
+/// time, so it cannot reach the limit alone.
 const FREE_PER_USER: u32 = 100;
-/// The delay starts at one second and doubles with each failure, up to this limit.
+
+/// The delay starts at this value and doubles with each failure, up to [`DELAY_MS_MAX`].
+const FIRST_DELAY_MS: i64 = 1000;
 const DELAY_MS_MAX: i64 = 60_000;
+/// Keeps the shift from overflowing. The delay reaches its maximum earlier.
+const DOUBLINGS_MAX: u32 = 16;
+
 /// Time after the last attempt at which the failures are forgotten.
 const MEMORY_MS: i64 = 15 * 60 * 1000;
 const ENTRIES_MAX: usize = 10_000;
 const KNOWN_NETWORKS_MAX: usize = 8;
 
+/// The failed password logins on this node.
 #[derive(Default)]
 pub struct Backoff(Mutex<Attempts>);
 
@@ -26,9 +35,10 @@ pub struct Backoff(Mutex<Attempts>);
 struct Attempts {
     failures: HashMap<Source, Failures>,
     /// The networks of each user's latest logins. Failures at other networks do not delay them.
-    known: HashMap<String, VecDeque<IpAddr>>,
+    known_networks: HashMap<String, VecDeque<IpAddr>>,
 }
 
+/// The key under which failures are counted.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum Source {
     UserAtNetwork(String, IpAddr),
@@ -52,10 +62,11 @@ impl Source {
             Self::Network(_) => FREE_PER_NETWORK,
             Self::User(_) => FREE_PER_USER,
         };
-        let doublings = failures.checked_sub(free);
-        doublings.map_or(0, |doublings| {
-            DELAY_MS_MAX.min(1000_i64 << doublings.min(16))
-        })
+
+        match failures.checked_sub(free) {
+            Some(doublings) => DELAY_MS_MAX.min(FIRST_DELAY_MS << doublings.min(DOUBLINGS_MAX)),
+            None => 0,
+        }
     }
 
     fn has_expired(&self, failures: &Failures, now_ms: i64) -> bool {
@@ -68,19 +79,62 @@ impl Source {
 }
 
 impl Attempts {
+    /// Returns the counts that apply to a login of `user` from `network`.
     fn sources(&self, user: &str, network: IpAddr) -> Vec<Source> {
         let mut sources = vec![
             Source::Network(network),
             Source::UserAtNetwork(user.to_owned(), network),
         ];
-        if !self
-            .known
+
+        let is_known_network = self
+            .known_networks
             .get(user)
-            .is_some_and(|known| known.contains(&network))
-        {
+            .is_some_and(|networks| networks.contains(&network));
+        if !is_known_network {
             sources.push(Source::User(user.to_owned()));
         }
         sources
+    }
+
+    /// Returns the time until the longest delay of these sources ends. It is negative if that delay
+    /// has ended, and `None` if no source has failures.
+    fn wait_ms(&self, sources: &[Source], now_ms: i64) -> Option<i64> {
+        sources
+            .iter()
+            .filter_map(|source| {
+                let failures = self.failures.get(source)?;
+                Some(failures.last_ms + source.delay_ms(failures.count) - now_ms)
+            })
+            .max()
+    }
+
+    fn record_failure(&mut self, source: Source, now_ms: i64) {
+        if self.failures.len() >= ENTRIES_MAX && !self.failures.contains_key(&source) {
+            self.evict_one();
+        }
+
+        let failures = self.failures.entry(source).or_insert(Failures {
+            count: 0,
+            first_ms: now_ms,
+            last_ms: now_ms,
+            previous_ms: now_ms,
+        });
+        failures.count = failures.count.saturating_add(1);
+        failures.previous_ms = failures.last_ms;
+        failures.last_ms = now_ms;
+    }
+
+    /// Removes the entry with the fewest failures. Entries with many failures stay, so that
+    /// attempts with other names do not reset a delay.
+    fn evict_one(&mut self) {
+        let evicted = self
+            .failures
+            .iter()
+            .min_by_key(|(_, failures)| (failures.count, failures.last_ms))
+            .map(|(source, _)| source.clone());
+        if let Some(source) = evicted {
+            self.failures.remove(&source);
+        }
     }
 }
 
@@ -90,34 +144,17 @@ impl Backoff {
     pub fn start_attempt(&self, user: &str, network: IpAddr, now_ms: i64) -> Result<(), u32> {
         let mut attempts = self.0.lock();
         let sources = attempts.sources(user, network);
-        let all = &mut attempts.failures;
-        let waits = sources.iter().filter_map(|source| {
-            let failures = all.get(source)?;
-            Some(failures.last_ms + source.delay_ms(failures.count) - now_ms)
-        });
-        if let Some(wait_ms @ 1..) = waits.max() {
-            return Err(u32::try_from((wait_ms + 999) / 1000).unwrap_or(u32::MAX));
+
+        if let Some(wait_ms @ 1..) = attempts.wait_ms(&sources, now_ms) {
+            let wait_s = (wait_ms + 999) / 1000;
+            return Err(u32::try_from(wait_s).unwrap_or(u32::MAX));
         }
-        all.retain(|source, failures| !source.has_expired(failures, now_ms));
+
+        attempts
+            .failures
+            .retain(|source, failures| !source.has_expired(failures, now_ms));
         for source in sources {
-            if all.len() >= ENTRIES_MAX && !all.contains_key(&source) {
-                // Entries with many failures stay, so that attempts with other names do not reset a
-                // delay.
-                let least = all
-                    .iter()
-                    .min_by_key(|(_, failures)| (failures.count, failures.last_ms));
-                if let Some(least) = least.map(|(source, _)| source.clone()) {
-                    all.remove(&least);
-                }
-            }
-            let failures = all.entry(source).or_insert(Failures {
-                count: 0,
-                first_ms: now_ms,
-                last_ms: now_ms,
-                previous_ms: now_ms,
-            });
-            failures.count = failures.count.saturating_add(1);
-            (failures.previous_ms, failures.last_ms) = (failures.last_ms, now_ms);
+            attempts.record_failure(source, now_ms);
         }
         Ok(())
     }
@@ -134,10 +171,11 @@ impl Backoff {
                 failures.last_ms = failures.previous_ms;
             }
         }
-        let known = attempts.known.entry(user.to_owned()).or_default();
-        known.retain(|other| *other != network);
-        known.push_front(network);
-        known.truncate(KNOWN_NETWORKS_MAX);
+
+        let networks = attempts.known_networks.entry(user.to_owned()).or_default();
+        networks.retain(|other| *other != network);
+        networks.push_front(network);
+        networks.truncate(KNOWN_NETWORKS_MAX);
     }
 }
 
@@ -156,9 +194,11 @@ mod tests {
         let backoff = Backoff::default();
         let allowed = (0..100).filter(|_| backoff.start_attempt(USER, address(0), 0).is_ok());
         assert_eq!(allowed.count(), 5);
+
         assert_eq!(backoff.start_attempt(USER, address(0), 999), Err(1));
         assert_eq!(backoff.start_attempt(USER, address(0), 1000), Ok(()));
         assert_eq!(backoff.start_attempt(USER, address(0), 1000), Err(2));
+
         backoff.record_success(USER, address(0));
         assert_eq!(backoff.start_attempt(USER, address(0), 1000), Ok(()));
     }
@@ -181,6 +221,7 @@ mod tests {
     fn many_addresses_delay_a_user_only_at_new_addresses() {
         let backoff = Backoff::default();
         backoff.record_success(USER, address(0));
+
         let allowed =
             (1..=200).filter(|number| backoff.start_attempt(USER, address(*number), 0).is_ok());
         assert_eq!(allowed.count(), 100);
@@ -206,10 +247,12 @@ mod tests {
         let guess =
             |number: i64, now_ms| backoff.start_attempt(&number.to_string(), address(1), now_ms);
         assert!((0..20).all(|number| guess(number, 0).is_ok()));
+
         for now_ms in [1000, 1000, MEMORY_MS - 1] {
             assert_eq!(backoff.start_attempt(USER, address(1), now_ms), Ok(()));
             backoff.record_success(USER, address(1));
         }
+
         assert!((0..20).all(|number| guess(number, MEMORY_MS).is_ok()));
     }
 }

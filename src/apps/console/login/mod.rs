@@ -37,12 +37,13 @@ enum LoginMethod {
 }
 
 impl User {
-    /// Returns the user of a request: that of its session, of its certificate, or of requests
-    /// without a login.
+    /// Returns the user of a request. A session takes precedence over a client certificate, and
+    /// that over the principal for requests without a login. Returns `None` if a login is required.
     pub fn of(state: &State, caller: &Caller, session: Option<&str>) -> Option<Self> {
         if let Some(user) = session.and_then(|id| resume(state, id)) {
             return Some(user);
         }
+
         let (principal, method) = match (&caller.certified, &state.settings.principal) {
             (Some(principal), _) => (principal, LoginMethod::Certificate),
             (None, Some(principal)) if state.settings.is_principal_configured => {
@@ -51,6 +52,7 @@ impl User {
             (None, Some(principal)) => (principal, LoginMethod::Anonymous),
             (None, None) => return None,
         };
+
         Some(Self {
             principal: principal.clone(),
             method,
@@ -63,7 +65,7 @@ impl User {
         self.session.as_deref()
     }
 
-    /// Returns false if all clients without a login have this principal.
+    /// Returns false for the principal that all clients without a login share.
     pub fn is_authenticated(&self) -> bool {
         !matches!(
             self.method,
@@ -79,6 +81,7 @@ impl User {
     }
 }
 
+/// Returns the user of the session with this id, if the session is still valid.
 fn resume(state: &State, id: &str) -> Option<User> {
     state
         .sessions
@@ -91,19 +94,17 @@ pub fn read_only_reason(
     caller: &Caller,
     user: Option<&User>,
 ) -> Option<&'static str> {
+    if state.settings.is_read_only {
+        return Some("Changes are switched off by ottla.console.read.only.");
+    }
+
+    let allows_anonymous = caller.is_local || state.settings.allows_anonymous_changes;
     match user.map(|user| user.method) {
-        _ if state.settings.is_read_only => {
-            Some("Changes are switched off by ottla.console.read.only.")
-        }
         None | Some(LoginMethod::Configured) => Some("Changes need a login."),
-        Some(LoginMethod::Anonymous)
-            if !caller.is_local && !state.settings.allows_anonymous_changes =>
-        {
-            Some(
-                "Without a login, changes need a console on a loopback address, or \
+        Some(LoginMethod::Anonymous) if !allows_anonymous => Some(
+            "Without a login, changes need a console on a loopback address, or \
                  ottla.console.anonymous.changes.enable=true.",
-            )
-        }
+        ),
         Some(_) => None,
     }
 }

@@ -36,6 +36,7 @@ const TIMEOUT_MS: u64 = 5000;
 /// login.
 const CALLBACKS_MAX: usize = 8;
 
+/// The console as a client of one OpenID provider.
 pub struct Oidc {
     settings: OidcSettings,
     /// `ottla.console.url`
@@ -52,6 +53,7 @@ struct Endpoints {
     keys: HttpClient,
 }
 
+/// The fields of the provider's configuration document that a login needs.
 #[derive(Deserialize)]
 struct Discovery {
     issuer: String,
@@ -97,6 +99,7 @@ impl Failure {
 }
 
 impl Oidc {
+    /// Returns `None` unless both a provider and the URL of the console are configured.
     pub fn of(settings: &ConsoleSettings) -> Option<Self> {
         Some(Self {
             settings: settings.oidc.clone()?,
@@ -121,29 +124,38 @@ impl Oidc {
 
     /// Returns the `Path` attribute that limits a cookie to the API.
     pub fn cookie_path(&self) -> String {
-        let prefix = self.console_url.splitn(4, '/').nth(3);
-        let prefix = prefix.map_or(String::new(), |prefix| format!("/{prefix}"));
-        format!("; Path={prefix}/api/v1")
+        // The path of the console follows the third slash, as in `https://host/prefix`.
+        match self.console_url.splitn(4, '/').nth(3) {
+            Some(prefix) => format!("; Path=/{prefix}/api/v1"),
+            None => "; Path=/api/v1".to_owned(),
+        }
     }
 
+    /// Returns the endpoints of the provider, and discovers them at the first call.
+    ///
     /// Logins that wait for a discovery share its failure, instead of repeating it one after the
     /// other.
     async fn endpoints(&self) -> Result<&Endpoints, Failure> {
         let failures = &self.failed_discoveries;
-        let earlier = failures.load(Ordering::Relaxed);
+        let failures_before = failures.load(Ordering::Relaxed);
+
         let discover = || async move {
-            if failures.load(Ordering::Relaxed) != earlier {
+            if failures.load(Ordering::Relaxed) != failures_before {
                 return Err(Failure::provider(
                     "the discovery of a concurrent login has failed",
                 ));
             }
+
             let endpoints = self.discover().await;
-            failures.fetch_add(endpoints.is_err().into(), Ordering::Relaxed);
+            if endpoints.is_err() {
+                failures.fetch_add(1, Ordering::Relaxed);
+            }
             endpoints
         };
         self.endpoints.get_or_try_init(discover).await
     }
 
+    /// Reads and validates the configuration document of the provider.
     async fn discover(&self) -> Result<Endpoints, Failure> {
         let issuer = &self.settings.provider.location.url;
         let url = format!(
@@ -156,30 +168,35 @@ impl Oidc {
             .get()
             .await
             .map_err(Failure::provider)?;
-        let found: Discovery = serde_json::from_slice(&document).map_err(Failure::provider)?;
-        if found.issuer != *issuer {
-            return Err(Failure::provider(format!("its issuer is {}", found.issuer)));
+        let discovery: Discovery = serde_json::from_slice(&document).map_err(Failure::provider)?;
+
+        if discovery.issuer != *issuer {
+            let why = format!("its issuer is {}", discovery.issuer);
+            return Err(Failure::provider(why));
         }
         for url in [
-            &found.authorization_endpoint,
-            &found.token_endpoint,
-            &found.jwks_uri,
+            &discovery.authorization_endpoint,
+            &discovery.token_endpoint,
+            &discovery.jwks_uri,
         ] {
             let is_allowed = url.starts_with("https://")
                 || (url.starts_with("http://") && issuer.starts_with("http://"));
             if !is_allowed {
-                return Err(Failure::provider(format!(
-                    "its endpoint {url} does not use https"
-                )));
+                let why = format!("its endpoint {url} does not use https");
+                return Err(Failure::provider(why));
             }
         }
+
+        let token = self.open(discovery.token_endpoint).await?;
+        let keys = self.open(discovery.jwks_uri).await?;
         Ok(Endpoints {
-            authorization: found.authorization_endpoint,
-            token: self.open(found.token_endpoint).await?,
-            keys: self.open(found.jwks_uri).await?,
+            authorization: discovery.authorization_endpoint,
+            token,
+            keys,
         })
     }
 
+    /// Returns a client for a URL of the provider, with the TLS settings of the issuer.
     async fn open(&self, url: String) -> Result<HttpClient, Failure> {
         let location = WebLocation {
             url,
@@ -187,6 +204,7 @@ impl Oidc {
             connect_ms_max: Some(TIMEOUT_MS),
             read_ms_max: Some(TIMEOUT_MS),
         };
+
         let opened = spawn_blocking(move || {
             HttpClient::open(keys::OTTLA_CONSOLE_OIDC_ISSUER_URL.name(), location)
         });
@@ -200,6 +218,7 @@ impl Oidc {
     /// have changed.
     async fn redeem(&self, code: &str, verifier: &str) -> Result<(String, KeySet), Failure> {
         let endpoints = self.endpoints().await?;
+
         let body = form(&[
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -207,28 +226,33 @@ impl Oidc {
             ("client_id", self.client_id()),
             ("redirect_uri", &self.redirect_uri()),
         ]);
+        // RFC 6749, section 2.3.1: the client id and the secret are form-encoded before Base64.
         let authorization = self.settings.provider.password.as_deref().map(|secret| {
-            let credentials = format!("{}:{}", encode(self.client_id()), encode(secret));
+            let credentials = format!("{}:{}", form_encode(self.client_id()), form_encode(secret));
             format!("Basic {}", STANDARD.encode(credentials))
         });
-        let response = endpoints.token.post(authorization.as_deref(), body).await;
-        let tokens: Tokens = serde_json::from_slice(&response.map_err(Failure::provider)?)
+
+        let response = endpoints
+            .token
+            .post(authorization.as_deref(), body)
+            .await
             .map_err(Failure::provider)?;
-        let keys = endpoints.keys.get().await.map_err(Failure::provider)?;
-        Ok((
-            tokens.id_token,
-            KeySet::parse(&keys).map_err(Failure::provider)?,
-        ))
+        let tokens: Tokens = serde_json::from_slice(&response).map_err(Failure::provider)?;
+
+        let jwks = endpoints.keys.get().await.map_err(Failure::provider)?;
+        let keys = KeySet::parse(&jwks).map_err(Failure::provider)?;
+        Ok((tokens.id_token, keys))
     }
 }
 
+/// Encodes the pairs as `application/x-www-form-urlencoded`.
 fn form(pairs: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new())
         .extend_pairs(pairs)
         .finish()
 }
 
-fn encode(text: &str) -> String {
+fn form_encode(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
@@ -252,6 +276,7 @@ pub async fn start(state: &State, oidc: &Oidc, return_to: String) -> Result<Redi
     if !is_local(&return_to) {
         return Err(Error::invalid("return_to must be empty or start with #/."));
     }
+
     let endpoints = oidc.endpoints().await.map_err(|failure| {
         warn!(error = ?failure.why, "failed to read the configuration of the OpenID provider");
         Error::new(
@@ -259,9 +284,11 @@ pub async fn start(state: &State, oidc: &Oidc, return_to: String) -> Result<Redi
             "The OpenID provider is not available. See the log of this node.",
         )
     })?;
+
     let seed = random_id()?;
     let derive = |purpose: &str| state.sessions.derive(purpose, &seed);
     let challenge = BASE64.encode(Sha256::digest(derive("verifier").as_bytes()));
+
     let query = form(&[
         ("response_type", "code"),
         ("client_id", oidc.client_id()),
@@ -306,9 +333,10 @@ pub async fn verify(
     cookie: Option<&str>,
     callback: Callback,
 ) -> Result<(String, String), Failure> {
-    let cookie = cookie.and_then(|cookie| cookie.split_once('.'));
-    let (seed, return_to) =
-        cookie.ok_or_else(|| Failure::new("expired", "the login cookie is missing"))?;
+    // The `state` parameter proves that this browser has started the login.
+    let Some((seed, return_to)) = cookie.and_then(|cookie| cookie.split_once('.')) else {
+        return Err(Failure::new("expired", "the login cookie is missing"));
+    };
     let expected = state.sessions.derive("state", seed);
     if !bool::from(callback.state.as_bytes().ct_eq(expected.as_bytes())) {
         return Err(Failure::new(
@@ -316,26 +344,33 @@ pub async fn verify(
             "state does not match the login cookie",
         ));
     }
+
     let Some(code) = callback.code else {
         return Err(Failure::new("denied", callback.error.unwrap_or_default()));
     };
+
     let owner = Owner::Network(caller.network());
     let _permit = oidc.callbacks.acquire(&owner).await;
     let verifier = state.sessions.derive("verifier", seed);
     let (token, keys) = oidc.redeem(&code, &verifier).await?;
-    let (settings, nonce) = (oidc.settings.clone(), state.sessions.derive("nonce", seed));
+
+    let settings = oidc.settings.clone();
+    let nonce = state.sessions.derive("nonce", seed);
     let now_ms = state.node.clock.now_ms();
     let check = move || check_token(&token, &keys, &settings, &nonce, now_ms);
-    let checked = state.login_permits.acquire(&owner).await.run(check).await;
-    let principal = checked.ok_or_else(|| Failure::token("the validation panicked"))??;
-    let return_to = BASE64
-        .decode(return_to)
-        .ok()
-        .and_then(|bytes| String::from_utf8(bytes).ok());
-    Ok((
-        principal,
-        return_to.filter(|text| is_local(text)).unwrap_or_default(),
-    ))
+    let Some(checked) = state.login_permits.acquire(&owner).await.run(check).await else {
+        return Err(Failure::token("the validation panicked"));
+    };
+    let principal = checked?;
+
+    Ok((principal, decode_return_to(return_to).unwrap_or_default()))
+}
+
+/// Decodes the fragment in the login cookie. The cookie is not signed, so the fragment is validated
+/// again.
+fn decode_return_to(encoded: &str) -> Option<String> {
+    let bytes = BASE64.decode(encoded).ok()?;
+    String::from_utf8(bytes).ok().filter(|text| is_local(text))
 }
 
 /// Validates an ID token like the token of an OAUTHBEARER login, and also its nonce. Returns the
@@ -348,14 +383,17 @@ fn check_token(
     now_ms: i64,
 ) -> Result<String, Failure> {
     let bearer = signed::check(token, keys, &settings.rules, now_ms).map_err(Failure::token)?;
+
     let payload = token.split('.').nth(1).unwrap_or_default();
     let payload = BASE64.decode(payload).map_err(Failure::token)?;
     let claims: IdClaims = serde_json::from_slice(&payload).map_err(Failure::token)?;
+
     if claims.nonce != nonce {
         return Err(Failure::token("the nonce belongs to another login"));
     }
     if claims.azp.is_some() && claims.azp != settings.provider.username {
         return Err(Failure::token("the token was issued to another client"));
     }
+
     Ok(format!("User:{}", bearer.principal))
 }

@@ -20,6 +20,7 @@ const AGE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
 const SESSIONS_MAX: usize = 10_000;
 const SESSIONS_PER_PRINCIPAL_MAX: usize = 100;
 
+/// The sessions of this node, and the secret from which it derives tokens.
 pub struct Sessions {
     cookie_name: String,
     /// Key of [`Self::derive`]. It changes with each start.
@@ -34,6 +35,7 @@ struct Session {
     /// `None` after an OpenID Connect login.
     credential: Option<MatchedCredential>,
     started_ms: i64,
+    /// Time of the login or of the last [`Sessions::keep_alive`].
     used_ms: i64,
 }
 
@@ -43,14 +45,37 @@ impl Session {
     }
 
     fn user(&self, id: &str) -> User {
+        let method = match self.credential {
+            Some(_) => LoginMethod::Password,
+            None => LoginMethod::Oidc,
+        };
         User {
             principal: self.principal.clone(),
-            method: match self.credential {
-                Some(_) => LoginMethod::Password,
-                None => LoginMethod::Oidc,
-            },
+            method,
             session: Some(id.to_owned()),
         }
+    }
+}
+
+/// Removes the least recently used session if a limit is reached. A principal at its own limit
+/// loses one of its own sessions.
+fn evict_if_full(sessions: &mut HashMap<String, Session>, principal: &str) {
+    let principal_count = sessions
+        .values()
+        .filter(|session| session.principal == principal)
+        .count();
+    let is_principal_full = principal_count >= SESSIONS_PER_PRINCIPAL_MAX;
+    if !is_principal_full && sessions.len() < SESSIONS_MAX {
+        return;
+    }
+
+    let oldest = sessions
+        .iter()
+        .filter(|(_, session)| !is_principal_full || session.principal == principal)
+        .min_by_key(|(_, session)| session.used_ms)
+        .map(|(key, _)| key.clone());
+    if let Some(key) = oldest {
+        sessions.remove(&key);
     }
 }
 
@@ -79,8 +104,11 @@ impl Sessions {
 
     /// Returns the token that the POST requests of this user must carry.
     pub fn csrf_token(&self, user: Option<&User>) -> String {
-        let identity = user.map(|user| user.session.as_deref().unwrap_or(&user.principal));
-        self.derive("csrf", identity.unwrap_or_default())
+        let identity = match user {
+            Some(user) => user.session.as_deref().unwrap_or(&user.principal),
+            None => "",
+        };
+        self.derive("csrf", identity)
     }
 
     /// Returns a value that only this process can compute from `seed`, as 43 characters of
@@ -90,6 +118,7 @@ impl Sessions {
         BASE64.encode(Mechanism::Sha256.hmac(&self.secret, message.as_bytes()))
     }
 
+    /// Starts a session after a successful login. `credential` is `None` for OpenID Connect.
     pub fn start(
         &self,
         principal: String,
@@ -97,20 +126,11 @@ impl Sessions {
         now_ms: i64,
     ) -> Result<User, Error> {
         let id = random_id()?;
+
         let mut sessions = self.by_key.lock();
         sessions.retain(|_, session| !session.has_expired(now_ms));
-        let own = sessions
-            .values()
-            .filter(|session| session.principal == principal);
-        let has_too_many = own.count() >= SESSIONS_PER_PRINCIPAL_MAX;
-        if has_too_many || sessions.len() >= SESSIONS_MAX {
-            let oldest = sessions
-                .iter()
-                .filter(|(_, session)| !has_too_many || session.principal == principal)
-                .min_by_key(|(_, session)| session.used_ms)
-                .map(|(key, _)| key.clone());
-            sessions.remove(&oldest.unwrap_or_default());
-        }
+        evict_if_full(&mut sessions, &principal);
+
         let session = Session {
             principal,
             credential,
@@ -128,6 +148,7 @@ impl Sessions {
         let key = self.derive("session", id);
         let mut sessions = self.by_key.lock();
         let session = sessions.get(&key)?;
+
         let is_revoked = session
             .credential
             .as_ref()
@@ -136,19 +157,22 @@ impl Sessions {
             sessions.remove(&key);
             return None;
         }
+
         Some(session.user(id))
     }
 
     /// Restarts the idle time. [`Self::resume`] does not, because an unattended page still polls
     /// and streams.
     pub fn keep_alive(&self, id: &str, now_ms: i64) {
-        if let Some(session) = self.by_key.lock().get_mut(&self.derive("session", id)) {
+        let key = self.derive("session", id);
+        if let Some(session) = self.by_key.lock().get_mut(&key) {
             session.used_ms = now_ms;
         }
     }
 
     pub fn end(&self, id: &str) {
-        self.by_key.lock().remove(&self.derive("session", id));
+        let key = self.derive("session", id);
+        self.by_key.lock().remove(&key);
     }
 }
 
@@ -163,10 +187,14 @@ mod tests {
 
     #[test]
     fn sessions_end_when_idle_or_old() {
-        let (sessions, image) = (Sessions::new(1).unwrap(), Image::empty());
-        let (idle, busy) = (start(&sessions, "User:a", 0), start(&sessions, "User:a", 0));
+        let sessions = Sessions::new(1).unwrap();
+        let image = Image::empty();
+        let idle = start(&sessions, "User:a", 0);
+        let busy = start(&sessions, "User:a", 0);
+
         assert!(sessions.resume(&idle, &image, IDLE_MS_MAX - 1).is_some());
         assert!(sessions.resume(&idle, &image, IDLE_MS_MAX).is_none());
+
         for now_ms in (0..AGE_MS_MAX).step_by(1_000_000) {
             assert!(sessions.resume(&busy, &image, now_ms).is_some());
             sessions.keep_alive(&busy, now_ms);
@@ -176,11 +204,15 @@ mod tests {
 
     #[test]
     fn a_user_with_many_sessions_loses_only_its_own() {
-        let (sessions, image) = (Sessions::new(1).unwrap(), Image::empty());
-        let (other, first) = (start(&sessions, "User:b", 0), start(&sessions, "User:a", 1));
+        let sessions = Sessions::new(1).unwrap();
+        let image = Image::empty();
+        let other = start(&sessions, "User:b", 0);
+        let first = start(&sessions, "User:a", 1);
+
         for _ in 0..SESSIONS_PER_PRINCIPAL_MAX {
             start(&sessions, "User:a", 2);
         }
+
         assert!(sessions.resume(&first, &image, 3).is_none());
         assert!(sessions.resume(&other, &image, 3).is_some());
     }

@@ -1,4 +1,7 @@
 //! The declaration of a route: which ACLs protect it.
+//!
+//! Each route states its checks as an [`Access`]. The router enforces the required permissions
+//! before the handler runs. The transport relays only the requests whose permission is declared.
 
 use std::any::Any;
 use std::fmt;
@@ -14,6 +17,14 @@ pub(super) struct Permission {
 }
 
 impl Permission {
+    pub fn new(operation: Operation, resource: Resource) -> Self {
+        Self {
+            operation,
+            resource,
+        }
+    }
+
+    /// Returns whether the permission allows neither reading records nor making changes.
     pub fn only_describes(self) -> bool {
         matches!(
             self.operation,
@@ -33,6 +44,7 @@ impl fmt::Display for Permission {
     }
 }
 
+/// Returns the name of a resource type as messages show it.
 pub(super) fn resource_type(resource: Resource) -> &'static str {
     match resource {
         Resource::Topic => "topic",
@@ -45,10 +57,11 @@ pub(super) fn resource_type(resource: Resource) -> &'static str {
 }
 
 /// Returns the name of a resource in the input of a route, or `None` if the input has another type.
-type Name = Box<dyn Fn(&dyn Any) -> Option<&str> + Send + Sync>;
+type ResourceName = Box<dyn Fn(&dyn Any) -> Option<&str> + Send + Sync>;
 
+/// One check of a route. The constructors of [`Access`] describe the variants.
 enum Check {
-    Requires(Permission, Name),
+    Requires(Permission, ResourceName),
     FilteredBy(Permission),
     InProcess,
 }
@@ -65,6 +78,7 @@ pub struct Access<I> {
 /// An [`Access`] without the type of its input, so that the checks are compiled once.
 pub(super) struct Checks {
     list: Vec<Check>,
+    /// Whether a node without the broker role refuses the route.
     pub needs_broker: bool,
 }
 
@@ -72,30 +86,22 @@ impl<I: 'static> Access<I> {
     /// The router refuses the request unless the user has this permission on the named resource.
     /// The name of the cluster is `ottla_security::acls::CLUSTER`.
     pub fn requires(operation: Operation, resource: Resource, name: fn(&I) -> &str) -> Self {
-        let name: Name = Box::new(move |input| Some(name(input.downcast_ref()?)));
-        Self::of(Check::Requires(
-            Permission {
-                operation,
-                resource,
-            },
-            name,
-        ))
+        let name: ResourceName = Box::new(move |input| Some(name(input.downcast_ref()?)));
+        Self::from_check(Check::Requires(Permission::new(operation, resource), name))
     }
 
     /// The handler leaves out everything for which the user lacks this permission, with
     /// `Call::allows`.
     pub fn filtered_by(operation: Operation, resource: Resource) -> Self {
-        Self::of(Check::FilteredBy(Permission {
-            operation,
-            resource,
-        }))
+        Self::from_check(Check::FilteredBy(Permission::new(operation, resource)))
     }
 
     /// This node or the controller authorizes the handler's requests, as for a Kafka client.
     pub fn in_process() -> Self {
-        Self::of(Check::InProcess)
+        Self::from_check(Check::InProcess)
     }
 
+    /// Adds the checks of `other`.
     pub fn and(mut self, other: Self) -> Self {
         self.checks.list.extend(other.checks.list);
         self
@@ -108,16 +114,16 @@ impl<I: 'static> Access<I> {
         self
     }
 
-    fn of(check: Check) -> Self {
+    fn from_check(check: Check) -> Self {
         Self {
-            checks: Checks::of(check),
+            checks: Checks::new(check),
             input: PhantomData,
         }
     }
 }
 
 impl Checks {
-    fn of(check: Check) -> Self {
+    fn new(check: Check) -> Self {
         Self {
             list: vec![check],
             needs_broker: true,
@@ -127,31 +133,39 @@ impl Checks {
     /// Returns the permissions that the router must check, each with the name of its resource.
     /// Returns `None` if the input has the wrong type.
     pub(super) fn required(&self, input: &dyn Any) -> Option<Vec<(Permission, String)>> {
-        let required = self.list.iter().filter_map(|check| match check {
-            Check::Requires(permission, name) => {
-                Some(name(input).map(|name| (*permission, name.to_owned())))
+        let mut required = Vec::new();
+        for check in &self.list {
+            match check {
+                Check::Requires(permission, name_in) => {
+                    let name = name_in(input)?;
+                    required.push((*permission, name.to_owned()));
+                }
+                Check::FilteredBy(_) | Check::InProcess => {}
             }
-            Check::FilteredBy(_) | Check::InProcess => None,
-        });
-        required.collect()
+        }
+        Some(required)
     }
 
     /// Returns the permissions of the requests that may go to other brokers.
     pub(super) fn declared(&self) -> Vec<Permission> {
-        let declared = self.list.iter().filter_map(|check| match check {
-            Check::Requires(permission, _) | Check::FilteredBy(permission) => Some(*permission),
-            Check::InProcess => None,
-        });
-        declared.collect()
+        self.list
+            .iter()
+            .filter_map(|check| match check {
+                Check::Requires(permission, _) | Check::FilteredBy(permission) => Some(*permission),
+                Check::InProcess => None,
+            })
+            .collect()
     }
 
     /// Describes each check, for the OpenAPI file.
     pub(super) fn describe(&self) -> Vec<String> {
-        let described = self.list.iter().map(|check| match check {
-            Check::Requires(permission, _) => format!("requires {permission}"),
-            Check::FilteredBy(permission) => format!("filtered by {permission}"),
-            Check::InProcess => "checked by the broker in process".to_owned(),
-        });
-        described.collect()
+        self.list
+            .iter()
+            .map(|check| match check {
+                Check::Requires(permission, _) => format!("requires {permission}"),
+                Check::FilteredBy(permission) => format!("filtered by {permission}"),
+                Check::InProcess => "checked by the broker in process".to_owned(),
+            })
+            .collect()
     }
 }

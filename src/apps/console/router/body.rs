@@ -1,5 +1,7 @@
-//! Request bodies. A body arrives before its connection is exempt from the limit, so slow senders
-//! can be displaced.
+//! Reads the body of a request, within limits on its size, its memory and its duration.
+//!
+//! While the body arrives, its connection still counts towards the connection limit. The server can
+//! therefore close the connection of a slow sender to accept a new one.
 
 use std::time::Duration;
 
@@ -13,17 +15,19 @@ use tokio::time::timeout;
 use crate::budget::Account;
 use crate::error::Error;
 
-/// Maximum size of a body, and the time in which it must arrive.
+/// Maximum size of a body.
 const BYTES_MAX: usize = 2 << 20;
+/// Time in which the whole body must arrive.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Maximum size of a body that the budget does not cover, such as that of a login.
 const UNRESERVED_BYTES_MAX: usize = 16 << 10;
 /// Memory for each byte of a body: its parsed form, and the copies in a preview.
-const GROWTH: usize = 16;
+const RESERVED_BYTES_PER_BYTE: usize = 16;
 
 pub(super) enum BodyError {
     /// The body is incomplete, or larger than this number of bytes.
     TooLarge(usize),
+    /// The request was not admitted, or its body does not fit in the budget.
     Refused(Error),
 }
 
@@ -58,26 +62,36 @@ pub(super) async fn read(
         Ok(None) => Ok(Reservation::default()),
         Err(error) => Err(error.clone()),
     };
-    let mut kept = reservation.map(|reservation| (Vec::new(), reservation));
-    let (mut parts, mut size_bytes) = (body.into_data_stream(), 0);
-    let reading = async {
-        while let Some(part) = parts.next().await {
-            let part = part.ok()?;
-            size_bytes += part.len();
+
+    // Once this is an error, the loop discards the remaining chunks.
+    let mut buffer = reservation.map(|reservation| (Vec::new(), reservation));
+    let mut chunks = body.into_data_stream();
+    let mut size_bytes = 0;
+    let read_to_end = async {
+        while let Some(chunk) = chunks.next().await {
+            let Ok(chunk) = chunk else {
+                return false;
+            };
+            size_bytes += chunk.len();
             if size_bytes > bytes_max {
-                return None;
+                return false;
             }
-            if let Ok((bytes, reservation)) = &mut kept {
-                match reservation.grow(part.len() * GROWTH) {
-                    Ok(()) => bytes.extend_from_slice(&part),
-                    Err(error) => kept = Err(error.into()),
+
+            if let Ok((bytes, reservation)) = &mut buffer {
+                match reservation.grow(chunk.len() * RESERVED_BYTES_PER_BYTE) {
+                    Ok(()) => bytes.extend_from_slice(&chunk),
+                    Err(error) => buffer = Err(error.into()),
                 }
             }
         }
-        Some(())
+        true
     };
-    let complete = timeout(WAIT_MAX, reading).await.ok().flatten();
-    complete.ok_or(BodyError::TooLarge(bytes_max))?;
-    let (bytes, reservation) = kept.map_err(BodyError::Refused)?;
+
+    let is_complete = timeout(WAIT_MAX, read_to_end).await.unwrap_or(false);
+    if !is_complete {
+        return Err(BodyError::TooLarge(bytes_max));
+    }
+
+    let (bytes, reservation) = buffer.map_err(BodyError::Refused)?;
     Ok(reservation.attach(bytes.into()))
 }

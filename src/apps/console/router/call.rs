@@ -89,14 +89,19 @@ pub struct Call {
     /// The user's principal and address, and this node.
     pub ctx: Ctx,
     pub account: Account,
+
     user: User,
+    /// The permissions that the route requires, each with the name of its resource.
     required: Arc<[(Permission, String)]>,
+    /// Whether a check has granted a permission. All clones share it.
     has_grant: Arc<AtomicBool>,
     transport: Arc<UserTransport>,
     timeouts: Timeouts,
 }
 
 impl Call {
+    /// Checks the login and the permissions that the route requires for `input`. This is the only
+    /// way to create a call.
     pub(super) fn authorize(
         request: &Request,
         account: Account,
@@ -104,17 +109,17 @@ impl Call {
         input: &dyn Any,
         timeouts: Timeouts,
     ) -> Result<Self, Error> {
-        let (state, user) = (request.state.clone(), request.logged_in()?.clone());
+        let state = request.state.clone();
+        let user = request.logged_in()?.clone();
         if checks.needs_broker && !state.node.config.is_broker {
             let why = "This node is only a controller. Use the console of a broker.";
             return Err(Error::new(Code::Unavailable, why));
         }
-        let mut ctx = Ctx::inside(
-            &state.node,
-            &user.principal,
-            (request.caller.address, 0).into(),
-        );
+
+        let client_address = (request.caller.address, 0).into();
+        let mut ctx = Ctx::inside(&state.node, &user.principal, client_address);
         ctx.client_id = Some(CLIENT_ID.into());
+
         let transport = UserTransport::new(
             request.guarded.brokers.clone(),
             ctx.clone(),
@@ -122,17 +127,20 @@ impl Call {
             account.clone(),
             timeouts.paces_fetches,
         );
+
+        let required = checks.required(input).ok_or_else(Error::internal)?;
         let call = Self {
             state,
             ctx,
             account,
             user,
-            required: checks.required(input).ok_or_else(Error::internal)?.into(),
+            required: required.into(),
             has_grant: Arc::default(),
             transport: Arc::new(transport),
             timeouts,
         };
         call.check_required()?;
+
         Ok(call)
     }
 
@@ -142,6 +150,7 @@ impl Call {
         if !self.user.is_current(&self.state) {
             return Err(Error::login_required());
         }
+
         self.check_required()?;
         self.account.check()
     }
@@ -152,9 +161,8 @@ impl Call {
         self.has_grant.load(Ordering::Relaxed)
     }
 
-    fn record_grant(&self, is_granted: bool) -> bool {
+    fn record_decision(&self, is_granted: bool) {
         self.has_grant.fetch_or(is_granted, Ordering::Relaxed);
-        is_granted
     }
 
     fn check_required(&self) -> Result<(), Error> {
@@ -170,8 +178,11 @@ impl Call {
         self.ctx.allows(operation, resource, name)
     }
 
+    /// Like [`Self::allows`] for the cluster. A success counts as a grant for the audit log.
     pub fn allows_on_cluster(&self, operation: Operation) -> bool {
-        self.record_grant(self.allows(operation, Resource::Cluster, CLUSTER))
+        let is_granted = self.allows(operation, Resource::Cluster, CLUSTER);
+        self.record_decision(is_granted);
+        is_granted
     }
 
     /// Fails with an error that names the permission, unless the user has it. Denials are logged.
@@ -186,16 +197,15 @@ impl Call {
                 "A name can have at most {NAME_BYTES_MAX} bytes."
             )));
         }
-        if self.record_grant(self.ctx.authorize(operation, resource, name)) {
+
+        let is_granted = self.ctx.authorize(operation, resource, name);
+        self.record_decision(is_granted);
+        if is_granted {
             return Ok(());
         }
-        let (principal, permission) = (
-            &self.user.principal,
-            Permission {
-                operation,
-                resource,
-            },
-        );
+
+        let principal = &self.user.principal;
+        let permission = Permission::new(operation, resource);
         let message = format!("{principal} lacks the permission {permission} {name}.");
         Err(Error::new(Code::Forbidden, message))
     }
@@ -204,22 +214,23 @@ impl Call {
     /// user's principal. Other brokers see the principal of this node, and only receive requests
     /// that the route has declared.
     pub async fn client(&self) -> Result<Client, Error> {
-        let (node_id, listeners) = (
-            self.ctx.node.config.node_id,
-            &self.ctx.node.config.listeners,
-        );
+        let config = &self.ctx.node.config;
+
         // The address only appears in error messages.
+        let listener = config.listeners.by_name(&config.listeners.inter_broker);
         let address = Address {
             host: "localhost".to_owned(),
-            port: listeners
-                .by_name(&listeners.inter_broker)
-                .map_or(0, |listener| listener.port),
+            port: listener.map_or(0, |listener| listener.port),
         };
-        let Timeouts {
-            request, retries, ..
-        } = self.timeouts;
+
         let connector = Connector::Transport(self.transport.clone());
-        let settings = ClientSettings::inside_broker(node_id, address, connector, request, retries);
+        let settings = ClientSettings::inside_broker(
+            config.node_id,
+            address,
+            connector,
+            self.timeouts.request,
+            self.timeouts.retries,
+        );
         Ok(Client::connect(settings).await?)
     }
 
@@ -257,10 +268,23 @@ impl Call {
             let why = "Rates, history and clients need the permission Describe on the cluster.";
             return Err(Error::new(Code::Forbidden, why));
         }
+
         let filter = |report: &mut Report| retain_visible(&self.ctx, report);
         let activity = ClusterActivity::read(client, query, filter).await?;
+        let omissions = self.activity_omissions(&activity);
+        Ok((activity, omissions))
+    }
+
+    /// Returns an omission for each broker whose client data is missing or incomplete.
+    fn activity_omissions(&self, activity: &ClusterActivity) -> Vec<Omission> {
         let mut omissions = Vec::new();
-        let mut add = |id: i32, code: Code, why: &str| {
+
+        for missing in &activity.missing {
+            let id = missing.broker;
+            let (code, why) = match &missing.error {
+                Some(error) => (Code::Unavailable, error.as_str()),
+                None => (Code::Unsupported, "it runs Apache Kafka"),
+            };
             omissions.push(Omission {
                 broker: Some(id),
                 subject: "client data",
@@ -268,25 +292,21 @@ impl Call {
                 code,
                 message: format!("Broker {id} has no client data. {}", sentence(why)),
             });
-        };
-        for missing in &activity.missing {
-            match &missing.error {
-                Some(error) => add(missing.broker, Code::Unavailable, error),
-                None => add(missing.broker, Code::Unsupported, "it runs Apache Kafka"),
-            }
         }
+
         for broker in &activity.brokers {
-            let why = match (broker.is_truncated, broker.has_overflowed) {
-                (true, _) => "It has omitted the oldest clients.",
-                (false, true) => {
-                    "Its table of clients is full, so some of their topics are missing."
-                }
-                (false, false) => continue,
+            let why = if broker.is_truncated {
+                "It has omitted the oldest clients."
+            } else if broker.has_overflowed {
+                "Its table of clients is full, so some of their topics are missing."
+            } else {
+                continue;
             };
             let error = Error::new(Code::Unavailable, why);
             omissions.push(self.omission("complete client data", Some(broker.broker), None, error));
         }
-        Ok((activity, omissions))
+
+        omissions
     }
 
     /// Like [`Self::activity`], but a failure is an omission with this subject.
@@ -296,13 +316,13 @@ impl Call {
         query: &Query,
         subject: &'static str,
     ) -> (ClusterActivity, Vec<Omission>) {
-        let failed = |error| {
-            (
-                ClusterActivity::default(),
-                vec![self.omission(subject, None, None, error)],
-            )
-        };
-        self.activity(client, query).await.unwrap_or_else(failed)
+        match self.activity(client, query).await {
+            Ok(result) => result,
+            Err(error) => {
+                let omission = self.omission(subject, None, None, error);
+                (ClusterActivity::default(), vec![omission])
+            }
+        }
     }
 
     /// Runs work that grows with the size of the cluster on a thread that may block.
@@ -310,12 +330,13 @@ impl Call {
         &self,
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, Error> {
-        downcast(
-            self.blocking_boxed(Box::new(move |call| Box::new(work(call))))
-                .await,
-        )
+        let output = self
+            .blocking_boxed(Box::new(move |call| Box::new(work(call))))
+            .await;
+        downcast(output)
     }
 
+    /// The part of [`Self::blocking`] that is not generic, and so is compiled once.
     async fn blocking_boxed(
         &self,
         work: Box<dyn FnOnce(&Self) -> AnyValue + Send>,
@@ -337,35 +358,45 @@ impl Call {
         error: Error,
     ) -> Omission {
         let Error { code, message, .. } = self.explain(error);
+        let message = match broker {
+            Some(id) => format!("Broker {id} has not returned its {subject}. {message}"),
+            None => message,
+        };
+
         Omission {
             broker,
             subject,
             partitions,
             code,
-            message: match broker {
-                Some(id) => format!("Broker {id} has not returned its {subject}. {message}"),
-                None => message,
-            },
+            message,
         }
     }
 
     /// Replaces an error by its cause: a failed reservation, or a denial for the principal of this
-    /// node. The user has passed the same check here.
+    /// node.
+    ///
+    /// The user has passed the check of each relayed request on this node. If another broker denies
+    /// such a request, the node's principal lacks the permission.
     pub(super) fn explain(&self, error: Error) -> Error {
         if let Err(exhausted) = self.account.check() {
             return exhausted;
         }
+
         let denial = DENIALS
             .iter()
             .find(|(_, code)| Some(*code) == error.kafka_error);
         let relayed = self.transport.relayed();
-        let Some(&(resource, _)) = denial.filter(|_| !relayed.is_empty()) else {
+        let Some(&(resource, _)) = denial else {
             return error;
         };
-        let lacking = match relayed
+        if relayed.is_empty() {
+            return error;
+        }
+
+        let last_relayed = relayed
             .iter()
-            .rfind(|permission| permission.resource == resource)
-        {
+            .rfind(|permission| permission.resource == resource);
+        let lacking = match last_relayed {
             Some(permission) => format!("the permission {permission}"),
             None => format!("a permission on the {}", resource_type(resource)),
         };

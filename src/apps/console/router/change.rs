@@ -1,5 +1,9 @@
 //! Changes to the cluster. Each has a preview, a confirmation if it is destructive, and a line in
 //! the audit log.
+//!
+//! A [`Change`] has two routes. `preview` validates the input and describes the effect. `apply`
+//! computes the preview again, compares it with the one that the user has seen, and then makes the
+//! change.
 
 use std::any::Any;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -31,9 +35,11 @@ pub trait Change: DeserializeOwned + Send + Sync + 'static {
     /// Whether producers and retention alter the differences. If so, the change applies even if its
     /// preview is out of date.
     const FOLLOWS_TRAFFIC: bool = false;
+
     /// Values that the preview has looked up and that [`Self::apply`] uses, such as offsets.
     type Plan: Send;
 
+    /// The checks that precede both the preview and the change.
     fn access() -> Access<Self>;
 
     /// Names the changed resource in the audit log, as in `topic/orders`.
@@ -45,6 +51,7 @@ pub trait Change: DeserializeOwned + Send + Sync + 'static {
         call: &Call,
     ) -> impl Future<Output = Result<(Preview, Self::Plan), Error>> + Send;
 
+    /// Makes the change that [`Self::preview`] has planned.
     fn apply(
         &self,
         call: &Call,
@@ -84,13 +91,11 @@ impl Preview {
     }
 
     fn respond(&self, account: &Account) -> Result<Response, Error> {
-        json::reserved_response(
-            account,
-            &PreviewBody {
-                preview: self,
-                fingerprint: self.fingerprint(),
-            },
-        )
+        let body = PreviewBody {
+            preview: self,
+            fingerprint: self.fingerprint(),
+        };
+        json::reserved_response(account, &body)
     }
 }
 
@@ -98,10 +103,12 @@ impl Preview {
 pub fn command(verb: &str, name: &str, options: &[String]) -> String {
     let mut words: Vec<&str> = options.iter().map(String::as_str).collect();
     if name.starts_with('-') {
+        // Without `--`, the name would be parsed as an option.
         words.extend(["--", name]);
     } else {
         words.insert(0, name);
     }
+
     let quoted: Vec<String> = words.into_iter().map(quote).collect();
     format!("ottla {verb} {}", quoted.join(" "))
 }
@@ -111,11 +118,13 @@ pub fn command(verb: &str, name: &str, options: &[String]) -> String {
 pub fn curl(service: &WebService, method: &Method, path: &str, json: Option<&str>) -> String {
     let url = format!("{}/{path}", service.location.url.trim_end_matches('/'));
     let mut words = vec!["curl", "-X", method.as_str(), &url];
-    words.extend(service.username.iter().flat_map(|user| ["--user", user]));
-    words.extend(
-        json.iter()
-            .flat_map(|json| ["-H", "Content-Type: application/json", "--data", json]),
-    );
+    if let Some(user) = &service.username {
+        words.extend(["--user", user]);
+    }
+    if let Some(json) = json {
+        words.extend(["-H", "Content-Type: application/json", "--data", json]);
+    }
+
     let quoted: Vec<String> = words.into_iter().map(quote).collect();
     quoted.join(" ")
 }
@@ -154,6 +163,7 @@ trait AnyChange: Any + Send + Sync {
 
     fn follows_traffic(&self) -> bool;
 
+    /// Returns the preview, and a function that applies its plan.
     fn plan(&self, call: Call) -> BoxFuture<'_, Result<(Preview, Apply<'_>), Error>>;
 }
 
@@ -192,6 +202,7 @@ fn parse<C: Change>(request: &Request) -> Result<Submitted<Box<dyn AnyChange>>, 
 /// The state of an attempt, for the audit log.
 #[derive(Default)]
 struct Progress {
+    /// Whether an error counts as a failure of the change instead of a refusal.
     is_authorized: bool,
     /// Set before the change starts, because a failed change may have taken effect in part.
     differences: Vec<Difference>,
@@ -211,6 +222,7 @@ impl Route {
     }
 }
 
+/// The part of [`Route::change`] that is not generic, and so is compiled once.
 fn routes(
     name: &'static str,
     summary: &str,
@@ -229,12 +241,14 @@ fn routes(
             handler,
         )
     };
+
     let preview = Handler::Admitted(Box::new(move |request, account| {
         Box::pin(preview(parse, request, account))
     }));
     let apply = Handler::Admitted(Box::new(move |request, account| {
         Box::pin(apply(name, parse, request, account))
     }));
+
     [
         route("preview", &format!("{summary} (preview)"), preview),
         route("apply", summary, apply),
@@ -243,13 +257,8 @@ fn routes(
 
 async fn preview(parse: Parse, request: Request, account: Account) -> Result<Response, Error> {
     let submitted = parse(&request)?;
-    let (preview, _) = prepare(
-        &request,
-        &account,
-        &*submitted.change,
-        &mut Progress::default(),
-    )
-    .await?;
+    let mut progress = Progress::default();
+    let (preview, _) = prepare(&request, &account, &*submitted.change, &mut progress).await?;
     preview.respond(&account)
 }
 
@@ -260,29 +269,32 @@ async fn apply(
     account: Account,
 ) -> Result<Response, Error> {
     let submitted = parse(&request)?;
-    let (threads, owner) = (request.guarded.handlers.clone(), account.owner().clone());
+    let threads = request.guarded.handlers.clone();
+    let owner = account.owner().clone();
+
     let change = async move {
         let mut progress = Progress::default();
         let result = confirm_and_apply(&request, &account, &submitted, &mut progress).await;
+
         let outcome = match &result {
             Ok(_) => Outcome::Succeeded,
             Err(error) if progress.is_authorized => Outcome::Failed(error),
             Err(error) => Outcome::Refused(error),
         };
         let attempt = request.attempt(&account, outcome);
-        attempt.log_change(
-            name,
-            &submitted.change.audited_resource(),
-            &progress.differences,
-        );
+        let resource = submitted.change.audited_resource();
+        attempt.log_change(name, &resource, &progress.differences);
+
         result
     };
+
     // A separate task finishes the change and writes the audit line even if the browser
     // disconnects. It keeps the account.
     let task = tokio::spawn(async move { threads.run(&owner, change).await });
     task.await.map_err(|_| Error::internal())?
 }
 
+/// Authorizes a change and computes its preview.
 async fn prepare<'a>(
     request: &Request,
     account: &Account,
@@ -292,6 +304,7 @@ async fn prepare<'a>(
     if let Some(reason) = read_only_reason(&request.state, &request.caller, request.user.as_ref()) {
         return Err(Error::new(Code::ReadOnly, reason));
     }
+
     let call = Call::authorize(
         request,
         account.clone(),
@@ -299,6 +312,7 @@ async fn prepare<'a>(
         change,
         Timeouts::PAGE,
     )?;
+
     let prepared = change.plan(call.clone()).await;
     progress.is_authorized = match &prepared {
         Ok(_) => true,
@@ -307,6 +321,7 @@ async fn prepare<'a>(
     prepared.map_err(|error| call.explain(error))
 }
 
+/// Applies a change if its preview is still the same and the user has confirmed it.
 async fn confirm_and_apply(
     request: &Request,
     account: &Account,
@@ -315,11 +330,11 @@ async fn confirm_and_apply(
 ) -> Result<Response, Error> {
     let change = &*submitted.change;
     let (preview, apply) = prepare(request, account, change, progress).await?;
-    let seen = submitted
-        .fingerprint
-        .as_ref()
-        .filter(|_| !change.follows_traffic());
-    if seen.is_some_and(|seen| *seen != preview.fingerprint()) {
+
+    if let Some(seen) = &submitted.fingerprint
+        && !change.follows_traffic()
+        && *seen != preview.fingerprint()
+    {
         let why = "The cluster has changed since the preview, so nothing was applied. Check the \
                    new preview.";
         return Err(Error::new(Code::Conflict, why));
@@ -332,9 +347,11 @@ async fn confirm_and_apply(
             format!("Type {name} to confirm."),
         ));
     }
+
     // The response is reserved first, so that an applied change cannot fail for lack of memory.
     let response = preview.respond(account)?;
     progress.differences.clone_from(&preview.differences);
+
     let call = Call::authorize(
         request,
         account.clone(),
@@ -344,6 +361,7 @@ async fn confirm_and_apply(
     )?;
     let applied = apply(call.clone()).await;
     applied.map_err(|error| call.explain(error))?;
+
     Ok(response)
 }
 

@@ -11,77 +11,110 @@ use ottla_wire::messages::streams_group_describe::{self as streams, StreamsGroup
 use ottla_wire::peer_call::read_response;
 use ottla_wire::{PeerRequest, ResponseBody, WireError};
 
+const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+
+/// Returns whether the user may describe the topic with this name.
+type MayDescribe<'a> = &'a dyn Fn(&str) -> bool;
+
 /// Returns the response for the user, or `None` if the API describes no groups with topics.
 pub(super) fn filter(
-    may_describe: &dyn Fn(&str) -> bool,
+    may_describe: MayDescribe<'_>,
     (key, version): (i16, i16),
     body: &[u8],
 ) -> Result<Option<Vec<u8>>, WireError> {
-    let denied = ErrorCode::TopicAuthorizationFailed.code();
     match key {
         ConsumerGroupDescribeRequest::KEY => {
             rewrite::<ConsumerGroupDescribeRequest>(version, body, |response| {
-                for group in &mut response.groups {
-                    let members = group.members.iter();
-                    let assignments =
-                        members.flat_map(|member| [&member.assignment, &member.target_assignment]);
-                    let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
-                    if !topics
-                        .map(|topic| topic.topic_name.as_str())
-                        .all(may_describe)
-                    {
-                        let failed = consumer::DescribedGroup::default().with_error_code(denied);
-                        *group = failed.with_group_id(group.group_id.clone());
-                    }
-                }
+                hide_consumer_groups(&mut response.groups, may_describe);
             })
         }
         ShareGroupDescribeRequest::KEY => {
             rewrite::<ShareGroupDescribeRequest>(version, body, |response| {
-                for group in &mut response.groups {
-                    let mut topics = group
-                        .members
-                        .iter()
-                        .flat_map(|member| &member.assignment.topic_partitions);
-                    if !topics.all(|topic| may_describe(&topic.topic_name)) {
-                        let failed = share::DescribedGroup::default().with_error_code(denied);
-                        *group = failed.with_group_id(group.group_id.clone());
-                    }
-                }
+                hide_share_groups(&mut response.groups, may_describe);
             })
         }
         StreamsGroupDescribeRequest::KEY => {
             rewrite::<StreamsGroupDescribeRequest>(version, body, |response| {
-                for group in &mut response.groups {
-                    if !topology_topics(group).all(|topic| may_describe(topic)) {
-                        *group = streams::DescribedGroup {
-                            error_code: denied,
-                            group_id: group.group_id.clone(),
-                            ..streams::DescribedGroup::default()
-                        };
-                    }
-                }
+                hide_streams_groups(&mut response.groups, may_describe);
             })
         }
         _ => Ok(None),
     }
 }
 
+/// Hides the groups that have a hidden topic in a current or a target assignment.
+fn hide_consumer_groups(groups: &mut [consumer::DescribedGroup], may_describe: MayDescribe<'_>) {
+    for group in groups {
+        let is_visible = group
+            .members
+            .iter()
+            .flat_map(|member| [&member.assignment, &member.target_assignment])
+            .flat_map(|assignment| &assignment.topic_partitions)
+            .all(|topic| may_describe(&topic.topic_name));
+
+        if !is_visible {
+            *group = consumer::DescribedGroup::default()
+                .with_error_code(DENIED.code())
+                .with_group_id(group.group_id.clone());
+        }
+    }
+}
+
+/// Hides the groups that have a hidden topic in an assignment.
+fn hide_share_groups(groups: &mut [share::DescribedGroup], may_describe: MayDescribe<'_>) {
+    for group in groups {
+        let is_visible = group
+            .members
+            .iter()
+            .flat_map(|member| &member.assignment.topic_partitions)
+            .all(|topic| may_describe(&topic.topic_name));
+
+        if !is_visible {
+            *group = share::DescribedGroup::default()
+                .with_error_code(DENIED.code())
+                .with_group_id(group.group_id.clone());
+        }
+    }
+}
+
+/// Hides the groups that have a hidden topic in their topology.
+fn hide_streams_groups(groups: &mut [streams::DescribedGroup], may_describe: MayDescribe<'_>) {
+    for group in groups {
+        let is_visible = topology_topics(group).all(|topic| may_describe(topic));
+
+        if !is_visible {
+            *group = streams::DescribedGroup {
+                error_code: DENIED.code(),
+                group_id: group.group_id.clone(),
+                ..streams::DescribedGroup::default()
+            };
+        }
+    }
+}
+
+/// Returns the source, repartition and changelog topics of all subtopologies.
 fn topology_topics(group: &streams::DescribedGroup) -> impl Iterator<Item = &String> {
     let subtopologies = group
         .topology
         .iter()
-        .flat_map(|topology| &topology.subtopologies);
-    subtopologies.flatten().flat_map(|one| {
-        let internal = one
+        .flat_map(|topology| &topology.subtopologies)
+        .flatten();
+
+    subtopologies.flat_map(|subtopology| {
+        let internal = subtopology
             .state_changelog_topics
             .iter()
-            .chain(&one.repartition_source_topics);
-        let named = one.source_topics.iter().chain(&one.repartition_sink_topics);
-        named.chain(internal.map(|topic| &topic.name))
+            .chain(&subtopology.repartition_source_topics)
+            .map(|topic| &topic.name);
+        subtopology
+            .source_topics
+            .iter()
+            .chain(&subtopology.repartition_sink_topics)
+            .chain(internal)
     })
 }
 
+/// Decodes a response, changes it, and encodes it again in the same version.
 fn rewrite<R: PeerRequest<Response: ResponseBody>>(
     version: i16,
     body: &[u8],
@@ -89,8 +122,11 @@ fn rewrite<R: PeerRequest<Response: ResponseBody>>(
 ) -> Result<Option<Vec<u8>>, WireError> {
     let mut response = read_response::<R>(version, Bytes::copy_from_slice(body))?;
     change(&mut response);
-    let bytes = response.encode_body(R::KEY, version)?.into_bytes();
-    let bytes =
-        bytes.ok_or_else(|| WireError::Unencodable("the response refers to a file".to_owned()))?;
+
+    let encoded = response.encode_body(R::KEY, version)?;
+    let Some(bytes) = encoded.into_bytes() else {
+        let why = "the response refers to a file";
+        return Err(WireError::Unencodable(why.to_owned()));
+    };
     Ok(Some(bytes.into()))
 }

@@ -1,7 +1,8 @@
 //! Routing, and the checks that precede every handler.
 //!
 //! ```text
-//! host name -> path -> Request (user, CSRF token) -> budget -> body -> typed input -> Access of the route -> Call -> handler
+//! host name -> path -> Request (user, CSRF token) -> budget -> body
+//!           -> typed input -> Access of the route -> Call -> handler
 //! ```
 //!
 //! A handler reaches brokers only through its [`Call`]. Only this module creates one, from the
@@ -69,28 +70,34 @@ pub fn build(settings: &ConsoleSettings, sources: &Sources, routes: Vec<Route>) 
         brokers: Arc::new(Brokers::new(sources)),
         handlers: ScanThreads::with_count(HANDLER_THREADS_MAX),
     });
+
     // The metrics name all topics and groups, and are not filtered by ACLs.
-    let mut console = if settings.principal.is_some() && !settings.is_principal_configured {
+    let is_unsecured = settings.principal.is_some() && !settings.is_principal_configured;
+    let mut console = if is_unsecured {
         sources.metrics.clone()
     } else {
         Router::new().route("/metrics", get(no_metrics))
     };
     for route in routes {
-        console = add(console, route, state.clone(), guarded.clone());
+        console = add_route(console, route, state.clone(), guarded.clone());
     }
+
     let directory = std::env::var_os(web_files::DIRECTORY_VARIABLE).map(PathBuf::from);
     let hosts = Arc::new(HostNames::of(&state.node.config, settings));
+    let host_check = from_fn(
+        move |Extension(client): Extension<Client>, request: http::Request<Body>, next: Next| {
+            check_host(hosts.clone(), client, request, next)
+        },
+    );
+
     let console = console
         .method_not_allowed_fallback(wrong_method)
-        .fallback(move |uri: Uri, headers: HeaderMap| file(directory, uri, headers))
-        .layer(from_fn(
-            move |Extension(client): Extension<Client>,
-                  request: http::Request<Body>,
-                  next: Next| { check_host(hosts.clone(), client, request, next) },
-        ));
+        .fallback(move |uri: Uri, headers: HeaderMap| serve_file(directory, uri, headers))
+        .layer(host_check);
     Some(console)
 }
 
+/// Refuses a request for an unknown host name, which prevents DNS rebinding.
 async fn check_host(
     hosts: Arc<HostNames>,
     client: Client,
@@ -103,10 +110,11 @@ async fn check_host(
                    ottla.console.allowed.hosts.\n";
         return (StatusCode::MISDIRECTED_REQUEST, why).into_response();
     }
+
     next.run(request).await
 }
 
-fn add(router: Router, route: Route, state: Arc<State>, guarded: Arc<Guarded>) -> Router {
+fn add_route(router: Router, route: Route, state: Arc<State>, guarded: Arc<Guarded>) -> Router {
     let filter = if route.method == Method::POST {
         MethodFilter::POST
     } else {
@@ -114,6 +122,7 @@ fn add(router: Router, route: Route, state: Arc<State>, guarded: Arc<Guarded>) -
     };
     let path = format!("/api/v1/{}", route.path);
     let route = Arc::new(route);
+
     let handler = move |Extension(client): Extension<Client>,
                         parts: http::request::Parts,
                         body: Body| async move {
@@ -123,9 +132,14 @@ fn add(router: Router, route: Route, state: Arc<State>, guarded: Arc<Guarded>) -
     router.route(&path, on(filter, handler))
 }
 
-async fn file(directory: Option<PathBuf>, uri: Uri, headers: HeaderMap) -> Result<Response, Error> {
-    let found = web_files::respond(directory.as_deref(), uri.path(), &headers).await;
-    found.ok_or_else(|| Error::new(Code::NotFound, "The console has nothing at this path."))
+/// Serves the files of the front end, at all paths that have no route.
+async fn serve_file(
+    directory: Option<PathBuf>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, Error> {
+    let response = web_files::respond(directory.as_deref(), uri.path(), &headers).await;
+    response.ok_or_else(|| Error::new(Code::NotFound, "The console has nothing at this path."))
 }
 
 async fn wrong_method() -> (StatusCode, Error) {

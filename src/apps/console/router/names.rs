@@ -2,7 +2,7 @@
 //! responses (decision 24).
 //!
 //! Those brokers authorize only the principal of this node. The checks read the encoded messages,
-//! so they hold whatever a handler has checked or filtered.
+//! so they also hold if a handler forgets a check or a filter.
 
 use ottla_api::Ctx;
 use ottla_api::authorizer::Operation::{self, Alter, Delete, Describe, Read, Write};
@@ -17,7 +17,7 @@ const LIST_GROUPS: i16 = 16;
 const LIST_TRANSACTIONS: i16 = 66;
 /// DescribeConfigs, AlterConfigs and IncrementalAlterConfigs.
 const CONFIG_APIS: [i16; 3] = [32, 33, 44];
-/// Types of config resources that do not belong to the cluster.
+/// The types of config resources that do not belong to the cluster, by their `ResourceType` code.
 const CONFIG_TYPES: [(u8, Resource); 2] = [(2, Topic), (32, Group)];
 
 /// A field with a resource name or a topic id, and the permission that each of its values needs.
@@ -92,7 +92,7 @@ fn response_rules(key: i16) -> &'static [Rule] {
     }
 }
 
-/// The ACLs of a user.
+/// The ACLs of a user. A trait, so that the tests need no node.
 pub(super) trait Acls {
     fn allows(&self, operation: Operation, resource: Resource, name: &str) -> bool;
 
@@ -113,19 +113,32 @@ impl Acls for Ctx {
 }
 
 /// Returns the permission that the user lacks for the value of a field.
-fn lacking(acls: &dyn Acls, rules: &[Rule], field: &str, value: &[u8]) -> Option<Permission> {
+fn missing_permission(
+    acls: &dyn Acls,
+    rules: &[Rule],
+    field: &str,
+    value: &[u8],
+) -> Option<Permission> {
     let &(_, operation, resource) = rules.iter().find(|(name, ..)| *name == field)?;
     let allows = |name: &str| acls.allows(operation, resource, name);
-    let is_allowed = match Uuid::from_slice(value).ok().filter(|_| field == "TopicId") {
-        Some(id) => id.is_nil() || acls.topic_name(id).is_some_and(|name| allows(&name)),
+
+    let is_allowed = if field == "TopicId"
+        && let Ok(id) = Uuid::from_slice(value)
+    {
+        // The nil id refers to no topic. An unknown id is denied.
+        id.is_nil() || acls.topic_name(id).is_some_and(|name| allows(&name))
+    } else if value.is_empty() && resource != Group {
         // The value is null. Only a group can have an empty name.
-        None if value.is_empty() && resource != Group => true,
-        None => str::from_utf8(value).is_ok_and(allows),
+        true
+    } else {
+        str::from_utf8(value).is_ok_and(allows)
     };
-    (!is_allowed).then_some(Permission {
-        operation,
-        resource,
-    })
+
+    if is_allowed {
+        None
+    } else {
+        Some(Permission::new(operation, resource))
+    }
 }
 
 /// Returns why a request must not be relayed. `declared` is the permission of its API. The reason
@@ -138,27 +151,32 @@ pub(super) fn check_request(
 ) -> Result<(), String> {
     let mut denied = None;
     let visited = if CONFIG_APIS.contains(&key) {
+        // The type of each resource precedes its name, and selects the rule for that name.
         let mut rule = None;
         schema::visit_request(key, version, body, &mut |field, value| {
             if field == "ResourceType" {
-                let found = CONFIG_TYPES.iter().find(|(code, _)| value == [*code]);
-                rule = found.map(|(_, resource)| ("ResourceName", declared.operation, *resource));
+                let config_type = CONFIG_TYPES.iter().find(|(code, _)| value == [*code]);
+                rule = config_type
+                    .map(|(_, resource)| ("ResourceName", declared.operation, *resource));
             }
-            denied = denied.or_else(|| lacking(acls, rule.as_slice(), field, value));
+            denied = denied.or_else(|| missing_permission(acls, rule.as_slice(), field, value));
         })
     } else if declared.resource == Cluster {
+        // The transport has already checked the permission on the cluster.
         Ok(())
     } else {
         let rules = request_rules(key)
             .ok_or_else(|| format!("the console cannot check the names in API {key}"))?;
         schema::visit_request(key, version, body, &mut |field, value| {
-            denied = denied.or_else(|| lacking(acls, rules, field, value));
+            denied = denied.or_else(|| missing_permission(acls, rules, field, value));
         })
     };
     visited.map_err(|error| error.to_string())?;
-    denied.map_or(Ok(()), |permission| {
-        Err(format!("the user lacks the permission {permission}"))
-    })
+
+    match denied {
+        Some(permission) => Err(format!("the user lacks the permission {permission}")),
+        None => Ok(()),
+    }
 }
 
 /// Returns a response without the rows that the broker would have omitted for the user, or `None`
@@ -170,26 +188,24 @@ pub(super) fn filter_response(
     body: &[u8],
 ) -> Result<Option<Vec<u8>>, WireError> {
     let rules = response_rules(key);
-    let is_complete = match key {
+    let is_exempt = match key {
+        // Describe on the cluster allows listing all groups.
         LIST_GROUPS => acls.allows(Describe, Cluster, ottla_security::acls::CLUSTER),
-        // A route that aborts transactions must not take a hidden one for a hanging one. It fails
-        // when it describes that one.
-        LIST_TRANSACTIONS => declared
-            .iter()
-            .any(|one| (one.operation, one.resource) == (Alter, Cluster)),
+        // A route that aborts transactions needs the complete list, or it would mistake a hidden
+        // transaction for a hanging one. It fails later, when it describes the hidden transaction.
+        LIST_TRANSACTIONS => declared.contains(&Permission::new(Alter, Cluster)),
         _ if rules.is_empty() => {
-            return described_groups::filter(
-                &|name| acls.allows(Describe, Topic, name),
-                (key, version),
-                body,
-            );
+            let may_describe = |topic: &str| acls.allows(Describe, Topic, topic);
+            return described_groups::filter(&may_describe, (key, version), body);
         }
         _ => false,
     };
-    if is_complete {
+    if is_exempt {
         return Ok(None);
     }
-    let mut keep = |field: &'static str, value: &[u8]| lacking(acls, rules, field, value).is_none();
+
+    let mut keep =
+        |field: &'static str, value: &[u8]| missing_permission(acls, rules, field, value).is_none();
     schema::retain_rows(key, version, body, &mut keep).map(Some)
 }
 
@@ -219,20 +235,13 @@ mod tests {
             let Some((rules, (operation, resource))) = request_rules(row.key).zip(row.needs) else {
                 continue;
             };
+            let declared = Permission::new(operation, resource);
+
             for version in row.versions.clone() {
                 let body = sample::sample(schema::message(row.key).unwrap(), version, false).body;
-                let check = |acls| {
-                    check_request(
-                        &acls,
-                        Permission {
-                            operation,
-                            resource,
-                        },
-                        (row.key, version),
-                        &body,
-                    )
-                };
+                let check = |acls| check_request(&acls, declared, (row.key, version), &body);
                 assert_eq!(check(Except(None)), Ok(()), "{} {version}", row.name);
+
                 let is_listing = [LIST_GROUPS, LIST_TRANSACTIONS].contains(&row.key);
                 let named = rules
                     .iter()
@@ -253,26 +262,15 @@ mod tests {
     fn an_api_without_rules_is_not_relayed() {
         let (operation, resource) = table::row(11).unwrap().needs.unwrap();
         let body = sample::sample(schema::message(11).unwrap(), 0, false).body;
-        assert!(
-            check_request(
-                &Except(None),
-                Permission {
-                    operation,
-                    resource
-                },
-                (11, 0),
-                &body
-            )
-            .is_err()
-        );
+
+        let declared = Permission::new(operation, resource);
+        assert!(check_request(&Except(None), declared, (11, 0), &body).is_err());
     }
 
     #[test]
     fn the_configs_of_a_topic_need_a_permission_on_it() {
-        let declared = Permission {
-            operation: Operation::DescribeConfigs,
-            resource: Cluster,
-        };
+        let declared = Permission::new(Operation::DescribeConfigs, Cluster);
+
         for (resource_type, is_allowed) in [(2, false), (4, true)] {
             // One resource with the name `1`, all its keys, and no synonyms.
             let body = [0, 0, 0, 1, resource_type, 0, 1, b'1', 255, 255, 255, 255, 0];
@@ -295,6 +293,7 @@ mod tests {
                 None
             }
         }
+
         for row in table::rows()
             .iter()
             .filter(|row| !response_rules(row.key).is_empty())
@@ -305,11 +304,13 @@ mod tests {
                 let filter = |acls: &dyn Acls| {
                     filter_response(acls, &[], (row.key, version), &body).unwrap()
                 };
+
                 assert!(
                     filter(&Except(None)).is_none_or(|kept| kept == body),
                     "{} {version}",
                     row.name
                 );
+
                 let filtered = filter(&Nothing).unwrap();
                 assert!(filtered.len() < body.len(), "{} {version}", row.name);
                 assert_eq!(schema::check_response(row.key, version, &filtered), Ok(0));
@@ -328,6 +329,7 @@ mod tests {
                         filter_response(&Except(resource), &[], (row.key, version), &body);
                     filtered.unwrap().unwrap()
                 });
+
                 // The error code of the first group follows the throttle time and the number of
                 // groups.
                 assert_eq!(

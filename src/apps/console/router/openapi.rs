@@ -24,34 +24,40 @@ fn quote_longs(mut schema: Schema) -> Value {
             schema.remove("default");
         }
     });
+
     quote.transform(&mut schema);
     schema.to_value()
 }
 
+/// Converts the properties of an input schema to the parameters of a GET operation.
 fn query_parameters(input: &Value) -> Value {
     let properties = input["properties"].as_object().into_iter().flatten();
-    let parameters = properties.map(|(name, schema)| {
-        let is_required = input["required"]
-            .as_array()
-            .is_some_and(|names| names.contains(&json!(name)));
-        json!({"name": name, "in": "query", "required": is_required, "schema": schema})
-    });
-    parameters.collect()
+    properties
+        .map(|(name, schema)| {
+            let is_required = input["required"]
+                .as_array()
+                .is_some_and(|names| names.contains(&json!(name)));
+            json!({"name": name, "in": "query", "required": is_required, "schema": schema})
+        })
+        .collect()
 }
 
-/// `x-authorization` lists the checks of the route. It is empty if the route needs no login.
+/// Describes one route. `x-authorization` lists its checks, and is empty if it needs no login.
 fn operation(route: &Route, outputs: &mut SchemaGenerator) -> Value {
     let mut operation = json!({
         "summary": route.summary,
         "x-authorization": route.checks,
         "responses": {"default": {"$ref": "#/components/responses/Error"}},
     });
+
     let output = quote_longs((route.schemas.output)(outputs));
     if output["type"] == "null" {
         operation["responses"]["3XX"] = json!({"description": "Redirect"});
     } else {
-        operation["responses"]["200"] = json!({"description": "Success", "content": {(route.content_type): {"schema": output}}});
+        let content = json!({(route.content_type): {"schema": output}});
+        operation["responses"]["200"] = json!({"description": "Success", "content": content});
     }
+
     // Few routes share an input type, so these schemas are inline.
     let inputs = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
     let input = quote_longs((route.schemas.input)(&mut inputs.into_generator()));
@@ -61,6 +67,7 @@ fn operation(route: &Route, outputs: &mut SchemaGenerator) -> Value {
     } else {
         operation["parameters"] = query_parameters(&input);
     }
+
     operation
 }
 
@@ -69,18 +76,21 @@ pub fn document(routes: Vec<Route>) -> Value {
     let mut settings = SchemaSettings::draft2020_12().for_serialize();
     settings.definitions_path = "/components/schemas".into();
     let mut outputs = settings.into_generator();
-    let (mut paths, mut schemas) = (json!({}), json!({}));
+
+    let mut paths = json!({});
     for route in routes {
-        let (path, method) = (
-            format!("/{}", route.path),
-            route.method.as_str().to_lowercase(),
-        );
+        let path = format!("/{}", route.path);
+        let method = route.method.as_str().to_lowercase();
         paths[path][method] = operation(&route, &mut outputs);
     }
+
     let error = outputs.subschema_for::<ErrorBody<'_>>();
+    let error_content = json!({"application/json": {"schema": error}});
+    let mut schemas = json!({});
     for (name, schema) in outputs.take_definitions(false) {
         schemas[name] = quote_longs(schema.try_into().unwrap());
     }
+
     json!({
         "openapi": "3.1.0",
         "info": {"title": "Ottla console", "version": "1"},
@@ -88,7 +98,7 @@ pub fn document(routes: Vec<Route>) -> Value {
         "paths": paths,
         "components": {
             "schemas": schemas,
-            "responses": {"Error": {"description": "Error", "content": {"application/json": {"schema": error}}}},
+            "responses": {"Error": {"description": "Error", "content": error_content}},
         },
     })
 }

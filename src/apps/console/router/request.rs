@@ -25,6 +25,7 @@ use crate::state::State;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NoInput {}
 
+/// An HTTP request whose user is identified, but not yet authorized.
 pub struct Request {
     pub state: Arc<State>,
     pub caller: Caller,
@@ -32,6 +33,7 @@ pub struct Request {
     pub user: Option<User>,
     pub(super) guarded: Arc<Guarded>,
     parts: Parts,
+    /// Empty until the route has admitted the request and read the body.
     pub(super) body: Bytes,
 }
 
@@ -50,6 +52,7 @@ impl Request {
             parts,
             body: Bytes::new(),
         };
+
         let session = request.cookie(request.state.sessions.cookie_name());
         request.user = User::of(&request.state, &request.caller, session);
         request
@@ -71,21 +74,25 @@ impl Request {
         }
     }
 
+    /// Returns the value of the first cookie with this name.
     pub fn cookie(&self, name: &str) -> Option<&str> {
         // A proxy can split the header, and the cookies of other applications on this host need not
         // be UTF-8.
-        let headers = self.parts.headers.get_all("cookie").into_iter();
-        let cookies = headers.flat_map(|header| header.as_bytes().split(|byte| *byte == b';'));
-        let mut cookies = cookies.filter_map(|cookie| str::from_utf8(cookie).ok());
-        cookies.find_map(|cookie| cookie.trim().strip_prefix(name)?.strip_prefix('='))
+        self.parts
+            .headers
+            .get_all("cookie")
+            .into_iter()
+            .flat_map(|header| header.as_bytes().split(|byte| *byte == b';'))
+            .filter_map(|cookie| str::from_utf8(cookie).ok())
+            .find_map(|cookie| cookie.trim().strip_prefix(name)?.strip_prefix('='))
     }
 
     pub(super) fn logged_in(&self) -> Result<&User, Error> {
         self.user.as_ref().ok_or_else(Error::login_required)
     }
 
-    /// Counts the request in the share of its user, or of its address if the user has not logged
-    /// in.
+    /// Charges the request to the budget: to the share of its principal, or to that of its network
+    /// if the user has not logged in.
     pub(super) fn admit(&self) -> Result<Account, Error> {
         let user = self.logged_in()?;
         let owner = if user.is_authenticated() {
@@ -93,22 +100,23 @@ impl Request {
         } else {
             Owner::Network(self.caller.network())
         };
+
         let image = self.state.node.image.load();
-        let replicas = image
+        let replica_count = image
             .brokers
             .keys()
-            .map(|id| image.topics.replica_count(*id));
-        self.state.budget.admit(owner, replicas.sum())
+            .map(|id| image.topics.replica_count(*id))
+            .sum();
+        self.state.budget.admit(owner, replica_count)
     }
 
+    /// Describes this request for the audit log.
     pub(super) fn attempt<'a>(&'a self, account: &'a Account, outcome: Outcome<'a>) -> Attempt<'a> {
+        let principal = self.user.as_ref().map_or("", |user| &user.principal);
         Attempt {
             refusals: &self.state.refusals,
             owner: account.owner(),
-            principal: self
-                .user
-                .as_ref()
-                .map_or("", |user| user.principal.as_str()),
+            principal,
             address: self.caller.address,
             outcome,
         }
@@ -118,30 +126,33 @@ impl Request {
     /// response, but it could make a change or start a search.
     pub(super) fn check_origin(&self) -> Result<(), Error> {
         let refuse = |why: &str| Err(Error::new(Code::Csrf, why));
-        if matches!(
-            self.header("sec-fetch-site"),
-            Some("cross-site" | "same-site")
-        ) {
+
+        let fetch_site = self.header("sec-fetch-site");
+        if matches!(fetch_site, Some("cross-site" | "same-site")) {
             return refuse("The request comes from another site.");
         }
+
         if self.parts.method != Method::POST {
             return Ok(());
         }
-        if !self
-            .header("origin")
-            .is_some_and(|origin| self.is_own(origin))
-        {
+
+        let origin = self.header("origin");
+        if !origin.is_some_and(|origin| self.is_console_origin(origin)) {
             return refuse(
                 "The Origin header does not match the console. Behind a proxy, set \
                  ottla.console.url.",
             );
         }
+
+        // An HTML form cannot send this type, and a script of another origin needs a CORS preflight
+        // for it.
         let media_type = self
             .header("content-type")
             .and_then(|value| value.split(';').next());
         if media_type.map(str::trim) != Some("application/json") {
             return refuse("The content type must be application/json.");
         }
+
         let expected = self.state.sessions.csrf_token(self.user.as_ref());
         let token = self.header("x-csrf-token").unwrap_or_default();
         if bool::from(token.as_bytes().ct_eq(expected.as_bytes())) {
@@ -151,18 +162,26 @@ impl Request {
         }
     }
 
-    fn is_own(&self, origin: &str) -> bool {
+    /// Returns whether `origin` is the host of this request, or the origin of `ottla.console.url`.
+    fn is_console_origin(&self, origin: &str) -> bool {
         // A proxy that is not configured may have ended TLS, so `https` is always possible.
-        let insecure = origin
-            .strip_prefix("http://")
-            .filter(|_| !self.caller.is_https);
-        let Some(host) = origin.strip_prefix("https://").or(insecure) else {
+        let host = if let Some(host) = origin.strip_prefix("https://") {
+            host
+        } else if let Some(host) = origin.strip_prefix("http://")
+            && !self.caller.is_https
+        {
+            host
+        } else {
             return false;
         };
+
+        // Only a path may follow the origin in the URL. Otherwise, a prefix of the host name would
+        // match.
         let url = self.state.settings.url.as_deref();
         let path = url.and_then(|url| url.strip_prefix(origin));
-        host.eq_ignore_ascii_case(&self.caller.host)
-            || path.is_some_and(|path| path.is_empty() || path.starts_with('/'))
+        let matches_url = path.is_some_and(|path| path.is_empty() || path.starts_with('/'));
+
+        host.eq_ignore_ascii_case(&self.caller.host) || matches_url
     }
 
     fn header(&self, name: &str) -> Option<&str> {

@@ -22,6 +22,7 @@ use crate::audit::{Attempt, Outcome};
 use crate::budget::Account;
 use crate::error::Error;
 
+/// A running handler.
 type Responding = BoxFuture<'static, Result<Response, Error>>;
 
 /// Parses and authorizes the input, and starts the handler of the route.
@@ -30,6 +31,7 @@ type Start = Box<dyn Fn(&Request, Account, &Checks) -> Result<Responding, Error>
 pub(super) enum Handler {
     /// Needs no login, and holds only its connection.
     Public(Box<dyn Fn(Request) -> Responding + Send + Sync>),
+    /// Needs a user, and runs with an account in the budget.
     Admitted(Box<dyn Fn(Request, Account) -> Responding + Send + Sync>),
 }
 
@@ -68,6 +70,7 @@ impl Route {
         let start: Start = Box::new(move |request, account, checks| {
             let input: I = request.query()?;
             let call = Call::authorize(request, account, checks, &input, Timeouts::PAGE)?;
+
             Ok(Box::pin(async move {
                 match handler(call.clone(), input).await {
                     Ok(output) => crate::json::reserved_response(&call.account, &output),
@@ -75,6 +78,7 @@ impl Route {
                 }
             }))
         });
+
         Self::checked(
             Method::GET,
             path,
@@ -119,21 +123,29 @@ impl Route {
         let is_post = method == Method::POST;
         let start: Start = Box::new(move |request, account, checks| {
             let input: I = if is_post {
-                request.json()
+                request.json()?
             } else {
-                request.query()
-            }?;
-            let call = Call::authorize(request, account.clone(), checks, &input, Timeouts::LONG)
-                .inspect_err(|error| {
-                    log_denial(&request.attempt(&account, Outcome::Refused(error)), &input)
-                })?;
+                request.query()?
+            };
+
+            let call =
+                match Call::authorize(request, account.clone(), checks, &input, Timeouts::LONG) {
+                    Ok(call) => call,
+                    Err(error) => {
+                        let attempt = request.attempt(&account, Outcome::Refused(&error));
+                        log_denial(&attempt, &input);
+                        return Err(error);
+                    }
+                };
+
             Ok(Box::pin(async move {
                 match handler(call.clone(), input).await {
-                    Ok(items) => Ok(stream::response(call, items.0)),
+                    Ok(items) => Ok(stream::response(call, items.stream)),
                     Err(error) => Err(call.explain(error)),
                 }
             }))
         });
+
         let schemas = Schemas::of::<I, stream::Line<O>>();
         let mut route = Self::checked(method, path, summary, access.checks, schemas, start);
         route.content_type = stream::CONTENT_TYPE;
@@ -169,6 +181,7 @@ impl Route {
         self
     }
 
+    /// A route that needs a user, and whose `start` function enforces `checks`.
     fn checked(
         method: Method,
         path: &str,
@@ -177,16 +190,18 @@ impl Route {
         schemas: Schemas,
         start: Start,
     ) -> Self {
-        let described = checks.describe();
+        let descriptions = checks.describe();
         let handler = Handler::Admitted(Box::new(move |request, account| {
             let started = start(&request, account, &checks);
             Box::pin(async move {
-                // The reservation of the body covers the input.
+                // The memory that is reserved for the body also covers the parsed input, so the
+                // request must live as long as the handler.
                 let _request = request;
                 started?.await
             })
         }));
-        Self::new(method, path, summary, described, schemas, handler)
+
+        Self::new(method, path, summary, descriptions, schemas, handler)
     }
 
     pub(super) fn new(
@@ -209,6 +224,7 @@ impl Route {
         }
     }
 
+    /// Admits a request, reads its body, and runs the handler.
     pub(super) async fn respond(
         self: Arc<Self>,
         mut request: Request,
@@ -220,17 +236,22 @@ impl Route {
             Ok(body) => body,
             Err(error) => return error.into_response(),
         };
+
         let _running = connection.start_request();
+        // `body::read` has failed for a refused request, so only a public route has no account
+        // here.
         let Ok(Some(account)) = admitted else {
             return self.handle(request, None).await.into_response();
         };
-        let (_exemption, is_stream) = (
-            connection.exempt(),
-            self.content_type == stream::CONTENT_TYPE,
-        );
-        let (threads, of_handler) = (request.guarded.handlers.clone(), Some(account.clone()));
-        let handled = async move { self.handle(request, of_handler).await };
-        let response = threads.run(account.owner(), handled).await;
+
+        // From here on, the budget limits this request instead of the connection limit.
+        let _exemption = connection.exempt();
+        let is_stream = self.content_type == stream::CONTENT_TYPE;
+        let threads = request.guarded.handlers.clone();
+        let handler_account = account.clone();
+        let handler = async move { self.handle(request, Some(handler_account)).await };
+        let response = threads.run(account.owner(), handler).await;
+
         if is_stream && response.is_ok() {
             connection.start_stream(account);
         }
@@ -246,14 +267,20 @@ impl Route {
         if !self.allows_other_sites {
             request.check_origin()?;
         }
-        (!is_public).then(|| request.admit()).transpose()
+
+        if is_public {
+            Ok(None)
+        } else {
+            request.admit().map(Some)
+        }
     }
 
     async fn handle(&self, request: Request, account: Option<Account>) -> Result<Response, Error> {
         match &self.handler {
             Handler::Public(handler) => handler(request).await,
             Handler::Admitted(handler) => {
-                handler(request, account.ok_or_else(Error::login_required)?).await
+                let account = account.ok_or_else(Error::login_required)?;
+                handler(request, account).await
             }
         }
     }

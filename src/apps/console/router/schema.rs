@@ -13,6 +13,7 @@ pub trait JsonSchema {}
 #[cfg(not(test))]
 impl<T> JsonSchema for T {}
 
+/// The functions that generate the schemas of a route. Empty outside of tests.
 #[derive(Clone, Copy)]
 pub(super) struct Schemas {
     #[cfg(test)]

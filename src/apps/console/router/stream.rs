@@ -1,4 +1,7 @@
 //! Responses that consist of JSON lines and have no time limit.
+//!
+//! The items of the handler alternate with heartbeats. The last line reports the end or an error,
+//! so the browser can tell a complete stream from a broken connection.
 
 use std::convert::Infallible;
 use std::marker::PhantomData;
@@ -26,7 +29,10 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 pub type Encode<T> = fn(&Call, &T) -> Result<Item, Error>;
 
 /// The result of a stream's handler, with items of type `T`.
-pub struct Items<T>(pub(super) ItemStream, PhantomData<fn(&T)>);
+pub struct Items<T> {
+    pub(super) stream: ItemStream,
+    item_type: PhantomData<fn(&T)>,
+}
 
 impl<T: Serialize> Items<T> {
     /// Passes the encoder to `start`, so the stream can only send the type that the OpenAPI file
@@ -34,7 +40,10 @@ impl<T: Serialize> Items<T> {
     pub fn new(start: impl FnOnce(Encode<T>) -> ItemStream) -> Self {
         let encode: Encode<T> =
             |call, item| json::to_reserved(&call.account, &Line::Item { item }, b"\n").map(Item);
-        Self(start(encode), PhantomData)
+        Self {
+            stream: start(encode),
+            item_type: PhantomData,
+        }
     }
 }
 
@@ -49,6 +58,7 @@ pub(super) enum Line<T> {
     Error { error: Error },
 }
 
+/// The state of a response between two lines.
 struct Running {
     call: Call,
     items: ItemStream,
@@ -56,7 +66,7 @@ struct Running {
 }
 
 impl Running {
-    /// Returns an item, or else another line.
+    /// Waits for the next line. An item is already encoded; each other line is the `Err` value.
     async fn next_line(&mut self) -> Result<Item, Line<()>> {
         let line = tokio::select! {
             _ = self.heartbeats.tick() => Err(Line::Heartbeat),
@@ -66,13 +76,31 @@ impl Running {
                 None => Err(Line::End),
             },
         };
-        self.call
-            .check_again()
-            .map_err(|error| Line::<()>::Error { error })?;
+
+        if let Err(error) = self.call.check_again() {
+            return Err(Line::Error { error });
+        }
         line
+    }
+
+    /// Returns the next encoded line, and the state for the following one unless the stream ends.
+    async fn advance(mut self) -> Option<(Bytes, Option<Self>)> {
+        let line = match self.next_line().await {
+            Ok(Item(bytes)) => return Some((bytes, Some(self))),
+            Err(line) => line,
+        };
+
+        // If this fails, the browser notices that the last line is missing.
+        let mut bytes = json::to_vec(&line).ok()?;
+        bytes.push(b'\n');
+
+        let is_last = !matches!(line, Line::Heartbeat);
+        let next = if is_last { None } else { Some(self) };
+        Some((bytes.into(), next))
     }
 }
 
+/// Returns a response that streams `items` for as long as `call` passes its checks.
 pub(super) fn response(call: Call, items: ItemStream) -> Response {
     let mut heartbeats = interval(HEARTBEAT_INTERVAL);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -82,22 +110,10 @@ pub(super) fn response(call: Call, items: ItemStream) -> Response {
         heartbeats,
     };
     let lines = unfold(Some(running), |running: Option<Running>| async move {
-        let mut running = running?;
-        let (bytes, is_last) = match running.next_line().await {
-            Ok(Item(bytes)) => (bytes, false),
-            Err(line) => {
-                // If this fails, the browser notices that the last line is missing.
-                let mut bytes = json::to_vec(&line).ok()?;
-                bytes.push(b'\n');
-                (bytes.into(), !matches!(line, Line::Heartbeat))
-            }
-        };
-        Some((
-            Ok::<Bytes, Infallible>(bytes),
-            (!is_last).then_some(running),
-        ))
+        running?.advance().await
     });
-    let mut response = Response::new(Body::from_stream(lines));
+
+    let mut response = Response::new(Body::from_stream(lines.map(Ok::<Bytes, Infallible>)));
     for (name, value) in [
         ("content-type", CONTENT_TYPE),
         // The connection no longer counts towards the connection limit, so it must end with the

@@ -1,5 +1,9 @@
 //! The path of a user's Kafka requests: in process to this node, and with the credentials of this
 //! node to other brokers (decision 24).
+//!
+//! Other brokers cannot authorize the user, so [`UserTransport`] does it for them. It relays only
+//! the APIs that the route has declared, checks the resource names in each request, filters each
+//! response, and applies the user's quotas.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -25,13 +29,17 @@ use crate::Sources;
 use crate::budget::Account;
 
 pub const CLIENT_ID: &str = "ottla-console";
+
+const PRODUCE: i16 = 0;
+const FETCH: i16 = 1;
 /// The health check sends this API to find brokers that do not respond. Brokers require no
 /// permission for it.
 const API_VERSIONS: i16 = 18;
 const WRITE_TXN_MARKERS: i16 = 27;
-const PRODUCE: i16 = 0;
-const FETCH: i16 = 1;
+
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// Size of a Fetch response without partitions, in the version in which it is largest.
+const EMPTY_FETCH_BYTES_MAX: usize = 14;
 /// Minimum timeout of requests to this node. No page can do without their responses, and they may
 /// wait for the controller.
 const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(15);
@@ -43,13 +51,14 @@ const STALE_SESSIONS: u32 = 3;
 /// This node's request service, and its connections to the other brokers.
 pub(super) struct Brokers {
     service: Arc<dyn Service>,
+    /// Returns the time since the controller has last accepted a heartbeat of this broker.
     heartbeat_age: Arc<dyn Fn() -> Option<Duration> + Send + Sync>,
     /// The error is the reason why this node cannot connect to brokers.
-    others: Result<Others, SettingError>,
+    others: Result<OtherBrokers, SettingError>,
     throttles: Throttles,
 }
 
-struct Others {
+struct OtherBrokers {
     settings: PeerSettings,
     /// Connections that all users share, for requests that brokers answer at once.
     shared: BrokerPeers,
@@ -57,15 +66,16 @@ struct Others {
 
 impl Brokers {
     pub fn new(sources: &Sources) -> Self {
-        let others = sources.brokers.clone().map(|of_node| {
+        let others = sources.brokers.clone().map(|node_settings| {
             let settings = PeerSettings {
                 client_id: CLIENT_ID.to_owned(),
                 response_bytes_max: RESPONSE_BYTES_MAX,
-                ..of_node
+                ..node_settings
             };
             let shared = BrokerPeers::new(settings.clone());
-            Others { settings, shared }
+            OtherBrokers { settings, shared }
         });
+
         Self {
             service: sources.service.clone(),
             heartbeat_age: sources.heartbeat_age.clone(),
@@ -75,9 +85,6 @@ impl Brokers {
     }
 }
 
-/// Size of a Fetch response without partitions, in the version in which it is largest.
-const EMPTY_FETCH_BYTES_MAX: usize = 14;
-
 /// Transport of one HTTP request.
 pub(super) struct UserTransport {
     brokers: Arc<Brokers>,
@@ -86,13 +93,16 @@ pub(super) struct UserTransport {
     /// Connections for fetches and changes, which would delay other users on a shared connection.
     /// They are closed with the HTTP request.
     dedicated: Mutex<Option<BrokerPeers>>,
+
     account: Account,
     paces_fetches: bool,
     /// Whether `local` is muted for longer than this request may wait.
     is_muted: AtomicBool,
+
+    /// The permissions that the route has declared.
     declared: Vec<Permission>,
-    /// Permissions of the requests to other brokers, since the last request that this node may have
-    /// denied.
+    /// Permissions of the requests to other brokers, oldest first. `Call::explain` uses them to
+    /// attribute a denial to the principal of this node.
     relayed: Mutex<Vec<Permission>>,
 }
 
@@ -104,9 +114,10 @@ impl UserTransport {
         account: Account,
         paces_fetches: bool,
     ) -> Self {
+        let local = InProcess::new(brokers.service.clone(), ctx.connection.clone(), CLIENT_ID)
+            .limited_by(account.memory());
         Self {
-            local: InProcess::new(brokers.service.clone(), ctx.connection.clone(), CLIENT_ID)
-                .limited_by(account.memory()),
+            local,
             brokers,
             ctx,
             dedicated: Mutex::default(),
@@ -128,7 +139,7 @@ impl UserTransport {
 
     /// Returns the connection and the permission for a request to another broker, or the reason why
     /// it must not be sent.
-    fn other(
+    fn authorize_relay(
         &self,
         broker_id: i32,
         address: &Address,
@@ -142,9 +153,11 @@ impl UserTransport {
             return Err(format!("the user lacks the permission {permission}"));
         }
         let others = self.brokers.others.as_ref().map_err(ToString::to_string)?;
+
         let mut relayed = self.relayed.lock();
         relayed.retain(|earlier| *earlier != permission);
         relayed.push(permission);
+
         if permission.only_describes() {
             let epoch = self
                 .ctx
@@ -152,17 +165,17 @@ impl UserTransport {
                 .brokers
                 .get(&broker_id)
                 .map_or(-1, |broker| broker.epoch);
-            return Ok((
-                others.shared.registered(broker_id, epoch, address.clone()),
-                permission,
-            ));
+            let peer = others.shared.registered(broker_id, epoch, address.clone());
+            return Ok((peer, permission));
         }
+
         if self.has_stale_acls() {
             return Err(
                 "this broker cannot reach the controller, so its ACLs may be out of date"
                     .to_owned(),
             );
         }
+
         let mut dedicated = self.dedicated.lock();
         let dedicated = dedicated.get_or_insert_with(|| {
             let settings = PeerSettings {
@@ -177,10 +190,7 @@ impl UserTransport {
     /// Other brokers list a producer under the principal of this node, so the client id of a write
     /// names the user.
     fn client_id(&self) -> String {
-        let write = Permission {
-            operation: Operation::Write,
-            resource: Resource::Topic,
-        };
+        let write = Permission::new(Operation::Write, Resource::Topic);
         if self.declared.contains(&write) {
             format!("{CLIENT_ID} ({})", &*self.ctx.connection.principal)
         } else {
@@ -188,17 +198,18 @@ impl UserTransport {
         }
     }
 
-    /// A broker that is cut off from the controller loses its partitions. It must not serve those
-    /// of other brokers instead, because the user's ACLs may have been deleted meanwhile.
+    /// Returns whether this broker has been cut off from the controller for too long to trust its
+    /// ACLs.
+    ///
+    /// Such a broker loses its partitions. It must not serve those of other brokers instead,
+    /// because the user's ACLs may have been deleted meanwhile.
     fn has_stale_acls(&self) -> bool {
         let node = &self.ctx.node;
-        let [session_ms, interval_ms] = [
-            keys::BROKER_SESSION_TIMEOUT_MS,
-            keys::BROKER_HEARTBEAT_INTERVAL_MS,
-        ]
-        .map(|key| node.config.get(key));
-        let limit = Duration::from_millis(session_ms.max(interval_ms).unsigned_abs().into())
-            * STALE_SESSIONS;
+        let session_ms = node.config.get(keys::BROKER_SESSION_TIMEOUT_MS);
+        let interval_ms = node.config.get(keys::BROKER_HEARTBEAT_INTERVAL_MS);
+        let session = Duration::from_millis(session_ms.max(interval_ms).unsigned_abs().into());
+        let limit = session * STALE_SESSIONS;
+
         node.authorizer.is_some() && (self.brokers.heartbeat_age)().is_none_or(|age| age > limit)
     }
 
@@ -211,26 +222,34 @@ impl UserTransport {
         request: UntypedRequest<'_>,
         limit: Duration,
     ) -> Result<(i16, Bytes), PeerError> {
-        let (ctx, key) = (&self.ctx, request.key());
+        let ctx = &self.ctx;
+        let key = request.key();
         let (peer, permission) = self
-            .other(broker_id, address, key)
+            .authorize_relay(broker_id, address, key)
             .map_err(|why| not_sent(address, why))?;
+
+        // The peer selects the version and encodes the request, so the names are checked in a
+        // callback. The callback can only return a wire error, so `refusal` keeps the real reason.
         let has_acls = ctx.node.authorizer.is_some();
-        let (refusal, request_bytes) = (OnceLock::new(), AtomicUsize::new(0));
+        let refusal = OnceLock::new();
+        let request_bytes = AtomicUsize::new(0);
         let check = |version: i16, body: &[u8]| {
             if has_acls
                 && let Err(why) = names::check_request(ctx, permission, (key, version), body)
             {
-                return Err(WireError::Unencodable(String::clone(
-                    refusal.get_or_init(|| why),
-                )));
+                let why: &String = refusal.get_or_init(|| why);
+                return Err(WireError::Unencodable(why.clone()));
             }
             request_bytes.store(body.len(), Ordering::Relaxed);
             Ok(())
         };
+
         let response = peer.call_untyped(request.checked_by(&check), limit).await;
-        let (version, mut body) =
-            response.map_err(|error| refusal.get().map_or(error, |why| not_sent(address, why)))?;
+        let (version, mut body) = response.map_err(|error| match refusal.get() {
+            Some(why) => not_sent(address, why),
+            None => error,
+        })?;
+
         if key == PRODUCE {
             let bytes = request_bytes.load(Ordering::Relaxed);
             self.throttles().record(ctx, Measured::ProducedBytes, bytes);
@@ -241,26 +260,32 @@ impl UserTransport {
             if self.paces_fetches && !wait.is_zero() {
                 sleep(wait).await;
             }
-        } else {
-            let filtered = has_acls
-                .then(|| names::filter_response(ctx, &self.declared, (key, version), &body));
-            let filtered = filtered.transpose().map_err(|source| PeerError::Wire {
-                address: address.clone(),
-                source,
-            })?;
-            body = filtered.flatten().map_or(body, Bytes::from);
+        } else if has_acls {
+            let filtered = names::filter_response(ctx, &self.declared, (key, version), &body)
+                .map_err(|source| PeerError::Wire {
+                    address: address.clone(),
+                    source,
+                })?;
+            if let Some(filtered) = filtered {
+                body = Bytes::from(filtered);
+            }
         }
+
         if permission.only_describes() {
             // A shared connection belongs to no request, so it cannot reserve the memory before it
             // reads.
-            let reservation = self.account.memory().reserve(body.len());
-            body = reservation
-                .map_err(|error| not_sent(address, error))?
-                .attach(body);
+            let reservation = self
+                .account
+                .memory()
+                .reserve(body.len())
+                .map_err(|error| not_sent(address, error))?;
+            body = reservation.attach(body);
         }
+
         Ok((version, body))
     }
 
+    /// Sends a request to this node, which authorizes the user itself.
     async fn call_local(
         &self,
         address: &Address,
@@ -270,37 +295,49 @@ impl UserTransport {
         if self.is_muted.load(Ordering::Relaxed) {
             return Err(not_sent(address, "the user is throttled"));
         }
-        self.record_local(request.key());
-        let (version, body) = self
-            .local
-            .call(address, request, limit.max(LOCAL_TIMEOUT_MIN))
-            .await?;
+
+        self.forget_relayed_before(request.key());
+        let limit = limit.max(LOCAL_TIMEOUT_MIN);
+        let (version, body) = self.local.call(address, request, limit).await?;
+
         if request.key() == PRODUCE {
             // The broker has counted the bytes, but its throttle time applies only to this HTTP
             // request.
             self.throttles()
                 .record(&self.ctx, Measured::ProducedBytes, 0);
         } else if request.key() == FETCH && !self.paces_fetches {
-            // The response starts with the throttle time.
-            let throttle_ms = body
-                .first_chunk()
-                .map_or(0, |field| u32::from_be_bytes(*field));
-            let wait = Duration::from_millis(throttle_ms.into());
-            if wait > WAIT_MAX {
-                self.throttles()
-                    .extend(&self.ctx, Measured::FetchedBytes, wait);
-                self.is_muted.store(true, Ordering::Relaxed);
-                // After a response without partitions, the client would sleep for the whole
-                // throttle time.
-                if body.len() <= EMPTY_FETCH_BYTES_MAX {
-                    return Err(not_sent(address, "the user is throttled"));
-                }
-            }
+            self.mute_if_throttled(address, &body)?;
         }
+
         Ok((version, body))
     }
 
-    fn record_local(&self, key: i16) {
+    /// Mutes the local connection if a Fetch response has a longer throttle time than a page may
+    /// wait. Then fails if the response has no partitions.
+    fn mute_if_throttled(&self, address: &Address, response: &[u8]) -> Result<(), PeerError> {
+        // The response starts with the throttle time.
+        let throttle_ms = response
+            .first_chunk()
+            .map_or(0, |field| u32::from_be_bytes(*field));
+        let wait = Duration::from_millis(throttle_ms.into());
+        if wait <= WAIT_MAX {
+            return Ok(());
+        }
+
+        self.throttles()
+            .extend(&self.ctx, Measured::FetchedBytes, wait);
+        self.is_muted.store(true, Ordering::Relaxed);
+
+        // After a response without partitions, the client would sleep for the whole throttle time.
+        if response.len() <= EMPTY_FETCH_BYTES_MAX {
+            return Err(not_sent(address, "the user is throttled"));
+        }
+        Ok(())
+    }
+
+    /// Clears `relayed` before a local request that the route has not declared. This node may deny
+    /// that request to the user, and the denial must not be attributed to the node's principal.
+    fn forget_relayed_before(&self, key: i16) {
         // Clients send Metadata and FindCoordinator between their other requests.
         let is_lookup = table::row(key).is_some_and(|row| row.class == table::Class::Client);
         if !is_lookup && check_declared(&self.declared, key).is_err() {
@@ -319,10 +356,8 @@ impl Transport for UserTransport {
     ) -> BoxFuture<'a, Result<(i16, Bytes), PeerError>> {
         if request.key() == FETCH && self.account.check().is_err() {
             // The client would retry a response that did not fit.
-            Box::pin(std::future::ready(Err(not_sent(
-                address,
-                "the request has reached its memory limit",
-            ))))
+            let error = not_sent(address, "the request has reached its memory limit");
+            Box::pin(std::future::ready(Err(error)))
         } else if broker_id == self.ctx.node.config.node_id {
             Box::pin(self.call_local(address, request, limit))
         } else {
@@ -354,15 +389,14 @@ fn check_declared(declared: &[Permission], key: i16) -> Result<Permission, Strin
             "API {key} has no permission that a route could declare"
         ));
     };
+
     let resource = match operation {
         // This node serves all configs except those of other brokers, which belong to the cluster.
         Operation::DescribeConfigs | Operation::AlterConfigs => Resource::Cluster,
         _ => resource,
     };
-    let permission = Permission {
-        operation,
-        resource,
-    };
+
+    let permission = Permission::new(operation, resource);
     if declared.contains(&permission) {
         Ok(permission)
     } else {
@@ -379,14 +413,14 @@ mod tests {
     #[test]
     fn only_declared_requests_go_to_other_brokers() {
         let allowed = |declared: &[Permission]| -> Vec<&'static str> {
-            let rows = table::rows().iter();
-            let rows = rows.filter(|row| check_declared(declared, row.key).is_ok());
-            rows.map(|row| row.name).collect()
+            table::rows()
+                .iter()
+                .filter(|row| check_declared(declared, row.key).is_ok())
+                .map(|row| row.name)
+                .collect()
         };
-        let on_topic = |operation| Permission {
-            operation,
-            resource: Resource::Topic,
-        };
+        let on_topic = |operation| Permission::new(operation, Resource::Topic);
+
         assert!(allowed(&[]).is_empty());
         assert_eq!(
             allowed(&[on_topic(Operation::Read)]),

@@ -39,46 +39,63 @@ impl Operate {
 
     /// Fails if the action does not apply to the connector in its current state.
     fn differences(&self, connector: &Connector) -> Result<Vec<Difference>, Error> {
-        let own_state = |new: Option<State>| {
+        let transition_to = |new: Option<State>| {
             let old = connector.status.as_ref().map(|status| status.state);
             vec![state_difference("state".to_owned(), old, new)]
         };
-        let restart = |is_selected: &dyn Fn(Option<u32>, State) -> bool, missing: String| {
-            let instances = connector
-                .status
-                .iter()
-                .flat_map(|status| status.instances());
-            let differences: Vec<Difference> = instances
-                .filter(|(task, instance)| is_selected(*task, instance.state))
-                .map(|(task, instance)| {
-                    let name = task.map_or("connector".to_owned(), |id| format!("task {id}"));
-                    state_difference(name, Some(instance.state), Some(State::Restarting))
-                })
-                .collect();
-            if differences.is_empty() {
-                let why = format!("Connector {} has no {missing}.", self.connector);
-                return Err(Error::new(Code::Conflict, why));
-            }
-            Ok(differences)
-        };
+
         match self.action {
-            Action::Pause => Ok(own_state(Some(State::Paused))),
-            Action::Resume => Ok(own_state(Some(State::Running))),
-            Action::Stop => Ok(own_state(Some(State::Stopped))),
-            Action::Delete => Ok(own_state(None)),
-            Action::Restart => restart(&|_, _| true, "worker yet".to_owned()),
+            Action::Pause => Ok(transition_to(Some(State::Paused))),
+            Action::Resume => Ok(transition_to(Some(State::Running))),
+            Action::Stop => Ok(transition_to(Some(State::Stopped))),
+            Action::Delete => Ok(transition_to(None)),
+
+            Action::Restart => self.restarts(connector, &|_, _| true, "worker yet"),
             Action::RestartFailed => {
-                restart(&|_, state| state == State::Failed, "failed task".to_owned())
+                self.restarts(connector, &|_, state| state == State::Failed, "failed task")
             }
-            Action::RestartTask(id) => restart(&|task, _| task == Some(id), format!("task {id}")),
-            Action::ResetOffsets => check_stopped(connector).map(|()| {
-                vec![Difference {
+            Action::RestartTask(id) => self.restarts(
+                connector,
+                &|task, _| task == Some(id),
+                &format!("task {id}"),
+            ),
+
+            Action::ResetOffsets => {
+                check_stopped(connector)?;
+                Ok(vec![Difference {
                     name: "offsets".to_owned(),
                     old: Some("committed".to_owned()),
                     new: None,
-                }]
-            }),
+                }])
+            }
         }
+    }
+
+    /// Returns a difference for each instance that restarts. `is_selected` receives the id of a
+    /// task, or `None` for the connector instance. If it selects nothing, the error says that the
+    /// connector has no `missing`.
+    fn restarts(
+        &self,
+        connector: &Connector,
+        is_selected: &dyn Fn(Option<u32>, State) -> bool,
+        missing: &str,
+    ) -> Result<Vec<Difference>, Error> {
+        let differences: Vec<Difference> = connector
+            .status
+            .iter()
+            .flat_map(|status| status.instances())
+            .filter(|(task, instance)| is_selected(*task, instance.state))
+            .map(|(task, instance)| {
+                let name = task.map_or("connector".to_owned(), |id| format!("task {id}"));
+                state_difference(name, Some(instance.state), Some(State::Restarting))
+            })
+            .collect();
+
+        if differences.is_empty() {
+            let why = format!("Connector {} has no {missing}.", self.connector);
+            return Err(Error::new(Code::Conflict, why));
+        }
+        Ok(differences)
     }
 
     fn consequence(&self, connector: &Connector) -> Option<String> {
@@ -87,6 +104,7 @@ impl Operate {
             .as_ref()
             .map_or(0, |status| status.tasks.len());
         let is_sink = connector.kind == ConnectorType::Sink;
+
         let text = match self.action {
             Action::Resume => return None,
             Action::Pause => "The tasks copy no records until the connector is resumed.",
@@ -124,6 +142,7 @@ fn state_difference(name: String, old: Option<State>, new: Option<State>) -> Dif
     }
 }
 
+/// Connect changes the offsets of a connector only while it is stopped.
 fn check_stopped(connector: &Connector) -> Result<(), Error> {
     let state = connector
         .status
@@ -132,6 +151,7 @@ fn check_stopped(connector: &Connector) -> Result<(), Error> {
     if state == Some(State::Stopped) {
         return Ok(());
     }
+
     let why = format!(
         "Stop connector {} before you change its offsets.",
         connector.name
@@ -160,8 +180,10 @@ impl Change for Operate {
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
         let cluster = find_cluster(call, &self.cluster)?;
         let connector = find_connector(call, cluster, &self.connector).await?;
+
         let request = self.action.request(&self.connector);
         let (method, path) = request.map_err(|error| cluster.error(error))?;
+
         let is_destructive = matches!(self.action, Action::ResetOffsets | Action::Delete);
         let preview = Preview {
             summary: self.summary(),
@@ -194,21 +216,22 @@ pub struct SetOffset {
 
 impl SetOffset {
     fn parse(&self) -> Result<Offset, Error> {
-        let object = |what: &str, text: &str| {
-            if text.contains(MASK) {
-                return Err(Error::invalid(format!(
-                    "The {what} contains a masked value."
-                )));
-            }
-            serde_json::from_str::<Option<Map<String, Value>>>(text).map_err(|error| {
-                Error::invalid(format!("The {what} is not a JSON object: {error}."))
-            })
-        };
-        Ok(Offset {
-            partition: object("partition", &self.partition)?,
-            offset: object("offset", self.offset.as_deref().unwrap_or("null"))?,
-        })
+        let partition = parse_object("partition", &self.partition)?;
+        let offset = parse_object("offset", self.offset.as_deref().unwrap_or("null"))?;
+        Ok(Offset { partition, offset })
     }
+}
+
+/// Parses a JSON object or `null`. `what` names the field in errors.
+fn parse_object(what: &str, text: &str) -> Result<Option<Map<String, Value>>, Error> {
+    if text.contains(MASK) {
+        return Err(Error::invalid(format!(
+            "The {what} contains a masked value."
+        )));
+    }
+
+    serde_json::from_str(text)
+        .map_err(|error| Error::invalid(format!("The {what} is not a JSON object: {error}.")))
 }
 
 impl Change for SetOffset {
@@ -225,18 +248,27 @@ impl Change for SetOffset {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Offset), Error> {
-        let (cluster, new) = (find_cluster(call, &self.cluster)?, self.parse()?);
+        let cluster = find_cluster(call, &self.cluster)?;
+        let new = self.parse()?;
         if let Some((topic, _)) = new.sink_partition() {
             call.require(Operation::Describe, Resource::Topic, topic)?;
         }
-        check_stopped(&find_connector(call, cluster, &self.connector).await?)?;
-        let offsets = cluster.client()?.offsets(&self.connector).await;
-        let offsets = offsets.map_err(|error| failure(call, cluster, error))?;
+
+        let connector = find_connector(call, cluster, &self.connector).await?;
+        check_stopped(&connector)?;
+
+        let offsets = cluster
+            .client()?
+            .offsets(&self.connector)
+            .await
+            .map_err(|error| failure(call, cluster, error))?;
+        let to_json = |fields: Map<String, Value>| Value::from(fields).to_string();
         let old = offsets
             .into_iter()
-            .find(|old| old.partition == new.partition);
-        let text = |fields: Map<String, Value>| Value::from(fields).to_string();
-        let old = old.and_then(|old| old.offset).map(text);
+            .find(|old| old.partition == new.partition)
+            .and_then(|old| old.offset)
+            .map(to_json);
+
         let path = offsets_path(&self.connector).map_err(|error| cluster.error(error))?;
         let body = json!({ "offsets": [new] }).to_string();
         let preview = Preview {
@@ -244,7 +276,7 @@ impl Change for SetOffset {
             differences: vec![Difference {
                 name: json!(new.partition).to_string(),
                 old: old.map(|old| HiddenTopics::of(call).mask(&old)),
-                new: new.offset.clone().map(text),
+                new: new.offset.clone().map(to_json),
             }],
             consequences: vec![
                 "The resumed connector skips records, or copies them again.".to_owned(),
@@ -261,11 +293,11 @@ impl Change for SetOffset {
     }
 
     async fn apply(&self, call: &Call, offset: Offset) -> Result<(), Error> {
-        let (cluster, offsets) = (find_cluster(call, &self.cluster)?, [offset]);
-        let altered = cluster
+        let cluster = find_cluster(call, &self.cluster)?;
+        cluster
             .client()?
-            .alter_offsets(&self.connector, &offsets)
-            .await;
-        altered.map_err(|error| failure(call, cluster, error))
+            .alter_offsets(&self.connector, &[offset])
+            .await
+            .map_err(|error| failure(call, cluster, error))
     }
 }

@@ -36,26 +36,28 @@ impl Change for Create {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
-        let (cluster, name) = (find_cluster(call, &self.cluster)?, &self.connector);
+        let name = &self.connector;
+        let cluster = find_cluster(call, &self.cluster)?;
         cluster.check_editing()?;
         if !self.settings.contains_key("connector.class") {
             return Err(Error::invalid("The setting connector.class is required."));
         }
+
         match cluster.client()?.connector(name).await {
             Ok(_) => {
-                return Err(Error::new(
-                    Code::Conflict,
-                    format!("Connector {name} already exists."),
-                ));
+                let why = format!("Connector {name} already exists.");
+                return Err(Error::new(Code::Conflict, why));
             }
             Err(ConnectError::Refused { status: 404, .. }) => {}
             Err(error) => return Err(failure(call, cluster, error)),
         }
+
         let validation = cluster
             .client()?
             .validate_create(name, &self.settings)
             .await;
         let differences = differences(call, cluster, validation)?;
+
         let body = json!({ "name": name, "config": new_values(&differences) });
         let preview = Preview {
             summary: format!("Create connector {name}"),
@@ -69,13 +71,12 @@ impl Change for Create {
 
     async fn apply(&self, call: &Call, _plan: ()) -> Result<(), Error> {
         let cluster = find_cluster(call, &self.cluster)?;
-        let created = cluster
+        cluster
             .client()?
             .create(&self.connector, &self.settings)
-            .await;
-        created
-            .map(drop)
-            .map_err(|error| failure(call, cluster, error))
+            .await
+            .map_err(|error| failure(call, cluster, error))?;
+        Ok(())
     }
 }
 
@@ -102,8 +103,10 @@ impl Change for Edit {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
-        let (cluster, name) = (find_cluster(call, &self.cluster)?, &self.connector);
+        let name = &self.connector;
+        let cluster = find_cluster(call, &self.cluster)?;
         cluster.check_editing()?;
+
         let validation = cluster
             .client()?
             .validate_update(name, &self.settings)
@@ -112,6 +115,7 @@ impl Change for Edit {
         if differences.is_empty() {
             return Err(Error::invalid("The connector already has these settings."));
         }
+
         let path = config_path(name).map_err(|error| cluster.error(error))?;
         let body = json!(new_values(&differences));
         let preview = Preview {
@@ -129,13 +133,12 @@ impl Change for Edit {
 
     async fn apply(&self, call: &Call, _plan: ()) -> Result<(), Error> {
         let cluster = find_cluster(call, &self.cluster)?;
-        let updated = cluster
+        cluster
             .client()?
             .update(&self.connector, &self.settings)
-            .await;
-        updated
-            .map(drop)
-            .map_err(|error| failure(call, cluster, error))
+            .await
+            .map_err(|error| failure(call, cluster, error))?;
+        Ok(())
     }
 }
 
@@ -148,19 +151,18 @@ fn differences(
     let Validation { changes, fields } =
         validation.map_err(|error| failure(call, cluster, error))?;
     let hidden = HiddenTopics::of(call);
+
     let problems: Vec<String> = fields
         .iter()
         .filter_map(|field| {
-            Some(format!(
-                "{}: {}",
-                field.name,
-                sentence(field.errors.first()?)
-            ))
+            let error = field.errors.first()?;
+            Some(format!("{}: {}", field.name, sentence(error)))
         })
         .collect();
     if !problems.is_empty() {
         return Err(Error::invalid(hidden.mask(&problems.join("\n"))));
     }
+
     let differences = changes.into_iter().map(|change| Difference {
         old: change.old.map(|old| hidden.mask_setting(&change.key, &old)),
         new: change.new,
@@ -170,18 +172,19 @@ fn differences(
 }
 
 fn new_values(differences: &[Difference]) -> Patch {
-    let values = differences.iter();
-    values
+    differences
+        .iter()
         .map(|changed| (changed.name.clone(), changed.new.clone()))
         .collect()
 }
 
+/// The body is built from the differences, in which each secret is masked.
 fn has_secret(body: &Value) -> bool {
     body.to_string().contains(MASK)
 }
 
-/// A command with a masked secret would save the mask, so it reads the settings from a file
-/// instead.
+/// Returns the equivalent curl command. With a masked secret, the command would save the mask, so
+/// it then reads the settings from a file.
 fn command(cluster: &Cluster, method: &Method, path: &str, body: &Value) -> String {
     let data = if has_secret(body) {
         "@connector.json".to_owned()

@@ -11,17 +11,19 @@ use ottla_metadata::image::Image;
 
 use crate::router::Call;
 
+/// Replaces the message of an exception that the user may not see.
 const WITHHELD: &str =
     "The message can quote records, so it needs the permission Read on the connector's topics.";
 
+/// Decides which topic names and messages of a connector one user may see.
 pub struct HiddenTopics<'a> {
     call: &'a Call,
     image: Arc<Image>,
     /// The topics of the connector, including deleted ones.
-    pub of_connector: BTreeSet<&'a str>,
+    pub connector_topics: BTreeSet<&'a str>,
     /// Whether an exception can quote a record of any topic, because the connector's topics are
     /// unknown.
-    may_use_any: bool,
+    may_use_any_topic: bool,
 }
 
 impl<'a> HiddenTopics<'a> {
@@ -29,20 +31,22 @@ impl<'a> HiddenTopics<'a> {
         Self {
             call,
             image: call.ctx.image(),
-            of_connector: BTreeSet::new(),
-            may_use_any: true,
+            connector_topics: BTreeSet::new(),
+            may_use_any_topic: true,
         }
     }
 
     /// Adds the topics in the settings of a connector, and `used_topics`, which Connect has
     /// tracked.
-    pub fn with(mut self, connector: &'a Connector, used_topics: &'a [String]) -> Self {
-        self.of_connector.extend(connector.configured_topics());
+    pub fn with_connector(mut self, connector: &'a Connector, used_topics: &'a [String]) -> Self {
+        self.connector_topics.extend(connector.configured_topics());
         // A sink with `topics.regex` can fail at a record before Connect tracks its topic.
-        let has_pattern = self.of_connector.is_empty() && connector.kind != ConnectorType::Source;
-        self.of_connector
+        let has_pattern =
+            self.connector_topics.is_empty() && connector.kind != ConnectorType::Source;
+
+        self.connector_topics
             .extend(used_topics.iter().map(String::as_str));
-        self.may_use_any = has_pattern || self.of_connector.is_empty();
+        self.may_use_any_topic = has_pattern || self.connector_topics.is_empty();
         self
     }
 
@@ -56,30 +60,37 @@ impl<'a> HiddenTopics<'a> {
     pub fn mask(&self, text: &str) -> String {
         mask_names(text, MASK, |name| {
             let is_topic =
-                self.of_connector.contains(name) || self.image.topics.by_name(name).is_some();
+                self.connector_topics.contains(name) || self.image.topics.by_name(name).is_some();
             is_topic && !self.is_visible(name)
         })
     }
 
-    /// In a setting that lists topics, also masks those that do not exist.
+    /// Like [`Self::mask`]. In a setting that lists topics, also masks those that do not exist.
     pub fn mask_setting(&self, key: &str, value: &str) -> String {
         if !names_topics(key) {
             return self.mask(value);
         }
+
         let is_shown = |name: &str| name.is_empty() || self.is_visible(name);
-        let names = value.split(',');
-        let masked: Vec<&str> = names
+        let masked: Vec<&str> = value
+            .split(',')
             .map(|name| if is_shown(name.trim()) { name } else { MASK })
             .collect();
         masked.join(",")
     }
 
+    /// Returns whether the user may read each topic whose records an exception could quote.
     fn may_read_all(&self) -> bool {
         let may_read = |topic: &str| self.call.allows(Operation::Read, Resource::Topic, topic);
-        self.of_connector.iter().all(|topic| may_read(topic))
-            && (!self.may_use_any || self.image.topics.iter().all(|topic| may_read(&topic.name)))
+        if !self.connector_topics.iter().all(|topic| may_read(topic)) {
+            return false;
+        }
+
+        !self.may_use_any_topic || self.image.topics.iter().all(|topic| may_read(&topic.name))
     }
 
+    /// Masks the hidden topics in an exception. Withholds its messages if they could quote a record
+    /// that the user may not read.
     pub fn mask_cause(&self, cause: &Cause) -> Cause {
         if !self.may_read_all() {
             let mut withheld = cause.clone();
@@ -87,6 +98,7 @@ impl<'a> HiddenTopics<'a> {
             withheld.message = Some(WITHHELD.to_owned());
             return withheld;
         }
+
         Cause {
             exception: cause.exception.clone(),
             message: cause.message.as_deref().map(|message| self.mask(message)),

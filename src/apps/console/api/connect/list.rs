@@ -14,9 +14,11 @@ use crate::api::paging::{Page, Paging, SortKey};
 use crate::error::Error;
 use crate::router::{Call, Omission};
 
-/// Time for which the list of connectors waits for a worker, and time for which other pages wait.
+/// Time for which the list of connectors waits for a worker.
 const LIST_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Time for which pages that are not about Connect wait for a worker.
 const OTHER_WAIT_MAX: Duration = Duration::from_millis(500);
+/// Maximum number of consumer groups that are described at the same time.
 const GROUP_REQUESTS_MAX: usize = 16;
 const FAILURE_CHARS_MAX: usize = 300;
 
@@ -57,17 +59,30 @@ impl Summary {
         connector: &Connector,
         used_topics: &[String],
     ) -> Self {
-        let hidden = HiddenTopics::of(call).with(connector, used_topics);
-        let all = &hidden.of_connector;
-        let visible = all.iter().filter(|topic| hidden.is_visible(topic));
-        let topics: Vec<String> = visible.map(|&topic| topic.to_owned()).collect();
+        let hidden = HiddenTopics::of(call).with_connector(connector, used_topics);
+        let all_topics = &hidden.connector_topics;
+        let topics: Vec<String> = all_topics
+            .iter()
+            .filter(|topic| hidden.is_visible(topic))
+            .map(|&topic| topic.to_owned())
+            .collect();
+
         let status = connector.status.as_ref();
         let tasks = || status.iter().flat_map(|status| status.tasks.values());
         let failure = status.and_then(Status::root_cause).map(|cause| {
             let line = hidden.mask_cause(cause).heading();
             line.chars().take(FAILURE_CHARS_MAX).collect()
         });
-        let (group, dead_letter_topic) = (&connector.consumer_group, &connector.dead_letter_topic);
+
+        let consumer_group = connector
+            .consumer_group
+            .clone()
+            .filter(|id| call.allows(Operation::Describe, Resource::Group, id));
+        let dead_letter_topic = connector
+            .dead_letter_topic
+            .clone()
+            .filter(|topic| hidden.is_visible(topic));
+
         Self {
             cluster: cluster.to_owned(),
             name: connector.name.clone(),
@@ -78,14 +93,10 @@ impl Summary {
             running_tasks: tasks().filter(|task| task.state == State::Running).count(),
             failed_tasks: tasks().filter(|task| task.state == State::Failed).count(),
             failure,
-            hidden_topics: all.len() - topics.len(),
+            hidden_topics: all_topics.len() - topics.len(),
             topics,
-            consumer_group: group
-                .clone()
-                .filter(|id| call.allows(Operation::Describe, Resource::Group, id)),
-            dead_letter_topic: dead_letter_topic
-                .clone()
-                .filter(|topic| hidden.is_visible(topic)),
+            consumer_group,
+            dead_letter_topic,
         }
     }
 }
@@ -100,16 +111,15 @@ pub async fn visible_connectors(call: &Call) -> Result<(Vec<Summary>, Vec<Omissi
     summaries(call, OTHER_WAIT_MAX).await
 }
 
+/// Lists the connectors of all clusters, and waits at most `wait` for each cluster.
 async fn summaries(call: &Call, wait: Duration) -> Result<(Vec<Summary>, Vec<Omission>), Error> {
-    let listings = join_all(
-        call.state
-            .connect
-            .values()
-            .map(|cluster| cluster.listing(wait)),
-    )
-    .await;
+    let clusters = call.state.connect.values();
+    let listings = join_all(clusters.map(|cluster| cluster.listing(wait))).await;
+
     call.blocking(move |call| {
-        let (mut summaries, mut omissions) = (Vec::new(), Vec::new());
+        let mut summaries = Vec::new();
+        let mut omissions = Vec::new();
+
         for (cluster, listing) in call.state.connect.keys().zip(listings) {
             let listing = match listing {
                 Ok(listing) => listing,
@@ -118,32 +128,26 @@ async fn summaries(call: &Call, wait: Duration) -> Result<(Vec<Summary>, Vec<Omi
                     continue;
                 }
             };
-            omissions.extend(
-                listing
-                    .topics
-                    .as_ref()
-                    .err()
-                    .map(|error| topics_omission(call, error.clone())),
-            );
+            if let Err(error) = &listing.topics {
+                omissions.push(topics_omission(call, error.clone()));
+            }
+
+            let topics_by_connector = listing.topics.as_ref().ok();
             for connector in &listing.connectors {
-                let topics = listing
-                    .topics
-                    .as_ref()
-                    .ok()
-                    .and_then(|topics| topics.get(&connector.name));
-                summaries.push(Summary::of(
-                    call,
-                    cluster,
-                    connector,
-                    topics.map_or(&[], Vec::as_slice),
-                ));
+                let used_topics = topics_by_connector
+                    .and_then(|topics| topics.get(&connector.name))
+                    .map(Vec::as_slice)
+                    .unwrap_or_default();
+                summaries.push(Summary::of(call, cluster, connector, used_topics));
             }
         }
+
         (summaries, omissions)
     })
     .await
 }
 
+/// Reports that Connect has not returned the topics that its connectors use.
 pub(super) fn topics_omission(call: &Call, mut error: Error) -> Omission {
     error.message = format!(
         "Only the topics in the settings of connectors are known. {}",
@@ -192,10 +196,12 @@ pub(super) async fn list(call: Call, paging: Paging<Column>) -> Result<List, Err
     summaries.retain(|summary| {
         paging.matches(&summary.name) || summary.topics.iter().any(|topic| paging.matches(topic))
     });
+
     let rows = summaries
         .into_iter()
-        .map(|summary| Row { summary, lag: None });
-    let mut page = paging.page(rows.collect(), |Row { summary, .. }: &Row| {
+        .map(|summary| Row { summary, lag: None })
+        .collect();
+    let mut page = paging.page(rows, |Row { summary, .. }: &Row| {
         Some(match paging.column() {
             Column::Name => SortKey::Text(summary.name.clone()),
             Column::State => SortKey::Count(urgency(summary.state)),
@@ -204,24 +210,32 @@ pub(super) async fn list(call: Call, paging: Paging<Column>) -> Result<List, Err
         })
     });
     page.omissions = omissions;
-    let lookups: Vec<_> = page
-        .items
-        .iter_mut()
-        .map(|row| add_lag(&call, row))
+
+    // The lag takes requests for each group, so it is read only for the rows of this page.
+    if let Err(error) = add_lags(&call, &mut page.items).await {
+        page.omissions.push(call.omission("lag", None, None, error));
+    }
+
+    let clusters = call
+        .state
+        .connect
+        .values()
+        .map(|cluster| ClusterView {
+            name: cluster.name.clone(),
+            denials: Denials::of(&call, cluster),
+        })
         .collect();
+    Ok(List { page, clusters })
+}
+
+/// Adds the lag to each row for which it is available, and then returns the first error.
+async fn add_lags(call: &Call, rows: &mut [Row]) -> Result<(), Error> {
+    let lookups: Vec<_> = rows.iter_mut().map(|row| add_lag(call, row)).collect();
     let results: Vec<_> = stream::iter(lookups)
         .buffered(GROUP_REQUESTS_MAX)
         .collect()
         .await;
-    let failure = results.into_iter().find_map(Result::err);
-    page.omissions
-        .extend(failure.map(|error| call.omission("lag", None, None, error)));
-    let clusters = call.state.connect.values().map(|cluster| ClusterView {
-        name: cluster.name.clone(),
-        denials: Denials::of(&call, cluster),
-    });
-    let clusters = clusters.collect();
-    Ok(List { page, clusters })
+    results.into_iter().collect()
 }
 
 async fn add_lag(call: &Call, row: &mut Row) -> Result<(), Error> {

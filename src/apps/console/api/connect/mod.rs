@@ -54,34 +54,38 @@ pub fn routes() -> Vec<Route> {
         Route::change::<edit::Create>(),
         Route::change::<edit::Edit>(),
     ];
+
     reads
         .into_iter()
         .chain(changes.into_iter().flatten())
         .collect()
 }
 
+/// The checks of a route that shows connectors.
 fn view<I: 'static>() -> Access<I> {
     Access::requires(Operation::DescribeConfigs, Resource::Cluster, |_| CLUSTER)
         .and(Access::filtered_by(Operation::Describe, Resource::Topic))
 }
 
+/// The checks of a route that also shows the lag of a sink's consumer group.
 fn with_lag<I: 'static>() -> Access<I> {
     view().and(Access::filtered_by(Operation::Describe, Resource::Group))
 }
 
-/// A preview shows states and settings, so a change also needs the permission to view.
+/// The checks of a change. Its preview shows states and settings, so it also needs the permission
+/// to view.
 fn operate<I: 'static>() -> Access<I> {
     Access::requires(Operation::Alter, Resource::Cluster, |_| CLUSTER).and(view())
 }
 
 fn find_cluster<'a>(call: &'a Call, name: &str) -> Result<&'a Cluster, Error> {
-    let missing = || {
+    let Some(cluster) = call.state.connect.get(name) else {
         let why = format!(
             "Connect cluster {name} is not configured. Set ottla.console.connect.{name}.url."
         );
-        Error::new(Code::NotFound, why)
+        return Err(Error::new(Code::NotFound, why));
     };
-    Ok(call.state.connect.get(name).ok_or_else(missing)?)
+    Ok(cluster)
 }
 
 /// Converts the error of a call that concerns one connector. Its message can quote the connector's
@@ -93,6 +97,7 @@ fn failure(call: &Call, cluster: &Cluster, error: ConnectError) -> Error {
         error,
         ConnectError::InvalidName(_) | ConnectError::Refused { status: 404, .. }
     );
+
     let mut error = cluster.error(error);
     if !quotes_request {
         error.message = HiddenTopics::of(call).mask(&error.message);
@@ -108,8 +113,8 @@ struct ConnectorQuery {
 }
 
 async fn find_connector(call: &Call, cluster: &Cluster, name: &str) -> Result<Connector, Error> {
-    let found = cluster.client()?.connector(name).await;
-    found.map_err(|error| failure(call, cluster, error))
+    let connector = cluster.client()?.connector(name).await;
+    connector.map_err(|error| failure(call, cluster, error))
 }
 
 #[derive(Serialize)]
@@ -148,10 +153,13 @@ struct Denials {
 
 impl Denials {
     fn of(call: &Call, cluster: &Cluster) -> Self {
-        let lacks_alter = !call.allows_on_cluster(Operation::Alter);
-        let operate_denied =
-            lacks_alter.then(|| "You lack the permission Alter on the cluster.".to_owned());
+        let operate_denied = if call.allows_on_cluster(Operation::Alter) {
+            None
+        } else {
+            Some("You lack the permission Alter on the cluster.".to_owned())
+        };
         let switched_off = cluster.check_editing().err().map(|error| error.message);
+
         Self {
             edit_denied: operate_denied.clone().or(switched_off),
             operate_denied,
@@ -165,16 +173,38 @@ async fn describe(call: Call, query: ConnectorQuery) -> Result<Description, Erro
         find_connector(&call, cluster, &query.connector),
         cluster.client()?.topics(&query.connector),
     );
-    let (connector, denials) = (connector?, Denials::of(&call, cluster));
+    let connector = connector?;
+    let denials = Denials::of(&call, cluster);
+
     let mut omissions = Vec::new();
     let topics = topics.unwrap_or_else(|error| {
         omissions.push(list::topics_omission(&call, cluster.error(error)));
         Vec::new()
     });
+
     call.blocking(move |call| {
-        let hidden = HiddenTopics::of(call).with(&connector, &topics);
-        let instances = connector.status.iter().flat_map(Status::instances);
-        let instances = instances.map(|(task, instance)| InstanceView {
+        let hidden = HiddenTopics::of(call).with_connector(&connector, &topics);
+        let settings = connector
+            .settings
+            .iter()
+            .map(|(key, value)| (key.clone(), hidden.mask_setting(key, value)));
+        Description {
+            connector: Summary::of(call, &query.cluster, &connector, &topics),
+            instances: instance_views(&connector, &hidden),
+            settings: settings.collect(),
+            denials,
+            omissions,
+        }
+    })
+    .await
+}
+
+fn instance_views(connector: &Connector, hidden: &HiddenTopics<'_>) -> Vec<InstanceView> {
+    connector
+        .status
+        .iter()
+        .flat_map(Status::instances)
+        .map(|(task, instance)| InstanceView {
             task,
             state: instance.state,
             worker: instance.worker.clone(),
@@ -183,19 +213,8 @@ async fn describe(call: Call, query: ConnectorQuery) -> Result<Description, Erro
                 .iter()
                 .map(|cause| hidden.mask_cause(cause))
                 .collect(),
-        });
-        let settings = connector.settings.iter();
-        Description {
-            connector: Summary::of(call, &query.cluster, &connector, &topics),
-            instances: instances.collect(),
-            settings: settings
-                .map(|(key, value)| (key.clone(), hidden.mask_setting(key, value)))
-                .collect(),
-            denials,
-            omissions,
-        }
-    })
-    .await
+        })
+        .collect()
 }
 
 #[derive(Serialize)]
@@ -232,24 +251,30 @@ struct SinkPosition {
 async fn offsets(call: Call, query: ConnectorQuery) -> Result<Offsets, Error> {
     let cluster = find_cluster(&call, &query.cluster)?;
     let connector = find_connector(&call, cluster, &query.connector).await?;
+
     let (offsets, group) = tokio::join!(
         cluster.client()?.offsets(&query.connector),
         sink_group(&call, connector.consumer_group.as_deref()),
     );
     let mut offsets = offsets.map_err(|error| failure(&call, cluster, error))?;
+
     // The offsets of a sink are those of its group, for which OffsetFetch requires this permission.
-    let is_hidden = |id: &String| !call.allows(Operation::Describe, Resource::Group, id);
-    if connector.consumer_group.as_ref().is_some_and(is_hidden) {
+    if let Some(id) = &connector.consumer_group
+        && !call.allows(Operation::Describe, Resource::Group, id)
+    {
         offsets.clear();
     }
+
     let mut omissions = Vec::new();
     let group = group.unwrap_or_else(|error| {
         omissions.push(call.omission("lag", None, None, error));
         None
     });
+
     let lag = group.as_ref().and_then(total_lag);
-    let items = call.blocking(move |call| offset_views(call, &offsets, group.as_ref()));
-    let items = items.await?;
+    let items = call
+        .blocking(move |call| offset_views(call, &offsets, group.as_ref()))
+        .await?;
     Ok(Offsets {
         items,
         lag,
@@ -257,12 +282,16 @@ async fn offsets(call: Call, query: ConnectorQuery) -> Result<Offsets, Error> {
     })
 }
 
+/// Returns the offsets in topics that the user may describe. Those of a sink are sorted by topic
+/// and partition.
 fn offset_views(call: &Call, offsets: &[Offset], group: Option<&GroupView>) -> Vec<OffsetView> {
     let hidden = HiddenTopics::of(call);
-    let partitions = group.iter().flat_map(|group| &group.partitions);
-    let lags: BTreeMap<(&str, i32), Option<i64>> = partitions
-        .map(|found| ((found.topic.as_str(), found.partition), found.lag))
+    let lags: BTreeMap<(&str, i32), Option<i64>> = group
+        .iter()
+        .flat_map(|group| &group.partitions)
+        .map(|view| ((view.topic.as_str(), view.partition), view.lag))
         .collect();
+
     let mut views = Vec::new();
     for offset in offsets {
         let sink = offset
@@ -273,18 +302,20 @@ fn offset_views(call: &Call, offsets: &[Offset], group: Option<&GroupView>) -> V
                 offset: offset.sink_offset(),
                 lag: lags.get(&(topic, partition)).copied().flatten(),
             });
-        if sink
-            .as_ref()
-            .is_none_or(|sink| hidden.is_visible(&sink.topic))
+        if let Some(sink) = &sink
+            && !hidden.is_visible(&sink.topic)
         {
-            let text = |fields: Value| hidden.mask(&fields.to_string());
-            views.push(OffsetView {
-                partition: text(json!(offset.partition)),
-                offset: text(json!(offset.offset)),
-                sink,
-            });
+            continue;
         }
+
+        let masked = |fields: Value| hidden.mask(&fields.to_string());
+        views.push(OffsetView {
+            partition: masked(json!(offset.partition)),
+            offset: masked(json!(offset.offset)),
+            sink,
+        });
     }
+
     views.sort_by_cached_key(|view| {
         view.sink
             .as_ref()
@@ -302,10 +333,12 @@ async fn sink_group(call: &Call, id: Option<&str>) -> Result<Option<GroupView>, 
             "The offsets and the lag of a sink need the permission Describe on its consumer group.";
         return Err(Error::new(Code::Forbidden, why));
     }
-    match groups::describe(&call.client().await?, id).await {
+
+    let client = call.client().await?;
+    match groups::describe(&client, id).await {
         Ok(mut group) => {
-            group.retain_partitions(|found| {
-                call.allows(Operation::Describe, Resource::Topic, &found.topic)
+            group.retain_partitions(|partition| {
+                call.allows(Operation::Describe, Resource::Topic, &partition.topic)
             });
             Ok(Some(group))
         }
@@ -314,16 +347,15 @@ async fn sink_group(call: &Call, id: Option<&str>) -> Result<Option<GroupView>, 
     }
 }
 
-/// Ignores partitions without a committed offset, because a sink commits none for an empty
-/// partition.
+/// Returns the lag of a sink, or `None` if it is unknown in a partition. Ignores partitions without
+/// a committed offset, because a sink commits none for an empty partition.
 fn total_lag(group: &GroupView) -> Option<i64> {
-    let mut committed = group
+    let is_complete = group
         .partitions
         .iter()
-        .filter(|found| found.offset.is_some());
-    group
-        .known_lag()
-        .filter(|_| committed.all(|found| found.lag.is_some()))
+        .filter(|partition| partition.offset.is_some())
+        .all(|partition| partition.lag.is_some());
+    if is_complete { group.known_lag() } else { None }
 }
 
 #[derive(Deserialize)]

@@ -44,68 +44,88 @@ struct TopicQuery {
 
 async fn list(call: Call, TopicQuery { topic }: TopicQuery) -> Result<Items<Summary>, Error> {
     let scan = call.scan(read(call.clone(), topic.clone()));
-    let (states, _reservation) = timeout(READ_TIME_MAX, scan).await.map_err(|_| {
+    let Ok(scanned) = timeout(READ_TIME_MAX, scan).await else {
         let why = format!(
             "Failed to read topic {topic} within {} s.",
             READ_TIME_MAX.as_secs()
         );
-        Error::new(Code::Unavailable, why)
-    })??;
-    call.blocking(move |call| {
-        let items = states.into_connectors().into_iter().map(|recorded| {
-            let connector = Connector {
-                name: recorded.name,
-                kind: ConnectorType::Unknown,
-                status: Some(recorded.status),
-                settings: Settings::new(),
-                consumer_group: None,
-                dead_letter_topic: None,
-            };
-            Summary::of(call, &topic, &connector, &recorded.topics)
-        });
-        let items = items.collect();
-        Items { items }
+        return Err(Error::new(Code::Unavailable, why));
+    };
+    let (states, _reservation) = scanned?;
+
+    call.blocking(move |call| Items {
+        items: summaries(call, &topic, states),
     })
     .await
 }
 
+/// Summarizes the connectors in a status topic, whose name stands in for that of the cluster.
+fn summaries(call: &Call, topic: &str, states: StatusTopic) -> Vec<Summary> {
+    let mut summaries = Vec::new();
+    for recorded in states.into_connectors() {
+        // A status topic contains neither the type nor the settings of a connector.
+        let connector = Connector {
+            name: recorded.name,
+            kind: ConnectorType::Unknown,
+            status: Some(recorded.status),
+            settings: Settings::new(),
+            consumer_group: None,
+            dead_letter_topic: None,
+        };
+        summaries.push(Summary::of(call, topic, &connector, &recorded.topics));
+    }
+    summaries
+}
+
+/// Replays a status topic from its start. Returns the states, and the reservation for their memory.
+/// Fails if too many records are not status records.
 async fn read(call: Call, name: String) -> Result<(StatusTopic, Reservation), Error> {
     call.wait_for_quota(Measured::FetchedBytes).await?;
+
     let topic = find(&call.ctx.image(), &name)?;
-    let indexes = topic.partitions.keys();
-    let partitions = indexes.map(|index| TopicPartition::new(name.as_str(), *index));
+    let partitions = topic
+        .partitions
+        .keys()
+        .map(|index| TopicPartition::new(name.as_str(), *index))
+        .collect();
     let request = SearchRequest {
         order: Order::OldestFirst,
         options: scan_options(&call, true),
-        ..SearchRequest::new(partitions.collect(), usize::MAX)
+        ..SearchRequest::new(partitions, usize::MAX)
     };
-    let other_topic = || {
+    let not_a_status_topic = || {
         Error::invalid(format!(
             "Topic {name} is not the status.storage.topic of a Connect cluster."
         ))
     };
-    let (mut states, mut valid, mut invalid) = (StatusTopic::default(), 0_usize, 0_usize);
+
+    let mut states = StatusTopic::default();
+    let mut valid_records = 0_usize;
+    let mut invalid_records = 0_usize;
     let mut reservation = call.account.reserve(0)?;
     let apply = |found: FoundRecord| {
         let record = found.consumed.record;
-        match states.apply(
-            record.key.as_deref().unwrap_or_default(),
-            record.value.as_deref(),
-        ) {
-            Ok(()) => valid += 1,
+        let key = record.key.as_deref().unwrap_or_default();
+        match states.apply(key, record.value.as_deref()) {
+            Ok(()) => valid_records += 1,
             Err(error @ StatusRecordError::TooLarge) => {
                 return Err(Error::invalid(sentence(&error.to_string())));
             }
-            Err(_) if invalid == INVALID_RECORDS_MAX => return Err(other_topic()),
-            Err(_) => invalid += 1,
+            Err(_) if invalid_records == INVALID_RECORDS_MAX => return Err(not_a_status_topic()),
+            Err(_) => invalid_records += 1,
         }
-        Ok(reservation.grow(states.size_bytes().saturating_sub(reservation.bytes()))?)
+
+        let growth_bytes = states.size_bytes().saturating_sub(reservation.bytes());
+        Ok(reservation.grow(growth_bytes)?)
     };
+
     let encodings = Encodings::new(&call.state, &name, None, None);
-    let mut all = Matcher::new(&call, "", encodings)?;
-    read_each(Arc::new(call.client().await?), request, &mut all, apply).await?;
-    if invalid > valid {
-        return Err(other_topic());
+    let mut match_all = Matcher::new(&call, "", encodings)?;
+    let client = Arc::new(call.client().await?);
+    read_each(client, request, &mut match_all, apply).await?;
+
+    if invalid_records > valid_records {
+        return Err(not_a_status_topic());
     }
     Ok((states, reservation))
 }

@@ -25,28 +25,24 @@ pub(super) fn routes() -> Vec<Route> {
     changes.into_iter().flatten().collect()
 }
 
-/// A Kafka client also needs Describe on the group, to find its coordinator.
+/// Requires an operation on the group. A Kafka client also needs Describe on it, to find its
+/// coordinator.
 fn on_group<C: 'static>(operation: Operation, group: fn(&C) -> &str) -> Access<C> {
-    Access::requires(operation, Resource::Group, group).and(Access::requires(
-        Describe,
-        Resource::Group,
-        group,
-    ))
+    let describe = Access::requires(Describe, Resource::Group, group);
+    Access::requires(operation, Resource::Group, group).and(describe)
 }
 
 /// Describes a group that exists and has no members.
 async fn describe_empty(call: &Call, client: &Client, id: &str) -> Result<GroupView, Error> {
     let view = describe(call, client, id).await?;
-    match view.members.len() {
-        0 => Ok(view),
-        members => {
-            let message = format!(
-                "Group {id} has {}. Stop its consumers first.",
-                count(members, "member")
-            );
-            Err(Error::new(Code::Conflict, message))
-        }
+    if !view.members.is_empty() {
+        let message = format!(
+            "Group {id} has {}. Stop its consumers first.",
+            count(view.members.len(), "member")
+        );
+        return Err(Error::new(Code::Conflict, message));
     }
+    Ok(view)
 }
 
 fn offset_name(topic: &str, partition: i32) -> String {
@@ -54,10 +50,10 @@ fn offset_name(topic: &str, partition: i32) -> String {
 }
 
 fn differences(plan: &SeekPlan) -> Vec<Difference> {
-    let difference = |one: &Move| Difference {
-        name: offset_name(&one.topic, one.partition),
-        old: one.old_offset.map(|offset| offset.to_string()),
-        new: Some(one.new_offset.to_string()),
+    let difference = |moved: &Move| Difference {
+        name: offset_name(&moved.topic, moved.partition),
+        old: moved.old_offset.map(|offset| offset.to_string()),
+        new: Some(moved.new_offset.to_string()),
     };
     plan.moves.iter().map(difference).collect()
 }
@@ -95,6 +91,7 @@ impl To {
             Self::Offset(Long(..0)) => {
                 return Err(Error::invalid("The offset must not be negative."));
             }
+
             Self::Start => (GroupPosition::Earliest, "start".to_owned()),
             Self::End => (GroupPosition::Latest, "end".to_owned()),
             Self::TimeMs(Long(time_ms)) => (GroupPosition::Time(time_ms), format!("@{time_ms}")),
@@ -114,30 +111,42 @@ impl ResetOffsets {
             (None, None) => view.topics().into_iter().collect(),
             (None, Some(_)) => return Err(Error::invalid("A partition needs a topic.")),
         };
+
         let mut selection = Vec::new();
         for topic in topics {
             call.require(Describe, Resource::Topic, topic)?;
             call.require(Read, Resource::Topic, topic)?;
+
             // The name of an existing topic contains no colon.
             let partition_count = find(&call.ctx.image(), topic)?.partitions.len();
-            let committed = view
-                .partitions
-                .iter()
-                .filter(|one| one.topic == topic && one.offset.is_some());
-            let committed: Vec<String> = committed.map(|one| one.partition.to_string()).collect();
-            selection.push(match (self.partition, self.to) {
-                (Some(partition), _) => format!("{topic}:{partition}"),
-                // Only committed offsets can be shifted.
-                (None, To::Shift(_)) if (1..partition_count).contains(&committed.len()) => {
-                    format!("{topic}:{}", committed.join(","))
-                }
-                (None, _) => topic.to_owned(),
-            });
+            selection.push(self.select_partitions(view, topic, partition_count));
         }
+
         if selection.is_empty() {
             return Err(OperationError::NoCommittedOffsets(self.group.clone()).into());
         }
         Ok(selection)
+    }
+
+    /// Returns the `TOPIC[:PARTITION,...]` of one topic.
+    fn select_partitions(&self, view: &GroupView, topic: &str, partition_count: usize) -> String {
+        if let Some(partition) = self.partition {
+            return format!("{topic}:{partition}");
+        }
+
+        // Only committed offsets can be shifted.
+        let committed: Vec<String> = view
+            .partitions
+            .iter()
+            .filter(|partition| partition.topic == topic && partition.offset.is_some())
+            .map(|partition| partition.partition.to_string())
+            .collect();
+        let is_partly_committed = (1..partition_count).contains(&committed.len());
+        if matches!(self.to, To::Shift(_)) && is_partly_committed {
+            format!("{topic}:{}", committed.join(","))
+        } else {
+            topic.to_owned()
+        }
     }
 }
 
@@ -158,12 +167,17 @@ impl Change for ResetOffsets {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, SeekPlan), Error> {
-        let (client, (position, to)) = (call.client().await?, self.to.position()?);
-        let topics = self.selection(call, &describe_empty(call, &client, &self.group).await?)?;
+        let client = call.client().await?;
+        let (position, to) = self.to.position()?;
+        let view = describe_empty(call, &client, &self.group).await?;
+        let topics = self.selection(call, &view)?;
+
         let mut options = vec![format!("--to={to}")];
         options.extend(topics.iter().map(|topic| format!("--topic={topic}")));
-        let plan =
-            SeekPlan::new(&client, &self.group, &Target::Position { position, topics }).await?;
+
+        let target = Target::Position { position, topics };
+        let plan = SeekPlan::new(&client, &self.group, &target).await?;
+
         let preview = Preview {
             summary: format!("Reset the offsets of group {}", self.group),
             differences: differences(&plan),
@@ -183,38 +197,53 @@ fn consequences(moves: &[Move]) -> Vec<String> {
     if moves.is_empty() {
         return vec!["The group is already at this position.".to_owned()];
     }
-    let sum = |records: fn(&Move) -> Option<i64>| {
-        let sum = moves
-            .iter()
-            .filter_map(records)
-            .fold(0, i64::saturating_add);
-        (sum > 0).then(|| count(sum as usize, "record"))
-    };
-    let read_again =
-        sum(|one| one.read_again).map(|records| format!("The group reads up to {records} again."));
-    let skipped = sum(|one| one.skipped)
-        .map(|records| format!("The group skips up to {records} that it has not read."));
-    let mut adjusted = moves
-        .iter()
-        .filter_map(|one| Some((one, one.note.as_ref()?)));
-    let adjustment = adjusted.next().map(|(first, note)| {
-        let others = match adjusted.count() {
-            0 => String::new(),
-            others => format!(" and {}", count(others, "other partition")),
-        };
-        let (topic, partition) = (&first.topic, first.partition);
-        sentence(&format!(
-            "the group moves to the nearest offset in {topic}-{partition}{others}: {note}"
-        ))
-    });
-    [read_again, skipped, adjustment]
-        .into_iter()
-        .flatten()
-        .collect()
+
+    let mut consequences = Vec::new();
+    if let Some(records) = total_records(moves, |moved| moved.read_again) {
+        consequences.push(format!("The group reads up to {records} again."));
+    }
+    if let Some(records) = total_records(moves, |moved| moved.skipped) {
+        consequences.push(format!(
+            "The group skips up to {records} that it has not read."
+        ));
+    }
+    consequences.extend(adjustment(moves));
+    consequences
 }
 
+/// Sums a number of records over all moves, as in `3 records`. Returns `None` if there are none.
+fn total_records(moves: &[Move], records: fn(&Move) -> Option<i64>) -> Option<String> {
+    let sum = moves
+        .iter()
+        .filter_map(records)
+        .fold(0, i64::saturating_add);
+    (sum > 0).then(|| count(sum as usize, "record"))
+}
+
+/// Describes the partitions in which the group moves to another offset than the requested one.
+fn adjustment(moves: &[Move]) -> Option<String> {
+    let mut adjusted = moves
+        .iter()
+        .filter_map(|moved| Some((moved, moved.note.as_ref()?)));
+    let (first, note) = adjusted.next()?;
+    let others = match adjusted.count() {
+        0 => String::new(),
+        others => format!(" and {}", count(others, "other partition")),
+    };
+
+    let Move {
+        topic, partition, ..
+    } = first;
+    Some(sentence(&format!(
+        "the group moves to the nearest offset in {topic}-{partition}{others}: {note}"
+    )))
+}
+
+/// Commits the offsets of a plan. The coordinator refuses them if the group has gained a member
+/// since the preview.
 async fn commit(call: &Call, plan: &SeekPlan) -> Result<(), Error> {
-    let committed = plan.apply(&call.client().await?).await;
+    let client = call.client().await?;
+    let committed = plan.apply(&client).await;
     committed.map_err(|error| match error.code() {
         Some(ErrorCode::UnknownMemberId) => Error::new(
             Code::Conflict,
@@ -254,20 +283,26 @@ impl Change for SkipRecord {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, SeekPlan), Error> {
-        let (client, Long(offset)) = (call.client().await?, self.offset);
+        let Long(offset) = self.offset;
+        let client = call.client().await?;
         describe_empty(call, &client, &self.group).await?;
+
         let partition = TopicPartition::new(self.topic.as_str(), self.partition);
-        let plan =
-            SeekPlan::new(&client, &self.group, &Target::SkipRecord(partition.clone())).await?;
-        let Some(next) = offset
+        let target = Target::SkipRecord(partition.clone());
+        let plan = SeekPlan::new(&client, &self.group, &target).await?;
+
+        // The plan starts at the current position of the group, which must be the record that the
+        // user has seen.
+        let next = offset
             .checked_add(1)
-            .filter(|next| plan.largest_offset == Some(*next))
-        else {
+            .filter(|next| plan.largest_offset == Some(*next));
+        let Some(next) = next else {
             let message = format!(
                 "Offset {offset} is not the first unread record of the group in {partition}."
             );
             return Err(Error::new(Code::Conflict, message));
         };
+
         let options = [
             format!("--to={next}"),
             format!("--topic={}:{}", self.topic, self.partition),
@@ -321,17 +356,25 @@ impl Change for DeleteOffsets {
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
         let Self { group, topic } = self;
         let mut view = describe(call, &call.client().await?, group).await?;
-        view.partitions.retain(|one| one.topic == *topic);
-        if view.partitions.iter().any(|one| one.member.is_some()) {
+        view.partitions
+            .retain(|partition| partition.topic == *topic);
+
+        if view
+            .partitions
+            .iter()
+            .any(|partition| partition.member.is_some())
+        {
             let message =
                 format!("Group {group} is reading topic {topic}. Stop its consumers first.");
             return Err(Error::new(Code::Conflict, message));
         }
+
         let differences = deleted_offsets(&view);
         if differences.is_empty() {
             let message = format!("Group {group} has no committed offsets for topic {topic}.");
             return Err(Error::new(Code::NotFound, message));
         }
+
         let preview = Preview {
             summary: format!("Delete the offsets of group {group} for topic {topic}"),
             differences,
@@ -342,36 +385,50 @@ impl Change for DeleteOffsets {
             command: command("group delete", group, &[format!("--topic={topic}")]),
             confirm: Some(topic.clone()),
         };
+
+        if view.r#type == "share" {
+            return Ok((preview, None));
+        }
         let partitions = view
             .partitions
             .iter()
-            .map(|one| TopicPartition::new(topic.as_str(), one.partition));
-        Ok((
-            preview,
-            (view.r#type != "share").then(|| partitions.collect()),
-        ))
+            .map(|partition| TopicPartition::new(topic.as_str(), partition.partition))
+            .collect();
+        Ok((preview, Some(partitions)))
     }
 
     async fn apply(&self, call: &Call, partitions: Self::Plan) -> Result<(), Error> {
-        let (client, topics) = (call.client().await?, [self.topic.as_str()]);
+        let client = call.client().await?;
+
         if let Some(partitions) = partitions {
             let results = client.delete_offsets(&self.group, &partitions).await?;
-            return Ok(results.into_values().try_for_each(|result| result)?);
+            for result in results.into_values() {
+                result?;
+            }
+        } else {
+            let topics = [self.topic.as_str()];
+            let results = client.delete_share_offsets(&self.group, &topics).await?;
+            for (_, result) in results {
+                result?;
+            }
         }
-        let results = client.delete_share_offsets(&self.group, &topics).await?;
-        Ok(results.into_iter().try_for_each(|(_, result)| result)?)
+        Ok(())
     }
 }
 
+/// Returns a difference for each committed offset of the group.
 fn deleted_offsets(view: &GroupView) -> Vec<Difference> {
-    let differences = view.partitions.iter().filter_map(|partition| {
-        Some(Difference {
-            name: offset_name(&partition.topic, partition.partition),
-            old: Some(partition.offset?.to_string()),
-            new: None,
+    view.partitions
+        .iter()
+        .filter_map(|partition| {
+            let offset = partition.offset?;
+            Some(Difference {
+                name: offset_name(&partition.topic, partition.partition),
+                old: Some(offset.to_string()),
+                new: None,
+            })
         })
-    });
-    differences.collect()
+        .collect()
 }
 
 /// Returns the setting that selects the position of a group without offsets.
@@ -406,6 +463,7 @@ impl Change for DeleteGroup {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
         let view = describe_empty(call, &call.client().await?, &self.group).await?;
+
         let setting = reset_setting(&view);
         let preview = Preview {
             summary: format!("Delete group {}", self.group),
@@ -420,8 +478,9 @@ impl Change for DeleteGroup {
     }
 
     async fn apply(&self, call: &Call, _plan: ()) -> Result<(), Error> {
-        let (client, ids) = (call.client().await?, [self.group.as_str()]);
-        for result in client.delete_groups(&ids).await?.into_values() {
+        let client = call.client().await?;
+        let results = client.delete_groups(&[self.group.as_str()]).await?;
+        for result in results.into_values() {
             result?;
         }
         Ok(())

@@ -18,6 +18,7 @@ use super::{HIDDEN_TOPIC, Summary, survey};
 use crate::error::{Code, Error, sentence};
 use crate::router::{Access, Call, Omission, Route};
 
+/// The group config that names the dead-letter queue of a share group.
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 pub(super) fn route() -> Route {
@@ -70,7 +71,9 @@ struct DeadLetters {
 }
 
 async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
-    let (client, id) = (call.client().await?, query.group.as_str());
+    let id = query.group.as_str();
+    let client = call.client().await?;
+
     let activity_query = Query {
         group: Some(id.to_owned()),
         ..Observations::query()
@@ -84,18 +87,23 @@ async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
         };
         Ok::<_, Error>((view, tasks))
     };
+
     let (described, (activity, mut omissions)) = tokio::join!(
         described,
         call.activity_or_omission(&client, &activity_query, "history")
     );
     let (mut view, tasks) = described?;
     omissions.extend(offset_omissions(&call, &view));
+
     let dead_letters = (view.r#type == "share").then(|| dead_letters(&call, &activity, id));
     let observations = Observations::from(activity);
     let diagnosis = observations.diagnose(&mut view, &[]);
-    let operations = [(Read, "read"), (Delete, "delete")].into_iter();
-    let operations =
-        operations.filter(|(operation, _)| call.allows(*operation, Resource::Group, id));
+    let operations = [(Read, "read"), (Delete, "delete")]
+        .into_iter()
+        .filter(|(operation, _)| call.allows(*operation, Resource::Group, id))
+        .map(|(_, name)| name)
+        .collect();
+
     Ok(Details {
         group: Summary::new(&view, diagnosis, &observations),
         coordinator: view.coordinator_id,
@@ -105,7 +113,7 @@ async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
         rebalances: observations.rebalances(id).to_vec(),
         tasks,
         dead_letters,
-        operations: operations.map(|(_, name)| name).collect(),
+        operations,
         omissions,
     })
 }
@@ -126,37 +134,37 @@ pub(super) async fn describe(call: &Call, client: &Client, id: &str) -> Result<G
 
 /// Returns an omission for each reason why end offsets are unknown.
 fn offset_omissions(call: &Call, view: &GroupView) -> Vec<Omission> {
-    let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
-    let unknown = view
-        .partitions
-        .iter()
-        .filter(|partition| partition.end.is_none());
-    for reason in unknown.filter_map(|partition| partition.lag_error.as_ref()) {
-        *counts.entry(reason).or_default() += 1;
+    let mut partitions_by_reason: BTreeMap<&String, usize> = BTreeMap::new();
+    for partition in &view.partitions {
+        if partition.end.is_none()
+            && let Some(reason) = &partition.lag_error
+        {
+            *partitions_by_reason.entry(reason).or_default() += 1;
+        }
     }
-    let omission = |(reason, count): (&String, usize)| {
+
+    let mut omissions = Vec::new();
+    for (reason, count) in partitions_by_reason {
         let message = format!(
             "The lag is unknown in {count} of {} partitions. {}",
             view.partitions.len(),
             sentence(reason)
         );
-        call.omission(
-            "offsets",
-            None,
-            Some(count),
-            Error::new(Code::Unavailable, message),
-        )
-    };
-    counts.into_iter().map(omission).collect()
+        let error = Error::new(Code::Unavailable, message);
+        omissions.push(call.omission("offsets", None, Some(count), error));
+    }
+    omissions
 }
 
-/// Like StreamsGroupDescribe, fails unless the user may describe all topics of the topology.
+/// Returns the tasks of a streams group. Like StreamsGroupDescribe, fails unless the user may
+/// describe all topics of the topology.
 async fn tasks(call: &Call, client: &Client, id: &str) -> Result<Vec<Tasks>, Error> {
     let group = client.describe_streams_group(id).await?;
+
     let sinks = group
         .subtopologies()
         .iter()
-        .flat_map(|one| &one.repartition_sink_topics);
+        .flat_map(|subtopology| &subtopology.repartition_sink_topics);
     let mut topics = group
         .source_topics()
         .into_iter()
@@ -165,7 +173,8 @@ async fn tasks(call: &Call, client: &Client, id: &str) -> Result<Vec<Tasks>, Err
     if !topics.all(|topic| call.allows(Describe, Resource::Topic, topic)) {
         return Err(Error::new(Code::Forbidden, HIDDEN_TOPIC));
     }
-    let mut all = Vec::new();
+
+    let mut all_tasks = Vec::new();
     for member in &group.description.members {
         let assignment = &member.assignment;
         for (role, tasks) in [
@@ -173,7 +182,7 @@ async fn tasks(call: &Call, client: &Client, id: &str) -> Result<Vec<Tasks>, Err
             ("standby", &assignment.standby_tasks),
             ("warmup", &assignment.warmup_tasks),
         ] {
-            all.extend(tasks.iter().map(|tasks| Tasks {
+            all_tasks.extend(tasks.iter().map(|tasks| Tasks {
                 member: member.member_id.clone(),
                 role,
                 subtopology: tasks.subtopology_id.clone(),
@@ -181,19 +190,28 @@ async fn tasks(call: &Call, client: &Client, id: &str) -> Result<Vec<Tasks>, Err
             }));
         }
     }
-    Ok(all)
+    Ok(all_tasks)
 }
 
+/// Returns the dead-letter queue of a share group, as far as the user may see it.
 fn dead_letters(call: &Call, activity: &ClusterActivity, id: &str) -> DeadLetters {
     let image = call.ctx.image();
     let settings = dynamic_configs(&image, &ConfigResource::new(ConfigKind::Group, id));
     let topic = settings.get(DEAD_LETTER_TOPIC).copied().unwrap_or_default();
     let is_visible = call.allows(DescribeConfigs, Resource::Group, id)
         && (topic.is_empty() || call.allows(Describe, Resource::Topic, topic));
+
+    // Each broker counts its own records, so the sum needs all of them.
     let is_complete = activity.missing.is_empty() && !activity.brokers.is_empty();
-    let records = activity.dead_letters.get(id).copied().unwrap_or(0);
+    let records = if is_complete {
+        let count = activity.dead_letters.get(id).copied().unwrap_or(0);
+        i64::try_from(count).ok()
+    } else {
+        None
+    };
+
     DeadLetters {
         topic: is_visible.then(|| topic.to_owned()),
-        records: i64::try_from(records).ok().filter(|_| is_complete),
+        records,
     }
 }

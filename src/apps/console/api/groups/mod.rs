@@ -61,7 +61,9 @@ impl Summary {
         let deleted = view
             .partitions
             .iter()
-            .filter_map(|partition| partition.deleted);
+            .filter_map(|partition| partition.deleted)
+            .reduce(i64::saturating_add);
+
         Self {
             name: view.group.clone(),
             r#type: view.r#type.clone(),
@@ -74,29 +76,31 @@ impl Summary {
             time_lag_ms: view.time_lag_ms,
             expires_in_ms: view.expires_in_ms,
             has_size_limit: view.has_size_limit(),
-            deleted: deleted.reduce(i64::saturating_add),
+            deleted,
             recent_lags: observations.recent_lags(&view.group),
             diagnosis: Some(diagnosis),
             error: None,
         }
     }
 
-    fn failed(
-        FailedGroup {
+    /// Summarizes a group that its coordinator lists but does not describe.
+    fn failed(group: FailedGroup) -> Self {
+        let FailedGroup {
             listed,
             code,
             reason,
-        }: FailedGroup,
-    ) -> Self {
+        } = group;
+        let error = match code {
+            ErrorCode::TopicAuthorizationFailed => HIDDEN_TOPIC.to_owned(),
+            _ => sentence(&reason),
+        };
+
         Self {
             name: listed.group,
             r#type: listed.r#type,
             protocol: listed.protocol,
             state: listed.state,
-            error: Some(match code {
-                ErrorCode::TopicAuthorizationFailed => HIDDEN_TOPIC.to_owned(),
-                _ => sentence(&reason),
-            }),
+            error: Some(error),
             ..Self::default()
         }
     }
@@ -124,17 +128,21 @@ enum Column {
     Trend,
 }
 
+/// A group while the list is sorted. Only the rows of the requested page become a [`Summary`].
 enum Row {
     Diagnosed(Box<Diagnosed>),
     Failed(FailedGroup),
 }
 
 impl ListQuery {
-    fn has_type(&self, found: &str) -> bool {
-        self.r#type.as_ref().is_none_or(|wanted| wanted == found)
+    fn matches_type(&self, group_type: &str) -> bool {
+        self.r#type
+            .as_ref()
+            .is_none_or(|wanted| wanted == group_type)
     }
 
-    /// Removes the partitions of other topics. The verdict needs all of them, so it must be final.
+    /// Removes the partitions of other topics. A diagnosis needs all partitions, so it must come
+    /// first.
     fn restrict(&self, view: &mut GroupView) {
         if let Some(topic) = &self.topic {
             view.retain_partitions(|partition| partition.topic == *topic);
@@ -149,6 +157,7 @@ impl ListQuery {
             }
             (Row::Failed(_), _) => return None,
         };
+
         match self.paging.column() {
             Column::Name => Some(SortKey::Text(view.group.to_lowercase())),
             Column::Verdict => Some(SortKey::Count(survey::severity(&diagnosis.verdict))),
@@ -169,26 +178,34 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Summary>, Error> {
     let is_topic = |topic: &str| query.topic.as_deref() == Some(topic);
     let reads: Option<Filter<'_>> = query.topic.is_some().then_some(&is_topic);
     let survey = Survey::read(&call, &client, &is_wanted, reads).await?;
-    let groups = survey
+
+    let mut rows: Vec<Row> = survey
         .groups
         .into_iter()
-        .filter(|group| query.has_type(&group.view.r#type));
-    let mut rows: Vec<Row> = groups
+        .filter(|group| query.matches_type(&group.view.r#type))
         .map(|group| Row::Diagnosed(Box::new(group)))
         .collect();
-    // The topics of a failed group are unknown.
-    let failed = survey
-        .failed
-        .into_iter()
-        .filter(|group| query.topic.is_none() && query.has_type(&group.listed.r#type));
-    rows.extend(failed.map(Row::Failed));
+    // The topics of a failed group are unknown, so it cannot match a topic.
+    if query.topic.is_none() {
+        let failed = survey
+            .failed
+            .into_iter()
+            .filter(|group| query.matches_type(&group.listed.r#type));
+        rows.extend(failed.map(Row::Failed));
+    }
     let mut page = query.paging.page(rows, |row| query.sort_key(row));
-    let shown = page.items.iter_mut().filter_map(|row| match row {
-        Row::Diagnosed(group) => Some(&mut **group),
-        Row::Failed(_) => None,
-    });
-    let shown = shown.collect();
+
+    // The lag in time is expensive, so it is added only to the groups on this page.
+    let shown = page
+        .items
+        .iter_mut()
+        .filter_map(|row| match row {
+            Row::Diagnosed(group) => Some(&mut **group),
+            Row::Failed(_) => None,
+        })
+        .collect();
     survey::examine(&call, &client, &survey.observations, shown).await;
+
     let items = page.items.into_iter().map(|row| match row {
         Row::Diagnosed(mut group) => {
             query.restrict(&mut group.view);

@@ -13,7 +13,7 @@ use ottla_base::ids::CONSUMER_OFFSETS_TOPIC;
 use ottla_client::{ApiError, Client};
 use ottla_client_operations::groups::{
     self, Diagnosis, FailedBroker, FailedGroup, Filter, GroupView, Observations, Overview,
-    RESPONSE_TIMEOUT, Scope, Verdict,
+    PartitionView, RESPONSE_TIMEOUT, Scope, Verdict,
 };
 
 use crate::api::partition_figures::offline_coordinators;
@@ -31,6 +31,7 @@ pub struct Diagnosed {
     pub diagnosis: Diagnosis,
 }
 
+/// The diagnosed groups of the cluster, as one user sees them.
 pub struct Survey {
     /// In order of their ids. They lack the topics that the user may not describe.
     pub groups: Vec<Diagnosed>,
@@ -46,8 +47,8 @@ impl Survey {
         Access::filtered_by(Describe, Resource::Group).and(figures_access())
     }
 
-    /// Diagnoses the groups whose id `is_wanted`. `reads` restricts them to the groups of some
-    /// topics.
+    /// Diagnoses the groups whose id passes `is_wanted`. If `reads` is set, a group must also read
+    /// a topic that passes it.
     pub async fn read(
         call: &Call,
         client: &Client,
@@ -61,12 +62,14 @@ impl Survey {
         );
         let (overview, mut omissions) = overview?;
         omissions.extend(activity_omissions);
+
         let observations = Observations::from(activity);
-        let diagnosed = overview.groups.into_iter().map(|mut view| Diagnosed {
-            diagnosis: observations.diagnose(&mut view, &[]),
-            view,
-        });
-        let mut groups: Vec<Diagnosed> = diagnosed.collect();
+        let mut groups = Vec::with_capacity(overview.groups.len());
+        for mut view in overview.groups {
+            let diagnosis = observations.diagnose(&mut view, &[]);
+            groups.push(Diagnosed { view, diagnosis });
+        }
+
         // A lag can consist of transaction markers or an open transaction. Detecting this requires
         // reading the records.
         let is_doubtful = |group: &&mut Diagnosed| {
@@ -76,13 +79,12 @@ impl Survey {
             )
         };
         let mut doubtful: Vec<&mut Diagnosed> = groups.iter_mut().filter(is_doubtful).collect();
-        doubtful.sort_by_key(|group| {
-            (
-                severity(&group.diagnosis.verdict),
-                Reverse(group.diagnosis.known_lag),
-            )
+        // `examine` has a limit, so the most urgent groups come first.
+        doubtful.sort_by_key(|Diagnosed { diagnosis, .. }| {
+            (severity(&diagnosis.verdict), Reverse(diagnosis.known_lag))
         });
         examine(call, client, &observations, doubtful).await;
+
         Ok(Self {
             groups,
             failed: overview.failed_groups,
@@ -136,12 +138,14 @@ pub async fn visible_groups(
         may_describe: &|topic| call.allows(Describe, Resource::Topic, topic),
     };
     let mut overview = groups::overview_of(client, scope, RESPONSE_TIMEOUT).await?;
+
     // These groups were deleted between two requests.
     overview
         .failed_groups
         .retain(|group| group.code != ErrorCode::GroupIdNotFound);
+
     let mut omissions = listing_omissions(call, &overview.failed_brokers);
-    // A hidden topic is no failure of the cluster.
+    // A hidden topic is not a failure of the cluster.
     let mut failed = overview.failed_groups.iter();
     if let Some(group) = failed.find(|group| group.code != ErrorCode::TopicAuthorizationFailed) {
         let error = ApiError::new(group.code, Some(&group.reason));
@@ -157,6 +161,7 @@ pub fn listing_omissions(call: &Call, failed_brokers: &[FailedBroker]) -> Vec<Om
         let error = Error::new(Code::Unavailable, sentence(&broker.reason));
         omissions.push(call.omission("groups", Some(broker.id), None, error));
     }
+
     let message = "Groups whose coordinator is offline are missing.";
     omissions.extend(offline_coordinators(
         call,
@@ -167,8 +172,10 @@ pub fn listing_omissions(call: &Call, failed_brokers: &[FailedBroker]) -> Vec<Om
     omissions
 }
 
-/// Adds the lag in time and repeats the diagnosis, for the first groups that still lack it. The
-/// first one may have any size.
+/// Adds the lag in time to the groups that still lack it, and repeats their diagnosis.
+///
+/// Takes the groups in order until they have [`READS_MAX`] partitions to read. The last group that
+/// it takes can exceed that limit, so even the largest group can be examined.
 pub(super) async fn examine(
     call: &Call,
     client: &Client,
@@ -177,14 +184,18 @@ pub(super) async fn examine(
 ) {
     let mut reads = 0;
     groups.retain(|group| {
-        let partitions = group.view.partitions.iter();
-        let unread = partitions.filter(|one| {
-            one.has_lag() && one.time_lag_ms.is_none() && one.time_lag_error.is_none()
-        });
-        let (has_capacity, count) = (reads < READS_MAX, unread.count());
-        reads += count;
-        has_capacity && count > 0
+        let group_reads = group
+            .view
+            .partitions
+            .iter()
+            .filter(|partition| lacks_time_lag(partition))
+            .count();
+        let has_capacity = reads < READS_MAX;
+        reads += group_reads;
+        has_capacity && group_reads > 0
     });
+
+    // `add_time_lag` needs the views in one slice, so they leave their groups for the call.
     let mut views: Vec<GroupView> = groups
         .iter_mut()
         .map(|group| std::mem::take(&mut group.view))
@@ -194,6 +205,11 @@ pub(super) async fn examine(
         group.diagnosis = observations.diagnose(&mut view, &[]);
         group.view = view;
     }
+}
+
+/// Returns whether a partition has lag, and its first unread record has not been requested yet.
+fn lacks_time_lag(partition: &PartitionView) -> bool {
+    partition.has_lag() && partition.time_lag_ms.is_none() && partition.time_lag_error.is_none()
 }
 
 /// Adds the lag in time, as far as the user's permissions allow.
@@ -207,6 +223,8 @@ pub(super) async fn add_time_lag(call: &Call, client: &Client, views: &mut [Grou
         may(DescribeConfigs),
     )
     .await;
+
+    // An open transaction is shown, but without a transactional id that the user may not describe.
     let partitions = views.iter_mut().flat_map(|view| &mut view.partitions);
     for transaction in partitions.filter_map(|partition| partition.open_transaction.as_mut()) {
         let is_hidden = |id: &mut String| !call.allows(Describe, Resource::TransactionalId, id);

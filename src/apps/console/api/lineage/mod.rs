@@ -7,7 +7,7 @@ mod unused;
 use ottla_api::authorizer::Operation::{Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_client::join;
-use ottla_client_operations::lineage::{Direction, Graph, Node, NodeKind};
+use ottla_client_operations::lineage::{Direction, Graph, Lineage, Node, NodeKind};
 use ottla_security::acls::CLUSTER;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,8 @@ use super::topics::find;
 use crate::error::Error;
 use crate::router::{Access, Call, Omission, Route};
 
+/// Number of edges that a graph follows from its topic. Two lead through an application to the next
+/// topic.
 const STEPS_DEFAULT: u8 = 2;
 const STEPS_MAX: u8 = 8;
 /// Maximum number of writers, and of readers, that a preview names.
@@ -40,6 +42,8 @@ pub fn access<I: 'static>() -> Access<I> {
     filters().and(Access::filtered_by(Describe, Resource::Cluster))
 }
 
+/// The checks of the routes that show only the lineage. Unlike [`access`], they refuse a user
+/// without Describe on the cluster.
 fn required<I: 'static>() -> Access<I> {
     Access::requires(Describe, Resource::Cluster, |_| CLUSTER).and(filters())
 }
@@ -72,19 +76,23 @@ async fn graph(call: Call, query: GraphQuery) -> Result<TopicGraph, Error> {
         call.require(Describe, Resource::Topic, topic)?;
         find(&call.ctx.image(), topic)?;
     }
+
     let mut sources = Sources::read(&call).await?;
     call.blocking(move |call| {
         let topic = query
             .topic
             .or_else(|| sources.lineage.most_used_topic().map(str::to_owned));
-        let graph = topic.map(|topic| {
-            unused::add_permissions(call, &mut sources, &topic);
-            sources
-                .lineage
-                .around(&topic, query.steps.unwrap_or(STEPS_DEFAULT).min(STEPS_MAX))
-        });
+        let steps = query.steps.unwrap_or(STEPS_DEFAULT).min(STEPS_MAX);
+        let graph = match topic {
+            Some(topic) => {
+                unused::add_permissions(call, &mut sources, &topic);
+                sources.lineage.around(&topic, steps)
+            }
+            None => Graph::default(),
+        };
+
         TopicGraph {
-            graph: graph.unwrap_or_default(),
+            graph,
             since_ms: sources.since_ms,
             omissions: sources.omissions,
         }
@@ -103,50 +111,73 @@ pub async fn consequences_of_deletion(call: &Call, topic: &str) -> Vec<String> {
             )];
         }
     };
+
     let mut sentences = Vec::new();
-    for (direction, role) in [
-        (Direction::Writes, "writers"),
-        (Direction::Reads, "readers"),
-    ] {
-        let users: Vec<&Node> = sources
-            .lineage
-            .users(topic, direction)
-            .map(|(node, _)| node)
-            .collect();
-        let named = join(users.iter().take(NAMED_MAX).map(|node| label(node)), ", ");
-        match users.len() {
-            0 => {}
-            1..=NAMED_MAX => sentences.push(format!("Breaks its {role}: {named}.")),
-            all => sentences.push(format!(
-                "Breaks its {role}: {named} and {} more.",
-                all - NAMED_MAX
-            )),
-        }
-    }
+    sentences.extend(broken_users(
+        &sources.lineage,
+        topic,
+        Direction::Writes,
+        "writers",
+    ));
+    sentences.extend(broken_users(
+        &sources.lineage,
+        topic,
+        Direction::Reads,
+        "readers",
+    ));
+
+    // The last column of the graph has the topics to which the readers write.
     let graph = sources.lineage.around(topic, STEPS_DEFAULT);
-    let fed = graph
+    let downstream = graph
         .nodes
         .iter()
-        .filter(|placed| placed.column == i32::from(STEPS_DEFAULT));
-    let fed = join(fed.take(NAMED_MAX).map(|placed| &placed.node.name), ", ");
-    if !fed.is_empty() {
-        sentences.push(format!("Its readers write to other topics, such as {fed}."));
+        .filter(|placed| placed.column == i32::from(STEPS_DEFAULT))
+        .take(NAMED_MAX)
+        .map(|placed| &placed.node.name);
+    let downstream = join(downstream, ", ");
+    if !downstream.is_empty() {
+        sentences.push(format!(
+            "Its readers write to other topics, such as {downstream}."
+        ));
     }
-    match sources.omissions.first() {
-        Some(omission) => sentences.push(format!(
+
+    if let Some(omission) = sources.omissions.first() {
+        sentences.push(format!(
             "It may have unknown writers and readers. {}",
             omission.message
-        )),
-        None if sentences.is_empty() => {
-            sentences.push(
-                "The brokers have seen no writer or reader since their start or during the last \
-                 24 hours."
-                    .to_owned(),
-            );
-        }
-        None => {}
+        ));
+    } else if sentences.is_empty() {
+        sentences.push(
+            "The brokers have seen no writer or reader since their start or during the last \
+             24 hours."
+                .to_owned(),
+        );
     }
+
     sentences
+}
+
+/// Returns a sentence that names the writers or the readers of a topic, if it has any.
+fn broken_users(
+    lineage: &Lineage,
+    topic: &str,
+    direction: Direction,
+    role: &str,
+) -> Option<String> {
+    let users: Vec<&Node> = lineage
+        .users(topic, direction)
+        .map(|(node, _)| node)
+        .collect();
+    let named = join(users.iter().take(NAMED_MAX).map(|node| label(node)), ", ");
+
+    match users.len() {
+        0 => None,
+        1..=NAMED_MAX => Some(format!("Breaks its {role}: {named}.")),
+        all => Some(format!(
+            "Breaks its {role}: {named} and {} more.",
+            all - NAMED_MAX
+        )),
+    }
 }
 
 fn label(node: &Node) -> String {

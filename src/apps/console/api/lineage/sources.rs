@@ -20,7 +20,8 @@ use crate::router::{CLIENT_ID, Call, Omission};
 
 /// Time after which a broker forgets a client.
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
-/// Each topology takes a request. The other streams groups have only their observed topics.
+/// Maximum number of topologies to read, because each takes a request. The other streams groups
+/// have only their observed topics.
 const TOPOLOGIES_MAX: usize = 50;
 
 /// The lineage of the topics that the user may describe.
@@ -28,10 +29,17 @@ pub struct Sources {
     pub lineage: Lineage,
     pub applications: Vec<Application>,
     /// The brokers with complete client data.
-    brokers: BTreeSet<i32>,
+    complete_brokers: BTreeSet<i32>,
     /// Time from which all these brokers have observed their clients.
     pub since_ms: Option<i64>,
     pub omissions: Vec<Omission>,
+}
+
+/// The groups that the user may describe.
+struct Groups {
+    views: Vec<GroupView>,
+    topologies: Vec<StreamsGroup>,
+    omissions: Vec<Omission>,
 }
 
 impl Sources {
@@ -43,46 +51,56 @@ impl Sources {
         };
         let ((activity, mut omissions), groups, connectors) = tokio::join!(
             call.activity_or_omission(&client, &query, "client data"),
-            groups(call, &client),
-            connectors(call)
+            read_groups(call, &client),
+            read_connectors(call)
         );
-        let ((groups, topologies, group_omissions), (connectors, connect_omissions)) =
-            (groups?, connectors?);
-        omissions.extend(group_omissions.into_iter().chain(connect_omissions));
+        let Groups {
+            views,
+            topologies,
+            omissions: group_omissions,
+        } = groups?;
+        let (connectors, connect_omissions) = connectors?;
+        omissions.extend(group_omissions);
+        omissions.extend(connect_omissions);
+
         call.blocking(move |call| {
-            let mut applications: Vec<Application> = activity
+            // A search in the console does not make the console a reader of the topic.
+            let applications: Vec<Application> = activity
                 .applications
                 .into_iter()
-                .map(|one| one.application)
+                .map(|observed| observed.application)
+                .filter(|application| !is_console(application))
                 .collect();
-            // A search in the console does not make the console a reader of the topic.
-            let is_console = |id: &str| id.split(" (").next() == Some(CLIENT_ID);
-            applications
-                .retain(|application| !application.client_id.as_deref().is_some_and(is_console));
+
             let mut lineage = Lineage::new(&applications, &connectors);
             for topology in &topologies {
                 add_topology(&mut lineage, topology);
             }
-            for group in &groups {
-                for topic in group.topics() {
-                    lineage.add_group(&group.group, topic);
+            for view in &views {
+                for topic in view.topics() {
+                    lineage.add_group(&view.group, topic);
                 }
             }
+
             let image = call.ctx.image();
             lineage.retain_topics(|topic| {
                 image.topics.by_name(topic).is_some()
                     && call.allows(Describe, Resource::Topic, topic)
             });
+
             let complete = activity
                 .brokers
                 .iter()
                 .filter(|broker| !broker.is_truncated && !broker.has_overflowed);
-            let started_ms = complete.clone().map(|broker| broker.started_ms).max();
+            let last_start_ms = complete.clone().map(|broker| broker.started_ms).max();
+            let since_ms =
+                last_start_ms.map(|started_ms| started_ms.max(call.ctx.now_ms() - DAY_MS));
+
             Self {
                 lineage,
                 applications,
-                brokers: complete.map(|broker| broker.broker).collect(),
-                since_ms: started_ms.map(|started_ms| started_ms.max(call.ctx.now_ms() - DAY_MS)),
+                complete_brokers: complete.map(|broker| broker.broker).collect(),
+                since_ms,
                 omissions,
             }
         })
@@ -92,30 +110,43 @@ impl Sources {
     /// Returns whether all requests for a topic are known, so that a missing flow means that there
     /// is none.
     pub fn observes(&self, call: &Call, topic: &Topic) -> bool {
-        let mut partitions = topic.partitions.values();
-        partitions.all(|partition| self.brokers.contains(&partition.leader))
-            && call.allows(Describe, Resource::Topic, &topic.name)
+        let has_all_leaders = topic
+            .partitions
+            .values()
+            .all(|partition| self.complete_brokers.contains(&partition.leader));
+        has_all_leaders && call.allows(Describe, Resource::Topic, &topic.name)
     }
 }
 
-async fn groups(
-    call: &Call,
-    client: &Client,
-) -> Result<(Vec<GroupView>, Vec<StreamsGroup>, Vec<Omission>), Error> {
+/// The client id of the console can end with the user, as in `ottla-console (User:alice)`.
+fn is_console(application: &Application) -> bool {
+    let client_id = application.client_id.as_deref();
+    client_id.is_some_and(|id| id.split(" (").next() == Some(CLIENT_ID))
+}
+
+async fn read_groups(call: &Call, client: &Client) -> Result<Groups, Error> {
     let (overview, mut omissions) = visible_groups(call, client, &|_| true, None).await?;
-    let kind = GroupKind::Streams.name().to_lowercase();
-    let mut streams = overview.groups.iter().filter(|group| group.r#type == kind);
-    let requests = streams.by_ref().take(TOPOLOGIES_MAX);
-    let requests: Vec<_> = requests
+
+    let streams_type = GroupKind::Streams.name().to_lowercase();
+    let mut streams_groups = overview
+        .groups
+        .iter()
+        .filter(|group| group.r#type == streams_type);
+    let requests: Vec<_> = streams_groups
+        .by_ref()
+        .take(TOPOLOGIES_MAX)
         .map(|group| client.describe_streams_group(&group.group))
         .collect();
-    let (mut topologies, mut is_incomplete) = (Vec::new(), streams.next().is_some());
+    let mut is_incomplete = streams_groups.next().is_some();
+
+    let mut topologies = Vec::new();
     for response in join_all(requests).await {
         match response {
             Ok(topology) => topologies.push(topology),
             Err(_) => is_incomplete = true,
         }
     }
+
     if is_incomplete {
         // The error of the coordinator could name a hidden topic.
         let error = Error::new(
@@ -124,11 +155,19 @@ async fn groups(
         );
         omissions.push(call.omission("topologies", None, None, error));
     }
-    Ok((overview.groups, topologies, omissions))
+
+    Ok(Groups {
+        views: overview.groups,
+        topologies,
+        omissions,
+    })
 }
 
+/// Adds the topics that a streams group reads, and its internal topics, which it also writes.
 fn add_topology(lineage: &mut Lineage, group: &StreamsGroup) {
-    let (id, internal) = (&group.description.group_id, group.internal_topics());
+    let id = &group.description.group_id;
+    let internal = group.internal_topics();
+
     for topic in group.source_topics().union(&internal) {
         lineage.add_topology(id, Direction::Reads, topic);
     }
@@ -137,9 +176,11 @@ fn add_topology(lineage: &mut Lineage, group: &StreamsGroup) {
     }
 }
 
-async fn connectors(call: &Call) -> Result<(Vec<Connector>, Vec<Omission>), Error> {
+async fn read_connectors(call: &Call) -> Result<(Vec<Connector>, Vec<Omission>), Error> {
     let (summaries, omissions) = visible_connectors(call).await?;
-    let connectors = summaries.into_iter().map(|summary| {
+
+    let mut connectors = Vec::new();
+    for summary in summaries {
         let direction = match summary.kind {
             ConnectorType::Source => Some(Direction::Writes),
             ConnectorType::Sink => Some(Direction::Reads),
@@ -152,12 +193,13 @@ async fn connectors(call: &Call) -> Result<(Vec<Connector>, Vec<Omission>), Erro
         let dead_letters = summary
             .dead_letter_topic
             .map(|topic| (Direction::Writes, topic));
-        Connector {
+
+        connectors.push(Connector {
             cluster: summary.cluster,
             name: summary.name,
             group: summary.consumer_group,
             topics: topics.chain(dead_letters).collect(),
-        }
-    });
-    Ok((connectors.collect(), omissions))
+        });
+    }
+    Ok((connectors, omissions))
 }

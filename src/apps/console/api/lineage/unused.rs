@@ -11,7 +11,7 @@ use ottla_api::Ctx;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::ids::is_internal_topic;
 use ottla_client_operations::lineage::{Direction, successful_rows};
-use ottla_metadata::image::Acl;
+use ottla_metadata::image::{Acl, Topic};
 use serde::{Deserialize, Serialize};
 
 use super::sources::Sources;
@@ -19,8 +19,9 @@ use crate::api::paging::{Page, Paging, SortKey};
 use crate::error::Error;
 use crate::router::Call;
 
-/// Kafka's codes of the permission type and the pattern type.
+/// Kafka's code of the permission type ALLOW.
 const ALLOW: i8 = 3;
+/// Kafka's code of the pattern type PREFIXED.
 const PREFIXED: i8 = 4;
 const ALL_PRINCIPALS: &str = "User:*";
 
@@ -75,33 +76,42 @@ pub struct TopicRow {
     last_seen_ms: Option<i64>,
 }
 
+impl TopicRow {
+    fn new(sources: &Sources, topic: &Topic) -> Self {
+        let users = |direction| sources.lineage.users(&topic.name, direction);
+        let flows = users(Direction::Writes).chain(users(Direction::Reads));
+        Self {
+            name: topic.name.to_string(),
+            partitions: topic.partitions.len(),
+            writers: users(Direction::Writes).count(),
+            readers: users(Direction::Reads).count(),
+            last_seen_ms: flows.filter_map(|(_, flow)| flow.last_seen_ms).max(),
+        }
+    }
+}
+
+/// Lists the topics without readers, or those without writers.
 pub async fn topics(call: Call, query: TopicsQuery) -> Result<Unused<TopicRow>, Error> {
     let sources = Sources::read(&call).await?;
+    let direction = match query.without {
+        Role::Readers => Direction::Reads,
+        Role::Writers => Direction::Writes,
+    };
+
     call.blocking(move |call| {
         let mut rows = Vec::new();
         for topic in call.ctx.image().topics.iter() {
-            let users = |direction| sources.lineage.users(&topic.name, direction);
-            let (writers, readers) = (
-                users(Direction::Writes).count(),
-                users(Direction::Reads).count(),
-            );
-            let count = if query.without == Role::Readers {
-                readers
-            } else {
-                writers
-            };
+            let is_unused = sources
+                .lineage
+                .users(&topic.name, direction)
+                .next()
+                .is_none();
             let is_listed = !is_internal_topic(&topic.name) && query.paging.matches(&topic.name);
-            if count == 0 && is_listed && sources.observes(call, topic) {
-                let flows = users(Direction::Writes).chain(users(Direction::Reads));
-                rows.push(TopicRow {
-                    name: topic.name.to_string(),
-                    partitions: topic.partitions.len(),
-                    writers,
-                    readers,
-                    last_seen_ms: flows.filter_map(|(_, flow)| flow.last_seen_ms).max(),
-                });
+            if is_unused && is_listed && sources.observes(call, topic) {
+                rows.push(TopicRow::new(&sources, topic));
             }
         }
+
         let page = query
             .paging
             .page(rows, |row| Some(SortKey::Text(row.name.to_lowercase())));
@@ -120,44 +130,55 @@ pub struct AclRow {
     host: String,
 }
 
+impl AclRow {
+    fn new(acl: &Acl, direction: Direction) -> Self {
+        let operation = match direction {
+            Direction::Reads => "read",
+            Direction::Writes => "write",
+        };
+        Self {
+            principal: acl.principal.clone(),
+            operation,
+            topic: acl.resource_name.clone(),
+            is_prefix: acl.pattern_type == PREFIXED,
+            host: acl.host.clone(),
+        }
+    }
+}
+
+/// Lists the ACLs whose principal reads or writes none of the topics that they cover.
 pub async fn acls(call: Call, paging: Paging<Column>) -> Result<Unused<AclRow>, Error> {
     let sources = Sources::read(&call).await?;
+
     call.blocking(move |call| {
-        let (image, used) = (call.ctx.image(), used_topics(&sources));
-        let unobserved = image
+        let image = call.ctx.image();
+        let used = used_topics(&sources);
+        let unobserved: BTreeSet<&str> = image
             .topics
             .iter()
-            .filter(|topic| !sources.observes(call, topic));
-        let unobserved: BTreeSet<&str> = unobserved.map(|topic| &*topic.name).collect();
+            .filter(|topic| !sources.observes(call, topic))
+            .map(|topic| &*topic.name)
+            .collect();
+
         let mut rows = Vec::new();
         for acl in image.acls.values() {
             let Some(direction) = permitted_direction(acl) else {
                 continue;
             };
+
             let is_used = used
                 .get(&(acl.principal.as_str(), direction))
                 .is_some_and(|topics| covers_any(acl, topics));
             let is_listed = (paging.matches(&acl.principal) || paging.matches(&acl.resource_name))
                 && call.allows(Operation::Describe, Resource::Topic, &acl.resource_name);
             if is_listed && !is_used && !covers_any(acl, &unobserved) {
-                rows.push(AclRow {
-                    principal: acl.principal.clone(),
-                    operation: if direction == Direction::Reads {
-                        "read"
-                    } else {
-                        "write"
-                    },
-                    topic: acl.resource_name.clone(),
-                    is_prefix: acl.pattern_type == PREFIXED,
-                    host: acl.host.clone(),
-                });
+                rows.push(AclRow::new(acl, direction));
             }
         }
+
         let page = paging.page(rows, |row| {
-            Some(SortKey::Text(format!(
-                "{} {} {}",
-                row.principal, row.topic, row.operation
-            )))
+            let key = format!("{} {} {}", row.principal, row.topic, row.operation);
+            Some(SortKey::Text(key))
         });
         Unused::new(page, sources)
     })
@@ -167,34 +188,41 @@ pub async fn acls(call: Call, paging: Paging<Column>) -> Result<Unused<AclRow>, 
 /// Adds a flow for each principal that may read or write the topic but does not.
 pub fn add_permissions(call: &Call, sources: &mut Sources, topic: &str) {
     let image = call.ctx.image();
-    if !image
+    let is_observed = image
         .topics
         .by_name(topic)
-        .is_some_and(|topic| sources.observes(call, topic))
-    {
+        .is_some_and(|topic| sources.observes(call, topic));
+    if !is_observed {
         return;
     }
-    let (used, only) = (used_topics(sources), BTreeSet::from([topic]));
+
+    let used = used_topics(sources);
+    let only_topic = BTreeSet::from([topic]);
     let mut unused = Vec::new();
-    for acl in image.acls.values().filter(|acl| covers_any(acl, &only)) {
+    for acl in image
+        .acls
+        .values()
+        .filter(|acl| covers_any(acl, &only_topic))
+    {
         let Some(direction) = permitted_direction(acl) else {
             continue;
         };
         let is_used = used
             .get(&(acl.principal.as_str(), direction))
             .is_some_and(|topics| topics.contains(topic));
-        // Another ACL can deny the operation.
+
+        // Another ACL can deny the operation, so the authorizer decides.
         let host: IpAddr = acl.host.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let holder = Ctx::inside(&call.ctx.node, &acl.principal, (host, 0).into());
-        let operation = if direction == Direction::Reads {
-            Operation::Read
-        } else {
-            Operation::Write
+        let operation = match direction {
+            Direction::Reads => Operation::Read,
+            Direction::Writes => Operation::Write,
         };
         if !is_used && holder.allows(operation, Resource::Topic, topic) {
             unused.push((&acl.principal, direction));
         }
     }
+
     for (principal, direction) in unused {
         sources
             .lineage
@@ -202,19 +230,20 @@ pub fn add_permissions(call: &Call, sources: &mut Sources, topic: &str) {
     }
 }
 
-/// Returns `None` for other ACLs, including those for all operations, which an administrator may
-/// need without reading.
+/// Returns whether an ACL allows reading or writing topics. Returns `None` for other ACLs,
+/// including those for all operations, which an administrator may need without reading.
 fn permitted_direction(acl: &Acl) -> Option<Direction> {
     if acl.resource_type != Resource::Topic as i8 || acl.permission_type != ALLOW {
         return None;
     }
-    let directions = [
-        (Operation::Read, Direction::Reads),
-        (Operation::Write, Direction::Writes),
-    ];
-    directions
-        .into_iter()
-        .find_map(|(operation, direction)| (acl.operation == operation as i8).then_some(direction))
+
+    if acl.operation == Operation::Read as i8 {
+        Some(Direction::Reads)
+    } else if acl.operation == Operation::Write as i8 {
+        Some(Direction::Writes)
+    } else {
+        None
+    }
 }
 
 /// Returns the topics that each principal writes and reads. The wildcard principal has those of all
@@ -223,12 +252,8 @@ fn used_topics(sources: &Sources) -> BTreeMap<(&str, Direction), BTreeSet<&str>>
     let mut used: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for application in &sources.applications {
         for (direction, topic, ..) in successful_rows(application) {
-            for principal in application
-                .principal
-                .as_deref()
-                .into_iter()
-                .chain([ALL_PRINCIPALS])
-            {
+            let principal = application.principal.as_deref();
+            for principal in principal.into_iter().chain([ALL_PRINCIPALS]) {
                 used.entry((principal, direction))
                     .or_default()
                     .insert(topic);
@@ -238,13 +263,16 @@ fn used_topics(sources: &Sources) -> BTreeMap<(&str, Direction), BTreeSet<&str>>
     used
 }
 
+/// Returns whether the resource pattern of an ACL matches one of the topics.
 fn covers_any(acl: &Acl, topics: &BTreeSet<&str>) -> bool {
     let name = acl.resource_name.as_str();
     if acl.pattern_type == PREFIXED {
+        // If any topic has the prefix, the first one from the prefix on does.
         let mut following = topics.range::<str, _>((Bound::Included(name), Bound::Unbounded));
         return following
             .next()
             .is_some_and(|topic| topic.starts_with(name));
     }
+
     topics.contains(name) || (name == "*" && !topics.is_empty())
 }

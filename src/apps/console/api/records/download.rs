@@ -1,4 +1,5 @@
-//! Download of the bytes of one key or value. It has the switch and the audit line of an export.
+//! Download of the bytes of one key or value. It counts as an export: the same setting switches it
+//! off, and it has the same line in the audit log.
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use crate::error::{Code, Error};
 use crate::json::Long;
 use crate::router::{Call, Items};
 
+/// A multiple of three, so that only the last chunk has base64 padding.
 const CHUNK_BYTES: usize = 192 << 10;
 
 #[derive(Deserialize)]
@@ -35,39 +37,47 @@ pub struct Download {
 /// Sends the bytes in chunks, each in base64. Null has no chunks.
 pub async fn download(call: Call, download: Download) -> Result<Items<String>, Error> {
     let found = read(&call, &download).await;
+
     let outcome = match &found {
         Ok(_) => Outcome::Succeeded,
         Err(error) if error.is_denial() => Outcome::Refused(error),
         Err(error) => Outcome::Failed(error),
     };
     log(&attempt(&call, outcome), &download);
-    let (found, is_key) = (found?, download.is_key);
+
+    let found = found?;
+    let is_key = download.is_key;
     Ok(Items::new(|encode| {
         // The closure owns the whole record, and thereby its reservation.
-        let chunks =
-            (0..).map_while(move |index| Some(encode(&call, &chunk(&found, is_key, index)?)));
+        let chunks = (0..).map_while(move |index| {
+            let text = chunk(&found, is_key, index)?;
+            Some(encode(&call, &text))
+        });
         stream::iter(chunks).boxed()
     }))
 }
 
+/// Returns one chunk of the key or the value in base64, or `None` after the last one.
 fn chunk(found: &FoundRecord, is_key: bool, index: usize) -> Option<String> {
     let record = &found.consumed.record;
     let part = if is_key { &record.key } else { &record.value };
-    Some(BASE64.encode(part.as_ref()?.chunks(CHUNK_BYTES).nth(index)?))
+    let bytes = part.as_ref()?.chunks(CHUNK_BYTES).nth(index)?;
+    Some(BASE64.encode(bytes))
 }
 
+/// Writes the audit line of a download.
 pub fn log(attempt: &Attempt<'_>, download: &Download) {
     let part = if download.is_key { "key" } else { "value" };
     let range = format!("{part} of [{}:{}]", download.partition, download.offset.0);
     attempt.log_export(&download.topic, "", &range);
 }
 
+/// Reads the record at exactly the requested offset.
 async fn read(call: &Call, download: &Download) -> Result<FoundRecord, Error> {
     start_exporting(call).await?;
-    let (partition, offset) = (
-        TopicPartition::new(download.topic.as_str(), download.partition),
-        download.offset.0,
-    );
+
+    let partition = TopicPartition::new(download.topic.as_str(), download.partition);
+    let Long(offset) = download.offset;
     let request = SearchRequest {
         from: Bound::At(Position::Offset(offset)),
         until: Bound::At(Position::Offset(offset.saturating_add(1))),
@@ -75,20 +85,15 @@ async fn read(call: &Call, download: &Download) -> Result<FoundRecord, Error> {
         options: scan_options(call, true),
         ..SearchRequest::new(vec![partition.clone()], 1)
     };
-    let mut all = Matcher::new(
-        call,
-        "",
-        Encodings::new(&call.state, &download.topic, None, None),
-    )?;
+
+    let encodings = Encodings::new(&call.state, &download.topic, None, None);
+    let mut match_all = Matcher::new(call, "", encodings)?;
     let client = Arc::new(call.client().await?);
-    let mut found = call
-        .scan(async move { read_page(client, request, &mut all).await })
-        .await?;
-    let missing = || {
-        Error::new(
-            Code::NotFound,
-            format!("{partition} has no record at offset {offset}."),
-        )
-    };
-    found.pop().ok_or_else(missing)
+    let scan = async move { read_page(client, request, &mut match_all).await };
+    let mut records = call.scan(scan).await?;
+
+    records.pop().ok_or_else(|| {
+        let why = format!("{partition} has no record at offset {offset}.");
+        Error::new(Code::NotFound, why)
+    })
 }

@@ -46,21 +46,25 @@ enum FileFormat {
     Csv,
 }
 
+/// Starts an export. Its audit line is written before the first record is sent.
 pub async fn export(call: Call, export: Export) -> Result<Items<Chunk<String>>, Error> {
-    let attempt = |outcome| attempt(&call, outcome);
-    let (query, page) = (&export.search, start(&call, &export).await);
+    let page = start(&call, &export).await;
+
     match &page {
-        Ok(page) => attempt(Outcome::Succeeded).log_export(
-            &query.topic,
-            &query.filter,
-            &page.describe_range(),
-        ),
-        Err(error) if error.is_denial() => log_failure(&attempt(Outcome::Refused(error)), &export),
-        Err(error) => log_failure(&attempt(Outcome::Failed(error)), &export),
+        Ok(page) => {
+            let Query { topic, filter, .. } = &export.search;
+            attempt(&call, Outcome::Succeeded).log_export(topic, filter, &page.describe_range());
+        }
+        Err(error) if error.is_denial() => {
+            log_failure(&attempt(&call, Outcome::Refused(error)), &export)
+        }
+        Err(error) => log_failure(&attempt(&call, Outcome::Failed(error)), &export),
     }
+
     Ok(page?.stream(call, export.format))
 }
 
+/// Describes an authorized request for the audit log.
 pub fn attempt<'a>(call: &'a Call, outcome: Outcome<'a>) -> Attempt<'a> {
     Attempt {
         refusals: &call.state.refusals,
@@ -71,6 +75,7 @@ pub fn attempt<'a>(call: &'a Call, outcome: Outcome<'a>) -> Attempt<'a> {
     }
 }
 
+/// Writes the audit line of an export that has not started, and so has no range.
 pub fn log_failure(attempt: &Attempt<'_>, export: &Export) {
     attempt.log_export(&export.search.topic, &export.search.filter, "");
 }
@@ -83,14 +88,28 @@ async fn start(call: &Call, export: &Export) -> Result<Page, Error> {
 /// Like [`start_reading`], and also fails if export is switched off.
 pub async fn start_exporting(call: &Call) -> Result<(), Error> {
     start_reading(call).await?;
+
     if !call.state.settings.allows_export {
         let key = keys::OTTLA_CONSOLE_EXPORT_ENABLE;
-        return Err(Error::new(
-            Code::Disabled,
-            format!("Export is switched off by {key}."),
-        ));
+        let why = format!("Export is switched off by {key}.");
+        return Err(Error::new(Code::Disabled, why));
     }
     Ok(())
+}
+
+/// Estimates the size of the line of a record that is not decoded.
+fn estimated_line_bytes(consumed: &ConsumedRecord) -> usize {
+    let record = &consumed.record;
+    let headers = record
+        .headers
+        .slices()
+        .map(|(name, value)| HEADER_BYTES + escaped_bytes(name) + value.map_or(0, escaped_bytes));
+    let parts = record
+        .key
+        .iter()
+        .chain(&record.value)
+        .map(|part| escaped_bytes(part));
+    headers.chain(parts).sum()
 }
 
 /// Estimates the size of data in a line. A control character in a text becomes an escape sequence
@@ -119,8 +138,9 @@ impl Format for FileFormat {
         encodings: &Encodings,
     ) -> Result<(String, usize), Error> {
         let consumed = found.consumed;
-        let (partition, record) = (consumed.partition.clone(), &consumed.record);
-        let offset = record.offset;
+        let partition = consumed.partition.clone();
+        let offset = consumed.record.offset;
+
         let check_size = |bytes: usize| {
             if bytes <= LINE_BYTES_MAX {
                 return Ok(bytes);
@@ -130,30 +150,27 @@ impl Format for FileFormat {
                  Download its value, or use ottla consume."
             )))
         };
-        let headers = record.headers.slices();
-        let headers = headers.map(|(name, value)| {
-            HEADER_BYTES + escaped_bytes(name) + value.map_or(0, escaped_bytes)
-        });
-        let parts = record
-            .key
-            .iter()
-            .chain(&record.value)
-            .map(|part| escaped_bytes(part));
-        check_size(headers.chain(parts).sum())?;
+
+        // The estimate refuses a large record before its conversion needs the memory.
+        check_size(estimated_line_bytes(&consumed))?;
+
         let line = if let Self::Json = self {
             DecodedRecord::from(consumed).to_json()
         } else {
             let decoder = &call.state.decoder;
             let key = decode(decoder, Payload::key(&consumed), &encodings.key).await?;
-            // The scan can end its turn while it loads the schema of the value.
-            let of_key = call.account.reserve(decoded_bytes(key.as_ref()))?;
+            // The scan can end its turn while it loads the schema of the value, so the budget must
+            // cover the decoded key.
+            let key_reservation = call.account.reserve(decoded_bytes(key.as_ref()))?;
             let value = decode(decoder, Payload::value(&consumed), &encodings.value).await?;
-            check_size(of_key.bytes() + decoded_bytes(value.as_ref()))?;
+            check_size(key_reservation.bytes() + decoded_bytes(value.as_ref()))?;
+
             match self {
                 Self::Csv => csv_line(&consumed, key, value),
                 _ => decoded_json_line(&consumed, key, value),
             }
         };
+
         let bytes = check_size(line.len())?;
         Ok((line, bytes))
     }
@@ -164,7 +181,19 @@ fn decoded_json_line(
     key: Option<Decoded<'_>>,
     value: Option<Decoded<'_>>,
 ) -> String {
-    let replace = |part: &mut Option<Bytes>, decoded: Option<Decoded<'_>>| match decoded {
+    let mut copy = consumed.clone();
+    let key_decoding = replace_with_json(&mut copy.record.key, key);
+    let value_decoding = replace_with_json(&mut copy.record.value, value);
+
+    let mut decoded = DecodedRecord::from(copy);
+    decoded.key = key_decoding;
+    decoded.value = value_decoding;
+    decoded.to_json()
+}
+
+/// Replaces a key or value that has a schema by its JSON. Other data keeps its bytes.
+fn replace_with_json(part: &mut Option<Bytes>, decoded: Option<Decoded<'_>>) -> Decoding {
+    match decoded {
         Some(Decoded {
             encoding: Encoding::Registry | Encoding::Protobuf,
             content: Content::Json(json),
@@ -178,15 +207,7 @@ fn decoded_json_line(
             ..
         }) => Decoding::Failed(problem.into()),
         _ => Decoding::None,
-    };
-    let mut copy = consumed.clone();
-    let decodings = (
-        replace(&mut copy.record.key, key),
-        replace(&mut copy.record.value, value),
-    );
-    let mut decoded = DecodedRecord::from(copy);
-    (decoded.key, decoded.value) = decodings;
-    decoded.to_json()
+    }
 }
 
 fn csv_line(
@@ -195,25 +216,27 @@ fn csv_line(
     value: Option<Decoded<'_>>,
 ) -> String {
     let record = &consumed.record;
-    let time = Timestamp::from_millisecond(record.timestamp)
-        .ok()
-        .filter(|_| record.timestamp >= 0);
+    let time = match Timestamp::from_millisecond(record.timestamp) {
+        Ok(time) if record.timestamp >= 0 => format!("{time:.3}"),
+        _ => String::new(),
+    };
     let headers = record.headers.slices().map(|(name, value)| {
-        let value = text(value.and_then(decode_header));
+        let value = cell_text(value.and_then(decode_header));
         format!("{}={value}", String::from_utf8_lossy(name))
     });
+
     let cells = [
         consumed.partition.partition.to_string(),
         record.offset.to_string(),
-        time.map(|time| format!("{time:.3}")).unwrap_or_default(),
-        csv_cell(&text(key)),
-        csv_cell(&text(value)),
+        time,
+        csv_cell(&cell_text(key)),
+        csv_cell(&cell_text(value)),
         csv_cell(&ottla_client::join(headers, ", ")),
     ];
     cells.join(",")
 }
 
-fn text(decoded: Option<Decoded<'_>>) -> Cow<'_, str> {
+fn cell_text(decoded: Option<Decoded<'_>>) -> Cow<'_, str> {
     match decoded.map(|decoded| decoded.content) {
         None => "".into(),
         Some(Content::Json(text) | Content::Text(text)) => text,
@@ -235,10 +258,12 @@ fn csv_cell(text: &str) -> String {
             _ if character.is_control() => cell.extend(character.escape_default()),
             _ => cell.push(character),
         }
+
         // In many locales, spreadsheets split lines at semicolons and ignore the quotes.
-        is_start =
-            character == ';' || (is_start && (character == '"' || character.is_whitespace()));
+        let is_skipped = character == '"' || character.is_whitespace();
+        is_start = character == ';' || (is_start && is_skipped);
     }
+
     cell + "\""
 }
 

@@ -30,32 +30,39 @@ impl Encodings {
     /// Without a choice, the configured Protobuf type of the topic applies, and otherwise
     /// detection.
     pub fn new(state: &State, topic: &str, key: Option<Encoding>, value: Option<Encoding>) -> Self {
-        let [key, value] = [(true, key), (false, value)].map(|(is_key, encoding)| {
+        let options = |is_key: bool, chosen: Option<Encoding>| {
             let configured = state.protobuf_types.find(topic, is_key).ok().flatten();
             DecodeOptions {
-                encoding: encoding.or(configured.map(|_| Encoding::Protobuf)),
-                message: configured.map(|found| found.message.clone()),
+                encoding: chosen.or(configured.map(|_| Encoding::Protobuf)),
+                message: configured.map(|protobuf| protobuf.message.clone()),
             }
-        });
-        Self { key, value }
+        };
+
+        Self {
+            key: options(true, key),
+            value: options(false, value),
+        }
     }
 }
 
+/// Decodes each record as far as the filter needs it, and applies the filter.
 pub struct Matcher {
     call: Call,
     filter: Filter,
-    _of_filter: Reservation,
+    _filter_reservation: Reservation,
     pub encodings: Encodings,
+    /// Size of the records since the scan has last yielded its thread.
     turn_bytes: usize,
 }
 
 impl Matcher {
+    /// Parses the filter. An empty one matches all records.
     pub fn new(call: &Call, filter: &str, encodings: Encodings) -> Result<Self, Error> {
         let filter =
             Filter::parse(filter).map_err(|error| Error::invalid(sentence(&error.to_string())))?;
         Ok(Self {
             call: call.clone(),
-            _of_filter: call.account.reserve(filter.memory_bytes())?,
+            _filter_reservation: call.account.reserve(filter.memory_bytes())?,
             filter,
             encodings,
             turn_bytes: 0,
@@ -76,10 +83,12 @@ pub async fn decode<'a>(
     if let Some(decoded) = decoder.decode_cached(&payload, options) {
         return Ok(Some(decoded));
     }
+
     // The box keeps the future small, which is created for each record.
     let decoded = Box::pin(decoder.decode(&payload, options)).await;
     match &decoded.problem {
-        // The decoder caches the result of every lookup to which the registry has responded.
+        // The decoder caches each response of the registry, so a problem that is not cached means
+        // that the registry has not responded.
         Some(problem) if decoder.decode_cached(&payload, options).is_none() => {
             Err(Error::new(Code::Unavailable, sentence(problem)))
         }
@@ -96,29 +105,35 @@ impl RecordMatcher for Matcher {
             yield_now().await;
         }
         self.turn_bytes += RECORD_BYTES + consumed.record.data_bytes();
+
         let (reads_key, reads_value) = match &self.filter {
             Filter::All => return Ok(true.into()),
             Filter::Text(_) => (true, true),
             Filter::Expression(expression) => (expression.reads_key(), expression.reads_value()),
         };
-        let (mut record, mut is_undecodable) = (Cow::Borrowed(&consumed.record), false);
-        let mut _of_key = None;
+
+        // The record is copied only if decoding changes its key or its value.
+        let mut record = Cow::Borrowed(&consumed.record);
+        let mut is_undecodable = false;
+        let mut _key_reservation = None;
         for is_key in [true, false] {
             let (payload, options) = match is_key {
                 true if reads_key => (Payload::key(consumed), &self.encodings.key),
                 false if reads_value => (Payload::value(consumed), &self.encodings.value),
                 _ => continue,
             };
+
             // Creating the future of `decode` takes about as long as searching a small record.
-            if payload
+            let is_verbatim = payload
                 .as_ref()
-                .is_none_or(|payload| payload.is_verbatim(options))
-            {
+                .is_none_or(|payload| payload.is_verbatim(options));
+            if is_verbatim {
                 continue;
             }
             let Some(decoded) = decode(&self.call.state.decoder, payload, options).await? else {
                 continue;
             };
+
             if decoded.problem.is_some() {
                 // The filter gets the original bytes.
                 is_undecodable = true;
@@ -127,22 +142,21 @@ impl RecordMatcher for Matcher {
             {
                 self.turn_bytes += text.len();
                 let record = record.to_mut();
-                let part = if is_key {
-                    // The scan can end its turn while it loads the schema of the value.
-                    _of_key = Some(self.call.account.reserve(text.len())?);
-                    &mut record.key
+                if is_key {
+                    // The scan can end its turn while it loads the schema of the value, so the
+                    // budget must cover the decoded key.
+                    _key_reservation = Some(self.call.account.reserve(text.len())?);
+                    record.key = Some(text.into());
                 } else {
-                    &mut record.value
-                };
-                *part = Some(text.into());
+                    record.value = Some(text.into());
+                }
             }
         }
+
+        let partition = consumed.partition.partition;
+        let is_match = self.filter.matches_decoded(partition, &record, header_text);
         Ok(Verdict {
-            is_match: self.filter.matches_decoded(
-                consumed.partition.partition,
-                &record,
-                header_text,
-            ),
+            is_match,
             is_undecodable,
         })
     }

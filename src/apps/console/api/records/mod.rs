@@ -73,6 +73,7 @@ pub fn routes() -> Vec<Route> {
         Route::change::<send_again::SendAgain>(),
         Route::change::<send_again::ReturnDeadLetters>(),
     ];
+
     reads
         .into_iter()
         .chain(changes.into_iter().flatten())
@@ -88,29 +89,32 @@ fn access<I: 'static>(operation: Operation, topic: fn(&I) -> &str) -> Access<I> 
 
 /// Fails if records are switched off, or if the user has exceeded the quota.
 async fn start_reading(call: &Call) -> Result<(), Error> {
-    if call.state.settings.shows_records {
-        return call.wait_for_quota(Measured::FetchedBytes).await;
+    if !call.state.settings.shows_records {
+        let key = keys::OTTLA_CONSOLE_RECORDS_ENABLE;
+        let why = format!("Records are switched off by {key}.");
+        return Err(Error::new(Code::Disabled, why));
     }
-    let key = keys::OTTLA_CONSOLE_RECORDS_ENABLE;
-    Err(Error::new(
-        Code::Disabled,
-        format!("Records are switched off by {key}."),
-    ))
+
+    call.wait_for_quota(Measured::FetchedBytes).await
 }
 
+/// Returns the options of a scan whose buffers count towards the user's share of the budget.
 pub fn scan_options(call: &Call, includes_uncommitted: bool) -> ScanOptions {
+    let isolation = if includes_uncommitted {
+        Isolation::ReadUncommitted
+    } else {
+        Isolation::ReadCommitted
+    };
+
     ScanOptions {
-        isolation: if includes_uncommitted {
-            Isolation::ReadUncommitted
-        } else {
-            Isolation::ReadCommitted
-        },
+        isolation,
         batch_bytes_max: BATCH_BYTES_MAX,
         memory: call.account.memory(),
         ..ScanOptions::default()
     }
 }
 
+/// Returns the error for a partition that cannot be read.
 fn unavailable(missing: &Missing) -> Error {
     Error {
         kafka_error: missing.code,
@@ -122,10 +126,12 @@ fn unavailable(missing: &Missing) -> Error {
 fn omissions<'a>(call: &Call, missing: impl Iterator<Item = &'a Missing>) -> Vec<Omission> {
     let mut by_leader = BTreeMap::new();
     for missing in missing {
-        by_leader.entry(missing.leader).or_insert((0, missing)).0 += 1;
+        let (count, _first) = by_leader.entry(missing.leader).or_insert((0, missing));
+        *count += 1;
     }
-    let omissions = by_leader.into_values();
-    omissions
+
+    by_leader
+        .into_values()
         .map(|(count, first)| {
             call.omission("records", first.leader, Some(count), unavailable(first))
         })

@@ -1,4 +1,7 @@
 //! Writes a record that the user has entered.
+//!
+//! The preview encodes the key and the value and selects the partition. [`write`] then sends the
+//! record. The changes in `send_again` use it too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +57,7 @@ pub fn is_compacted(call: &Call, topic: &str) -> bool {
         .any(|policy| policy == "compact")
 }
 
+/// Returns the difference for something that did not exist before.
 pub fn added(name: &str, value: String) -> Difference {
     Difference {
         name: name.to_owned(),
@@ -62,32 +66,49 @@ pub fn added(name: &str, value: String) -> Difference {
     }
 }
 
+/// The results that the producer has reported so far.
+#[derive(Default)]
+struct Delivery {
+    acknowledged: usize,
+    first_error: Option<Error>,
+}
+
 /// Writes the records, and waits until all in-sync replicas have them.
 pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<(), Error> {
     call.wait_for_quota(Measured::ProducedBytes).await?;
-    let bytes = records.iter().map(|record| record.reservation.bytes());
-    let _batches = call.account.reserve(bytes.sum())?;
+
+    // The producer copies the records into its batches.
+    let batch_bytes = records
+        .iter()
+        .map(|record| record.reservation.bytes())
+        .sum();
+    let _batch_reservation = call.account.reserve(batch_bytes)?;
+
     let settings = ProducerSettings {
         record_bytes_max: BATCH_BYTES_MAX,
         delivery_timeout: DELIVERY_TIMEOUT,
         max_block: DELIVERY_TIMEOUT,
         ..ProducerSettings::new(&ClientConfig::default())?
     };
-    // The number of written records, and the first error.
-    let outcome = Arc::new(Mutex::new((0, None::<Error>)));
-    let shared = outcome.clone();
+    let delivery = Arc::new(Mutex::new(Delivery::default()));
+    let shared = delivery.clone();
     let on_completed = move |batch: Completed<'_, ()>| {
-        let (written, error) = &mut *shared.lock();
+        let mut delivery = shared.lock();
         match batch.result {
-            Ok(_) => *written += batch.contexts.len(),
-            Err(failure) => *error = error.take().or_else(|| Some(failure.into())),
+            Ok(_) => delivery.acknowledged += batch.contexts.len(),
+            Err(failure) => {
+                delivery.first_error.get_or_insert_with(|| failure.into());
+            }
         }
     };
-    let producer = Producer::open(Arc::new(call.client().await?), settings, on_completed).await?;
+    let client = Arc::new(call.client().await?);
+    let producer = Producer::open(client, settings, on_completed).await?;
+
     let writer = producer.topic(topic).await?;
     for record in records {
-        let headers = record.headers.iter();
-        let headers: Vec<_> = headers
+        let headers: Vec<_> = record
+            .headers
+            .iter()
             .map(|(key, value)| (&**key, value.as_deref()))
             .collect();
         let record = Record {
@@ -100,15 +121,20 @@ pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<()
         writer.send(record, ()).await;
     }
     producer.flush().await;
-    let (written, error) = std::mem::take(&mut *outcome.lock());
-    error.map_or(Ok(()), |error| {
-        let total = count(records.len(), "record");
-        let message = format!(
-            "The leaders have acknowledged {written} of {total}. {}",
-            error.message
-        );
-        Err(Error { message, ..error })
-    })
+
+    let Delivery {
+        acknowledged,
+        first_error,
+    } = std::mem::take(&mut *delivery.lock());
+    let Some(error) = first_error else {
+        return Ok(());
+    };
+    let total = count(records.len(), "record");
+    let message = format!(
+        "The leaders have acknowledged {acknowledged} of {total}. {}",
+        error.message
+    );
+    Err(Error { message, ..error })
 }
 
 #[derive(Deserialize)]
@@ -187,11 +213,12 @@ impl Encoded {
         }
     }
 
+    /// Describes a key or value by its size and its format, without its data.
     fn describe(part: Option<&Self>) -> String {
-        part.map_or_else(
-            || "null".to_owned(),
-            |part| format!("{}, {}", count(part.bytes.len(), "byte"), part.format),
-        )
+        match part {
+            Some(part) => format!("{}, {}", count(part.bytes.len(), "byte"), part.format),
+            None => "null".to_owned(),
+        }
     }
 }
 
@@ -201,7 +228,8 @@ fn from_base64(text: &str, name: &str) -> Result<Bytes, Error> {
 }
 
 impl Input {
-    /// `name` is `key` or `value`.
+    /// Encodes the text with the Protobuf type of the topic, with a schema of the registry, or
+    /// without a schema. `name` is `key` or `value`.
     async fn encode(&self, call: &Call, topic: &str, name: &str) -> Result<Encoded, Error> {
         if self.encoding == InputEncoding::Auto
             && self.schema_id.is_none()
@@ -209,26 +237,37 @@ impl Input {
         {
             return self.encode_protobuf(call, configured.clone(), name).await;
         }
-        let Some(encoder) = self.encoder(call, format!("{topic}-{name}")).await? else {
-            return self.encode_plain(name);
-        };
-        let (id, json) = (encoder.schema_id(), as_json(&self.text).into_owned());
+
+        match self.encoder(call, format!("{topic}-{name}")).await? {
+            Some(encoder) => self.encode_with_schema(call, encoder, name).await,
+            None => self.encode_plain(name),
+        }
+    }
+
+    async fn encode_with_schema(
+        &self,
+        call: &Call,
+        encoder: Encoder,
+        name: &str,
+    ) -> Result<Encoded, Error> {
+        let id = encoder.schema_id();
+        let json = as_json(&self.text).into_owned();
         // Valid JSON has line breaks only between its tokens.
         let field = format!("\"{name}\":{}", json.replace(['\r', '\n'], " "));
+
         let encoded = call.blocking(move |_| encoder.encode(&json)).await?;
-        let invalid = |error| {
-            Error::invalid(sentence(&format!(
-                "the {name} does not match schema {id}: {error}"
-            )))
-        };
+        let bytes = encoded.map_err(|error| {
+            let why = format!("the {name} does not match schema {id}: {error}");
+            Error::invalid(sentence(&why))
+        })?;
+
         let mut options = vec![format!("--{name}-schema={id}")];
-        options.extend(
-            self.message
-                .iter()
-                .map(|message| format!("--{name}-message={message}")),
-        );
+        if let Some(message) = &self.message {
+            options.push(format!("--{name}-message={message}"));
+        }
+
         Ok(Encoded {
-            bytes: encoded.map_err(invalid)?.into(),
+            bytes: bytes.into(),
             format: format!("schema {id}"),
             field,
             options,
@@ -241,11 +280,8 @@ impl Input {
             InputEncoding::Int64 => BinaryForm::Int64,
             InputEncoding::Uuid => BinaryForm::Uuid,
             InputEncoding::Base64 => {
-                return Ok(Encoded::binary(
-                    name,
-                    from_base64(&self.text, name)?,
-                    "binary",
-                ));
+                let bytes = from_base64(&self.text, name)?;
+                return Ok(Encoded::binary(name, bytes, "binary"));
             }
             _ => {
                 return Ok(Encoded {
@@ -256,6 +292,7 @@ impl Input {
                 });
             }
         };
+
         let invalid = || Error::invalid(format!("The {name} cannot be written as a {form}."));
         let bytes = form
             .encode(self.text.trim().as_bytes())
@@ -263,7 +300,8 @@ impl Input {
         Ok(Encoded::binary(name, bytes, form))
     }
 
-    /// `ottla produce` reads no descriptor sets, so its command gets the encoded bytes.
+    /// Encodes with the configured Protobuf type. `ottla produce` reads no descriptor sets, so its
+    /// command gets the encoded bytes.
     async fn encode_protobuf(
         &self,
         call: &Call,
@@ -279,24 +317,32 @@ impl Input {
         Ok(Encoded::binary(name, bytes.into(), "Protobuf"))
     }
 
+    /// Loads the schema of this input from the registry. Returns `None` if the input has no schema.
     async fn encoder(&self, call: &Call, subject: String) -> Result<Option<Encoder>, Error> {
+        if !matches!(self.encoding, InputEncoding::Auto | InputEncoding::Schema) {
+            return Ok(None);
+        }
         let may_be_text = self.encoding == InputEncoding::Auto
             && self.schema_id.is_none()
             && self.message.is_none();
-        let registry = match self.encoding {
-            _ if may_be_text && call.state.settings.schema_registry.is_none() => return Ok(None),
-            InputEncoding::Auto | InputEncoding::Schema => call.state.registry.clone()?,
-            _ => return Ok(None),
+        if may_be_text && call.state.settings.schema_registry.is_none() {
+            return Ok(None);
+        }
+
+        let registry = call.state.registry.clone()?;
+
+        let selector = match self.schema_id {
+            Some(id) => SchemaSelector::Id(id),
+            None => SchemaSelector::Subject {
+                subject,
+                version: None,
+            },
         };
-        let latest = SchemaSelector::Subject {
-            subject,
-            version: None,
-        };
-        let selector = self.schema_id.map_or(latest, SchemaSelector::Id);
         let error = match Encoder::load(&registry, &selector, self.message.as_deref()).await {
             Ok(encoder) => return Ok(Some(encoder)),
             Err(error) => error,
         };
+
         let code = match error {
             RegistryError::NotFound(_) if may_be_text => return Ok(None),
             RegistryError::Unavailable(_) => Code::Unavailable,
@@ -307,17 +353,33 @@ impl Input {
 }
 
 impl Produce {
-    fn check_partitions(&self, topic: &Topic) -> Result<(), Error> {
-        match self
-            .partition
-            .filter(|index| !topic.partitions.contains_key(index))
+    fn check_partition(&self, topic: &Topic) -> Result<(), Error> {
+        if let Some(index) = self.partition
+            && !topic.partitions.contains_key(&index)
         {
-            Some(index) => Err(Error::invalid(format!(
-                "Topic {} has no partition {index}.",
-                self.topic
-            ))),
-            None => Ok(()),
+            let why = format!("Topic {} has no partition {index}.", self.topic);
+            return Err(Error::invalid(why));
         }
+        Ok(())
+    }
+
+    /// Returns the partition that the user has chosen, or else the one that the partitioner
+    /// selects.
+    fn select_partition(
+        &self,
+        topic: &Topic,
+        key: Option<&Encoded>,
+        value: Option<&Encoded>,
+    ) -> i32 {
+        if let Some(partition) = self.partition {
+            return partition;
+        }
+
+        // Without a key, the value is hashed instead of a random choice, so that the change has the
+        // partition of its preview.
+        let hashed = key.or(value).map_or(&[][..], |part| &part.bytes);
+        let partitioner = self.partitioner.unwrap_or_default();
+        partitioner.partition(hashed, topic.partitions.len())
     }
 
     async fn encode(
@@ -352,19 +414,27 @@ impl Produce {
             }
         };
 
-        let is_default = is_compacted && self.partition.is_none() && self.partitioner.is_none();
-        let key = key.filter(|_| is_default);
-        let warning =
-            key.and_then(|key| Partitioner::disagreement(&key.bytes, topic.partitions.len()));
-        effect
-            .map(str::to_owned)
-            .into_iter()
-            .chain(warning)
-            .collect()
+        let mut consequences = Vec::from_iter(effect.map(str::to_owned));
+
+        // The producers of the topic may use another partitioner. Compaction then keeps both
+        // records, because they are in different partitions.
+        let uses_default_partitioner = self.partition.is_none() && self.partitioner.is_none();
+        if is_compacted
+            && uses_default_partitioner
+            && let Some(key) = key
+        {
+            consequences.extend(Partitioner::disagreement(
+                &key.bytes,
+                topic.partitions.len(),
+            ));
+        }
+        consequences
     }
 
+    /// Returns a pipeline that passes the record to `ottla produce` as a line of JSON.
     fn command(&self, key: Option<&Encoded>, value: Option<&Encoded>, partition: i32) -> String {
-        let (mut fields, mut options) = (Vec::new(), vec!["--json".to_owned()]);
+        let mut fields = Vec::new();
+        let mut options = vec!["--json".to_owned()];
         for part in key.iter().chain(&value) {
             fields.push(part.field.clone());
             options.extend_from_slice(&part.options);
@@ -373,16 +443,10 @@ impl Produce {
             fields.push("\"value\":null".to_owned());
         }
         if !self.headers.is_empty() {
-            let headers = self.headers.iter().map(|header| {
-                let field = if header.is_base64 {
-                    "value_base64"
-                } else {
-                    "value"
-                };
-                json!({"key": header.name, (field): header.value})
-            });
-            fields.push(format!("\"headers\":{}", headers.collect::<Value>()));
+            let headers: Value = self.headers.iter().map(Header::to_json).collect();
+            fields.push(format!("\"headers\":{headers}"));
         }
+
         options.push(format!("--partition={partition}"));
         let line = quote(&format!("{{{}}}", fields.join(",")));
         format!(
@@ -399,6 +463,16 @@ impl Header {
             text => text.clone().map(Bytes::from),
         };
         Ok((self.name.clone().into(), value))
+    }
+
+    /// Returns the header as `ottla produce --json` reads it.
+    fn to_json(&self) -> Value {
+        let field = if self.is_base64 {
+            "value_base64"
+        } else {
+            "value"
+        };
+        json!({"key": self.name, (field): self.value})
     }
 }
 
@@ -417,31 +491,23 @@ impl Change for Produce {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
         let topic = find_target(call, &self.topic)?;
-        self.check_partitions(&topic)?;
+        self.check_partition(&topic)?;
+
         let key = self.encode(call, self.key.as_ref(), "key").await?;
         let value = self.encode(call, self.value.as_ref(), "value").await?;
         let is_compacted = is_compacted(call, &self.topic);
         if is_compacted && key.is_none() {
             return Err(Error::invalid("A record of a compacted topic needs a key."));
         }
+        let partition = self.select_partition(&topic, key.as_ref(), value.as_ref());
 
-        // Without a key, the value is hashed instead of a random choice, so that the change has the
-        // partition of its preview.
-        let hashed = key
-            .as_ref()
-            .or(value.as_ref())
-            .map_or(&[][..], |part| &part.bytes);
-        let partitioner = self.partitioner.unwrap_or_default();
-        let partition = self
-            .partition
-            .unwrap_or_else(|| partitioner.partition(hashed, topic.partitions.len()));
-
-        // The audit log gets the differences, so they do not have the data.
+        // The differences go into the audit log, so they must not contain the data.
         let differences = [
             ("key", Encoded::describe(key.as_ref())),
             ("value", Encoded::describe(value.as_ref())),
             ("partition", partition.to_string()),
         ];
+
         let kind = if value.is_some() {
             "record"
         } else {
@@ -458,15 +524,16 @@ impl Change for Produce {
             confirm: (is_compacted && value.is_none()).then(|| self.topic.clone()),
         };
 
+        let headers = self
+            .headers
+            .iter()
+            .map(Header::encode)
+            .collect::<Result<_, _>>()?;
         let record = NewRecord {
             partition,
             key: key.map(|key| key.bytes),
             value: value.map(|value| value.bytes),
-            headers: self
-                .headers
-                .iter()
-                .map(Header::encode)
-                .collect::<Result<_, _>>()?,
+            headers,
             reservation: call.account.reserve(0)?,
         };
         Ok((preview, vec![record]))

@@ -67,7 +67,8 @@ enum Point {
     AgeMs(Long),
 }
 
-/// Converts a point. ListOffsets would take a negative time for a special offset.
+/// Converts a point to a bound of the search. Times are never negative, because ListOffsets uses
+/// negative times for special offsets.
 fn bound(point: Option<Point>, default: Position) -> Bound {
     Bound::At(match point {
         None => default,
@@ -80,16 +81,19 @@ fn bound(point: Option<Point>, default: Position) -> Bound {
 }
 
 impl Query {
+    /// Compiles the filter.
     pub async fn matcher(&self, call: &Call) -> Result<Matcher, Error> {
-        let (of_matcher, filter) = (call.clone(), self.filter.clone());
+        let scan_call = call.clone();
+        let filter = self.filter.clone();
         let encodings = Encodings::new(
             &call.state,
             &self.topic,
             self.key_encoding,
             self.value_encoding,
         );
+
         // Compiling regular expressions can take milliseconds.
-        call.scan(async move { Matcher::new(&of_matcher, &filter, encodings) })
+        call.scan(async move { Matcher::new(&scan_call, &filter, encodings) })
             .await
     }
 
@@ -97,19 +101,19 @@ impl Query {
         self.partitions.is_empty() && self.partitions_of_key.is_none()
     }
 
+    /// Returns the partitions that the query selects.
     pub async fn partitions(&self, client: &Client) -> Result<Vec<TopicPartition>, Error> {
         let topic = find_topic(client, &self.topic).await?;
         if let Some(key) = &self.partitions_of_key {
             return Ok(partitions_of_key(&topic, key.as_bytes()));
         }
-        Ok(select_partitions(
-            slice::from_ref(&topic),
-            &self.partitions,
-        )?)
+
+        let partitions = select_partitions(slice::from_ref(&topic), &self.partitions)?;
+        Ok(partitions)
     }
 
-    /// Fails if the topic was deleted and created again, because the offsets then belong to other
-    /// records.
+    /// Parses the cursor. Fails if the topic was deleted and created again, because the offsets
+    /// then belong to other records.
     fn cursor(&self, topic_id: Uuid) -> Result<Option<Cursor>, Error> {
         let Some(text) = &self.cursor else {
             return Ok(None);
@@ -130,6 +134,7 @@ impl Query {
                 "The limit can be at most {limit_max}."
             )));
         }
+
         let matcher = self.matcher(call).await?;
         let client = Arc::new(call.client().await?);
         let topic_id = find_topic(&client, &self.topic).await?.id;
@@ -142,8 +147,10 @@ impl Query {
             cursor: self.cursor(topic_id)?,
             options: scan_options(call, self.includes_uncommitted),
         };
+
+        let search = Search::start(client, request).await?;
         Ok(Page {
-            search: Search::start(client, request).await?,
+            search,
             matcher,
             topic_id,
             order: self.order,
@@ -174,6 +181,7 @@ impl Page {
             };
             (!range.is_empty()).then(|| format!("{}:{range:?}", partition.partition))
         });
+
         let end = match self.order {
             Order::NewestFirst => "last",
             Order::OldestFirst => "first",
@@ -190,24 +198,34 @@ impl Page {
         Items::new(|encode| self.chunks(call, format, encode))
     }
 
+    /// Sends a chunk when it is full, when the search reports progress, and at the end.
     fn chunks<F: Format>(
         self,
         call: Call,
         format: F,
         encode: Encode<Chunk<F::Record>>,
     ) -> ItemStream {
-        let (mut search, mut matcher, topic_id) = (self.search, self.matcher, self.topic_id);
-        let (threads, owner) = (call.state.scans.clone(), call.account.owner().clone());
+        let Self {
+            mut search,
+            mut matcher,
+            topic_id,
+            ..
+        } = self;
+        let threads = call.state.scans.clone();
+        let owner = call.account.owner().clone();
+
         threads.stream(owner, 1, |sender| async move {
-            let (mut records, mut bytes) = (Vec::new(), 0);
+            let mut records = Vec::new();
+            let mut chunk_bytes = 0;
+
             loop {
                 let (coverage, is_last) = match search.next(&mut matcher).await? {
                     SearchEvent::Match(found) => {
                         let (record, size_bytes) =
                             format.convert(&call, found, &matcher.encodings).await?;
                         records.push(record);
-                        bytes += size_bytes;
-                        if bytes < CHUNK_BYTES {
+                        chunk_bytes += size_bytes;
+                        if chunk_bytes < CHUNK_BYTES {
                             continue;
                         }
                         (search.coverage(), false)
@@ -215,15 +233,19 @@ impl Page {
                     SearchEvent::Progress(coverage) => (coverage, false),
                     SearchEvent::Done(coverage) => (coverage, true),
                 };
-                bytes = 0;
+
+                chunk_bytes = 0;
                 let chunk = Chunk {
                     records: take(&mut records),
                     progress: Progress::new(&call, topic_id, coverage),
                 };
-                // Only the item counts towards the budget, so the chunk must not outlive this turn.
+                // Only the encoded item counts towards the budget, so the chunk is dropped before
+                // the scan waits.
                 let item = encode(&call, &chunk)?;
                 drop(chunk);
-                if sender.send(item).await.is_err() || is_last {
+
+                let is_disconnected = sender.send(item).await.is_err();
+                if is_disconnected || is_last {
                     return Ok(());
                 }
                 yield_now().await;
@@ -236,7 +258,7 @@ impl Page {
 pub trait Format: Send + Sync + 'static {
     type Record: Serialize + Send + 'static;
 
-    /// Also returns the approximate size of the result.
+    /// Converts a match. Also returns the approximate size of the result in bytes.
     fn convert(
         &self,
         call: &Call,
@@ -245,6 +267,7 @@ pub trait Format: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(Self::Record, usize), Error>> + Send;
 }
 
+/// The format of the table of search results.
 struct Rows;
 
 impl Format for Rows {
@@ -297,19 +320,18 @@ struct PartitionProgress {
 
 impl Progress {
     fn new(call: &Call, topic_id: Uuid, coverage: Coverage) -> Self {
-        let long = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         let partitions = coverage.partitions.iter().map(|partition| {
-            let reason = partition.missing.as_ref().map(|missing| &missing.reason);
+            let missing_reason = partition.missing.as_ref().map(|missing| &missing.reason);
+            let problem = missing_reason.or(partition.batch_error.as_ref());
             PartitionProgress {
                 partition: partition.partition,
-                searched: long(partition.searched),
-                total: partition.total().map(long),
+                searched: saturating_i64(partition.searched),
+                total: partition.total().map(saturating_i64),
                 ends_at_open_transaction: partition.ends_at_open_transaction,
-                problem: reason
-                    .or(partition.batch_error.as_ref())
-                    .map(|text| sentence(text)),
+                problem: problem.map(|text| sentence(text)),
             }
         });
+
         let missing = coverage
             .partitions
             .iter()
@@ -317,12 +339,17 @@ impl Progress {
         Self {
             is_complete: coverage.is_complete(),
             fraction: coverage.fraction(),
-            undecodable: long(coverage.undecodable()),
+            undecodable: saturating_i64(coverage.undecodable()),
             partitions: partitions.collect(),
             omissions: omissions(call, missing),
             cursor: format!("{topic_id}.{}", coverage.cursor),
         }
     }
+}
+
+/// Converts a count to `i64`, which the API writes as a string so that JavaScript keeps all digits.
+pub fn saturating_i64(count: u64) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
 }
 
 pub async fn search(call: Call, query: Query) -> Result<Items<Chunk<RecordView>>, Error> {
@@ -361,14 +388,13 @@ pub async fn read_each(
             SearchEvent::Done(coverage) => break coverage,
         }
     };
+
     for partition in &coverage.partitions {
         if let Some(missing) = &partition.missing {
             return Err(unavailable(missing));
         }
-        if let Some(error) = partition
-            .batch_error
-            .as_ref()
-            .filter(|_| partition.undecodable > 0)
+        if let Some(error) = &partition.batch_error
+            && partition.undecodable > 0
         {
             return Err(Error::invalid(format!("Failed to read the {error}.")));
         }

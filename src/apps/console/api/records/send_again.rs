@@ -48,14 +48,23 @@ struct Address {
     offset: Long,
 }
 
-/// A record with the partition of its copy, or `None` if the key selects it.
-type Routed = (Option<i32>, FoundRecord);
+/// A record whose copy may not have a partition yet.
+struct Routed {
+    /// `None` if the partitioner selects it.
+    target: Option<i32>,
+    found: FoundRecord,
+}
+
 /// A record with the partition of its copy.
-type Placed = (i32, FoundRecord);
+struct Placed {
+    target: i32,
+    found: FoundRecord,
+}
 
 /// Matches the records at sorted offsets, within a limit for their total size.
 struct AtOffsets {
     offsets: Vec<i64>,
+    /// Size of the copies of all matches so far.
     bytes: usize,
 }
 
@@ -67,6 +76,7 @@ impl RecordMatcher for AtOffsets {
         if is_match {
             self.bytes += copy_bytes(consumed);
         }
+
         if self.bytes > BYTES_MAX {
             let why = format!(
                 "The records have more than {} MiB. Select fewer.",
@@ -84,7 +94,7 @@ fn copy_bytes(consumed: &ConsumedRecord) -> usize {
     consumed.record.data_bytes() + headers * size_of::<[bytes::Bytes; 2]>()
 }
 
-/// Returns the records at sorted offsets. Fails if one does not exist.
+/// Reads each run of sorted offsets with one search. Fails if a record does not exist.
 async fn read_offsets(
     call: Call,
     runs: Vec<(TopicPartition, Vec<i64>)>,
@@ -95,8 +105,9 @@ async fn read_offsets(
         bytes: 0,
     };
     let mut records = Vec::new();
+
     for (partition, offsets) in runs {
-        let Some((&first, &last)) = offsets.first().zip(offsets.last()) else {
+        let (Some(&first), Some(&last)) = (offsets.first(), offsets.last()) else {
             continue;
         };
         let request = SearchRequest {
@@ -108,12 +119,14 @@ async fn read_offsets(
         };
         matcher.offsets = offsets;
         let found = read_page(client.clone(), request, &mut matcher).await?;
+
+        // Both lists are sorted, so the first difference is the first missing record.
         let mut found_offsets = found.iter().map(|found| found.consumed.record.offset);
-        if let Some(offset) = matcher
+        let missing = matcher
             .offsets
             .iter()
-            .find(|offset| found_offsets.next() != Some(**offset))
-        {
+            .find(|offset| found_offsets.next() != Some(**offset));
+        if let Some(offset) = missing {
             let why =
                 format!("{partition} has no record at offset {offset}. It may have been deleted.");
             return Err(Error::new(Code::NotFound, why));
@@ -129,117 +142,154 @@ fn is_uncommitted(found: &FoundRecord) -> bool {
         .is_some_and(|outcome| outcome != TransactionOutcome::Committed)
 }
 
+impl Placed {
+    /// Returns the copy, and reserves its memory.
+    fn into_copy(self, call: &Call) -> Result<NewRecord, Error> {
+        let reservation = call.account.reserve(copy_bytes(&self.found.consumed))?;
+        let record = self.found.consumed.record;
+        Ok(NewRecord {
+            partition: self.target,
+            headers: record.headers.iter().collect(),
+            key: record.key,
+            value: record.value,
+            reservation,
+        })
+    }
+}
+
 impl Selection {
     /// Returns the records, ordered by partition and offset.
     async fn read(&self, call: &Call) -> Result<Vec<FoundRecord>, Error> {
         start_reading(call).await?;
+
         if !(1..=RECORDS_MAX).contains(&self.records.len()) {
             return Err(Error::invalid(format!(
                 "Select 1 to {RECORDS_MAX} records."
             )));
         }
-        let sorted: BTreeSet<_> = self
-            .records
-            .iter()
-            .map(|at| (at.partition, at.offset.0))
-            .collect();
-        let sorted = Vec::from_iter(sorted);
-        let mut runs = Vec::new();
-        for run in sorted.chunk_by(|a, b| a.0 == b.0 && a.1.abs_diff(b.1) <= DISTANCE_MAX) {
-            let partition = TopicPartition::new(self.topic.as_str(), run[0].0);
-            runs.push((partition, run.iter().map(|(_, offset)| *offset).collect()));
-        }
-        call.scan(read_offsets(call.clone(), runs)).await
+
+        call.scan(read_offsets(call.clone(), self.runs())).await
     }
 
-    /// Chooses the missing partitions.
-    fn place(&self, partitions: usize, records: Vec<Routed>) -> Vec<Placed> {
+    /// Groups the selected offsets into sorted runs that are close together in one partition, so
+    /// that no search reads a long gap.
+    fn runs(&self) -> Vec<(TopicPartition, Vec<i64>)> {
+        let distinct: BTreeSet<_> = self
+            .records
+            .iter()
+            .map(|address| (address.partition, address.offset.0))
+            .collect();
+        let sorted = Vec::from_iter(distinct);
+        let is_same_run = |&(partition, offset): &(i32, i64),
+                           &(next_partition, next_offset): &(i32, i64)| {
+            partition == next_partition && offset.abs_diff(next_offset) <= DISTANCE_MAX
+        };
+
+        let mut runs = Vec::new();
+        for run in sorted.chunk_by(is_same_run) {
+            let (index, _) = run[0];
+            let partition = TopicPartition::new(self.topic.as_str(), index);
+            let offsets = run.iter().map(|(_, offset)| *offset).collect();
+            runs.push((partition, offsets));
+        }
+        runs
+    }
+
+    /// Selects the partition of each copy that has none. A record without a key keeps the number of
+    /// its partition, modulo the partitions of the target.
+    fn place(&self, partition_count: usize, records: Vec<Routed>) -> Vec<Placed> {
         let partitioner = self.partitioner.unwrap_or_default();
-        let place = |(partition, found): Routed| {
-            let target = partition.unwrap_or_else(|| match &found.consumed.record.key {
-                Some(key) => partitioner.partition(key, partitions),
-                None => found.consumed.partition.partition % partitions.max(1) as i32,
+        let place = |Routed { target, found }| {
+            let target = target.unwrap_or_else(|| match &found.consumed.record.key {
+                Some(key) => partitioner.partition(key, partition_count),
+                None => found.consumed.partition.partition % partition_count.max(1) as i32,
             });
-            (target, found)
+            Placed { target, found }
         };
         records.into_iter().map(place).collect()
     }
 
+    /// Returns the preview and the copies.
     fn plan(
         &self,
         call: &Call,
         summary: String,
         records: Vec<Routed>,
     ) -> Result<(Preview, Vec<NewRecord>), Error> {
-        let partitions = find_target(call, &self.to)?.partitions.len();
-        let uses_default = self.partitioner.is_none()
-            && partitions > 1
-            && records.iter().any(|(partition, _)| partition.is_none());
-        let records = self.place(partitions, records);
+        let partition_count = find_target(call, &self.to)?.partitions.len();
+        let uses_default_partitioner = self.partitioner.is_none()
+            && partition_count > 1
+            && records.iter().any(|routed| routed.target.is_none());
+        let records = self.place(partition_count, records);
 
-        let total = count(records.len(), "record");
-        let mut consequences = vec![format!(
-            "Consumers of {} receive {total} with a new timestamp. The originals remain in {}.",
-            self.to, self.topic
-        )];
-        let number = |is_counted: fn(&FoundRecord) -> bool| {
-            records
-                .iter()
-                .filter(|(_, found)| is_counted(found))
-                .count()
-        };
-        if let uncommitted @ 1.. = number(is_uncommitted) {
-            let records = count(uncommitted, "record");
+        let is_compacted = is_compacted(call, &self.to);
+        let mut consequences = self.consequences(&records);
+        if is_compacted {
+            let topic = &self.to;
             consequences.push(format!(
-                "This includes {records} of aborted or open transactions."
-            ));
-        }
-        if let tombstones @ 1.. = number(|found| found.consumed.record.value.is_none()) {
-            let tombstones = count(tombstones, "tombstone");
-            consequences.push(format!(
-                "This includes {tombstones}. In a compacted topic, a tombstone deletes its key."
-            ));
-        }
-        let confirm = is_compacted(call, &self.to).then(|| self.to.clone());
-        consequences.extend(confirm.iter().map(|topic| {
-            format!(
                 "Topic {topic} is compacted. Each copy replaces the current value of its key, \
                  even a newer one."
-            )
-        }));
-        if confirm.is_some() && uses_default {
+            ));
+        }
+        if is_compacted && uses_default_partitioner {
             consequences.push(
                 "The copies follow the partitioner of the Java client, so they can miss the keys \
                  of librdkafka."
                     .to_owned(),
             );
         }
+
         let preview = Preview {
             summary,
             differences: self.differences(&records),
             consequences,
             command: self.command(&records),
-            confirm,
+            confirm: is_compacted.then(|| self.to.clone()),
         };
-        let copies = records.into_iter().map(|(partition, found)| {
-            let reservation = call.account.reserve(copy_bytes(&found.consumed))?;
-            let record = found.consumed.record;
-            Ok(NewRecord {
-                partition,
-                headers: record.headers.iter().collect(),
-                key: record.key,
-                value: record.value,
-                reservation,
-            })
-        });
-        Ok((preview, copies.collect::<Result<_, Error>>()?))
+        let copies = records
+            .into_iter()
+            .map(|placed| placed.into_copy(call))
+            .collect::<Result<_, _>>()?;
+        Ok((preview, copies))
     }
 
+    /// Returns the consequences that apply whatever the cleanup policy of the target is.
+    fn consequences(&self, records: &[Placed]) -> Vec<String> {
+        let total = count(records.len(), "record");
+        let mut consequences = vec![format!(
+            "Consumers of {} receive {total} with a new timestamp. The originals remain in {}.",
+            self.to, self.topic
+        )];
+
+        let originals = || records.iter().map(|placed| &placed.found);
+        let uncommitted = originals().filter(|found| is_uncommitted(found)).count();
+        if uncommitted > 0 {
+            let records = count(uncommitted, "record");
+            consequences.push(format!(
+                "This includes {records} of aborted or open transactions."
+            ));
+        }
+
+        let tombstones = originals()
+            .filter(|found| found.consumed.record.value.is_none())
+            .count();
+        if tombstones > 0 {
+            let tombstones = count(tombstones, "tombstone");
+            consequences.push(format!(
+                "This includes {tombstones}. In a compacted topic, a tombstone deletes its key."
+            ));
+        }
+
+        consequences
+    }
+
+    /// Returns the number of copies for each partition of the target.
     fn differences(&self, records: &[Placed]) -> Vec<Difference> {
         let mut counts = BTreeMap::new();
-        for (partition, _) in records {
-            *counts.entry(partition).or_insert(0) += 1;
+        for placed in records {
+            *counts.entry(placed.target).or_insert(0) += 1;
         }
+
         let describe = |(partition, records)| {
             added(
                 &format!("partition {partition}"),
@@ -249,43 +299,47 @@ impl Selection {
         counts.into_iter().map(describe).collect()
     }
 
-    /// Returns one pipeline for each pair of partitions.
+    /// Returns one pipeline for each pair of a source and a target partition.
     fn command(&self, records: &[Placed]) -> String {
         let mut pairs: BTreeMap<_, Vec<&FoundRecord>> = BTreeMap::new();
-        for (target, found) in records {
-            pairs
-                .entry((found.consumed.partition.partition, *target))
-                .or_default()
-                .push(found);
+        for Placed { target, found } in records {
+            let source = found.consumed.partition.partition;
+            pairs.entry((source, *target)).or_default().push(found);
         }
+
         let mut lines = Vec::new();
         for ((source, target), records) in pairs {
-            let mut options = vec!["--json".to_owned(), "--new-timestamps".to_owned()];
-            options.push(format!("--partition={target}"));
+            let options = [
+                "--json".to_owned(),
+                "--new-timestamps".to_owned(),
+                format!("--partition={target}"),
+            ];
             let produce = command("produce", &self.to, &options);
             for records in records.chunks(LISTED_OFFSETS_MAX) {
-                lines.push(format!(
-                    "{} | {produce}",
-                    self.consume_command(source, records)
-                ));
+                let consume = self.consume_command(source, records);
+                lines.push(format!("{consume} | {produce}"));
             }
         }
         lines.join("\n")
     }
 
+    /// Returns the command that prints exactly these records, which are sorted and not empty.
     fn consume_command(&self, partition: i32, records: &[&FoundRecord]) -> String {
         let offsets: Vec<i64> = records
             .iter()
             .map(|found| found.consumed.record.offset)
             .collect();
-        let (first, end) = (offsets[0], offsets[offsets.len() - 1] + 1);
+        let first = offsets[0];
+        let end = offsets[offsets.len() - 1] + 1;
         let mut options = vec![
             format!("--partition={partition}"),
             format!("--from={first}"),
             format!("--until={end}"),
             "--output=json".to_owned(),
         ];
-        if end - first > offsets.len() as i64 {
+
+        let has_gaps = end - first > offsets.len() as i64;
+        if has_gaps {
             options.extend([
                 "--where".to_owned(),
                 format!("offset in [{}]", join(offsets, ", ")),
@@ -297,6 +351,7 @@ impl Selection {
                 "isolation.level=read_uncommitted".to_owned(),
             ]);
         }
+
         command("consume", &self.topic, &options)
     }
 }
@@ -321,19 +376,19 @@ impl Change for SendAgain {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
         let Selection { topic, to, .. } = &self.0;
+        // An invalid target fails before any record is read.
         find_target(call, to)?;
         let records = self.0.read(call).await?;
         let summary = format!("Send {} to topic {to}", count(records.len(), "record"));
+
         // Within a topic, a copy stays in its partition, because the producer may have had another
         // partitioner.
-        let route = |found: FoundRecord| {
-            (
-                (topic == to).then_some(found.consumed.partition.partition),
-                found,
-            )
+        let route = |found: FoundRecord| Routed {
+            target: (topic == to).then_some(found.consumed.partition.partition),
+            found,
         };
-        self.0
-            .plan(call, summary, records.into_iter().map(route).collect())
+        let records = records.into_iter().map(route).collect();
+        self.0.plan(call, summary, records)
     }
 
     async fn apply(&self, call: &Call, records: Self::Plan) -> Result<(), Error> {
@@ -362,33 +417,18 @@ impl Change for ReturnDeadLetters {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
         let to = &self.0.to;
-        let target = find_target(call, to)?;
+        let topic = find_target(call, to)?;
+
         let mut records = Vec::new();
         for found in self.0.read(call).await? {
-            let (partition, record) = (&found.consumed.partition, &found.consumed.record);
-            let refuse = |why: &str| {
-                let offset = record.offset;
-                Err(Error::invalid(format!(
-                    "The record at offset {offset} of {partition} {why}."
-                )))
-            };
-            let origin = match Origin::of(record).filter(|origin| origin.topic == *to) {
-                None => return refuse(&format!("is not a dead letter of topic {to}")),
-                Some(origin) if origin.lacks_value => {
-                    return refuse(
-                        "has no copy of the value. Open the original record, and use \"Send \
-                         again\" there",
-                    );
-                }
-                Some(origin) => origin,
-            };
-            records.push((
-                origin
-                    .partition
-                    .filter(|index| target.partitions.contains_key(index)),
-                found,
-            ));
+            let origin = dead_letter_origin(&found.consumed, to)?;
+            // If the original partition is unknown or does not exist, the partitioner selects one.
+            let target = origin
+                .partition
+                .filter(|index| topic.partitions.contains_key(index));
+            records.push(Routed { target, found });
         }
+
         let summary = format!(
             "Return {} to topic {to}",
             count(records.len(), "dead letter")
@@ -399,4 +439,25 @@ impl Change for ReturnDeadLetters {
     async fn apply(&self, call: &Call, records: Self::Plan) -> Result<(), Error> {
         write(call, &self.0.to, &records).await
     }
+}
+
+/// Returns the origin of a dead letter. Fails unless the record can return to the topic `to`.
+fn dead_letter_origin(consumed: &ConsumedRecord, to: &str) -> Result<Origin, Error> {
+    let refuse = |why: &str| {
+        let partition = &consumed.partition;
+        let offset = consumed.record.offset;
+        Err(Error::invalid(format!(
+            "The record at offset {offset} of {partition} {why}."
+        )))
+    };
+
+    let Some(origin) = Origin::of(&consumed.record).filter(|origin| origin.topic == to) else {
+        return refuse(&format!("is not a dead letter of topic {to}"));
+    };
+    if origin.lacks_value {
+        return refuse(
+            "has no copy of the value. Open the original record, and use \"Send again\" there",
+        );
+    }
+    Ok(origin)
 }

@@ -31,7 +31,9 @@ const HEADER_NAME_BYTES_MAX: usize = 1000;
 /// How much of a record the page gets.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
+    /// A row in the results of a search or a live tail.
     Row,
+    /// A single record that the user has opened.
     Detail,
 }
 
@@ -96,26 +98,27 @@ enum Form {
 impl Part {
     fn new(data: &[u8], decoded: Decoded<'_>, extent: Extent) -> Self {
         let bytes_max = extent.bytes_max();
-        let start = |text: &str| text[..text.floor_char_boundary(bytes_max)].to_owned();
-        let (form, text, length) = match &decoded.content {
-            Content::Json(json) => (Form::Json, start(json), json.len()),
-            Content::Text(text) => (Form::Text, start(text), text.len()),
+        let truncate = |text: &str| text[..text.floor_char_boundary(bytes_max)].to_owned();
+        let (form, text, decoded_bytes) = match &decoded.content {
+            Content::Json(json) => (Form::Json, truncate(json), json.len()),
+            Content::Text(text) => (Form::Text, truncate(text), text.len()),
             Content::Bytes(bytes) => {
-                let start = bytes.get(..bytes_max).unwrap_or(bytes);
-                (Form::Base64, BASE64.encode(start), bytes.len())
+                let truncated = bytes.get(..bytes_max).unwrap_or(bytes);
+                (Form::Base64, BASE64.encode(truncated), bytes.len())
             }
         };
+        let includes_original = extent == Extent::Detail && data.len() <= bytes_max;
+
         Self {
             text,
             form,
-            is_truncated: length > bytes_max,
+            is_truncated: decoded_bytes > bytes_max,
             size_bytes: data.len() as i64,
             encoding: decoded.encoding,
             schema: decoded.schema,
             alternative: decoded.alternative,
             problem: decoded.problem.as_deref().map(sentence),
-            base64: (extent == Extent::Detail && data.len() <= bytes_max)
-                .then(|| BASE64.encode(data)),
+            base64: includes_original.then(|| BASE64.encode(data)),
         }
     }
 
@@ -126,11 +129,8 @@ impl Part {
         extent: Extent,
     ) -> Option<Self> {
         let payload = payload?;
-        Some(Self::new(
-            payload.data,
-            decoder.decode(&payload, options).await,
-            extent,
-        ))
+        let decoded = decoder.decode(&payload, options).await;
+        Some(Self::new(payload.data, decoded, extent))
     }
 }
 
@@ -151,6 +151,7 @@ pub fn header_text(data: &[u8]) -> Option<String> {
     {
         return None;
     }
+
     match decode_header(data)?.content {
         Content::Json(Cow::Owned(text)) | Content::Text(Cow::Owned(text)) => Some(text),
         _ => None,
@@ -169,19 +170,28 @@ pub fn decode_header(data: &[u8]) -> Option<Decoded<'_>> {
     })
 }
 
+/// Returns the first headers of a record, up to the limits on their number and their size.
 fn headers(consumed: &ConsumedRecord, extent: Extent) -> Vec<Header> {
-    let (mut headers, mut bytes) = (Vec::new(), 0);
+    let mut headers = Vec::new();
+    let mut total_bytes = 0;
+
     for (name, value) in consumed.record.headers.slices().take(HEADERS_MAX) {
-        if bytes > extent.bytes_max() {
+        if total_bytes > extent.bytes_max() {
             break;
         }
-        bytes += name.len() + value.map_or(0, <[u8]>::len);
+        total_bytes += name.len() + value.map_or(0, <[u8]>::len);
+
+        let name = name.get(..HEADER_NAME_BYTES_MAX).unwrap_or(name);
+        let value = value.and_then(|data| {
+            let decoded = decode_header(data)?;
+            Some(Part::new(data, decoded, extent))
+        });
         headers.push(Header {
-            name: String::from_utf8_lossy(name.get(..HEADER_NAME_BYTES_MAX).unwrap_or(name))
-                .into_owned(),
-            value: value.and_then(|data| Some(Part::new(data, decode_header(data)?, extent))),
+            name: String::from_utf8_lossy(name).into_owned(),
+            value,
         });
     }
+
     headers
 }
 
@@ -193,12 +203,15 @@ impl RecordView {
         extent: Extent,
     ) -> Self {
         let consumed = &found.consumed;
+        let key = Part::decode(decoder, Payload::key(consumed), &encodings.key, extent).await;
+        let value = Part::decode(decoder, Payload::value(consumed), &encodings.value, extent).await;
+
         Self {
             partition: consumed.partition.partition,
             offset: consumed.record.offset,
             timestamp_ms: consumed.record.timestamp,
-            key: Part::decode(decoder, Payload::key(consumed), &encodings.key, extent).await,
-            value: Part::decode(decoder, Payload::value(consumed), &encodings.value, extent).await,
+            key,
+            value,
             headers: headers(consumed, extent),
             header_count: consumed.record.headers.slices().count(),
             batch: found.batch(),
@@ -206,15 +219,21 @@ impl RecordView {
         }
     }
 
+    /// Estimates the memory of this view.
     pub fn memory_bytes(&self) -> usize {
-        let values = self.headers.iter().map(|header| &header.value);
-        let parts = values.chain([&self.key, &self.value]).flatten();
-        let texts = parts.map(|part| part.text.len() + part.base64.as_ref().map_or(0, String::len));
-        let headers = self
+        let header_values = self.headers.iter().map(|header| &header.value);
+        let part_bytes: usize = header_values
+            .chain([&self.key, &self.value])
+            .flatten()
+            .map(|part| part.text.len() + part.base64.as_ref().map_or(0, String::len))
+            .sum();
+        let header_bytes: usize = self
             .headers
             .iter()
-            .map(|header| size_of::<Header>() + header.name.len());
-        size_of::<Self>() + texts.chain(headers).sum::<usize>()
+            .map(|header| size_of::<Header>() + header.name.len())
+            .sum();
+
+        size_of::<Self>() + part_bytes + header_bytes
     }
 }
 
@@ -241,10 +260,9 @@ pub struct Address {
 /// transaction marker or to a deleted record.
 pub async fn get(call: Call, address: Address) -> Result<Detail, Error> {
     start_reading(&call).await?;
-    let (partition, Long(offset)) = (
-        TopicPartition::new(address.topic, address.partition),
-        address.offset,
-    );
+
+    let partition = TopicPartition::new(address.topic, address.partition);
+    let Long(offset) = address.offset;
     let request = SearchRequest {
         from: Bound::At(Position::Offset(offset)),
         order: Order::OldestFirst,
@@ -257,24 +275,24 @@ pub async fn get(call: Call, address: Address) -> Result<Detail, Error> {
         address.key_encoding,
         address.value_encoding,
     );
-    let (client, of_scan) = (Arc::new(call.client().await?), call.clone());
+
+    let client = Arc::new(call.client().await?);
+    let scan_call = call.clone();
     let scan = async move {
-        let mut all = Matcher::new(&of_scan, "", encodings)?;
-        let Some(found) = read_page(client, request, &mut all).await?.pop() else {
+        let mut match_all = Matcher::new(&scan_call, "", encodings)?;
+        let Some(found) = read_page(client, request, &mut match_all).await?.pop() else {
             let why = format!("{partition} has no record at or after offset {offset}.");
             return Err(Error::new(Code::NotFound, why));
         };
-        let record = RecordView::new(
-            &of_scan.state.decoder,
-            &found,
-            &all.encodings,
-            Extent::Detail,
-        )
-        .await;
+        let decoder = &scan_call.state.decoder;
+        let record = RecordView::new(decoder, &found, &match_all.encodings, Extent::Detail).await;
+
+        // The record releases its reservation before the view takes its own.
         drop(found);
+        let reservation = scan_call.account.reserve(record.memory_bytes())?;
         Ok(Detail {
-            _reservation: of_scan.account.reserve(record.memory_bytes())?,
             record,
+            _reservation: reservation,
         })
     };
     call.scan(scan).await

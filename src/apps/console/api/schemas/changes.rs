@@ -2,7 +2,7 @@
 
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_client::{count, join};
-use ottla_client_serdes::{Reference, RegistryError, StoredSchema, SubjectChange};
+use ottla_client_serdes::{Reference, Registry, RegistryError, StoredSchema, SubjectChange};
 use ottla_security::acls::CLUSTER;
 use serde::Deserialize;
 
@@ -20,33 +20,57 @@ const LEVELS: [&str; 7] = [
     "NONE",
 ];
 
-/// The same permissions as for a connector. The command of a preview shows the URL of the registry.
+/// The checks of a change, which are the same as for a connector. It needs DescribeConfigs because
+/// the command in its preview shows the URL of the registry.
 fn alter<I: 'static>() -> Access<I> {
-    Access::requires(Operation::Alter, Resource::Cluster, |_| CLUSTER)
-        .and(Access::requires(
-            Operation::DescribeConfigs,
-            Resource::Cluster,
-            |_| CLUSTER,
-        ))
+    let on_cluster = |operation| Access::requires(operation, Resource::Cluster, |_| CLUSTER);
+    on_cluster(Operation::Alter)
+        .and(on_cluster(Operation::DescribeConfigs))
         .and(Access::filtered_by(Operation::Describe, Resource::Topic))
 }
 
+/// Returns the equivalent curl command.
 fn command(call: &Call, change: &SubjectChange) -> String {
-    let service = call.state.settings.schema_registry.as_ref();
-    let command = service.map(|service| {
-        curl(
-            service,
-            &change.method,
-            &change.path,
-            change.json.as_deref(),
-        )
-    });
-    command.unwrap_or_default()
+    let Some(service) = &call.state.settings.schema_registry else {
+        return String::new();
+    };
+    curl(
+        service,
+        &change.method,
+        &change.path,
+        change.json.as_deref(),
+    )
 }
 
 async fn send(call: &Call, change: SubjectChange) -> Result<(), Error> {
     let registry = call.state.registry.clone()?;
     Ok(registry.apply(&change).await?)
+}
+
+/// Fails if an existing subject already has the schema, or is incompatible with it. Returns the
+/// compatibility level that the schema has passed.
+async fn check_new_version(
+    registry: &Registry,
+    subject: &str,
+    schema: &StoredSchema,
+) -> Result<String, Error> {
+    if let Some(version) = registry.find_version(subject, schema).await? {
+        let why = format!("Version {version} of {subject} already has this schema.");
+        return Err(Error::new(Code::Conflict, why));
+    }
+
+    let reasons = registry.incompatibilities(subject, schema).await?;
+    let compatibility = registry.compatibility(subject).await?;
+    let level = compatibility.level.unwrap_or_else(|| "unknown".to_owned());
+    if !reasons.is_empty() {
+        let why = format!(
+            "The schema violates the compatibility level {level}.\n{}",
+            reasons.join("\n")
+        );
+        return Err(Error::invalid(why));
+    }
+
+    Ok(level)
 }
 
 #[derive(Deserialize)]
@@ -75,40 +99,32 @@ impl Change for Register {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, SubjectChange), Error> {
-        let (registry, subject) = (call.state.registry.clone()?, self.subject.as_str());
+        let registry = call.state.registry.clone()?;
+        let subject = self.subject.as_str();
         check_visible(call, subject)?;
         for reference in &self.references {
             check_visible(call, &reference.subject)?;
         }
+
         let schema = StoredSchema {
             kind: self.kind.clone(),
             text: self.schema.clone(),
             references: self.references.clone(),
         };
         let change = SubjectChange::register(subject, &schema)?;
+
         let latest = match registry.version(subject, None).await {
+            Ok(latest) => Some(latest),
             Err(RegistryError::NotFound(_)) => None,
-            latest => Some(latest?),
+            Err(error) => return Err(error.into()),
         };
-        let mut summary = format!("Create subject {subject}");
-        if latest.is_some() {
-            if let Some(version) = registry.find_version(subject, &schema).await? {
-                let why = format!("Version {version} of {subject} already has this schema.");
-                return Err(Error::new(Code::Conflict, why));
-            }
-            let reasons = registry.incompatibilities(subject, &schema).await?;
-            let level = registry.compatibility(subject).await?.level;
-            let level = level.unwrap_or_else(|| "unknown".to_owned());
-            if !reasons.is_empty() {
-                let why = format!(
-                    "The schema violates the compatibility level {level}.\n{}",
-                    reasons.join("\n")
-                );
-                return Err(Error::invalid(why));
-            }
-            summary =
-                format!("Add a version to {subject}. It passes the compatibility check ({level}).");
-        }
+        let summary = if latest.is_some() {
+            let level = check_new_version(&registry, subject, &schema).await?;
+            format!("Add a version to {subject}. It passes the compatibility check ({level}).")
+        } else {
+            format!("Create subject {subject}")
+        };
+
         let outline = |schema: &StoredSchema| {
             format!("{}, {}", schema.kind, count(schema.text.len(), "byte"))
         };
@@ -158,26 +174,29 @@ impl Change for Delete {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, SubjectChange), Error> {
-        let (registry, subject) = (call.state.registry.clone()?, self.subject.as_str());
+        let registry = call.state.registry.clone()?;
+        let subject = self.subject.as_str();
         let versions = visible_versions(call, &registry, subject).await?;
+
         let (summary, remaining): (String, Vec<i32>) = match self.version {
             None => (format!("Delete subject {subject}"), Vec::new()),
-            Some(version) if versions.contains(&version) => (
-                format!("Delete version {version} of {subject}"),
-                versions
-                    .iter()
-                    .copied()
-                    .filter(|other| *other != version)
-                    .collect(),
-            ),
+            Some(version) if versions.contains(&version) => {
+                let others = versions.iter().copied().filter(|other| *other != version);
+                (
+                    format!("Delete version {version} of {subject}"),
+                    others.collect(),
+                )
+            }
             Some(version) => {
                 let why = format!("Subject {subject} has no version {version}.");
                 return Err(Error::new(Code::NotFound, why));
             }
         };
-        let producers = existing_topic(call, subject).map_or("Producers".to_owned(), |topic| {
-            format!("Producers of topic {topic}")
-        });
+
+        let producers = match existing_topic(call, subject) {
+            Some(topic) => format!("Producers of topic {topic}"),
+            None => "Producers".to_owned(),
+        };
         let change = SubjectChange::delete(subject, self.version)?;
         let preview = Preview {
             summary,
@@ -224,43 +243,58 @@ impl Change for SetCompatibility {
     }
 
     fn resource(&self) -> String {
-        self.subject
-            .as_ref()
-            .map_or("schema-registry".to_owned(), |subject| {
-                format!("subject/{subject}")
-            })
+        match &self.subject {
+            Some(subject) => format!("subject/{subject}"),
+            None => "schema-registry".to_owned(),
+        }
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, SubjectChange), Error> {
-        let (registry, subject) = (call.state.registry.clone()?, self.subject.as_deref());
+        let registry = call.state.registry.clone()?;
+        let subject = self.subject.as_deref();
         let level = self.level.as_deref();
-        if level.map_or(subject.is_none(), |level| !LEVELS.contains(&level)) {
+
+        let is_valid = match level {
+            Some(level) => LEVELS.contains(&level),
+            // Only a subject can fall back to the default.
+            None => subject.is_some(),
+        };
+        if !is_valid {
             return Err(Error::invalid(format!(
                 "The level must be one of {}.",
                 LEVELS.join(", ")
             )));
         }
+
         let (summary, old) = if let Some(subject) = subject {
+            // This fails unless the subject exists and the user may see it.
             visible_versions(call, &registry, subject).await?;
-            let old = registry.compatibility(subject).await?;
-            (
-                format!("Set the compatibility level of {subject}"),
-                old.level.filter(|_| !old.is_default),
-            )
+            let current = registry.compatibility(subject).await?;
+            let old = if current.is_default {
+                None
+            } else {
+                current.level
+            };
+            (format!("Set the compatibility level of {subject}"), old)
         } else {
-            (
-                "Set the default compatibility level of the registry".to_owned(),
-                registry.default_compatibility().await?,
-            )
+            let old = registry.default_compatibility().await?;
+            let summary = "Set the default compatibility level of the registry";
+            (summary.to_owned(), old)
         };
+
+        let mut consequences = Vec::new();
+        if subject.is_none() {
+            let scope = "The level applies to all subjects that have none of their own, including \
+                         those that you may not see.";
+            consequences.push(scope.to_owned());
+        }
+        if level == Some("NONE") {
+            let unchecked =
+                "The registry then accepts schemas that existing consumers cannot read.";
+            consequences.push(unchecked.to_owned());
+        }
+
         let change = SubjectChange::set_compatibility(subject, level)?;
-        let scope = "The level applies to all subjects that have none of their own, including \
-                     those that you may not see.";
-        let unchecked = "The registry then accepts schemas that existing consumers cannot read.";
-        let consequences = [
-            subject.is_none().then_some(scope),
-            (level == Some("NONE")).then_some(unchecked),
-        ];
         let preview = Preview {
             summary,
             differences: vec![Difference {
@@ -268,11 +302,7 @@ impl Change for SetCompatibility {
                 old,
                 new: self.level.clone(),
             }],
-            consequences: consequences
-                .into_iter()
-                .flatten()
-                .map(str::to_owned)
-                .collect(),
+            consequences,
             command: command(call, &change),
             confirm: None,
         };

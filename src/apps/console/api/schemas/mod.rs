@@ -15,6 +15,7 @@ use super::paging::{Page, Paging, SortKey};
 use crate::error::{Code, Error};
 use crate::router::{Access, Call, Route};
 
+/// Maximum number of concurrent requests to the registry for one page.
 const REQUESTS_MAX: usize = 8;
 const WRONG_URL: &str = "There is no list of subjects at ottla.console.schema.registry.url. The \
                          URL must be that of Confluent's API; for Apicurio, it ends with \
@@ -35,6 +36,7 @@ pub fn routes() -> Vec<Route> {
         Route::change::<changes::Delete>(),
         Route::change::<changes::SetCompatibility>(),
     ];
+
     reads
         .into_iter()
         .chain(changes.into_iter().flatten())
@@ -54,6 +56,7 @@ fn topic_of<'a>(call: &Call, subject: &'a str) -> Option<&'a str> {
         .strip_prefix(":.")
         .and_then(|rest| rest.split_once(':'));
     let name = qualified.map_or(subject, |(_, name)| name);
+
     match name.rsplit_once('-') {
         Some((topic, "key" | "value")) => Some(topic),
         split => {
@@ -64,13 +67,16 @@ fn topic_of<'a>(call: &Call, subject: &'a str) -> Option<&'a str> {
     }
 }
 
+/// Returns whether the user may see a subject, by the rules in the module documentation.
 fn is_visible(call: &Call, subject: &str) -> bool {
-    let sees_all = call.allows_on_cluster(Operation::DescribeConfigs);
-    topic_of(call, subject).map_or(sees_all, |topic| {
-        let allows = |operation| call.allows(operation, Resource::Topic, topic);
-        allows(Operation::Describe)
-            && (sees_all || allows(Operation::Read) || allows(Operation::Write))
-    })
+    let may_describe_configs = call.allows_on_cluster(Operation::DescribeConfigs);
+    let Some(topic) = topic_of(call, subject) else {
+        return may_describe_configs;
+    };
+
+    let allows = |operation| call.allows(operation, Resource::Topic, topic);
+    allows(Operation::Describe)
+        && (may_describe_configs || allows(Operation::Read) || allows(Operation::Write))
 }
 
 /// The error is the same for a hidden and a missing subject, so that it does not reveal whether a
@@ -84,9 +90,11 @@ fn not_found(subject: &str) -> Error {
 }
 
 fn check_visible(call: &Call, subject: &str) -> Result<(), Error> {
-    is_visible(call, subject)
-        .then_some(())
-        .ok_or_else(|| not_found(subject))
+    if is_visible(call, subject) {
+        Ok(())
+    } else {
+        Err(not_found(subject))
+    }
 }
 
 /// Returns the version numbers of a subject that exists and that the user may see.
@@ -96,6 +104,7 @@ async fn visible_versions(
     subject: &str,
 ) -> Result<Vec<i32>, Error> {
     check_visible(call, subject)?;
+
     // A registry can resolve the name to another subject, through an alias or a wildcard as in
     // `:*:orders-value`.
     match registry.version(subject, None).await {
@@ -107,9 +116,9 @@ async fn visible_versions(
 
 /// Returns the topic of a visible subject, if the topic exists.
 fn existing_topic(call: &Call, subject: &str) -> Option<String> {
-    let topic =
-        topic_of(call, subject).filter(|topic| call.ctx.image().topics.by_name(topic).is_some());
-    topic.map(str::to_owned)
+    let topic = topic_of(call, subject)?;
+    let exists = call.ctx.image().topics.by_name(topic).is_some();
+    exists.then(|| topic.to_owned())
 }
 
 /// Returns why the user cannot change subjects.
@@ -165,44 +174,34 @@ async fn list(call: Call, query: ListQuery) -> Result<List, Error> {
         Err(RegistryError::NotFound(_)) => return Err(Error::new(Code::Unavailable, WRONG_URL)),
         subjects => subjects?,
     };
-    let page = call.blocking(move |call| {
-        let is_selected = |name: &String| {
-            let is_of_topic = |topic: &str| topic_of(call, name) == Some(topic);
-            query.paging.matches(name)
-                && query.topic.as_deref().is_none_or(is_of_topic)
-                && is_visible(call, name)
-        };
-        let rows = subjects.into_iter().filter(is_selected).map(|name| Row {
-            topic: existing_topic(call, &name),
-            name,
-            ..Row::default()
-        });
-        query.paging.page(rows.collect(), |row: &Row| {
-            Some(SortKey::Text(row.name.clone()))
-        })
-    });
-    let mut page = page.await?;
+
+    let mut page = call
+        .blocking(move |call| select_page(call, subjects, &query))
+        .await?;
+
+    // Each version takes a request, so only the rows of this page get theirs.
     let lookups: Vec<_> = page
         .items
         .iter_mut()
         .map(|row| add_latest(&registry, row))
         .collect();
     let results: Vec<_> = stream::iter(lookups).buffered(REQUESTS_MAX).collect().await;
-    let failure = results.into_iter().find_map(Result::err);
-    page.omissions
-        .extend(failure.map(|error| call.omission("versions", None, None, error.into())));
+    if let Some(error) = results.into_iter().find_map(Result::err) {
+        page.omissions
+            .push(call.omission("versions", None, None, error.into()));
+    }
+
     let mut default_compatibility = None;
     if call.allows_on_cluster(Operation::DescribeConfigs) {
         match registry.default_compatibility().await {
             Ok(level) => default_compatibility = level,
-            Err(error) => page.omissions.push(call.omission(
-                "default compatibility",
-                None,
-                None,
-                error.into(),
-            )),
+            Err(error) => {
+                let omission = call.omission("default compatibility", None, None, error.into());
+                page.omissions.push(omission);
+            }
         }
     }
+
     Ok(List {
         page,
         default_compatibility,
@@ -210,13 +209,34 @@ async fn list(call: Call, query: ListQuery) -> Result<List, Error> {
     })
 }
 
+/// Returns the requested page of the visible subjects, without their versions.
+fn select_page(call: &Call, subjects: Vec<String>, query: &ListQuery) -> Page<Row> {
+    let is_selected = |name: &String| {
+        let is_of_topic = |topic: &str| topic_of(call, name) == Some(topic);
+        query.paging.matches(name)
+            && query.topic.as_deref().is_none_or(is_of_topic)
+            && is_visible(call, name)
+    };
+
+    let rows = subjects
+        .into_iter()
+        .filter(is_selected)
+        .map(|name| Row {
+            topic: existing_topic(call, &name),
+            name,
+            ..Row::default()
+        })
+        .collect();
+    query
+        .paging
+        .page(rows, |row: &Row| Some(SortKey::Text(row.name.clone())))
+}
+
 async fn add_latest(registry: &Registry, row: &mut Row) -> Result<(), RegistryError> {
     let latest = registry.version(&row.name, None).await?;
-    (row.kind, row.version, row.id) = (
-        Some(latest.schema.kind),
-        Some(latest.version),
-        Some(latest.id),
-    );
+    row.kind = Some(latest.schema.kind);
+    row.version = Some(latest.version);
+    row.id = Some(latest.id);
     Ok(())
 }
 
@@ -264,8 +284,8 @@ struct ReferenceView {
 }
 
 impl Version {
-    fn of(call: &Call, found: SubjectVersion) -> Self {
-        let references = found
+    fn of(call: &Call, stored: SubjectVersion) -> Self {
+        let references = stored
             .schema
             .references
             .into_iter()
@@ -274,23 +294,27 @@ impl Version {
                 subject: Some(reference.subject).filter(|subject| is_visible(call, subject)),
                 version: reference.version,
             });
+
         Self {
-            version: found.version,
-            id: found.id,
-            kind: found.schema.kind,
-            schema: found.schema.text,
+            version: stored.version,
+            id: stored.id,
+            kind: stored.schema.kind,
+            schema: stored.schema.text,
             references: references.collect(),
         }
     }
 }
 
 async fn describe(call: Call, query: SubjectQuery) -> Result<Description, Error> {
-    let (registry, subject) = (call.state.registry.clone()?, query.subject.as_str());
+    let registry = call.state.registry.clone()?;
+    let subject = query.subject.as_str();
+
     let versions = visible_versions(&call, &registry, subject).await?;
     let (selected, compatibility) = tokio::try_join!(
         registry.version(subject, query.version),
         registry.compatibility(subject)
     )?;
+
     Ok(Description {
         selected: Version::of(&call, selected),
         topic: existing_topic(&call, subject),
