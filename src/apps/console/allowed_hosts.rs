@@ -9,36 +9,41 @@ use std::net::IpAddr;
 
 use ottla_config::{BrokerConfig, ConsoleSettings};
 
+/// The host names in the configuration of this node, in lower case.
 pub(super) struct HostNames(Vec<String>);
 
 impl HostNames {
+    /// Collects the allowed hosts, the hosts of all listeners, the host of the console's URL and
+    /// the name of the machine.
     pub fn of(config: &BrokerConfig, settings: &ConsoleSettings) -> Self {
-        let machine = nix::unistd::gethostname().ok();
-        let machine = machine.and_then(|name| name.into_string().ok());
-        let listeners = config.listeners.all.iter();
-        let advertised = listeners
-            .clone()
-            .filter_map(|listener| Some(listener.advertised.as_ref()?.host.clone()));
-        let of_url = settings
-            .url
-            .as_deref()
-            .and_then(|url| url.split('/').nth(2));
-        let names = settings
-            .allowed_hosts
-            .iter()
-            .cloned()
-            .chain(
-                settings
-                    .listeners
-                    .iter()
-                    .map(|listener| listener.host.clone()),
-            )
-            .chain(listeners.map(|listener| listener.host.clone()))
-            .chain(advertised)
-            .chain(of_url.map(|host| without_port(host).to_owned()))
-            .chain(machine);
-        let names = names.filter(|name| !name.is_empty());
-        Self(names.map(|name| name.to_lowercase()).collect())
+        let mut names = Vec::new();
+        names.extend(settings.allowed_hosts.iter().cloned());
+        for listener in &settings.listeners {
+            names.push(listener.host.clone());
+        }
+
+        for listener in &config.listeners.all {
+            names.push(listener.host.clone());
+            if let Some(advertised) = &listener.advertised {
+                names.push(advertised.host.clone());
+            }
+        }
+
+        // In `scheme://host:port/path`, the host follows the second slash.
+        if let Some(url) = &settings.url
+            && let Some(host) = url.split('/').nth(2)
+        {
+            names.push(without_port(host).to_owned());
+        }
+
+        if let Ok(machine) = nix::unistd::gethostname()
+            && let Ok(machine) = machine.into_string()
+        {
+            names.push(machine);
+        }
+
+        names.retain(|name| !name.is_empty());
+        Self(names.iter().map(|name| name.to_lowercase()).collect())
     }
 
     /// Returns whether requests for this host are accepted. `host` is the value of the request's
@@ -49,18 +54,20 @@ impl HostNames {
         let name = without_port(host).to_lowercase();
         let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
         let is_local = name == "localhost" || name.ends_with(".localhost");
-        let is_plain = !name.is_empty() && !name.contains('.');
-        is_address || is_local || (is_from_outside && is_plain) || self.0.contains(&name)
+        let is_unqualified = !name.is_empty() && !name.contains('.');
+
+        is_address || is_local || (is_from_outside && is_unqualified) || self.0.contains(&name)
     }
 }
 
 fn without_port(host: &str) -> &str {
-    match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) && !name.ends_with(':') => {
-            name
-        }
-        _ => host,
-    }
+    let Some((name, port)) = host.rsplit_once(':') else {
+        return host;
+    };
+
+    // A double colon belongs to an IPv6 address, as in `::1`.
+    let has_port = port.bytes().all(|byte| byte.is_ascii_digit()) && !name.ends_with(':');
+    if has_port { name } else { host }
 }
 
 #[cfg(test)]
@@ -70,6 +77,7 @@ mod tests {
     #[test]
     fn only_names_of_this_node_get_responses() {
         let names = HostNames(vec!["kafka-1.example.com".to_owned()]);
+
         for host in [
             "localhost",
             "localhost:9644",
@@ -83,6 +91,7 @@ mod tests {
         ] {
             assert!(names.allow(host, false), "{host}");
         }
+
         for host in [
             "evil.example.com:9644",
             "localhost.example.com",
@@ -93,6 +102,7 @@ mod tests {
         ] {
             assert!(!names.allow(host, false), "{host}");
         }
+
         assert!(names.allow("kafka:9644", true) && !names.allow("a.b:9644", true));
     }
 }

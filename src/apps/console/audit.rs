@@ -19,13 +19,17 @@ use tokio::time::sleep;
 
 use crate::error::Error;
 
-/// Limits for a text after escaping.
+/// Limit for a text after escaping.
 const TEXT_BYTES_MAX: usize = 2000;
+/// Replaces [`TEXT_BYTES_MAX`] in the line of a refused attempt.
 const REFUSED_TEXT_BYTES_MAX: usize = 300;
+
 /// Number of an owner's refusals that are logged in each period. The others are counted.
 const REFUSAL_LINES_MAX: u64 = 10;
 const REFUSAL_PERIOD: Duration = Duration::from_secs(60);
-/// Addresses are cheap, so those beyond this number of owners count as one.
+
+/// A client can easily use many addresses. Once this many owners have a count, all further networks
+/// share the count of [`OTHER_NETWORKS`].
 const OWNERS_MAX: usize = 20;
 const OTHER_NETWORKS: Owner = Owner::Network(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
 
@@ -38,8 +42,18 @@ pub struct Difference {
     pub new: Option<String>,
 }
 
-/// The user and the outcome of an attempt. The `Debug` format escapes control characters, so a name
-/// cannot forge a line.
+impl Difference {
+    fn to_audit_text(&self) -> String {
+        let old = self.old.as_deref().unwrap_or("(none)");
+        let new = self.new.as_deref().unwrap_or("(none)");
+        format!("{}: {old} -> {new}", self.name)
+    }
+}
+
+/// An attempt to make a change or to export records, with its user and its outcome.
+///
+/// Texts from the client are logged in the `Debug` format, which escapes control characters, so a
+/// name cannot forge a line.
 pub struct Attempt<'a> {
     pub refusals: &'a Arc<RefusalCounts>,
     pub owner: &'a Owner,
@@ -58,16 +72,13 @@ pub enum Outcome<'a> {
 }
 
 impl Attempt<'_> {
-    /// `resource` is the type and the name, as in `topic/orders`.
+    /// Logs a change. `resource` is the type and the name, as in `topic/orders`.
     pub fn log_change(&self, change: &str, resource: &str, differences: &[Difference]) {
         if !self.claim_line() {
             return;
         }
-        let values = differences.iter().map(|Difference { name, old, new }| {
-            let [old, new] = [old, new].map(|value| value.as_deref().unwrap_or("(none)"));
-            format!("{name}: {old} -> {new}")
-        });
-        let values: Vec<String> = values.collect();
+
+        let values: Vec<String> = differences.iter().map(Difference::to_audit_text).collect();
         tracing::info!(
             target: AUDIT_TARGET,
             number = next_number(),
@@ -81,12 +92,13 @@ impl Attempt<'_> {
         );
     }
 
-    /// `range` describes the offsets of an export that has started. Its valid filter has a limited
-    /// size, and is logged in full.
+    /// Logs an export. `range` describes its offsets if it has started.
     pub fn log_export(&self, topic: &str, filter: &str, range: &str) {
         if !self.claim_line() {
             return;
         }
+
+        // The filter of an export that has started is valid, which limits its size.
         let filter = match self.outcome {
             Outcome::Succeeded => filter.into(),
             _ => self.shortened(filter),
@@ -106,8 +118,10 @@ impl Attempt<'_> {
 
     /// Counts a refusal. Returns whether the attempt gets a line of its own.
     fn claim_line(&self) -> bool {
-        !matches!(self.outcome, Outcome::Refused(_))
-            || self.refusals.add(self.owner) <= REFUSAL_LINES_MAX
+        match self.outcome {
+            Outcome::Succeeded | Outcome::Failed(_) => true,
+            Outcome::Refused(_) => self.refusals.add(self.owner) <= REFUSAL_LINES_MAX,
+        }
     }
 
     fn result(&self, success: &'static str) -> Cow<'_, str> {
@@ -117,11 +131,13 @@ impl Attempt<'_> {
         }
     }
 
+    /// Cuts a text so that its escaped form stays within the limit for this outcome.
     fn shortened<'t>(&self, text: &'t str) -> Cow<'t, str> {
         let bytes_max = match self.outcome {
             Outcome::Refused(_) => REFUSED_TEXT_BYTES_MAX,
             _ => TEXT_BYTES_MAX,
         };
+
         let mut escaped_bytes = 0;
         for (index, character) in text.char_indices() {
             escaped_bytes += character.escape_debug().map(char::len_utf8).sum::<usize>();
@@ -129,45 +145,58 @@ impl Attempt<'_> {
                 return format!("{}...", &text[..index]).into();
             }
         }
+
         text.into()
     }
 }
 
-/// The number of refused attempts of each owner in the current period, which starts with its first
-/// refusal.
+/// The number of refused attempts of each owner in the current period. A period starts with the
+/// first refusal of any owner.
 #[derive(Default)]
 pub struct RefusalCounts(Mutex<HashMap<Owner, u64>>);
 
 impl RefusalCounts {
-    /// Returns the new count of the owner.
+    /// Counts a refusal, and returns the new count of the owner.
     fn add(self: &Arc<Self>, owner: &Owner) -> u64 {
         let mut counts = self.0.lock();
+
         if counts.is_empty() {
-            let refusals = Arc::downgrade(self);
-            tokio::spawn(async move {
-                sleep(REFUSAL_PERIOD).await;
-                if let Some(refusals) = refusals.upgrade() {
-                    refusals.end_period();
-                }
-            });
+            self.start_period();
         }
-        let owner = match owner {
-            Owner::Network(_) if counts.len() >= OWNERS_MAX && !counts.contains_key(owner) => {
-                OTHER_NETWORKS
-            }
-            _ => owner.clone(),
+
+        let is_network = matches!(owner, Owner::Network(_));
+        let has_room = counts.len() < OWNERS_MAX || counts.contains_key(owner);
+        let owner = if is_network && !has_room {
+            OTHER_NETWORKS
+        } else {
+            owner.clone()
         };
+
         let count = counts.entry(owner).or_default();
         *count += 1;
         *count
     }
 
+    /// Spawns the timer that ends the period.
+    fn start_period(self: &Arc<Self>) {
+        let refusals = Arc::downgrade(self);
+        tokio::spawn(async move {
+            sleep(REFUSAL_PERIOD).await;
+            if let Some(refusals) = refusals.upgrade() {
+                refusals.end_period();
+            }
+        });
+    }
+
+    /// Resets the counts, and logs for each owner how many refusals had no line of their own.
     fn end_period(&self) {
         let counts = take(&mut *self.0.lock());
-        for (owner, count) in counts
-            .into_iter()
-            .filter(|(_, count)| *count > REFUSAL_LINES_MAX)
-        {
+
+        for (owner, count) in counts {
+            if count <= REFUSAL_LINES_MAX {
+                continue;
+            }
+
             let client = match owner {
                 _ if owner == OTHER_NETWORKS => "other addresses".to_owned(),
                 Owner::Network(network) => network.to_string(),
@@ -203,11 +232,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn further_addresses_share_one_count_until_the_period_ends() {
         let refusals = Arc::<RefusalCounts>::default();
+
         for _ in 0..2 {
             let counts =
                 (0..100).map(|number| refusals.add(&Owner::Network([10, 0, 0, number].into())));
             assert_eq!(counts.max(), Some(80));
             assert_eq!(refusals.add(&Owner::Principal("User:a".into())), 1);
+
             sleep(REFUSAL_PERIOD * 2).await;
         }
     }

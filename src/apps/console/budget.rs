@@ -24,6 +24,8 @@ const REQUEST_BYTES_PER_REPLICA: usize = 64;
 /// Number of requests that fit in the budget, however large the cluster is.
 const REQUESTS_MIN: usize = 32;
 
+/// The limit, and the bytes that each owner holds. An owner is a principal, or the network of a
+/// client without a login.
 pub struct Budget {
     total_bytes: usize,
     used: Mutex<Used>,
@@ -45,9 +47,11 @@ pub struct Account {
     _request: Arc<Reservation>,
 }
 
+/// Charges the reservations of one request to its owner.
 struct Limit {
     budget: Arc<Budget>,
     owner: Owner,
+    /// Whether a reservation of the request has failed.
     has_refused: AtomicBool,
 }
 
@@ -67,9 +71,11 @@ impl Budget {
             owner,
             has_refused: AtomicBool::new(false),
         });
-        let bytes = REQUEST_BYTES + replicas * REQUEST_BYTES_PER_REPLICA;
-        let request = Memory::limited_by(limit.clone())
-            .reserve(bytes.min(self.total_bytes / REQUESTS_MIN))?;
+
+        let estimate_bytes = REQUEST_BYTES + replicas * REQUEST_BYTES_PER_REPLICA;
+        let request_bytes = estimate_bytes.min(self.total_bytes / REQUESTS_MIN);
+        let request = Memory::limited_by(limit.clone()).reserve(request_bytes)?;
+
         Ok(Account {
             limit,
             _request: Arc::new(request),
@@ -78,17 +84,23 @@ impl Budget {
 }
 
 impl Limit {
+    /// Returns how many more bytes the owner may reserve.
+    ///
     /// An owner can hold as much as it leaves free: half of the budget if it is alone, and a third
-    /// if there are two. Addresses are cheap, so clients without a login together leave a quarter
-    /// to the principals.
+    /// if there are two. A client can easily use many addresses, so clients without a login
+    /// together leave a quarter to the principals.
     fn available_bytes_with(&self, used: &Used) -> usize {
         let total_bytes = self.budget.total_bytes;
         let mut free_bytes = total_bytes - used.bytes;
         if let Owner::Network(_) = self.owner {
-            free_bytes = free_bytes.min(total_bytes / 4 * 3 - used.anonymous_bytes);
+            let anonymous_bytes_max = total_bytes / 4 * 3;
+            free_bytes = free_bytes.min(anonymous_bytes_max - used.anonymous_bytes);
         }
-        let own_bytes = used.by_owner.get(&self.owner).copied().unwrap_or(0);
-        free_bytes.saturating_sub(own_bytes) / 2
+
+        // Each reserved byte adds to the held bytes and takes from the free bytes, so the two are
+        // equal after half of their difference.
+        let held_bytes = used.by_owner.get(&self.owner).copied().unwrap_or(0);
+        free_bytes.saturating_sub(held_bytes) / 2
     }
 }
 
@@ -103,23 +115,29 @@ impl MemoryLimit for Limit {
             self.has_refused.store(true, Ordering::Relaxed);
             return false;
         }
+
         used.bytes += bytes;
         if let Owner::Network(_) = self.owner {
             used.anonymous_bytes += bytes;
         }
         *used.by_owner.entry(self.owner.clone()).or_default() += bytes;
+
         true
     }
 
     fn release(&self, bytes: usize) {
         let mut used = self.budget.used.lock();
+
         used.bytes -= bytes;
         if let Owner::Network(_) = self.owner {
             used.anonymous_bytes -= bytes;
         }
+
         match used.by_owner.get_mut(&self.owner) {
-            Some(own_bytes) if *own_bytes > bytes => *own_bytes -= bytes,
-            _ => drop(used.by_owner.remove(&self.owner)),
+            Some(held_bytes) if *held_bytes > bytes => *held_bytes -= bytes,
+            _ => {
+                used.by_owner.remove(&self.owner);
+            }
         }
     }
 }
@@ -129,6 +147,7 @@ impl Account {
         &self.limit.owner
     }
 
+    /// Returns a handle with which the client crates reserve their buffers from this account.
     pub fn memory(&self) -> Memory {
         Memory::limited_by(self.limit.clone())
     }
@@ -137,8 +156,8 @@ impl Account {
         Ok(self.memory().reserve(bytes)?)
     }
 
-    /// Fails if a reservation of this request has failed. The client crates report that as a
-    /// failure of a broker.
+    /// Fails if a reservation of this request has failed. The client crates report a failed
+    /// reservation as a failure of a broker, so their error does not reveal the cause.
     pub fn check(&self) -> Result<(), Error> {
         if self.limit.has_refused.load(Ordering::Relaxed) {
             return Err(exhausted());
@@ -184,6 +203,7 @@ mod tests {
             let held = [1, 2, 3, 4].map(|number| fill(&budget, &principal(number)));
             assert_eq!(held.each_ref().map(Vec::len), [128, 64, 32, 16]);
         }
+
         assert!(budget.used.lock().by_owner.is_empty());
     }
 
@@ -193,6 +213,7 @@ mod tests {
         let held = Vec::from_iter(
             (0..200).map(|number| fill(&budget, &Owner::Network([10, 0, 0, number].into()))),
         );
+
         assert_eq!(held[0].len(), 96);
         assert_eq!(fill(&budget, &principal(1)).len(), 32);
     }
@@ -202,6 +223,7 @@ mod tests {
         let budget = Budget::new(64 << 20);
         let [large, small] =
             [usize::MAX >> 8, 0].map(|replicas| budget.admit(principal(1), replicas).unwrap());
+
         assert!(large.reserve(30 << 20).is_err() && large.check().is_err());
         assert!(small.reserve(29 << 20).is_ok() && small.check().is_ok());
     }

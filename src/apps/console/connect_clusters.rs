@@ -18,18 +18,20 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::{Code, Error, sentence};
 
-/// Age up to which a list is current, and up to which it replaces a newer one that has not arrived
-/// yet.
+/// A list up to this age is served without a new read.
 const CURRENT_AGE_MAX: Duration = Duration::from_secs(2);
+/// A list up to this age is served if the read of a newer one is late.
 const FALLBACK_AGE_MAX: Duration = Duration::from_secs(60);
 /// The topics need one request for each connector, so they are read less often than the states.
 const TOPICS_AGE_MAX: Duration = Duration::from_secs(30);
 
+/// A Kafka Connect cluster, with its REST client.
 pub struct Cluster {
     pub name: String,
     pub settings: ConnectCluster,
     /// `None` if the URL or the TLS stores are invalid.
     client: Option<Connect>,
+    /// The latest read of the list. All requests share it.
     refresh: Mutex<Option<Refresh>>,
 }
 
@@ -48,13 +50,15 @@ type Outcome = Result<Arc<Listing>, Error>;
 struct Refresh {
     started_at: Instant,
     outcome: Shared<BoxFuture<'static, Outcome>>,
+    /// The outcome of the read before this one, unless it was too old when this one started.
     previous: Option<Outcome>,
 }
 
 /// Returns the clusters by name, without connecting to them.
 pub fn open(settings: &ConsoleSettings) -> BTreeMap<String, Arc<Cluster>> {
-    let clusters = settings.connect.iter();
-    clusters
+    settings
+        .connect
+        .iter()
         .map(|(name, settings)| (name.clone(), Arc::new(Cluster::open(name, settings))))
         .collect()
 }
@@ -68,13 +72,16 @@ impl Cluster {
     fn open(name: &str, settings: &ConnectCluster) -> Self {
         let service = &settings.service;
         let password = service.password.as_deref().unwrap_or_default();
-        let basic =
-            |user: &String| format!("Basic {}", BASE64.encode(format!("{user}:{password}")));
-        let authorization = service.username.as_ref().map(basic);
-        let client = Connect::open(&key(name, "url"), service.location.clone(), authorization)
-            .inspect_err(
-                |error| tracing::warn!(%error, "the console cannot use a Kafka Connect cluster"),
-            );
+        let authorization = service.username.as_ref().map(|user| {
+            let credentials = BASE64.encode(format!("{user}:{password}"));
+            format!("Basic {credentials}")
+        });
+
+        let client = Connect::open(&key(name, "url"), service.location.clone(), authorization);
+        if let Err(error) = &client {
+            tracing::warn!(%error, "the console cannot use a Kafka Connect cluster");
+        }
+
         Self {
             name: name.to_owned(),
             settings: settings.clone(),
@@ -83,6 +90,7 @@ impl Cluster {
         }
     }
 
+    /// Returns the REST client. Fails if the settings of the cluster are invalid.
     pub fn client(&self) -> Result<&Connect, Error> {
         self.client.as_ref().ok_or_else(|| {
             let name = &self.name;
@@ -98,6 +106,7 @@ impl Cluster {
         if self.settings.allows_editing {
             return Ok(());
         }
+
         let why = format!(
             "Creating and editing connectors is switched off, because their settings can run code \
              on the workers. Set {}=true.",
@@ -108,7 +117,9 @@ impl Cluster {
 
     /// Converts the error of a call to this cluster.
     pub fn error(&self, error: ConnectError) -> Error {
-        let (name, text) = (&self.name, sentence(&error.to_string()));
+        let name = &self.name;
+        let text = sentence(&error.to_string());
+
         match error {
             ConnectError::InvalidName(_) => Error::invalid(text),
             ConnectError::ContainsMask(_) => Error::invalid(format!("The value of {error}.")),
@@ -144,34 +155,43 @@ impl Cluster {
     /// otherwise the previous one. Does not wait for a cluster whose previous request has failed.
     pub async fn listing(self: &Arc<Self>, wait: Duration) -> Outcome {
         let refresh = self.refresh();
-        let outcome = match refresh.previous {
-            Some(Err(_)) => refresh.outcome.now_or_never(),
-            _ => timeout_at(refresh.started_at + wait, refresh.outcome)
-                .await
-                .ok(),
+        let current = if matches!(refresh.previous, Some(Err(_))) {
+            refresh.outcome.now_or_never()
+        } else {
+            let deadline = refresh.started_at + wait;
+            timeout_at(deadline, refresh.outcome).await.ok()
         };
-        outcome.or(refresh.previous).unwrap_or_else(|| {
+
+        let Some(outcome) = current.or(refresh.previous) else {
             let why = format!("Connect cluster {} has not responded yet.", self.name);
-            Err(Error::new(Code::Unavailable, why))
-        })
+            return Err(Error::new(Code::Unavailable, why));
+        };
+        outcome
     }
 
     /// Starts to read the list, unless a read is running or has started recently.
     fn refresh(self: &Arc<Self>) -> Refresh {
         let mut latest = self.refresh.lock();
+
         let mut previous = None;
         if let Some(refresh) = latest.as_ref() {
             let age = refresh.started_at.elapsed();
-            match refresh.outcome.peek() {
-                Some(outcome) if age > CURRENT_AGE_MAX => {
-                    previous = (age < FALLBACK_AGE_MAX).then(|| outcome.clone());
-                }
-                _ => return refresh.clone(),
+            let Some(outcome) = refresh.outcome.peek() else {
+                return refresh.clone();
+            };
+            if age <= CURRENT_AGE_MAX {
+                return refresh.clone();
+            }
+            if age < FALLBACK_AGE_MAX {
+                previous = Some(outcome.clone());
             }
         }
-        let read = self.clone().read(previous.clone().and_then(Result::ok));
-        let outcome = read.boxed().shared();
+
+        // The task completes the read even if no request waits for it any longer.
+        let previous_listing = previous.clone().and_then(Result::ok);
+        let outcome = self.clone().read(previous_listing).boxed().shared();
         tokio::spawn(outcome.clone());
+
         let refresh = Refresh {
             started_at: Instant::now(),
             outcome,
@@ -180,12 +200,15 @@ impl Cluster {
         latest.insert(refresh).clone()
     }
 
+    /// Reads the connectors. Reuses the topics of `previous` if they are recent and the number of
+    /// connectors is unchanged.
     async fn read(self: Arc<Self>, previous: Option<Arc<Listing>>) -> Outcome {
         let client = self.client()?;
         let connectors = client
             .connectors()
             .await
             .map_err(|error| self.error(error))?;
+
         let reusable = previous.filter(|previous| {
             previous.topics_read_at.elapsed() < TOPICS_AGE_MAX
                 && previous.connectors.len() == connectors.len()
@@ -197,6 +220,7 @@ impl Cluster {
                 (topics.map_err(|error| self.error(error)), Instant::now())
             }
         };
+
         Ok(Arc::new(Listing {
             connectors,
             topics,

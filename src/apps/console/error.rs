@@ -39,14 +39,15 @@ pub enum Code {
     Internal,
 }
 
+// The error of a request. Errors of the client crates convert to it, so handlers can use `?`.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Error {
     pub code: Code,
     /// Complete sentences, which the page shows unchanged.
-    #[serde(serialize_with = "shortened")]
+    #[serde(serialize_with = "serialize_shortened")]
     pub message: String,
-    #[serde(serialize_with = "by_name")]
+    #[serde(serialize_with = "serialize_name")]
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub kafka_error: Option<ErrorCode>,
     pub retry_after_s: Option<u32>,
@@ -70,13 +71,12 @@ impl Error {
         Self::new(Code::LoginRequired, "Log in to continue.")
     }
 
+    /// Returns an error with a `Retry-After` header. `what` is a noun in the plural.
     pub fn too_many_requests(what: &str, retry_after_s: u32) -> Self {
+        let message = format!("Too many {what}. Try again in {retry_after_s} s.");
         Self {
             retry_after_s: Some(retry_after_s),
-            ..Self::new(
-                Code::TooManyRequests,
-                format!("Too many {what}. Try again in {retry_after_s} s."),
-            )
+            ..Self::new(Code::TooManyRequests, message)
         }
     }
 
@@ -105,11 +105,15 @@ impl Error {
     }
 }
 
-fn shortened<S: Serializer>(message: &str, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(&message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)])
+fn serialize_shortened<S: Serializer>(message: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    let end = message.floor_char_boundary(MESSAGE_BYTES_MAX);
+    serializer.serialize_str(&message[..end])
 }
 
-fn by_name<S: Serializer>(code: &Option<ErrorCode>, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_name<S: Serializer>(
+    code: &Option<ErrorCode>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     code.map(ErrorCode::name).serialize(serializer)
 }
 
@@ -144,11 +148,13 @@ impl From<&ClientError> for Error {
             ) => Code::NotFound,
             Some(ErrorCode::TopicAlreadyExists | ErrorCode::NonEmptyGroup) => Code::Conflict,
             Some(ErrorCode::UnknownServerError) => Code::Internal,
+            // The broker has rejected the request, and a retry would not help.
             Some(_) if matches!(error, ClientError::Api(_)) && !error.is_temporary() => {
                 Code::InvalidRequest
             }
             _ => Code::Unavailable,
         };
+
         Self {
             kafka_error: error.code(),
             ..Self::new(code, sentence(&error.to_string()))
@@ -190,7 +196,8 @@ impl From<RegistryError> for Error {
     }
 }
 
-/// Converts a message of the client crates, which starts in lower case and has no full stop.
+/// Turns a message of the client crates, which starts in lower case and has no full stop, into a
+/// sentence.
 pub fn sentence(text: &str) -> String {
     let mut characters = text.trim_end_matches('.').chars();
     let first = characters.next().unwrap_or(' ').to_ascii_uppercase();
@@ -212,6 +219,7 @@ impl IntoResponse for Error {
                 .headers_mut()
                 .insert(header::RETRY_AFTER, HeaderValue::from(delay_s));
         }
+
         response
     }
 }

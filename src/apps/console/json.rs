@@ -16,10 +16,8 @@ use crate::error::Error;
 /// numbers.
 pub fn to_vec(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    value.serialize(&mut Serializer::with_formatter(
-        &mut bytes,
-        QuoteLongs::default(),
-    ))?;
+    let mut serializer = Serializer::with_formatter(&mut bytes, QuoteLongs::default());
+    value.serialize(&mut serializer)?;
     Ok(bytes)
 }
 
@@ -34,13 +32,12 @@ pub fn to_reserved(
     suffix: &[u8],
 ) -> Result<Bytes, Error> {
     write_reserved(account, suffix, &|output| {
-        value.serialize(&mut Serializer::with_formatter(
-            output,
-            QuoteLongs::default(),
-        ))
+        let mut serializer = Serializer::with_formatter(output, QuoteLongs::default());
+        value.serialize(&mut serializer)
     })
 }
 
+/// The part of [`to_reserved`] that does not depend on the type of the value.
 fn write_reserved(
     account: &Account,
     suffix: &[u8],
@@ -52,18 +49,22 @@ fn write_reserved(
             Error::internal()
         })
     };
+
+    // Without a buffer, this pass only counts.
     let mut output = Output::default();
     write(&mut output)?;
     let reservation = account.reserve(output.size_bytes + suffix.len())?;
+
     output.bytes = Some(Vec::with_capacity(reservation.bytes()));
     write(&mut output)?;
     let mut bytes = output.bytes.unwrap_or_default();
     bytes.extend_from_slice(suffix);
+
     Ok(reservation.attach(bytes.into()))
 }
 
-/// Counts the written bytes if it has no buffer. Both passes use this type, so each serializer is
-/// compiled once.
+/// A writer that fills its buffer, or only counts the bytes if it has none. Both passes use this
+/// type, so each serializer is compiled once.
 #[derive(Default)]
 struct Output {
     bytes: Option<Vec<u8>>,
@@ -93,7 +94,7 @@ fn with_content_type(bytes: Bytes) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], bytes).into_response()
 }
 
-/// Returns a response whose size no client can choose.
+/// Returns a response outside the budget. Use it only for values whose size no client can choose.
 pub fn response(value: &impl Serialize) -> Response {
     match to_vec(value) {
         Ok(bytes) => with_content_type(bytes.into()),
@@ -104,9 +105,11 @@ pub fn response(value: &impl Serialize) -> Response {
     }
 }
 
+/// A formatter that writes each `i64` as a string.
 #[derive(Default)]
 struct QuoteLongs {
-    /// Whether the quotes have been written, as for the key of a map.
+    /// Whether the serializer has written the opening quote itself, as it does for the key of a
+    /// map.
     is_in_string: bool,
 }
 
@@ -156,6 +159,7 @@ mod tests {
         );
         let expected = r#"["9223372036854775807",1,2,{"3":"-4"}]"#;
         assert_eq!(to_vec(&value).unwrap(), expected.as_bytes());
+
         let read = |text: &str| serde_json::from_str::<Long>(text).ok();
         assert_eq!(
             read(r#""9007199254740993""#),

@@ -8,15 +8,31 @@ use ottla_config::{ConsoleSettings, keys};
 
 use crate::error::{Code, Error};
 
+/// A message type, with the descriptor set that defines it.
 #[derive(Clone)]
 pub struct ProtobufType {
     pub set: Arc<DescriptorSet>,
     pub message: ProtobufMessage,
 }
 
-/// A topic, or a prefix and `*`, with its type. The type is `None` if it could not be loaded.
-type Entry = (String, Option<ProtobufType>);
+/// The configured type of one or more topics.
+struct Entry {
+    /// A topic, or a prefix followed by `*`.
+    pattern: String,
+    /// `None` if the type could not be loaded.
+    loaded: Option<ProtobufType>,
+}
 
+impl Entry {
+    fn matches(&self, topic: &str) -> bool {
+        match self.pattern.strip_suffix('*') {
+            Some(prefix) => topic.starts_with(prefix),
+            None => topic == self.pattern,
+        }
+    }
+}
+
+/// The configured types of keys and of values. The first entry that matches a topic applies.
 pub struct ProtobufTypes {
     keys: Vec<Entry>,
     values: Vec<Entry>,
@@ -30,20 +46,26 @@ impl ProtobufTypes {
             let key = keys::OTTLA_CONSOLE_PROTOBUF_DESCRIPTOR_SET.name();
             tracing::warn!(key, path, %error, "the console cannot use the Protobuf descriptor set");
         };
-        let set = path.and_then(|path| read(path).map_err(warn).ok());
-        let load = |(topic, name): &(String, String)| {
-            let found = set.clone().and_then(|set| {
-                let message = set
-                    .message(name)
-                    .map_err(|error| warn(error.to_string()))
-                    .ok()?;
-                Some(ProtobufType { set, message })
-            });
-            (topic.clone(), found)
+        let set = path.and_then(|path| read_descriptor_set(path).map_err(warn).ok());
+
+        let load_type = |name: &str| {
+            let set = set.clone()?;
+            match set.message(name) {
+                Ok(message) => Some(ProtobufType { set, message }),
+                Err(error) => {
+                    warn(error.to_string());
+                    None
+                }
+            }
         };
+        let entry = |(pattern, name): &(String, String)| Entry {
+            pattern: pattern.clone(),
+            loaded: load_type(name),
+        };
+
         Self {
-            keys: settings.protobuf_key_types.iter().map(load).collect(),
-            values: settings.protobuf_value_types.iter().map(load).collect(),
+            keys: settings.protobuf_key_types.iter().map(entry).collect(),
+            values: settings.protobuf_value_types.iter().map(entry).collect(),
         }
     }
 
@@ -51,23 +73,21 @@ impl ProtobufTypes {
     /// be loaded.
     pub fn find(&self, topic: &str, is_key: bool) -> Result<Option<&ProtobufType>, Error> {
         let entries = if is_key { &self.keys } else { &self.values };
-        let matches = |pattern: &str| match pattern.strip_suffix('*') {
-            Some(prefix) => topic.starts_with(prefix),
-            None => topic == pattern,
+        let Some(entry) = entries.iter().find(|entry| entry.matches(topic)) else {
+            return Ok(None);
         };
-        match entries.iter().find(|(pattern, _)| matches(pattern)) {
-            Some((_, None)) => {
-                let why = format!(
-                    "Failed to load the Protobuf type of topic {topic}. See the log of this node."
-                );
-                Err(Error::new(Code::Unavailable, why))
-            }
-            entry => Ok(entry.and_then(|(_, found)| found.as_ref())),
-        }
+
+        let Some(loaded) = &entry.loaded else {
+            let why = format!(
+                "Failed to load the Protobuf type of topic {topic}. See the log of this node."
+            );
+            return Err(Error::new(Code::Unavailable, why));
+        };
+        Ok(Some(loaded))
     }
 }
 
-fn read(path: &str) -> Result<Arc<DescriptorSet>, String> {
+fn read_descriptor_set(path: &str) -> Result<Arc<DescriptorSet>, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
     let set = DescriptorSet::parse(&bytes).map_err(|error| error.to_string())?;
     Ok(Arc::new(set))

@@ -29,8 +29,8 @@ pub struct Item(pub Bytes);
 /// Encoded items. An error ends the stream.
 pub type ItemStream = BoxStream<'static, Result<Item, Error>>;
 
-/// The result of work on another thread. Without its type, the channels and futures that carry it
-/// are compiled once.
+/// The result of work on another thread. Its type is erased, so that the channels and futures that
+/// carry it are compiled once.
 pub type AnyValue = Box<dyn Any + Send>;
 
 /// Restores the type of a result.
@@ -41,9 +41,11 @@ pub fn downcast<T: 'static>(result: Result<AnyValue, Error>) -> Result<T, Error>
     }
 }
 
+/// Runs futures on a limited number of blocking threads. Clones share that limit.
 #[derive(Clone)]
 pub struct ScanThreads(Arc<BlockingPermits>);
 
+/// The waker of a scan. `Notify` stores a wake-up that arrives while the scan is being polled.
 #[derive(Default)]
 struct Woken(Notify);
 
@@ -74,6 +76,7 @@ impl ScanThreads {
         downcast(self.run_boxed(owner, scan).await)
     }
 
+    /// Polls a scan until it is ready. Each poll is one turn, and needs a permit.
     async fn run_boxed(
         &self,
         owner: &Owner,
@@ -82,7 +85,10 @@ impl ScanThreads {
         let woken = Arc::new(Woken::default());
         loop {
             let waker = Waker::from(woken.clone());
-            let turn = self.0.acquire(owner).await.run(move || {
+            let permit = self.0.acquire(owner).await;
+
+            // The scan moves to the thread for one poll, and returns with the result.
+            let turn = permit.run(move || {
                 let poll = background::run(|| scan.as_mut().poll(&mut Context::from_waker(&waker)));
                 (poll, scan)
             });
@@ -90,6 +96,7 @@ impl ScanThreads {
                 (Poll::Ready(result), _) => return result,
                 (Poll::Pending, pending) => scan = pending,
             }
+
             woken.0.notified().await;
         }
     }
@@ -115,21 +122,29 @@ impl ScanThreads {
         scan: BoxFuture<'static, Result<(), Error>>,
         receiver: mpsc::Receiver<Item>,
     ) -> ItemStream {
-        let (threads, mut task) = (self.clone(), JoinSet::new());
         // A stream is not polled while its browser does not read. Without a task, the scan could
-        // keep a permit meanwhile.
+        // keep a permit meanwhile. Dropping the set aborts the task.
+        let mut task = JoinSet::new();
+        let threads = self.clone();
         task.spawn(async move { threads.run(&owner, scan).await });
+
         let items = unfold((receiver, task), |(mut receiver, mut task)| async move {
             let item = match receiver.recv().await {
                 Some(item) => Ok(item),
-                None => Err(task
-                    .join_next()
-                    .await?
-                    .map_or_else(|_| Some(Error::internal()), Result::err)?),
+                None => Err(error_of_scan(&mut task).await?),
             };
             Some((item, (receiver, task)))
         });
         items.boxed()
+    }
+}
+
+/// Waits for the end of a scan. Returns `None` if it has succeeded, or if an earlier call has
+/// returned its error.
+async fn error_of_scan(task: &mut JoinSet<Result<(), Error>>) -> Option<Error> {
+    match task.join_next().await? {
+        Ok(result) => result.err(),
+        Err(_) => Some(Error::internal()),
     }
 }
 
@@ -162,12 +177,14 @@ mod tests {
                 }
             })
         };
+
         let mut streams: Vec<_> = std::iter::repeat_n(alive, 50).map(endless).collect();
         for _ in 0..3 {
             for stream in &mut streams {
                 assert!(usize::from(stream.next().await.unwrap().unwrap().0[0]) < THREADS_MAX);
             }
         }
+
         drop(streams);
         assert_eq!(ended.recv().await, None);
     }
@@ -178,6 +195,7 @@ mod tests {
             let _ = sender.send(Item("1".into())).await;
             Err(Error::internal())
         });
+
         assert_eq!(
             items.map(|item| item.is_ok()).collect::<Vec<_>>().await,
             [true, false]

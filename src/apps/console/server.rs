@@ -26,11 +26,15 @@ impl Console {
             addresses: Vec::new(),
             tasks: JoinSet::new(),
         };
+
+        // The subscriptions of any console in the cluster expire, so this task also runs without a
+        // listener.
         if sources.node.config.is_broker {
             let removal =
                 remove_expired_subscriptions(sources.node.clone(), sources.service.clone());
             console.tasks.spawn(removal);
         }
+
         if settings.listeners.is_empty() {
             return console;
         }
@@ -38,6 +42,7 @@ impl Console {
             warn!("web console disabled: the operating system provides no random numbers");
             return console;
         };
+
         let tls = settings.tls_listener.clone().map(|listener| Tls::Listener {
             // As for Kafka clients, a certificate does not determine the principal on a SASL_SSL
             // listener.
@@ -51,10 +56,16 @@ impl Console {
             trusted_proxies: settings.trusted_proxies.as_slice().into(),
             tls,
         };
+
         let (addresses, failures) = listen(&settings.listeners, &site, &mut console.tasks).await;
         for (listener, error) in failures {
-            warn!(%listener, %error, "web console disabled: cannot listen on an address of ottla.console.listeners");
+            warn!(
+                %listener,
+                %error,
+                "web console disabled: cannot listen on an address of ottla.console.listeners"
+            );
         }
+
         Self {
             addresses,
             ..console

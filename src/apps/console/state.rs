@@ -17,9 +17,11 @@ use crate::login::{Backoff, Oidc, Sessions};
 use crate::protobuf_types::ProtobufTypes;
 use crate::scan_threads::ScanThreads;
 
-/// Maximum number of threads that check logins, and of threads that compute responses.
+/// Maximum number of threads that check logins.
 const LOGIN_THREADS_MAX: usize = 2;
+/// Maximum number of threads that compute responses.
 const WORK_THREADS_MAX: usize = 2;
+/// Maximum number of requests that observe the cluster or plan for the balancer at the same time.
 const PLANS_MAX: usize = 2;
 
 pub struct State {
@@ -27,17 +29,24 @@ pub struct State {
     pub settings: ConsoleSettings,
     /// Kafka Connect clusters by name.
     pub connect: BTreeMap<String, Arc<Cluster>>,
+
+    // Logins.
     pub sessions: Sessions,
     pub backoff: Backoff,
     pub oidc: Option<Oidc>,
+
+    // Decoding of records.
     /// The schema registry, or the error for routes that need one.
     pub registry: Result<Arc<Registry>, Error>,
     pub decoder: Decoder,
     pub protobuf_types: ProtobufTypes,
+
+    // Limits on the resources that requests can use.
     pub scans: ScanThreads,
     pub refusals: Arc<RefusalCounts>,
     pub budget: Arc<Budget>,
-    /// An observation and a plan of the balancer need hundreds of megabytes in a large cluster.
+    /// Permits for observations and plans of the balancer, which need hundreds of megabytes in a
+    /// large cluster.
     pub plans: FairSemaphore,
     /// Separate from `work_permits`, so that unauthenticated clients cannot delay the pages of
     /// users.
@@ -49,6 +58,7 @@ impl State {
     /// Returns `None` if the operating system provides no random numbers.
     pub fn new(node: Arc<Node>, settings: &ConsoleSettings) -> Option<Self> {
         let registry = open_registry(settings);
+
         Some(Self {
             connect: connect_clusters::open(settings),
             sessions: Sessions::new(node.config.node_id)?,
@@ -80,11 +90,13 @@ fn open_registry(settings: &ConsoleSettings) -> Result<Arc<Registry>, Error> {
         let why = format!("No schema registry is configured. Set {key}.");
         return Err(Error::new(Code::Disabled, why));
     };
-    Registry::of_service(key, service)
-        .map(Arc::new)
-        .map_err(|error| {
+
+    match Registry::of_service(key, service) {
+        Ok(registry) => Ok(Arc::new(registry)),
+        Err(error) => {
             tracing::warn!(%error, "the console cannot use the schema registry");
             let why = "The settings of the schema registry are invalid. See the log of this node.";
-            Error::new(Code::Unavailable, why)
-        })
+            Err(Error::new(Code::Unavailable, why))
+        }
+    }
 }

@@ -25,6 +25,7 @@ const TYPES: [(&str, &str); 10] = [
     ("woff2", "font/woff2"),
 ];
 
+/// An embedded file. `build.rs` generates the values.
 struct File {
     /// Relative to `web/`.
     path: &'static str,
@@ -41,17 +42,19 @@ pub async fn respond(
 ) -> Option<Response> {
     let path = relative(path)?;
     let (_, extension) = path.rsplit_once('.')?;
-    let &(_, content_type) = TYPES.iter().find(|(known, _)| *known == extension)?;
+    let &(_, content_type) = TYPES.iter().find(|(served, _)| *served == extension)?;
+
     let response = match directory {
-        Some(directory) => tokio::fs::read(directory.join(path))
-            .await
-            .ok()?
-            .into_response(),
-        None => FILES
-            .iter()
-            .find(|file| file.path == path)?
-            .respond(headers),
+        Some(directory) => {
+            let content = tokio::fs::read(directory.join(path)).await.ok()?;
+            content.into_response()
+        }
+        None => {
+            let file = FILES.iter().find(|file| file.path == path)?;
+            file.respond(headers)
+        }
     };
+
     Some(([(header::CONTENT_TYPE, content_type)], response).into_response())
 }
 
@@ -65,11 +68,14 @@ fn relative(path: &str) -> Option<&str> {
 }
 
 impl File {
+    /// Returns the content in the best encoding that the browser accepts, or status 304 if the
+    /// browser has it already.
     fn respond(&self, request: &HeaderMap) -> Response {
         let entries = |name: header::HeaderName| {
             let value = request.get(name).and_then(|value| value.to_str().ok());
             value.unwrap_or_default().split(',').map(str::trim)
         };
+
         let mut response = if entries(header::IF_NONE_MATCH).any(|etag| etag == self.etag) {
             StatusCode::NOT_MODIFIED.into_response()
         } else if entries(header::ACCEPT_ENCODING).any(|encoding| encoding == "gzip") {
@@ -77,6 +83,9 @@ impl File {
         } else {
             self.plain.into_response()
         };
+
+        // With `no-cache`, a browser checks the ETag before each use, so it sees an upgrade at
+        // once.
         for (name, value) in [
             (header::ETAG, self.etag),
             (header::CACHE_CONTROL, "no-cache"),
@@ -86,6 +95,7 @@ impl File {
                 .headers_mut()
                 .insert(name, HeaderValue::from_static(value));
         }
+
         response
     }
 }
@@ -116,6 +126,7 @@ mod tests {
                 )
             })
             .collect();
+
         let sha256 = |bytes: &[u8]| {
             Sha256::digest(bytes)
                 .iter()
@@ -128,6 +139,7 @@ mod tests {
             .filter_map(|file| Some((file.path.strip_prefix("vendor/")?, sha256(file.plain))))
             .collect();
         embedded.remove("vendor.json");
+
         assert_eq!(embedded, listed);
     }
 
@@ -139,14 +151,18 @@ mod tests {
         let lines = text
             .lines()
             .filter(|line| !line.trim_start().starts_with('*'));
+
         let links = lines.flat_map(|line| {
             prefixes
                 .iter()
                 .filter_map(move |prefix| line.split_once(prefix))
         });
-        let links = links.filter_map(|(_, rest)| rest.split('"').next());
-        let links = links.filter(|link| path == "index.html" || link.starts_with('.'));
-        links.map(|link| resolve(path, link)).collect()
+
+        links
+            .filter_map(|(_, rest)| rest.split('"').next())
+            .filter(|link| path == "index.html" || link.starts_with('.'))
+            .map(|link| resolve(path, link))
+            .collect()
     }
 
     fn resolve(base: &str, link: &str) -> String {
@@ -168,6 +184,7 @@ mod tests {
         let (_, screens) = registry.split_once("export const screens").unwrap();
         let (_, first) = screens.split_once("import(\"./").unwrap();
         let first_screen = first.split('"').next().unwrap();
+
         let mut pending = vec!["index.html".to_owned(), first_screen.to_owned()];
         let mut loaded = BTreeSet::new();
         while let Some(path) = pending.pop() {
@@ -175,6 +192,7 @@ mod tests {
                 pending.extend(dependencies(&path));
             }
         }
+
         assert!(loaded.contains("vendor/htm/htm.module.js") && loaded.contains("ui/shell.js"));
         let bytes: usize = loaded.iter().map(|path| file(path).gzip.len()).sum();
         assert!(bytes <= 100_000, "{bytes} compressed bytes: {loaded:?}");

@@ -11,9 +11,13 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::router::{Access, Call, Omission, Route};
 
+/// Maximum number of metrics in one request.
 const METRICS_MAX: usize = 8;
 /// Number of steps in a day, the longer of the two ranges.
 const STEPS_MAX: i64 = 720;
+
+/// Time that the brokers get to sample a step after its end.
+const SAMPLE_DELAY_MS: i64 = SAMPLE_INTERVAL_MS / 5;
 
 pub fn routes() -> Vec<Route> {
     let access = Access::requires(Describe, Resource::Cluster, |_| CLUSTER)
@@ -55,40 +59,19 @@ struct Line {
     values: Vec<Option<f64>>,
 }
 
-async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
-    let wanted = Query {
-        series: series_names(&call, &query)?,
-        range: query.range,
-        ..Query::default()
-    };
-    let (mut activity, mut omissions) = call.activity(&call.client().await?, &wanted).await?;
-    if let Some(id) = query.broker {
-        activity.brokers.retain(|broker| broker.broker == id);
-        omissions.retain(|omission| omission.broker == Some(id));
-    }
-    let found: Vec<_> = wanted
-        .series
-        .iter()
-        .flat_map(|name| combined_or_by_broker(&activity, name))
-        .collect();
-    let step_ms = query.range.step_ms();
-    let first = found
-        .iter()
-        .map(|(_, series)| series.start_ms / step_ms)
-        .min();
-    // The latest step that all brokers have sampled completely. A later one would look like a drop
-    // in traffic.
-    let end = (call.ctx.node.clock.now_ms() - SAMPLE_INTERVAL_MS / 5) / step_ms;
-    let steps = first.unwrap_or(end).max(end - STEPS_MAX)..end;
-    let times_ms: Vec<i64> = steps.map(|step| step * step_ms).collect();
-    let lines = found.into_iter().map(|(broker, mut series)| {
+impl Line {
+    /// Reads a series at the given times. Counters and sums of offsets become rates per second,
+    /// except for the number of rebalances.
+    fn new(broker: Option<i32>, mut series: Series, times_ms: &[i64], step_ms: i64) -> Self {
         let metric = series.name.metric;
-        if matches!(
+        let is_sum_of_offsets = matches!(
             metric,
             Metric::GroupCommittedOffsets | Metric::GroupEndOffsets
-        ) {
+        );
+        if is_sum_of_offsets {
             series.values = rates(&series);
         }
+
         let is_rate = metric.is_counter() && metric != Metric::GroupRebalances;
         let divisor = if is_rate {
             step_ms as f64 / 1000.0
@@ -97,21 +80,61 @@ async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
         };
         let values = times_ms
             .iter()
-            .map(|time_ms| Some(series.value_at(*time_ms)? / divisor));
-        Line {
+            .map(|time_ms| Some(series.value_at(*time_ms)? / divisor))
+            .collect();
+
+        let directory = match metric.subject() {
+            Subject::Disk => series.name.subject,
+            Subject::Node | Subject::Topic | Subject::Group => None,
+        };
+        Self {
             metric,
             broker,
-            values: values.collect(),
-            directory: series
-                .name
-                .subject
-                .filter(|_| metric.subject() == Subject::Disk),
+            directory,
+            values,
         }
-    });
+    }
+}
+
+async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
+    let activity_query = Query {
+        series: series_names(&call, &query)?,
+        range: query.range,
+        ..Query::default()
+    };
+    let (mut activity, mut omissions) = call
+        .activity(&call.client().await?, &activity_query)
+        .await?;
+
+    if let Some(id) = query.broker {
+        activity.brokers.retain(|broker| broker.broker == id);
+        omissions.retain(|omission| omission.broker == Some(id));
+    }
+    let all_series: Vec<_> = activity_query
+        .series
+        .iter()
+        .flat_map(|name| combined_or_by_broker(&activity, name))
+        .collect();
+
+    // The lines end with the latest step that all brokers have sampled completely. A later one
+    // would look like a drop in traffic.
+    let step_ms = query.range.step_ms();
+    let end_step = (call.ctx.node.clock.now_ms() - SAMPLE_DELAY_MS) / step_ms;
+    let oldest_step = all_series
+        .iter()
+        .map(|(_, series)| series.start_ms / step_ms)
+        .min();
+    let start_step = oldest_step.unwrap_or(end_step).max(end_step - STEPS_MAX);
+    let times_ms: Vec<i64> = (start_step..end_step).map(|step| step * step_ms).collect();
+
+    let lines = all_series
+        .into_iter()
+        .map(|(broker, series)| Line::new(broker, series, &times_ms, step_ms))
+        .collect();
     Ok(History {
-        series: lines.collect(),
         times_ms,
         step_ms,
+        series: lines,
         omissions,
     })
 }
@@ -125,8 +148,10 @@ fn series_names(call: &Call, query: &HistoryQuery) -> Result<Vec<SeriesName>, Er
                 "Request at most {METRICS_MAX} metrics."
             )));
         }
+
         let metric = Metric::deserialize(StrDeserializer::<ValueError>::new(text))
             .map_err(|_| Error::invalid(format!("There is no metric {text}.")))?;
+
         let resource = match metric.subject() {
             Subject::Topic => Some(Resource::Topic),
             Subject::Group => Some(Resource::Group),
@@ -144,8 +169,10 @@ fn series_names(call: &Call, query: &HistoryQuery) -> Result<Vec<SeriesName>, Er
                 Some(subject.clone())
             }
         };
+
         names.push(SeriesName { metric, subject });
     }
+
     Ok(names)
 }
 
@@ -157,28 +184,39 @@ fn combined_or_by_broker(
     if let Some(combined) = activity.series(name) {
         return vec![(None, combined)];
     }
-    let mut found = Vec::new();
+
+    let mut by_broker = Vec::new();
     for broker in &activity.brokers {
-        let own = broker
-            .series
-            .iter()
-            .filter(|series| series.name.metric == name.metric);
-        found.extend(own.map(|series| (Some(broker.broker), series.clone())));
+        for series in &broker.series {
+            if series.name.metric == name.metric {
+                by_broker.push((Some(broker.broker), series.clone()));
+            }
+        }
     }
-    found
+    by_broker
 }
 
 /// Returns the growth per second of a sum of offsets since its previous sample. A reset to earlier
 /// offsets has no rate.
 fn rates(sums: &Series) -> Vec<Option<f64>> {
-    let mut previous: Option<(u32, f64)> = None;
-    let rates = (0_u32..).zip(&sums.values).map(|(step, sum)| {
-        let sum = (*sum)?;
-        let (earlier_step, earlier_sum) = previous.replace((step, sum))?;
-        let seconds = f64::from(step - earlier_step) * sums.step_ms as f64 / 1000.0;
-        (sum >= earlier_sum).then(|| (sum - earlier_sum) / seconds)
-    });
-    rates.collect()
+    let mut rates = vec![None; sums.values.len()];
+    let mut previous: Option<(usize, f64)> = None;
+
+    for (step, sum) in sums.values.iter().enumerate() {
+        let Some(sum) = *sum else {
+            continue;
+        };
+
+        if let Some((previous_step, previous_sum)) = previous
+            && sum >= previous_sum
+        {
+            let seconds = (step - previous_step) as f64 * sums.step_ms as f64 / 1000.0;
+            rates[step] = Some((sum - previous_sum) / seconds);
+        }
+        previous = Some((step, sum));
+    }
+
+    rates
 }
 
 #[cfg(test)]
@@ -203,6 +241,7 @@ mod tests {
                 Some(0.0),
             ],
         };
+
         assert_eq!(
             rates(&sums),
             [None, Some(5.0), None, Some(2.0), None, Some(0.0)]

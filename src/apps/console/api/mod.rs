@@ -1,4 +1,6 @@
-//! The routes below `api/v1/`. `docs/developing/console-api.md` describes their fields.
+//! The routes below `api/v1/`. `docs/console-api.json` describes their fields. A test generates
+//! that file from the route table, and from the types that derive `JsonSchema` with their doc
+//! comments.
 //!
 //! To add a route, write its handler, add it with its `Access` to the `routes` of its module, and
 //! add its comparison with the Kafka API to `tests/it/console/permissions/`. [`topics`] and

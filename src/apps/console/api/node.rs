@@ -4,7 +4,7 @@
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_api::endpoints::answers_with_own_address;
 use ottla_config::Address;
-use ottla_metadata::image::Image;
+use ottla_metadata::image::{Endpoint, Image};
 use serde::Serialize;
 
 use crate::error::Error;
@@ -15,12 +15,8 @@ const BOOTSTRAP_SERVERS_MAX: usize = 3;
 
 pub fn routes() -> Vec<Route> {
     let access = Access::filtered_by(Operation::Describe, Resource::Cluster).also_on_controllers();
-    vec![Route::get(
-        "node",
-        "List the brokers and the voters",
-        access,
-        get,
-    )]
+    let summary = "List the brokers and the voters";
+    vec![Route::get("node", summary, access, get)]
 }
 
 #[derive(Serialize)]
@@ -63,68 +59,91 @@ struct Quorum {
 }
 
 async fn get(call: Call, _: NoInput) -> Result<Nodes, Error> {
-    let (node, image) = (&call.ctx.node, call.ctx.image());
+    let node = &call.ctx.node;
+    let image = call.ctx.image();
     let may_describe = call.allows_on_cluster(Operation::Describe);
-    let brokers = image.brokers.values().map(|broker| {
-        let endpoints = broker
-            .endpoints
-            .iter()
-            .filter(|_| may_describe)
-            .map(|endpoint| {
-                let (host, port) = (endpoint.host.clone(), endpoint.port);
-                Address { host, port }.to_string()
-            });
-        Broker {
+
+    let brokers = image
+        .brokers
+        .values()
+        .map(|broker| Broker {
             id: broker.id,
             rack: broker.rack.clone(),
             is_fenced: broker.fenced,
-            endpoints: endpoints.collect(),
-        }
-    });
+            endpoints: if may_describe {
+                broker.endpoints.iter().map(address_text).collect()
+            } else {
+                Vec::new()
+            },
+        })
+        .collect();
+    let listeners = if may_describe {
+        client_listeners(&call, &image)
+    } else {
+        Vec::new()
+    };
+
+    // The voters of a static quorum are only in the configuration.
     let voters: Vec<i32> = if image.voters.is_empty() {
         node.config.voters.iter().map(|voter| voter.id).collect()
     } else {
         image.voters.iter().map(|voter| voter.id).collect()
     };
     let leader_id = Some(node.controller.quorum().leader_id).filter(|id| *id >= 0);
-    let brokers = brokers.collect();
-    let listeners = may_describe.then(|| client_listeners(&call, &image));
+
     Ok(Nodes {
         brokers,
-        listeners: listeners.unwrap_or_default(),
+        listeners,
         quorum: may_describe.then_some(Quorum { leader_id, voters }),
     })
+}
+
+/// Returns `host:port`.
+fn address_text(endpoint: &Endpoint) -> String {
+    let address = Address {
+        host: endpoint.host.clone(),
+        port: endpoint.port,
+    };
+    address.to_string()
 }
 
 /// Returns the listeners of this node that brokers advertise.
 fn client_listeners(call: &Call, image: &Image) -> Vec<ClientListener> {
     let config = &call.ctx.node.config;
+
+    // Active brokers come first, because only the first few become bootstrap servers.
     let mut brokers = Vec::from_iter(image.brokers.values());
     brokers.sort_by_key(|broker| broker.fenced);
-    let listeners = config.listeners.broker().map(|listener| {
-        let endpoints = brokers.iter().flat_map(|broker| &broker.endpoints);
-        let addresses = endpoints
+
+    let mut listeners = Vec::new();
+    for listener in config.listeners.broker() {
+        let bootstrap_server = |endpoint: &Endpoint| {
+            if answers_with_own_address(&call.ctx, listener, image) {
+                format!(":{}", endpoint.port)
+            } else {
+                address_text(endpoint)
+            }
+        };
+        let bootstrap_servers: Vec<String> = brokers
+            .iter()
+            .flat_map(|broker| &broker.endpoints)
             .filter(|endpoint| endpoint.name == listener.name)
-            .map(|endpoint| {
-                if answers_with_own_address(&call.ctx, listener, image) {
-                    return format!(":{}", endpoint.port);
-                }
-                let (host, port) = (endpoint.host.clone(), endpoint.port);
-                Address { host, port }.to_string()
-            });
-        let mechanisms = config.sasl(listener).mechanisms;
-        ClientListener {
-            name: listener.name.clone(),
-            bootstrap_servers: addresses.take(BOOTSTRAP_SERVERS_MAX).collect(),
-            security_protocol: listener.protocol.name(),
-            sasl_mechanisms: mechanisms
-                .iter()
-                .map(|offer| offer.mechanism.name())
-                .collect(),
+            .map(bootstrap_server)
+            .take(BOOTSTRAP_SERVERS_MAX)
+            .collect();
+        if bootstrap_servers.is_empty() {
+            continue;
         }
-    });
-    let mut listeners =
-        Vec::from_iter(listeners.filter(|listener| !listener.bootstrap_servers.is_empty()));
+
+        let offers = config.sasl(listener).mechanisms;
+        listeners.push(ClientListener {
+            name: listener.name.clone(),
+            bootstrap_servers,
+            security_protocol: listener.protocol.name(),
+            sasl_mechanisms: offers.iter().map(|offer| offer.mechanism.name()).collect(),
+        });
+    }
+
     listeners.sort_by_key(|listener| listener.name == config.listeners.inter_broker);
     listeners
 }

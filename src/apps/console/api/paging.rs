@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::json::Long;
 use crate::router::Omission;
 
+/// Number of rows in a page if the request has no `limit`.
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
 
@@ -57,6 +58,7 @@ pub struct Page<R> {
 }
 
 impl<C: Copy + Default> Paging<C> {
+    /// Returns the column by which the rows are sorted.
     pub fn column(&self) -> C {
         self.sort.unwrap_or_default()
     }
@@ -69,25 +71,27 @@ impl<C: Copy + Default> Paging<C> {
     /// Sorts the rows and returns the requested page. Rows without a key come last, and equal rows
     /// keep their order.
     pub fn page<R>(&self, rows: Vec<R>, key: impl Fn(&R) -> Option<SortKey>) -> Page<R> {
-        let mut keys = Vec::with_capacity(rows.len());
-        let mut remaining = Vec::with_capacity(rows.len());
+        let total = rows.len();
+        let to_count = |Long(value)| usize::try_from(value).unwrap_or(0);
+        let offset = self.offset.map_or(0, to_count);
+        let limit = self.limit.map_or(LIMIT_DEFAULT, to_count).min(LIMIT_MAX);
+
+        // The options allow moving rows out by their index.
+        let mut keys = Vec::with_capacity(total);
+        let mut remaining = Vec::with_capacity(total);
         for row in rows {
             keys.push(key(&row));
             remaining.push(Some(row));
         }
-        let count = |value: Long| usize::try_from(value.0).unwrap_or(0);
-        let (total, offset) = (keys.len(), self.offset.map_or(0, count));
-        let limit = self.limit.map_or(LIMIT_DEFAULT, count).min(LIMIT_MAX);
+
+        let indexes = sorted_indexes(&keys, self.order);
         let mut items = Vec::new();
-        for index in sorted_indexes(&keys, self.order)
-            .into_iter()
-            .skip(offset)
-            .take(limit)
-        {
+        for index in indexes.into_iter().skip(offset).take(limit) {
             if let Some(row) = remaining[index].take() {
                 items.push(row);
             }
         }
+
         Page {
             items,
             total,
@@ -103,6 +107,7 @@ fn sorted_indexes(keys: &[Option<SortKey>], order: Order) -> Vec<usize> {
     indexes.sort_by(|&a, &b| match (&keys[a], &keys[b], order) {
         (Some(a), Some(b), Order::Asc) => a.cmp(b),
         (Some(a), Some(b), Order::Desc) => b.cmp(a),
+        // A missing key comes last in both orders.
         (a, b, _) => a.is_none().cmp(&b.is_none()),
     });
     indexes
@@ -131,6 +136,7 @@ mod tests {
                 .page(rows, |row: &Option<i64>| row.map(SortKey::Long))
                 .items
         };
+
         assert_eq!(page("sort=Size"), [Some(1), Some(2), Some(3), None]);
         assert_eq!(page("order=desc"), [Some(3), Some(2), Some(1), None]);
         assert_eq!(page("offset=1&limit=2"), [Some(2), Some(3)]);

@@ -2,6 +2,7 @@
 //! its figures are unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -13,26 +14,26 @@ use ottla_metadata::image::Topic;
 use crate::error::{Code, Error};
 use crate::router::{Call, Omission};
 
-/// One figure for each partition.
+/// One figure for each partition, such as its size or its end offset.
 #[derive(Default)]
 pub struct Figures {
-    known: BTreeMap<TopicPartition, i64>,
+    by_partition: BTreeMap<TopicPartition, i64>,
     pub omissions: Vec<Omission>,
 }
 
 impl Figures {
     pub fn of_partition(&self, topic: &Topic, index: i32) -> Option<i64> {
-        self.known
-            .get(&TopicPartition::new(topic.name.clone(), index))
-            .copied()
+        let partition = TopicPartition::new(topic.name.clone(), index);
+        self.by_partition.get(&partition).copied()
     }
 
     /// Returns the sum over all partitions, or `None` if one of them is unknown.
     pub fn of_topic(&self, topic: &Topic) -> Option<i64> {
-        let mut indexes = topic.partitions.keys();
-        indexes.try_fold(0_i64, |sum, index| {
-            sum.checked_add(self.of_partition(topic, *index)?)
-        })
+        let mut sum = 0_i64;
+        for &index in topic.partitions.keys() {
+            sum = sum.checked_add(self.of_partition(topic, index)?)?;
+        }
+        Some(sum)
     }
 }
 
@@ -44,19 +45,20 @@ pub struct OffsetRanges {
 }
 
 impl OffsetRanges {
-    /// The user must have Describe on the topics.
+    /// Looks up both offsets of each partition. The user must have Describe on the topics.
     pub async fn of(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Self {
         let (mut start, mut end) = tokio::join!(
             offsets(call, client, topics, OffsetSpec::Earliest),
             offsets(call, client, topics, OffsetSpec::Latest),
         );
-        // Usually both lookups fail for the same reason.
-        let failed = if end.omissions.is_empty() {
-            &mut start
+
+        // Usually both lookups fail for the same reason, so the omissions of one are enough.
+        let omissions = if end.omissions.is_empty() {
+            take(&mut start.omissions)
         } else {
-            &mut end
+            take(&mut end.omissions)
         };
-        let omissions = std::mem::take(&mut failed.omissions);
+
         Self {
             start,
             end,
@@ -64,19 +66,19 @@ impl OffsetRanges {
         }
     }
 
-    /// Returns an upper bound, because compacted records and transaction markers also have offsets.
+    /// Returns the number of records in a topic. It is an upper bound, because compacted records
+    /// and transaction markers also have offsets.
     pub fn records(&self, topic: &Topic) -> Option<i64> {
-        Some(
-            self.end
-                .of_topic(topic)?
-                .saturating_sub(self.start.of_topic(topic)?)
-                .max(0),
-        )
+        let end = self.end.of_topic(topic)?;
+        let start = self.start.of_topic(topic)?;
+        Some(end.saturating_sub(start).max(0))
     }
 }
 
-/// Returns the leader of each partition; `None` if it is offline.
-fn leaders(topics: &[Arc<Topic>]) -> BTreeMap<TopicPartition, Option<i32>> {
+/// The leader of each partition; `None` if it is offline.
+type Leaders = BTreeMap<TopicPartition, Option<i32>>;
+
+fn leaders(topics: &[Arc<Topic>]) -> Leaders {
     let mut leaders = BTreeMap::new();
     for topic in topics {
         for (index, partition) in &topic.partitions {
@@ -100,27 +102,24 @@ pub fn offline_coordinators(
     let count = partitions
         .filter(|partition| !partition.has_leader())
         .count();
-    (count > 0).then(|| {
-        call.omission(
-            subject,
-            None,
-            Some(count),
-            Error::new(Code::Unavailable, message),
-        )
-    })
+    if count == 0 {
+        return None;
+    }
+
+    let error = Error::new(Code::Unavailable, message);
+    Some(call.omission(subject, None, Some(count), error))
 }
 
-fn offline_omission(
-    call: &Call,
-    subject: &'static str,
-    leaders: &BTreeMap<TopicPartition, Option<i32>>,
-) -> Option<Omission> {
+/// Returns an omission if some of the partitions have no leader.
+fn offline_omission(call: &Call, subject: &'static str, leaders: &Leaders) -> Option<Omission> {
     let count = leaders.values().filter(|leader| leader.is_none()).count();
-    let error = Error::new(
-        Code::Unavailable,
-        format!("The {subject} of partitions without a leader are unknown."),
-    );
-    (count > 0).then(|| call.omission(subject, None, Some(count), error))
+    if count == 0 {
+        return None;
+    }
+
+    let why = format!("The {subject} of partitions without a leader are unknown.");
+    let error = Error::new(Code::Unavailable, why);
+    Some(call.omission(subject, None, Some(count), error))
 }
 
 /// Looks up one offset of each partition. The user must have Describe on the topics.
@@ -139,44 +138,49 @@ pub async fn offsets(
     let results = client
         .lookup_offsets(&specs, Isolation::ReadUncommitted)
         .await;
-    let mut figures = Figures::default();
+
+    // The failures of a leader become one omission, with their number and the first error.
+    let mut by_partition = BTreeMap::new();
     let mut failures: BTreeMap<Option<i32>, (usize, ApiError)> = BTreeMap::new();
     for (partition, result) in results {
         match result {
-            Ok(found) => figures
-                .known
-                .extend(found.offset.map(|offset| (partition, offset))),
+            Ok(found) => {
+                if let Some(offset) = found.offset {
+                    by_partition.insert(partition, offset);
+                }
+            }
             Err(error) => {
                 let leader = leaders.get(&partition).copied().flatten();
-                failures.entry(leader).or_insert((0, error)).0 += 1;
+                let (count, _) = failures.entry(leader).or_insert((0, error));
+                *count += 1;
             }
         }
     }
+
+    let mut omissions = Vec::new();
     for (leader, (count, error)) in failures {
-        figures
-            .omissions
-            .push(call.omission("offsets", leader, Some(count), error.into()));
+        omissions.push(call.omission("offsets", leader, Some(count), error.into()));
     }
-    figures
-        .omissions
-        .extend(offline_omission(call, "offsets", &leaders));
-    figures
+    omissions.extend(offline_omission(call, "offsets", &leaders));
+
+    Figures {
+        by_partition,
+        omissions,
+    }
 }
 
 /// Returns the size of the leader's replica of each partition, in bytes. Like DescribeLogDirs, it
 /// needs Describe on the cluster.
 pub async fn sizes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Figures {
-    let mut figures = Figures::default();
     if !call.allows_on_cluster(Operation::Describe) {
-        let error = Error::new(
-            Code::Forbidden,
-            "Sizes need the permission Describe on the cluster.",
-        );
-        figures
-            .omissions
-            .push(call.omission("sizes", None, None, error));
-        return figures;
+        let why = "Sizes need the permission Describe on the cluster.";
+        let error = Error::new(Code::Forbidden, why);
+        return Figures {
+            by_partition: BTreeMap::new(),
+            omissions: vec![call.omission("sizes", None, None, error)],
+        };
     }
+
     let leaders = leaders(topics);
     let brokers: BTreeSet<i32> = leaders.values().flatten().copied().collect();
     let requests: Vec<_> = brokers
@@ -184,6 +188,9 @@ pub async fn sizes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Figur
         .map(|broker| client.log_dirs(*broker))
         .collect();
     let responses = join_all(requests).await;
+
+    let mut by_partition = BTreeMap::new();
+    let mut omissions = Vec::new();
     for (broker, response) in brokers.into_iter().zip(responses) {
         let dirs = match response {
             Ok(dirs) => dirs,
@@ -192,31 +199,32 @@ pub async fn sizes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Figur
                     .values()
                     .filter(|leader| **leader == Some(broker))
                     .count();
-                figures.omissions.push(call.omission(
-                    "sizes",
-                    Some(broker),
-                    Some(count),
-                    error.into(),
-                ));
+                omissions.push(call.omission("sizes", Some(broker), Some(count), error.into()));
                 continue;
             }
         };
+
         for topic in dirs.into_iter().flat_map(|dir| dir.topics) {
             let name: Arc<str> = topic.name.into();
-            for replica in topic
+
+            // A future replica is the incomplete copy of a move to another log directory.
+            let replicas = topic
                 .partitions
                 .iter()
-                .filter(|replica| !replica.is_future_key)
-            {
+                .filter(|replica| !replica.is_future_key);
+            for replica in replicas {
                 let partition = TopicPartition::new(name.clone(), replica.partition_index);
-                if leaders.get(&partition) == Some(&Some(broker)) {
-                    figures.known.insert(partition, replica.partition_size);
+                let is_leader = leaders.get(&partition) == Some(&Some(broker));
+                if is_leader {
+                    by_partition.insert(partition, replica.partition_size);
                 }
             }
         }
     }
-    figures
-        .omissions
-        .extend(offline_omission(call, "sizes", &leaders));
-    figures
+    omissions.extend(offline_omission(call, "sizes", &leaders));
+
+    Figures {
+        by_partition,
+        omissions,
+    }
 }

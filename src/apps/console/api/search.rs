@@ -9,6 +9,7 @@ use ottla_client::count;
 use ottla_client_operations::access::acl_text::user_name;
 use ottla_client_operations::groups::{ListedGroup, list_responding};
 use ottla_config::describe;
+use ottla_metadata::Image;
 use serde::{Deserialize, Serialize};
 
 use super::access;
@@ -26,12 +27,8 @@ pub fn routes() -> Vec<Route> {
     let access = Access::filtered_by(Operation::Describe, Resource::Topic)
         .and(Access::filtered_by(Operation::Describe, Resource::Group))
         .and(Access::filtered_by(Operation::Describe, Resource::Cluster));
-    vec![Route::get(
-        "search",
-        "Find topics, groups, clients and settings by name",
-        access,
-        search,
-    )]
+    let summary = "Find topics, groups, clients and settings by name";
+    vec![Route::get("search", summary, access, search)]
 }
 
 #[derive(Deserialize)]
@@ -75,16 +72,19 @@ enum Kind {
 async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
     let text = query.q.trim().to_lowercase();
     let client = call.client().await?;
+
     let ((clients, client_omissions), connectors, (groups, failed_brokers)) = tokio::join!(
         client_names(&call, &client),
         visible_connectors(&call),
         list_responding(&client, GROUPS_WAIT_MAX)
     );
     let (connectors, mut omissions) = connectors?;
+
     // The search does not need the topics of connectors.
     omissions.retain(|omission| omission.subject != "topics");
     omissions.extend(listing_omissions(&call, &failed_brokers));
     omissions.extend(client_omissions);
+
     let clients = clients.into_iter().map(|(principal, client_id)| Match {
         kind: Kind::Client,
         name: client_id,
@@ -95,22 +95,33 @@ async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
         name: connector.name,
         detail: connector.cluster,
     });
-    let found = connectors
+    let matches = connectors
         .chain(clients)
-        .filter(|found| found.name.to_lowercase().contains(&text))
+        .filter(|candidate| contains(&candidate.name, &text))
         .collect();
+
     let items = call
-        .blocking(move |call| find(call, &text, groups, found))
+        .blocking(move |call| best_matches(call, &text, groups, matches))
         .await?;
     Ok(Matches { items, omissions })
 }
 
-/// Adds to `matches`, and returns the best ones. `text` is in lower case.
-fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Match>) -> Vec<Match> {
+/// Returns whether a name contains `text`, ignoring case. Here and below, `text` is in lower case.
+fn contains(name: &str, text: &str) -> bool {
+    name.to_lowercase().contains(text)
+}
+
+/// Adds the matching topics, groups, users and settings to `matches`, and returns the best ones.
+fn best_matches(
+    call: &Call,
+    text: &str,
+    groups: Vec<ListedGroup>,
+    mut matches: Vec<Match>,
+) -> Vec<Match> {
     let image = call.ctx.image();
-    let position = |name: &str| name.to_lowercase().find(text);
+
     for topic in image.topics.iter() {
-        if position(&topic.name).is_some()
+        if contains(&topic.name, text)
             && call.allows(Operation::Describe, Resource::Topic, &topic.name)
         {
             matches.push(Match {
@@ -120,8 +131,9 @@ fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Matc
             });
         }
     }
+
     for group in groups {
-        if position(&group.group).is_some()
+        if contains(&group.group, text)
             && call.allows(Operation::Describe, Resource::Group, &group.group)
         {
             matches.push(Match {
@@ -131,52 +143,60 @@ fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Matc
             });
         }
     }
-    matches.extend(users(call, text));
-    let effective = effective(&call.ctx, &image);
-    for (kind, settings) in [
-        (
-            Kind::TopicSetting,
-            describe::topic(&effective, &BTreeMap::new()),
-        ),
-        (Kind::BrokerSetting, describe::broker(&effective)),
-    ] {
-        let found = settings
-            .into_iter()
-            .filter(|setting| position(&setting.name).is_some());
-        // A key without documentation comes from the configuration of this broker, which the user
-        // may not be allowed to see.
-        matches.extend(found.filter_map(|setting| {
-            Some(Match {
-                kind,
-                detail: setting.doc?.to_owned(),
-                name: setting.name,
-            })
-        }));
-    }
+
+    matches.extend(matching_users(call, text));
+    matches.extend(matching_settings(call, &image, text));
+
     // Names that start with the text come first, and an exact match is the shortest of them.
-    matches.sort_by_cached_key(|found| {
-        (
-            position(&found.name) != Some(0),
-            found.kind,
-            found.name.len(),
-        )
+    matches.sort_by_cached_key(|candidate| {
+        let is_prefix = candidate.name.to_lowercase().starts_with(text);
+        (!is_prefix, candidate.kind, candidate.name.len())
     });
     matches.truncate(MATCHES_MAX);
     matches
 }
 
-fn users(call: &Call, text: &str) -> Vec<Match> {
+fn matching_users(call: &Call, text: &str) -> Vec<Match> {
     if !call.allows_on_cluster(Operation::Describe) {
         return Vec::new();
     }
-    let users = access::users(&call.ctx.image())
+
+    access::users(&call.ctx.image())
         .into_iter()
         .map(|user| Match {
             kind: Kind::User,
             name: user_name(&user.principal).to_owned(),
             detail: format!("User with {}", count(user.acls, "ACL")),
-        });
-    users
-        .filter(|user| user.name.to_lowercase().contains(text))
+        })
+        .filter(|user| contains(&user.name, text))
         .collect()
+}
+
+fn matching_settings(call: &Call, image: &Image, text: &str) -> Vec<Match> {
+    let config = effective(&call.ctx, image);
+    let by_kind = [
+        (
+            Kind::TopicSetting,
+            describe::topic(&config, &BTreeMap::new()),
+        ),
+        (Kind::BrokerSetting, describe::broker(&config)),
+    ];
+
+    let mut matches = Vec::new();
+    for (kind, settings) in by_kind {
+        for setting in settings {
+            // A key without documentation comes from the configuration of this broker, which the
+            // user may not be allowed to see.
+            if contains(&setting.name, text)
+                && let Some(doc) = setting.doc
+            {
+                matches.push(Match {
+                    kind,
+                    name: setting.name,
+                    detail: doc.to_owned(),
+                });
+            }
+        }
+    }
+    matches
 }

@@ -1,4 +1,6 @@
 //! Changes to topics: create, delete, add partitions, trim and edit settings.
+//!
+//! Each type is the body of one request, and implements [`Change`].
 
 use std::collections::BTreeMap;
 
@@ -26,6 +28,9 @@ pub fn routes() -> Vec<Route> {
     ];
     changes.into_iter().flatten().collect()
 }
+
+/// An offset for each partition.
+type Offsets = BTreeMap<TopicPartition, i64>;
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -59,39 +64,37 @@ impl Change for Create {
             assignment: Vec::new(),
             configs: self.settings.clone(),
         };
+
         // The controller checks this too, but its error does not name the permission.
         if !call.allows_on_cluster(Operation::Create) {
             call.require(Operation::Create, Resource::Topic, &self.topic)?;
         }
-        call.client().await?.create_topic(&topic, true).await?;
-        let (mut differences, mut options) = (Vec::new(), Vec::new());
-        let mut add = |name: &str, value: String, option: &str, argument: String| {
-            differences.push(Difference {
-                name: name.to_owned(),
-                old: None,
-                new: Some(value),
-            });
-            options.extend([option.to_owned(), argument]);
+        let validate_only = true;
+        call.client()
+            .await?
+            .create_topic(&topic, validate_only)
+            .await?;
+
+        let added = |name: &str, value: String| Difference {
+            name: name.to_owned(),
+            old: None,
+            new: Some(value),
         };
+        let mut differences = Vec::new();
+        let mut options = Vec::new();
         if let Some(partitions) = self.partitions {
-            add(
-                "partitions",
-                partitions.to_string(),
-                "--partitions",
-                partitions.to_string(),
-            );
+            differences.push(added("partitions", partitions.to_string()));
+            options.extend(["--partitions".to_owned(), partitions.to_string()]);
         }
         if let Some(factor) = self.replication_factor {
-            add(
-                "replication factor",
-                factor.to_string(),
-                "--replication-factor",
-                factor.to_string(),
-            );
+            differences.push(added("replication factor", factor.to_string()));
+            options.extend(["--replication-factor".to_owned(), factor.to_string()]);
         }
         for (name, value) in &self.settings {
-            add(name, value.clone(), "-c", format!("{name}={value}"));
+            differences.push(added(name, value.clone()));
+            options.extend(["-c".to_owned(), format!("{name}={value}")]);
         }
+
         let preview = Preview {
             summary: format!("Create topic {}", self.topic),
             differences,
@@ -129,46 +132,56 @@ impl Change for Delete {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
-        // DeleteTopics cannot only validate, so this repeats the rule of the controller.
+        // DeleteTopics has no `validate_only`, so this repeats the check of the controller.
         if !call.allows_on_cluster(Operation::Delete) {
             call.require(Operation::Delete, Resource::Topic, &self.topic)?;
             call.require(Operation::Describe, Resource::Topic, &self.topic)?;
         }
         let topic = find(&call.ctx.image(), &self.topic)?;
-        let (mut partitions, mut records, mut broken) = (None, None, Vec::new());
+
+        // Delete on the cluster allows deleting a topic that the user may not describe. The preview
+        // then reveals no details.
+        let mut partitions = None;
+        let mut records = None;
+        let mut effects_on_others = Vec::new();
         if call.allows(Operation::Describe, Resource::Topic, &self.topic) {
             let client = call.client().await?;
-            let ranges;
-            (ranges, broken) = tokio::join!(
+            let (ranges, effects) = tokio::join!(
                 OffsetRanges::of(call, &client, std::slice::from_ref(&topic)),
                 lineage::consequences_of_deletion(call, &self.topic)
             );
             partitions = Some(topic.partitions.len().to_string());
             records = ranges.records(&topic);
+            effects_on_others = effects;
         }
-        let mut preview = Preview {
+
+        let loss = match records {
+            Some(records) => loss_text(records),
+            None => "Deletes all records. Their number is unknown.".to_owned(),
+        };
+        let mut consequences = vec![
+            loss,
+            "Groups lose their committed offsets for this topic.".to_owned(),
+        ];
+        consequences.extend(effects_on_others);
+
+        let preview = Preview {
             summary: format!("Delete topic {}", self.topic),
             differences: vec![Difference {
                 name: "partitions".to_owned(),
                 old: partitions,
                 new: None,
             }],
-            consequences: vec![
-                records.map_or(
-                    "Deletes all records. Their number is unknown.".to_owned(),
-                    deletes,
-                ),
-                "Groups lose their committed offsets for this topic.".to_owned(),
-            ],
+            consequences,
             command: command("topic delete", &self.topic, &[]),
             confirm: Some(self.topic.clone()),
         };
-        preview.consequences.extend(broken);
         Ok((preview, ()))
     }
 
     async fn apply(&self, call: &Call, _plan: ()) -> Result<(), Error> {
-        let (client, names) = (call.client().await?, [self.topic.as_str()]);
+        let client = call.client().await?;
+        let names = [self.topic.as_str()];
         check_all(client.delete_topics(&names).await?)
     }
 }
@@ -188,6 +201,7 @@ impl AddPartitions {
             total: self.total,
             assignment: Vec::new(),
         }];
+
         let client = call.client().await?;
         check_all(client.add_partitions(&topics, validate_only).await?)
     }
@@ -208,6 +222,7 @@ impl Change for AddPartitions {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
         self.send(call, true).await?;
+
         let topic = find(&call.ctx.image(), &self.topic)?;
         let options = ["--partitions".to_owned(), self.total.to_string()];
         let preview = Preview {
@@ -251,22 +266,37 @@ enum Before {
     End,
 }
 
-/// An offset for each partition.
-type Offsets = BTreeMap<TopicPartition, i64>;
+impl Before {
+    /// Returns the position, and its form as the argument of `--before`.
+    fn position_and_argument(self) -> Result<(Position, String), Error> {
+        match self {
+            // ListOffsets would take a negative time for a special offset, such as the end.
+            Self::TimeMs(Long(..0)) => Err(Error::invalid("The time must not be before 1970.")),
+            // DeleteRecords would take -1 for the end.
+            Self::Offset(Long(..0)) => Err(Error::invalid("The offset must not be negative.")),
+            Self::Offset(Long(offset)) => Ok((Position::Offset(offset), offset.to_string())),
+            Self::TimeMs(Long(time_ms)) => Ok((Position::Time(time_ms), format!("@{time_ms}"))),
+            Self::End => Ok((Position::Latest, "end".to_owned())),
+        }
+    }
+}
 
 impl Trim {
-    /// DeleteRecords cannot only validate, so this repeats the rule of the leader.
+    /// Fails if the topic is only compacted. DeleteRecords has no `validate_only`, so this repeats
+    /// the check of the leader.
     fn check_policy(&self, call: &Call) -> Result<(), Error> {
         let policies = cleanup_policies(call, &self.topic);
         if policies.is_empty() || policies.iter().any(|policy| policy == "delete") {
             return Ok(());
         }
+
         Err(Error::invalid(format!(
             "Topic {} is only compacted. Write tombstones, or add delete to its cleanup.policy.",
             self.topic
         )))
     }
 
+    /// Returns the offset at a position in each selected partition.
     async fn look_up(&self, call: &Call, position: Position) -> Result<Offsets, Error> {
         let topic = find(&call.ctx.image(), &self.topic)?;
         let positions: BTreeMap<TopicPartition, Position> = topic
@@ -275,12 +305,14 @@ impl Trim {
             .filter(|index| self.partition.is_none_or(|only| only == **index))
             .map(|index| (TopicPartition::new(topic.name.clone(), *index), position))
             .collect();
+
         if positions.is_empty() {
             return Err(Error::new(
                 Code::NotFound,
                 "The topic has no such partition.",
             ));
         }
+
         let client = call.client().await?;
         Ok(client
             .find_positions(&positions, Isolation::ReadUncommitted)
@@ -307,23 +339,15 @@ impl Change for Trim {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Offsets), Error> {
         self.check_policy(call)?;
-        let (position, before) = match self.before {
-            // ListOffsets would take a negative time for a special offset, such as the end.
-            Before::TimeMs(Long(..0)) => {
-                return Err(Error::invalid("The time must not be before 1970."));
-            }
-            // DeleteRecords would take -1 for the end.
-            Before::Offset(Long(..0)) => {
-                return Err(Error::invalid("The offset must not be negative."));
-            }
-            Before::Offset(Long(offset)) => (Position::Offset(offset), offset.to_string()),
-            Before::TimeMs(Long(time_ms)) => (Position::Time(time_ms), format!("@{time_ms}")),
-            Before::End => (Position::Latest, "end".to_owned()),
-        };
+        let (position, before) = self.before.position_and_argument()?;
+
         let starts = self.look_up(call, Position::Earliest).await?;
         let targets = self.look_up(call, position).await?;
         let ends = self.look_up(call, Position::Latest).await?;
-        let (mut plan, mut differences, mut records) = (Offsets::new(), Vec::new(), 0_i64);
+
+        let mut plan = Offsets::new();
+        let mut differences = Vec::new();
+        let mut records = 0_i64;
         for (partition, target) in targets {
             let (Some(&start), Some(&end)) = (starts.get(&partition), ends.get(&partition)) else {
                 continue;
@@ -334,6 +358,7 @@ impl Change for Trim {
                     partition.partition
                 )));
             }
+
             if target > start {
                 records = records.saturating_add(target - start);
                 differences.push(Difference {
@@ -344,14 +369,17 @@ impl Change for Trim {
                 plan.insert(partition, target);
             }
         }
+
         let mut options = vec!["--before".to_owned(), before];
         if let Some(partition) = self.partition {
             options.extend(["--partition".to_owned(), partition.to_string()]);
         }
-        let mut consequences = vec![deletes(records)];
+
+        let mut consequences = vec![loss_text(records)];
         if matches!(self.before, Before::End) {
             consequences.push("Also deletes the records that arrive until you confirm.".to_owned());
         }
+
         let preview = Preview {
             summary: format!("Delete the oldest records of topic {}", self.topic),
             differences,
@@ -365,11 +393,13 @@ impl Change for Trim {
     async fn apply(&self, call: &Call, offsets: Offsets) -> Result<(), Error> {
         let client = call.client().await?;
         let results = client.delete_records(&offsets).await;
+
         let trimmed = results.values().filter(|result| result.is_ok()).count();
-        let Some(first) = results.into_values().find_map(Result::err) else {
+        let Some(first_failure) = results.into_values().find_map(Result::err) else {
             return Ok(());
         };
-        let mut error = Error::from(first);
+
+        let mut error = Error::from(first_failure);
         error.message = format!(
             "Trimmed {trimmed} of {}. {}",
             count(offsets.len(), "partition"),
@@ -414,9 +444,12 @@ impl Change for EditSettings {
         if changes.is_empty() {
             return Err(Error::invalid("The change contains no setting."));
         }
+
         let checked =
             configs::check(&call.client().await?, &self.config_resource(), &changes).await?;
-        let (mut differences, mut options) = (Vec::new(), Vec::new());
+
+        let mut differences = Vec::new();
+        let mut options = Vec::new();
         for (name, value) in &changes {
             let entry = checked.current.iter().find(|entry| entry.name == *name);
             differences.push(Difference {
@@ -429,11 +462,14 @@ impl Change for EditSettings {
                 None => ["--reset".to_owned(), name.clone()],
             });
         }
+
+        // Only a change that can delete records needs a confirmation.
+        let is_destructive = !checked.losses.is_empty();
         let findings = checked.warnings.iter().chain(&checked.losses);
         let preview = Preview {
             summary: format!("Change the settings of topic {}", self.topic),
             differences,
-            confirm: (!checked.losses.is_empty()).then(|| self.topic.clone()),
+            confirm: is_destructive.then(|| self.topic.clone()),
             consequences: findings.map(|finding| sentence(finding)).collect(),
             command: command("topic alter", &self.topic, &options),
         };
@@ -441,18 +477,23 @@ impl Change for EditSettings {
     }
 
     async fn apply(&self, call: &Call, changes: Self::Plan) -> Result<(), Error> {
-        let (client, resource) = (call.client().await?, self.config_resource());
+        let client = call.client().await?;
+        let resource = self.config_resource();
         Ok(client.alter_configs(&resource, &changes, false).await?)
     }
 }
 
+/// Fails with the first error among the results.
 fn check_all(results: TopicResults<()>) -> Result<(), Error> {
-    Ok(results.into_iter().try_for_each(|(_, result)| result)?)
+    for (_, result) in results {
+        result?;
+    }
+    Ok(())
 }
 
 /// Describes the loss of records. Their number is an estimate, because compaction and transaction
 /// markers are not known.
-fn deletes(records: i64) -> String {
+fn loss_text(records: i64) -> String {
     match records {
         ..=0 => "Deletes no records.".to_owned(),
         1 => "Deletes about 1 record.".to_owned(),

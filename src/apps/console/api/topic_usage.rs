@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use ottla_client::Client;
-use ottla_client_operations::clients::Query;
+use ottla_client_operations::clients::{self, Query};
 use ottla_metadata::image::Topic;
 use serde::Serialize;
 
@@ -21,6 +21,31 @@ pub struct Writes {
     pub bytes_per_second: Option<f64>,
     /// Number of applications.
     pub producers: Option<usize>,
+}
+
+impl Writes {
+    /// The figures of a topic without producers.
+    const IDLE: Self = Self {
+        records_per_second: Some(0.0),
+        bytes_per_second: Some(0.0),
+        producers: Some(0),
+    };
+
+    /// Adds the writes of one application.
+    fn add(&mut self, writes: &clients::Writes, now_ms: i64) {
+        if let Some(sum) = &mut self.records_per_second {
+            *sum += writes.records_per_second;
+        }
+        if let Some(sum) = &mut self.bytes_per_second {
+            *sum += writes.bytes_per_second;
+        }
+
+        let is_recent = now_ms.saturating_sub(writes.last_seen_ms) <= PRODUCER_IDLE_MS;
+        let is_producer = is_recent && writes.batches > 0;
+        if is_producer && let Some(count) = &mut self.producers {
+            *count += 1;
+        }
+    }
 }
 
 #[derive(Clone, Default, Serialize)]
@@ -45,12 +70,13 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// The route must declare Describe on groups, topics and the cluster. The user must have it on
-    /// these topics.
+    /// Reads the usage of the topics from all brokers. The route must declare Describe on groups,
+    /// topics and the cluster. The user must have it on these topics.
     pub async fn of(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Self {
         let ((writes, mut omissions), (reads, group_omissions)) =
             tokio::join!(writes(call, client, topics), reads(call, client, topics));
         omissions.extend(group_omissions);
+
         Self {
             writes,
             reads,
@@ -67,8 +93,7 @@ impl Usage {
     }
 }
 
-/// Omits the topics that have a leader without a complete report, and those whose producers may not
-/// have fit into a table.
+/// Sums the writes of all applications by topic. Omits the topics whose figures could be too low.
 async fn writes(
     call: &Call,
     client: &Client,
@@ -79,54 +104,47 @@ async fn writes(
         ..Query::default()
     };
     let (activity, omissions) = call.activity_or_omission(client, &query, "rates").await;
-    let complete = activity
+
+    // A topic has figures only if all its leaders have sent a complete report.
+    let complete_brokers: HashSet<i32> = activity
         .brokers
         .iter()
-        .filter(|broker| !broker.is_truncated);
-    let complete: HashSet<i32> = complete.map(|broker| broker.broker).collect();
-    let is_known = |topic: &&Arc<Topic>| {
+        .filter(|broker| !broker.is_truncated)
+        .map(|broker| broker.broker)
+        .collect();
+    let is_reported = |topic: &Topic| {
         topic
             .partitions
             .values()
-            .all(|partition| complete.contains(&partition.leader))
+            .all(|partition| complete_brokers.contains(&partition.leader))
     };
-    let idle = Writes {
-        records_per_second: Some(0.0),
-        bytes_per_second: Some(0.0),
-        producers: Some(0),
-    };
-    let known = topics.iter().filter(is_known);
-    let mut by_topic: ByTopic<Writes> = known.map(|topic| (topic.name.clone(), idle)).collect();
-    let now_ms = call.ctx.node.clock.now_ms();
-    for writes in activity
-        .applications
+    let mut by_topic: ByTopic<Writes> = topics
         .iter()
-        .flat_map(|one| &one.application.writes)
-    {
-        let is_recent = now_ms.saturating_sub(writes.last_seen_ms) <= PRODUCER_IDLE_MS;
-        if let Some(usage) = writes
-            .topic
-            .as_deref()
-            .and_then(|name| by_topic.get_mut(name))
-        {
-            usage.records_per_second = usage
-                .records_per_second
-                .map(|sum| sum + writes.records_per_second);
-            usage.bytes_per_second = usage
-                .bytes_per_second
-                .map(|sum| sum + writes.bytes_per_second);
-            usage.producers = usage
-                .producers
-                .map(|count| count + usize::from(is_recent && writes.batches > 0));
+        .filter(|topic| is_reported(topic))
+        .map(|topic| (topic.name.clone(), Writes::IDLE))
+        .collect();
+
+    let now_ms = call.ctx.node.clock.now_ms();
+    for entry in &activity.applications {
+        for writes in &entry.application.writes {
+            if let Some(name) = writes.topic.as_deref()
+                && let Some(usage) = by_topic.get_mut(name)
+            {
+                usage.add(writes, now_ms);
+            }
         }
     }
+
+    // If a broker's table of applications was full, a topic without producers may still be in use.
     if activity.brokers.iter().any(|broker| broker.has_overflowed) {
         by_topic.retain(|_, usage| usage.producers != Some(0));
     }
+
     (by_topic, omissions)
 }
 
-/// Omits all topics if groups may be missing.
+/// Counts the groups of each topic, and finds the one with the largest lag. Omits all topics if
+/// groups may be missing.
 async fn reads(
     call: &Call,
     client: &Client,
@@ -140,19 +158,20 @@ async fn reads(
         .iter()
         .map(|topic| (topic.name.clone(), without_groups.clone()))
         .collect();
+
     let is_listed = |topic: &str| by_topic.contains_key(topic);
     let views = match visible_groups(call, client, &|_| true, Some(&is_listed)).await {
         Ok((overview, omissions)) if omissions.is_empty() => overview.groups,
         Ok((_, omissions)) => return (ByTopic::new(), omissions),
         Err(error) => {
-            return (
-                ByTopic::new(),
-                vec![call.omission("groups", None, None, error)],
-            );
+            let omission = call.omission("groups", None, None, error);
+            return (ByTopic::new(), vec![omission]);
         }
     };
-    let mut with_unknown_lag = HashSet::new();
+
+    let mut topics_with_unknown_lag = HashSet::new();
     for view in &views {
+        // The partitions of a group are sorted by topic, so each chunk is one topic.
         for partitions in view.partitions.chunk_by(|a, b| a.topic == b.topic) {
             let Some(name) = partitions.first().map(|partition| partition.topic.as_str()) else {
                 continue;
@@ -160,20 +179,26 @@ async fn reads(
             let Some(usage) = by_topic.get_mut(name) else {
                 continue;
             };
+
             usage.groups = usage.groups.map(|count| count + 1);
+
+            // If the lag of one group is unknown, so is the largest lag of the topic.
             if partitions.iter().any(|partition| partition.end.is_none()) {
-                with_unknown_lag.insert(name);
+                topics_with_unknown_lag.insert(name);
             }
             let lag = partitions
                 .iter()
                 .filter_map(|partition| partition.lag)
                 .reduce(i64::saturating_add);
-            if with_unknown_lag.contains(name) {
-                (usage.lag_max, usage.lag_max_group) = (None, None);
+            if topics_with_unknown_lag.contains(name) {
+                usage.lag_max = None;
+                usage.lag_max_group = None;
             } else if lag > usage.lag_max {
-                (usage.lag_max, usage.lag_max_group) = (lag, Some(view.group.clone()));
+                usage.lag_max = lag;
+                usage.lag_max_group = Some(view.group.clone());
             }
         }
     }
+
     (by_topic, Vec::new())
 }

@@ -28,6 +28,8 @@ use crate::error::{Code, Error};
 use crate::router::{Access, Call, Encode, Item, Items, Omission, Route};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The operations on a topic, with their names in [`Details::operations`].
 const OPERATIONS: [(Operation, &str); 7] = [
     (Operation::Read, "read"),
     (Operation::Write, "write"),
@@ -44,6 +46,7 @@ pub fn routes() -> Vec<Route> {
     let listing = Access::filtered_by(Describe, Resource::Topic)
         .and(Access::filtered_by(Describe, Resource::Group))
         .and(columns());
+
     vec![
         Route::get("topics", "List topics", listing, list),
         Route::get(
@@ -80,18 +83,19 @@ struct Named {
     topic: String,
 }
 
+/// Returns a topic by name, or a `NotFound` error. It checks no permission.
 pub(super) fn find(image: &Image, name: &str) -> Result<Arc<Topic>, Error> {
     let topic = image.topics.by_name(name).cloned();
     topic.ok_or_else(|| Error::new(Code::NotFound, format!("There is no topic {name}.")))
 }
 
-/// Needs no DescribeConfigs, because Produce and DeleteRecords also reveal the policy with their
-/// errors.
+/// Returns the `cleanup.policy` of a topic. The user needs no DescribeConfigs, because Produce and
+/// DeleteRecords also reveal the policy with their errors.
 pub(super) fn cleanup_policies(call: &Call, topic: &str) -> Vec<String> {
     let image = call.ctx.image();
-    let own = dynamic_configs(&image, &ConfigResource::topic(topic));
+    let overrides = dynamic_configs(&image, &ConfigResource::topic(topic));
     let defaults = effective(&call.ctx, &image);
-    defaults.topic(own).get(keys::topic::CLEANUP_POLICY)
+    defaults.topic(overrides).get(keys::topic::CLEANUP_POLICY)
 }
 
 #[derive(Serialize)]
@@ -133,12 +137,13 @@ impl<'a> Summarizer<'a> {
     }
 
     fn summary(&self, topic: &Topic) -> Summary {
-        let own = dynamic_configs(&self.image, &ConfigResource::topic(&*topic.name));
+        let overrides = dynamic_configs(&self.image, &ConfigResource::topic(&*topic.name));
         let may_see_settings = self
             .call
             .allows(DescribeConfigs, Resource::Topic, &topic.name);
-        let settings = self.defaults.topic(own);
+        let settings = self.defaults.topic(overrides);
         let settings = may_see_settings.then_some(&settings);
+
         Summary {
             name: topic.name.to_string(),
             id: topic.id.to_string(),
@@ -146,11 +151,7 @@ impl<'a> Summarizer<'a> {
             partitions: topic.partitions.len(),
             replication_factor: replication_factor(topic),
             under_replicated: under_replicated(topic),
-            offline: topic
-                .partitions
-                .values()
-                .filter(|partition| !partition.has_leader())
-                .count(),
+            offline: offline(topic),
             size_bytes: self.sizes.of_topic(topic),
             records: self.offsets.records(topic),
             cleanup_policy: settings
@@ -161,29 +162,37 @@ impl<'a> Summarizer<'a> {
     }
 
     fn into_omissions(self) -> Vec<Omission> {
-        self.sizes
-            .omissions
-            .into_iter()
-            .chain(self.offsets.omissions)
-            .collect()
+        let mut omissions = self.sizes.omissions;
+        omissions.extend(self.offsets.omissions);
+        omissions
     }
 }
 
-/// Replicas that a reassignment is adding do not count.
+/// Returns the largest number of replicas of a partition. Replicas that a reassignment is adding do
+/// not count.
 fn replication_factor(topic: &Topic) -> usize {
     let factors = topic.partitions.values().map(|partition| {
-        partition
-            .replicas
-            .len()
-            .saturating_sub(partition.adding.len())
+        let adding = partition.adding.len();
+        partition.replicas.len().saturating_sub(adding)
     });
     factors.max().unwrap_or(0)
 }
 
+/// Counts the partitions whose ISR lacks more replicas than a reassignment is adding.
 fn under_replicated(topic: &Topic) -> usize {
-    let partitions = topic.partitions.values();
-    partitions
+    topic
+        .partitions
+        .values()
         .filter(|partition| partition.isr.len() + partition.adding.len() < partition.replicas.len())
+        .count()
+}
+
+/// Counts the partitions without a leader.
+fn offline(topic: &Topic) -> usize {
+    topic
+        .partitions
+        .values()
+        .filter(|partition| !partition.has_leader())
         .count()
 }
 
@@ -212,6 +221,29 @@ enum Column {
     LagMax,
 }
 
+impl Column {
+    /// Returns the value of a topic in this column. `sizes` and `usage` are needed only for their
+    /// own columns.
+    fn sort_key(
+        self,
+        topic: &Topic,
+        sizes: Option<&Figures>,
+        usage: Option<&Usage>,
+    ) -> Option<SortKey> {
+        match self {
+            Self::Name => Some(SortKey::Text(topic.name.to_lowercase())),
+            Self::Partitions => Some(SortKey::Count(topic.partitions.len())),
+            Self::ReplicationFactor => Some(SortKey::Count(replication_factor(topic))),
+            Self::UnderReplicated => Some(SortKey::Count(under_replicated(topic))),
+            Self::SizeBytes => sizes?.of_topic(topic).map(SortKey::Long),
+            Self::RecordsPerSecond => usage?.writes(topic).records_per_second.map(SortKey::rate),
+            Self::Producers => usage?.writes(topic).producers.map(SortKey::Count),
+            Self::Groups => usage?.reads(topic).groups.map(SortKey::Count),
+            Self::LagMax => usage?.reads(topic).lag_max.map(SortKey::Long),
+        }
+    }
+}
+
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TopicRow"))]
 struct Listed {
@@ -224,38 +256,29 @@ struct Listed {
 }
 
 async fn list(call: Call, query: ListQuery) -> Result<Page<Listed>, Error> {
-    let (client, paging) = (call.client().await?, query.paging.clone());
-    let topics = call.blocking(move |call| listed(call, &query)).await?;
-    // Only the rows of the page need figures, unless they determine the order.
-    let all_sizes = match paging.column() {
+    let client = call.client().await?;
+    let paging = query.paging.clone();
+    let topics = call
+        .blocking(move |call| matching_topics(call, &query))
+        .await?;
+
+    // The figures that determine the order are needed for all topics.
+    let column = paging.column();
+    let all_sizes = match column {
         Column::SizeBytes => Some(sizes(&call, &client, &topics).await),
         _ => None,
     };
-    let all_usage = match paging.column() {
+    let all_usage = match column {
         Column::RecordsPerSecond | Column::Producers | Column::Groups | Column::LagMax => {
             Some(Usage::of(&call, &client, &topics).await)
         }
         _ => None,
     };
-    let page = paging.page(topics, |topic| match paging.column() {
-        Column::Name => Some(SortKey::Text(topic.name.to_lowercase())),
-        Column::Partitions => Some(SortKey::Count(topic.partitions.len())),
-        Column::ReplicationFactor => Some(SortKey::Count(replication_factor(topic))),
-        Column::UnderReplicated => Some(SortKey::Count(under_replicated(topic))),
-        Column::SizeBytes => all_sizes.as_ref()?.of_topic(topic).map(SortKey::Long),
-        Column::RecordsPerSecond => all_usage
-            .as_ref()?
-            .writes(topic)
-            .records_per_second
-            .map(SortKey::rate),
-        Column::Producers => all_usage
-            .as_ref()?
-            .writes(topic)
-            .producers
-            .map(SortKey::Count),
-        Column::Groups => all_usage.as_ref()?.reads(topic).groups.map(SortKey::Count),
-        Column::LagMax => all_usage.as_ref()?.reads(topic).lag_max.map(SortKey::Long),
+    let page = paging.page(topics, |topic| {
+        column.sort_key(topic, all_sizes.as_ref(), all_usage.as_ref())
     });
+
+    // The other figures are needed only for the rows of the page.
     let page_sizes = async {
         match all_sizes {
             Some(all_sizes) => all_sizes,
@@ -273,25 +296,30 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Listed>, Error> {
         usage,
         OffsetRanges::of(&call, &client, &page.items)
     );
+
     let summarizer = Summarizer::new(&call, page_sizes, ranges);
-    let items = page.items.iter().map(|topic| Listed {
-        summary: summarizer.summary(topic),
-        writes: usage.writes(topic),
-        reads: usage.reads(topic),
-    });
+    let items = page
+        .items
+        .iter()
+        .map(|topic| Listed {
+            summary: summarizer.summary(topic),
+            writes: usage.writes(topic),
+            reads: usage.reads(topic),
+        })
+        .collect();
+    let mut omissions = summarizer.into_omissions();
+    omissions.extend(usage.omissions);
+
     Ok(Page {
-        items: items.collect(),
+        items,
         total: page.total,
         offset: page.offset,
-        omissions: summarizer
-            .into_omissions()
-            .into_iter()
-            .chain(usage.omissions)
-            .collect(),
+        omissions,
     })
 }
 
-fn listed(call: &Call, query: &ListQuery) -> Vec<Arc<Topic>> {
+/// Returns the topics that match the query and that the user may describe.
+fn matching_topics(call: &Call, query: &ListQuery) -> Vec<Arc<Topic>> {
     let image = call.ctx.image();
     let topics = image.topics.iter().filter(|topic| {
         (query.internal || !is_internal_topic(&topic.name))
@@ -321,20 +349,23 @@ struct Remote {
     error: Option<String>,
 }
 
+/// Returns the state of a topic in tiered storage.
 async fn remote(call: &Call, client: &Client, topic: &Topic) -> Option<Remote> {
     let image = call.ctx.image();
-    let own = dynamic_configs(&image, &ConfigResource::topic(&*topic.name));
+    let overrides = dynamic_configs(&image, &ConfigResource::topic(&*topic.name));
     let is_tiered = effective(&call.ctx, &image)
-        .topic(own)
+        .topic(overrides)
         .get(keys::topic::REMOTE_STORAGE_ENABLE);
     if !(is_tiered && call.allows_on_cluster(Describe)) {
         return None;
     }
+
     let reports = tiering::status(client).await.unwrap_or_default().topics;
     let report = reports
         .into_iter()
         .find(|report| *report.topic == *topic.name)
         .unwrap_or_default();
+
     let is_complete = report.partitions == topic.partitions.len() as u64;
     Some(Remote {
         size_bytes: is_complete.then_some(report.remote_bytes),
@@ -359,12 +390,15 @@ struct PartitionRow {
 
 async fn get(call: Call, named: Named) -> Result<Details, Error> {
     let topic = find(&call.ctx.image(), &named.topic)?;
-    let (client, topics) = (call.client().await?, [topic.clone()]);
+    let client = call.client().await?;
+    let topics = [topic.clone()];
+
     let (sizes, ranges, remote) = tokio::join!(
         sizes(&call, &client, &topics),
         OffsetRanges::of(&call, &client, &topics),
         remote(&call, &client, &topic)
     );
+
     let partitions = topic
         .partitions
         .iter()
@@ -378,12 +412,14 @@ async fn get(call: Call, named: Named) -> Result<Details, Error> {
             start_offset: ranges.start.of_partition(&topic, index),
             end_offset: ranges.end.of_partition(&topic, index),
             size_bytes: sizes.of_partition(&topic, index),
-        });
-    let partitions = partitions.collect();
-    let allowed = OPERATIONS
+        })
+        .collect();
+    let operations = OPERATIONS
         .into_iter()
-        .filter(|(operation, _)| call.allows(*operation, Resource::Topic, &topic.name));
-    let operations = allowed.map(|(_, name)| name).collect();
+        .filter(|(operation, _)| call.allows(*operation, Resource::Topic, &topic.name))
+        .map(|(_, name)| name)
+        .collect();
+
     let summarizer = Summarizer::new(&call, sizes, ranges);
     Ok(Details {
         topic: summarizer.summary(&topic),
@@ -413,31 +449,42 @@ struct Setting {
     doc: Option<&'static str>,
 }
 
-async fn settings(call: Call, named: Named) -> Result<SettingList, Error> {
-    let image = call.ctx.image();
-    find(&image, &named.topic)?;
-    let broker = effective(&call.ctx, &image);
-    let own = dynamic_configs(&image, &ConfigResource::topic(named.topic));
-    let defaults = describe::topic(&broker, &BTreeMap::new());
-    let settings = describe::topic(&broker, &own).into_iter().map(|entry| {
+impl Setting {
+    /// `defaults` are the settings of a topic without overrides.
+    fn new(entry: describe::Entry, defaults: &[describe::Entry]) -> Self {
         let default = defaults.iter().find(|default| default.name == entry.name);
-        Setting {
+        let source = match entry.origin {
+            Origin::DynamicBroker => "broker",
+            Origin::DynamicDefaultBroker => "cluster",
+            Origin::StaticBroker => "file",
+            Origin::Default => "default",
+            Origin::Topic | Origin::ClientMetrics | Origin::Group => "topic",
+        };
+
+        Self {
+            name: entry.name,
+            value: entry.value,
             default: default.and_then(|default| default.value.clone()),
-            source: match entry.origin {
-                Origin::DynamicBroker => "broker",
-                Origin::DynamicDefaultBroker => "cluster",
-                Origin::StaticBroker => "file",
-                Origin::Default => "default",
-                Origin::Topic | Origin::ClientMetrics | Origin::Group => "topic",
-            },
+            source,
             is_sensitive: entry.is_sensitive,
             r#type: entry.kind.map(|kind| kind.name().to_lowercase()),
             doc: entry.doc,
-            name: entry.name,
-            value: entry.value,
         }
-    });
-    let mut settings: Vec<Setting> = settings.collect();
+    }
+}
+
+async fn settings(call: Call, named: Named) -> Result<SettingList, Error> {
+    let image = call.ctx.image();
+    find(&image, &named.topic)?;
+
+    let broker = effective(&call.ctx, &image);
+    let overrides = dynamic_configs(&image, &ConfigResource::topic(named.topic));
+    let defaults = describe::topic(&broker, &BTreeMap::new());
+
+    let mut settings: Vec<Setting> = describe::topic(&broker, &overrides)
+        .into_iter()
+        .map(|entry| Setting::new(entry, &defaults))
+        .collect();
     settings.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(SettingList { settings })
 }
@@ -455,10 +502,12 @@ struct EndOffset {
     end_offset: Option<i64>,
 }
 
+/// The state of a stream that polls the end offsets of a topic.
 struct Watch {
     call: Call,
     client: Client,
     topic: String,
+    /// The latest item of the stream. `None` before the first one, which is sent without a delay.
     sent: Option<EndOffsets>,
 }
 
@@ -469,21 +518,8 @@ impl Watch {
             if self.sent.is_some() {
                 sleep(WATCH_INTERVAL).await;
             }
-            let topic = find(&self.call.ctx.image(), &self.topic)?;
-            let ends = offsets(
-                &self.call,
-                &self.client,
-                std::slice::from_ref(&topic),
-                OffsetSpec::Latest,
-            )
-            .await;
-            let partitions = topic.partitions.keys().map(|&partition| EndOffset {
-                partition,
-                end_offset: ends.of_partition(&topic, partition),
-            });
-            let current = EndOffsets {
-                partitions: partitions.collect(),
-            };
+
+            let current = self.read_end_offsets().await?;
             if self.sent.as_ref() != Some(&current) {
                 let item = encode(&self.call, &current)?;
                 self.sent = Some(current);
@@ -491,10 +527,25 @@ impl Watch {
             }
         }
     }
+
+    async fn read_end_offsets(&self) -> Result<EndOffsets, Error> {
+        let topic = find(&self.call.ctx.image(), &self.topic)?;
+        let topics = std::slice::from_ref(&topic);
+        let ends = offsets(&self.call, &self.client, topics, OffsetSpec::Latest).await;
+
+        let partitions = topic.partitions.keys().map(|&partition| EndOffset {
+            partition,
+            end_offset: ends.of_partition(&topic, partition),
+        });
+        Ok(EndOffsets {
+            partitions: partitions.collect(),
+        })
+    }
 }
 
 async fn watch(call: Call, named: Named) -> Result<Items<EndOffsets>, Error> {
     find(&call.ctx.image(), &named.topic)?;
+
     let client = call.client().await?;
     let watch = Watch {
         call,

@@ -20,13 +20,12 @@ use super::{invalid, on_cluster};
 use crate::error::{Code, Error};
 use crate::router::{Access, Call, Change, Difference, Preview, Route, command};
 
+/// Maximum number of resources in one change.
 const GRANTS_MAX: usize = 100;
 
 pub fn routes() -> Vec<Route> {
-    [Route::change::<Create>(), Route::change::<Delete>()]
-        .into_iter()
-        .flatten()
-        .collect()
+    let changes = [Route::change::<Create>(), Route::change::<Delete>()];
+    changes.into_iter().flatten().collect()
 }
 
 #[derive(Deserialize)]
@@ -49,6 +48,7 @@ struct Grant {
 }
 
 impl Create {
+    /// Validates the request, and returns the rules that it describes.
     fn rules(&self) -> Result<Vec<Rule>, Error> {
         let principal = principal(self.principal.trim());
         if principal.starts_with(':') || principal.ends_with(':') {
@@ -63,22 +63,22 @@ impl Create {
             )));
         }
         let host = parse_host(&self.host).map_err(invalid)?;
+
         let mut acls = Vec::new();
-        for Grant {
-            resource,
-            operations,
-        } in &self.grants
-        {
-            let operations = parse_operations(&operations.join(","), resource.resource_type);
+        for grant in &self.grants {
+            let resource = normalize(&grant.resource)?;
+            let operations = parse_operations(&grant.operations.join(","), resource.resource_type)
+                .map_err(invalid)?;
             let rule = Rule {
                 principal: principal.clone(),
                 permission: self.permission,
-                resource: normalize(resource)?,
+                resource,
                 host: host.clone(),
-                operations: operations.map_err(invalid)?.into_iter().collect(),
+                operations: operations.into_iter().collect(),
             };
             acls.extend(rule.acls());
         }
+
         Ok(Rule::merge(acls))
     }
 }
@@ -101,6 +101,7 @@ fn normalize(resource: &ResourcePattern) -> Result<ResourcePattern, Error> {
         }
         _ => (resource.name.clone(), resource.pattern_type),
     };
+
     Ok(ResourcePattern {
         resource_type: resource.resource_type,
         name,
@@ -123,36 +124,50 @@ impl Change for Create {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Vec<Acl>), Error> {
         let rules = self.rules()?;
-        call.blocking(move |call| {
-            let before = policy(call)?;
-            let acls = rules.iter().flat_map(Rule::acls);
-            let created: Vec<Acl> = acls.filter(|acl| !before.contains(acl)).collect();
-            let Some(Acl { entry, .. }) = created.first() else {
-                return Err(Error::new(Code::Conflict, "These ACLs exist already."));
-            };
-            let effect = Effect::new(before, &created, &[]);
-            let verb = format!("acl {}", label(entry.permission.name()));
-            let summary = format!(
-                "Create {} for {}",
-                count(created.len(), "ACL"),
-                entry.principal
-            );
-            let mut preview = effect.preview(call, summary, &rules, |rule| {
-                let host = (rule.host != ANY_HOST).then(|| format!("--host={}", rule.host));
-                acl_command(&verb, rule, host.as_slice())
-            });
-            preview
-                .consequences
-                .extend(rules.iter().filter_map(wildcard));
-            preview.consequences.extend(effect.overruled(&created));
-            Ok((preview, created))
-        })
-        .await?
+        call.blocking(move |call| preview_creation(call, &rules))
+            .await?
     }
 
     async fn apply(&self, call: &Call, acls: Vec<Acl>) -> Result<(), Error> {
         Ok(call.client().await?.create_acls(&acls).await?)
     }
+}
+
+/// Returns the preview, and the ACLs of the rules that do not exist yet. Must run in
+/// [`Call::blocking`].
+fn preview_creation(call: &Call, rules: &[Rule]) -> Result<(Preview, Vec<Acl>), Error> {
+    let before = policy(call)?;
+    let created: Vec<Acl> = rules
+        .iter()
+        .flat_map(Rule::acls)
+        .filter(|acl| !before.contains(acl))
+        .collect();
+
+    // All ACLs of a request have the same principal and permission.
+    let Some(Acl { entry, .. }) = created.first() else {
+        return Err(Error::new(Code::Conflict, "These ACLs exist already."));
+    };
+    let summary = format!(
+        "Create {} for {}",
+        count(created.len(), "ACL"),
+        entry.principal
+    );
+    let verb = format!("acl {}", label(entry.permission.name()));
+    let command = |rule: &Rule| {
+        let host = (rule.host != ANY_HOST).then(|| format!("--host={}", rule.host));
+        acl_command(&verb, rule, host.as_slice())
+    };
+
+    let effect = Effect::new(before, &created, &[]);
+    let mut preview = effect.preview(call, summary, rules, command);
+    preview
+        .consequences
+        .extend(rules.iter().filter_map(wildcard_warning));
+    preview
+        .consequences
+        .extend(effect.overruled_warning(&created));
+
+    Ok((preview, created))
 }
 
 #[derive(Deserialize)]
@@ -175,28 +190,8 @@ impl Change for Delete {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Vec<Acl>), Error> {
         let rule = self.0.clone();
-        call.blocking(move |call| {
-            let before = policy(call)?;
-            let deleted: Vec<Acl> = rule.acls().collect();
-            // This also rejects values such as `any`, with which the filter would delete other
-            // ACLs.
-            if deleted.is_empty() || !deleted.iter().all(|acl| before.contains(acl)) {
-                return Err(Error::new(Code::NotFound, "No such ACL exists."));
-            }
-            let summary = format!(
-                "Delete {} of {}",
-                count(deleted.len(), "ACL"),
-                rule.principal
-            );
-            let confirm = Some(user_name(&rule.principal).to_owned());
-            let preview =
-                Effect::new(before, &[], &deleted).preview(call, summary, &[rule], |rule| {
-                    let only = format!("--only={}", label(rule.permission.name()));
-                    acl_command("acl remove", rule, &[format!("--host={}", rule.host), only])
-                });
-            Ok((Preview { confirm, ..preview }, deleted))
-        })
-        .await?
+        call.blocking(move |call| preview_deletion(call, rule))
+            .await?
     }
 
     async fn apply(&self, call: &Call, acls: Vec<Acl>) -> Result<(), Error> {
@@ -206,36 +201,64 @@ impl Change for Delete {
     }
 }
 
-/// Warns of a wildcard, and of a `*` that is none. The name may come from a denial, and a refused
-/// client can choose the name `*`.
-fn wildcard(rule: &Rule) -> Option<String> {
+/// Returns the preview, and the ACLs of the rule. Fails unless all of them exist. Must run in
+/// [`Call::blocking`].
+fn preview_deletion(call: &Call, rule: Rule) -> Result<(Preview, Vec<Acl>), Error> {
+    let before = policy(call)?;
+    let deleted: Vec<Acl> = rule.acls().collect();
+
+    // This also rejects values such as `any`, with which the filter would delete other ACLs.
+    if deleted.is_empty() || !deleted.iter().all(|acl| before.contains(acl)) {
+        return Err(Error::new(Code::NotFound, "No such ACL exists."));
+    }
+
+    let summary = format!(
+        "Delete {} of {}",
+        count(deleted.len(), "ACL"),
+        rule.principal
+    );
+    let confirm = Some(user_name(&rule.principal).to_owned());
+    let command = |rule: &Rule| {
+        let only = format!("--only={}", label(rule.permission.name()));
+        acl_command("acl remove", rule, &[format!("--host={}", rule.host), only])
+    };
+
+    let effect = Effect::new(before, &[], &deleted);
+    let preview = effect.preview(call, summary, &[rule], command);
+    Ok((Preview { confirm, ..preview }, deleted))
+}
+
+/// Warns if the name of the resource is the wildcard, or contains a `*` that is not a wildcard.
+///
+/// The user may have taken the name from a refused request, whose client can choose the name `*`.
+fn wildcard_warning(rule: &Rule) -> Option<String> {
     let kind = label(rule.resource.resource_type.name()).replace('-', " ");
     match (rule.resource.name.as_str(), rule.resource.pattern_type) {
         ("*", PatternType::Literal) => Some(format!(
             "The name * stands for every {kind}, including future ones."
         )),
-        (name, _) => name.contains('*').then(|| {
-            format!(
-                "The * in {name} is not a wildcard: it matches only the character *. Use a prefix \
-                 without it, or the exact name *."
-            )
-        }),
+        (name, _) if name.contains('*') => Some(format!(
+            "The * in {name} is not a wildcard: it matches only the character *. Use a prefix \
+             without it, or the exact name *."
+        )),
+        _ => None,
     }
 }
 
-/// Returns `None` if `ottla acl` cannot name the resource or the principal, such as a group whose
-/// id ends with `*`.
+/// Returns the command line for a rule, or `None` if `ottla acl` cannot name the resource or the
+/// principal, such as a group whose id ends with `*`.
 fn acl_command(verb: &str, rule: &Rule, options: &[String]) -> Option<String> {
     let resource = resource_text(&rule.resource);
-    parse_resource(&resource).ok().filter(|parsed| {
-        *parsed == rule.resource && principal(&rule.principal) == rule.principal
-    })?;
-    let operations = join(
-        rule.operations
-            .iter()
-            .map(|operation| label(operation.name())),
-        ",",
-    );
+    let parsed = parse_resource(&resource).ok()?;
+    if parsed != rule.resource || principal(&rule.principal) != rule.principal {
+        return None;
+    }
+
+    let labels = rule
+        .operations
+        .iter()
+        .map(|operation| label(operation.name()));
+    let operations = join(labels, ",");
     let arguments = [&[operations, resource], options].concat();
     Some(command(verb, user_argument(&rule.principal), &arguments))
 }
@@ -252,6 +275,8 @@ impl Effect {
         Self { before, after }
     }
 
+    /// Describes the change of the rules, with the warnings that creations and deletions share.
+    /// `command` returns the command line for one rule.
     fn preview(
         &self,
         call: &Call,
@@ -261,28 +286,30 @@ impl Effect {
     ) -> Preview {
         let mut consequences = Vec::new();
         let mut confirm = None;
+
         if self.locks_out(call) {
-            let own: &str = &call.ctx.connection.principal;
+            let user: &str = &call.ctx.connection.principal;
             consequences.push(format!(
-                "You ({own}) lose the permission Alter on the cluster, and cannot undo this \
+                "You ({user}) lose the permission Alter on the cluster, and cannot undo this \
                  change."
             ));
-            confirm = Some(user_name(own).to_owned());
+            confirm = Some(user_name(user).to_owned());
         }
-        if let Some(Rule { principal, .. }) =
-            rules.iter().find(|rule| self.revokes_cluster_action(rule))
-        {
+
+        let revoking = rules.iter().find(|rule| self.revokes_cluster_action(rule));
+        if let Some(Rule { principal, .. }) = revoking {
             consequences.push(format!(
                 "{principal} loses the permission ClusterAction. Brokers with this principal can \
                  no longer replicate or send heartbeats."
             ));
             confirm.get_or_insert_with(|| user_name(principal).to_owned());
         }
-        consequences.extend(
-            rules
-                .iter()
-                .filter_map(|rule| self.opens_or_closes(&rule.resource)),
-        );
+
+        for rule in rules {
+            consequences.extend(self.open_access_warning(&rule.resource));
+        }
+
+        // If one rule has no command line, the preview shows none.
         let commands: Option<Vec<String>> = rules.iter().map(command).collect();
         Preview {
             summary,
@@ -293,20 +320,9 @@ impl Effect {
         }
     }
 
+    /// Compares the operations that the principal, host and resource of a rule have before and
+    /// after the change.
     fn difference(&self, rule: &Rule) -> Difference {
-        let operations = |policy: &Policy| {
-            let mut possible = BTreeSet::from([Operation::All]);
-            possible.extend(
-                rule.resource
-                    .resource_type
-                    .operations()
-                    .iter()
-                    .chain(&rule.operations),
-            );
-            possible.retain(|operation| policy.contains(&rule.acl(*operation)));
-            let names = possible.iter().map(|operation| label(operation.name()));
-            Some(join(names, ", ")).filter(|names| !names.is_empty())
-        };
         let mut name = format!(
             "{} {}",
             label(rule.permission.name()),
@@ -315,19 +331,20 @@ impl Effect {
         if rule.host != ANY_HOST {
             name = format!("{name} from {}", rule.host);
         }
+
         Difference {
             name,
-            old: operations(&self.before),
-            new: operations(&self.after),
+            old: existing_operations(&self.before, rule),
+            new: existing_operations(&self.after, rule),
         }
     }
 
+    /// Returns whether the user lacks Alter on the cluster after the change.
     fn locks_out(&self, call: &Call) -> bool {
         let connection = &call.ctx.connection;
-        let (principal, host) = (connection.principal.to_string(), connection.peer_addr.ip());
         let question = Question::new(
-            principal,
-            Some(host),
+            connection.principal.to_string(),
+            Some(connection.peer_addr.ip()),
             Operation::Alter,
             ResourceType::Cluster,
             String::new(),
@@ -335,8 +352,8 @@ impl Effect {
         question.is_ok_and(|question| !self.after.decide(&question).is_allowed())
     }
 
-    /// Ignores a permission that only `allow.everyone.if.no.acl.found` grants, because that has a
-    /// warning of its own.
+    /// Returns whether the principal of a rule loses ClusterAction. Ignores a permission that only
+    /// `allow.everyone.if.no.acl.found` grants, because that has a warning of its own.
     fn revokes_cluster_action(&self, rule: &Rule) -> bool {
         let question = Question::new(
             rule.principal.clone(),
@@ -352,12 +369,13 @@ impl Effect {
     }
 
     /// Warns if `allow.everyone.if.no.acl.found` stops or starts to apply to a resource.
-    fn opens_or_closes(&self, resource: &ResourcePattern) -> Option<String> {
+    fn open_access_warning(&self, resource: &ResourcePattern) -> Option<String> {
         let name = resource_text(resource);
         let others = match resource.resource_type {
             ResourceType::Cluster => "All other users and all brokers",
             _ => "All other users",
         };
+
         match (self.before.is_open(resource), self.after.is_open(resource)) {
             (true, false) => Some(format!(
                 "This is the first ACL for {name}, so allow.everyone.if.no.acl.found stops \
@@ -371,22 +389,21 @@ impl Effect {
         }
     }
 
-    /// Warns of the first new ACL that has no effect: a denial overrules it, or it denies something
-    /// to a super user.
-    fn overruled(&self, created: &[Acl]) -> Option<String> {
-        let questions = created.iter().filter_map(|Acl { resource, entry }| {
+    /// Warns of the first new ACL that has no effect: a Deny ACL overrules it, or its principal is
+    /// a super user.
+    fn overruled_warning(&self, created: &[Acl]) -> Option<String> {
+        for Acl { resource, entry } in created {
             let host = entry.host.parse().ok();
             let question =
                 Question::for_pattern(entry.principal.clone(), host, entry.operation, resource);
-            Some((entry, question.ok()?))
-        });
-        for (entry, question) in questions {
+            let Ok(question) = question else {
+                continue;
+            };
+
             match (entry.permission, self.after.decide(&question)) {
                 (Permission::Allow, Decision::DeniedByAcl) => {
-                    let denials = join(
-                        self.after.explain(&question).acls.iter().map(describe),
-                        "; ",
-                    );
+                    let explanation = self.after.explain(&question);
+                    let denials = join(explanation.acls.iter().map(describe), "; ");
                     return Some(format!(
                         "A Deny ACL takes precedence until it is deleted: {denials}."
                     ));
@@ -400,6 +417,20 @@ impl Effect {
                 _ => {}
             }
         }
+
         None
     }
+}
+
+/// Lists the operations for which a policy has an ACL with the other fields of the rule. Returns
+/// `None` if there are none.
+fn existing_operations(policy: &Policy, rule: &Rule) -> Option<String> {
+    let mut operations = BTreeSet::from([Operation::All]);
+    operations.extend(rule.resource.resource_type.operations());
+    operations.extend(&rule.operations);
+    operations.retain(|operation| policy.contains(&rule.acl(*operation)));
+
+    let labels = operations.iter().map(|operation| label(operation.name()));
+    let text = join(labels, ", ");
+    (!text.is_empty()).then_some(text)
 }

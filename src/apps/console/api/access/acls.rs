@@ -35,19 +35,19 @@ pub fn routes() -> Vec<Route> {
 /// Returns the current ACLs with the authorizer settings of this node. Must run in
 /// [`Call::blocking`].
 pub(super) fn policy(call: &Call) -> Result<Policy, Error> {
-    let settings = AuthorizerSettings::of(&call.ctx.node.config).ok_or_else(|| {
+    let Some(settings) = AuthorizerSettings::of(&call.ctx.node.config) else {
         let why = "No authorizer is configured, so every client may do everything. Set \
                    authorizer.class.name to use ACLs.";
-        Error::new(Code::Disabled, why)
-    })?;
+        return Err(Error::new(Code::Disabled, why));
+    };
+
     let image = call.ctx.image();
-    Ok(Policy::new(
-        settings,
-        image.acls.values().map(|acl| convert(acl)).collect(),
-    ))
+    let acls = image.acls.values().map(|acl| to_client_acl(acl)).collect();
+    Ok(Policy::new(settings, acls))
 }
 
-fn convert(acl: &image::Acl) -> Acl {
+/// Converts an ACL of the metadata image, which stores the codes of the Kafka protocol.
+fn to_client_acl(acl: &image::Acl) -> Acl {
     Acl {
         resource: ResourcePattern {
             resource_type: ResourceType::from_code(acl.resource_type),
@@ -76,25 +76,28 @@ pub(super) struct Rule {
 }
 
 impl Rule {
-    /// Merges ACLs. The rules are ordered by principal, and denials come first.
+    /// Merges ACLs into rules. The rules are ordered by principal, and Deny comes before Allow.
     pub fn merge(acls: impl IntoIterator<Item = Acl>) -> Vec<Self> {
         let mut merged = BTreeMap::<_, BTreeSet<Operation>>::new();
         for Acl { resource, entry } in acls {
             let key = (entry.principal, entry.permission, resource, entry.host);
             merged.entry(key).or_default().insert(entry.operation);
         }
-        let rules = merged.into_iter().map(
-            |((principal, permission, resource, host), operations)| Self {
+
+        let mut rules = Vec::with_capacity(merged.len());
+        for ((principal, permission, resource, host), operations) in merged {
+            rules.push(Self {
                 principal,
                 permission,
                 resource,
                 host,
                 operations,
-            },
-        );
-        rules.collect()
+            });
+        }
+        rules
     }
 
+    /// Returns the ACL of this rule for an operation, which need not be one of the rule's.
     pub fn acl(&self, operation: Operation) -> Acl {
         Acl {
             resource: self.resource.clone(),
@@ -133,34 +136,44 @@ struct ListQuery {
 }
 
 async fn list(call: Call, query: ListQuery) -> Result<Page<Rule>, Error> {
-    call.blocking(move |call| {
-        let filter = image::AclFilter {
-            resource_type: query.resource_type.unwrap_or(ResourceType::Any) as i8,
-            resource_name: query.resource,
-            pattern_type: PatternType::Match as i8,
-            principal: None,
-            host: None,
-            operation: Operation::Any as i8,
-            permission_type: Permission::Any as i8,
-        };
-        let (image, paging) = (call.ctx.image(), query.paging);
-        let selected = query.principal.as_deref().map(principal);
-        let acls = image.acls.values().filter(|acl| {
-            filter.matches(acl)
-                && (acl.principal == EVERYONE
-                    || selected.as_ref().is_none_or(|it| *it == acl.principal))
-                && (paging.matches(&acl.principal) || paging.matches(&acl.resource_name))
-        });
-        paging.page(Rule::merge(acls.map(|acl| convert(acl))), |rule| {
-            Some(SortKey::Text(match paging.column() {
-                Column::Principal => rule.principal.clone(),
-                Column::Resource => resource_text(&rule.resource),
-            }))
-        })
-    })
-    .await
+    call.blocking(move |call| page_of_rules(call, query)).await
 }
 
+fn page_of_rules(call: &Call, query: ListQuery) -> Page<Rule> {
+    let paging = query.paging;
+    let resource_filter = image::AclFilter {
+        resource_type: query.resource_type.unwrap_or(ResourceType::Any) as i8,
+        resource_name: query.resource,
+        pattern_type: PatternType::Match as i8,
+        principal: None,
+        host: None,
+        operation: Operation::Any as i8,
+        permission_type: Permission::Any as i8,
+    };
+
+    // The ACLs for all users also apply to the selected principal.
+    let selected_principal = query.principal.as_deref().map(principal);
+    let matches_principal = |acl: &image::Acl| match &selected_principal {
+        Some(selected) => acl.principal == EVERYONE || acl.principal == *selected,
+        None => true,
+    };
+    let matches_text =
+        |acl: &image::Acl| paging.matches(&acl.principal) || paging.matches(&acl.resource_name);
+
+    let image = call.ctx.image();
+    let acls = image
+        .acls
+        .values()
+        .filter(|acl| resource_filter.matches(acl) && matches_principal(acl) && matches_text(acl))
+        .map(|acl| to_client_acl(acl));
+
+    paging.page(Rule::merge(acls), |rule| match paging.column() {
+        Column::Principal => Some(SortKey::Text(rule.principal.clone())),
+        Column::Resource => Some(SortKey::Text(resource_text(&rule.resource))),
+    })
+}
+
+// Serializes `Decision`, which belongs to another crate.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(remote = "Decision", rename_all = "snake_case")]
@@ -206,13 +219,16 @@ async fn check(call: Call, query: CheckQuery) -> Result<Checked, Error> {
         pattern_type: PatternType::Literal,
     };
     let principal = principal(&query.principal);
+
     let mut arguments = vec![label(query.operation.name()), resource_text(&resource)];
     arguments.extend(host.map(|host| format!("--host={host}")));
     let command = command("acl check", user_argument(&principal), &arguments);
+
     let question =
         Question::for_pattern(principal, host, query.operation, &resource).map_err(invalid)?;
     let explain = move |call: &Call| policy(call).map(|policy| policy.explain(&question));
     let answer = call.blocking(explain).await??;
+
     Ok(Checked {
         is_allowed: answer.decision.is_allowed(),
         decision: answer.decision,
@@ -225,7 +241,7 @@ async fn check(call: Call, query: CheckQuery) -> Result<Checked, Error> {
 /// Returns the first argument of an `ottla acl` command. It must not look like an option, or be the
 /// keyword `any`.
 pub(super) fn user_argument(principal: &str) -> &str {
-    Some(user_name(principal))
-        .filter(|name| !name.starts_with('-') && *name != "any")
-        .unwrap_or(principal)
+    let name = user_name(principal);
+    let is_ambiguous = name.starts_with('-') || name == "any";
+    if is_ambiguous { principal } else { name }
 }

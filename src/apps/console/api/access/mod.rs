@@ -39,6 +39,7 @@ pub fn routes() -> Vec<Route> {
     modules.into_iter().flatten().collect()
 }
 
+/// Requires an operation on the cluster.
 fn on_cluster<I: 'static>(operation: Operation) -> Access<I> {
     Access::requires(operation, Resource::Cluster, |_| CLUSTER)
 }
@@ -61,24 +62,33 @@ struct Summary {
 
 async fn summary(call: Call, _: NoInput) -> Result<Summary, Error> {
     let settings = AuthorizerSettings::of(&call.ctx.node.config);
-    let operations = [
+    let has_authorizer = settings.is_some();
+    let allows_without_acls = match settings {
+        Some(settings) if call.allows_on_cluster(Operation::Describe) => {
+            Some(settings.allows_without_acls)
+        }
+        _ => None,
+    };
+
+    // The authorizer and the client have separate enums, which share the codes of the Kafka
+    // protocol.
+    let candidates = [
         Operation::Describe,
         Operation::Alter,
         Operation::DescribeConfigs,
         Operation::AlterConfigs,
     ];
-    let allowed = operations
+    let operations = candidates
         .into_iter()
-        .filter(|operation| call.allows_on_cluster(*operation));
+        .filter(|operation| call.allows_on_cluster(*operation))
+        .map(|operation| kafka::Operation::from_code(operation as i8))
+        .collect();
     let types = Resource::EVERY.map(|resource| ResourceType::from_code(resource as i8));
+
     Ok(Summary {
-        has_authorizer: settings.is_some(),
-        allows_without_acls: settings
-            .filter(|_| call.allows_on_cluster(Operation::Describe))
-            .map(|settings| settings.allows_without_acls),
-        operations: allowed
-            .map(|operation| kafka::Operation::from_code(operation as i8))
-            .collect(),
+        has_authorizer,
+        allows_without_acls,
+        operations,
         resource_types: types.map(|kind| (kind, kind.operations())).into(),
     })
 }

@@ -44,15 +44,20 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Quota>, Error> {
         (QuotaEntityKind::ClientId, query.client_id),
         (QuotaEntityKind::Ip, query.ip),
     ];
-    let parts = parts
-        .into_iter()
-        .filter_map(|(kind, name)| Some((kind, Some(name?).filter(|name| !name.is_empty()))));
-    let (entity, paging): (QuotaEntity, _) = (parts.collect(), query.paging);
+    let mut entity = QuotaEntity::new();
+    for (kind, name) in parts {
+        if let Some(name) = name {
+            // In an entity, the default has no name.
+            entity.insert(kind, (!name.is_empty()).then_some(name));
+        }
+    }
+
+    let paging = query.paging;
     let mut quotas = call.client().await?.quotas(&[]).await?;
     call.blocking(move |_| {
         quotas.retain(|quota| {
-            (entity.is_empty() || quota.entity == entity)
-                && paging.matches(&describe(&quota.entity))
+            let is_selected = entity.is_empty() || quota.entity == entity;
+            is_selected && paging.matches(&describe(&quota.entity))
         });
         paging.page(quotas, |quota| Some(SortKey::Text(describe(&quota.entity))))
     })
@@ -71,30 +76,35 @@ struct Edit {
 impl Edit {
     /// Returns `ottla quota set`, `ottla quota delete`, or both.
     fn command(&self) -> String {
-        let entity = self.entity.iter().map(|(kind, name)| {
-            let (option, default) = match kind {
+        let entity_options = self.entity.iter().map(|(kind, name)| {
+            let (option, default_option) = match kind {
                 QuotaEntityKind::User => ("--user", "--user-defaults"),
                 QuotaEntityKind::ClientId => ("--client-id", "--client-defaults"),
                 QuotaEntityKind::Ip => ("--ip", "--ip-defaults"),
             };
-            name.as_ref()
-                .map_or(default.to_owned(), |name| format!("{option}={name}"))
+            match name {
+                Some(name) => format!("{option}={name}"),
+                None => default_option.to_owned(),
+            }
         });
-        let (mut set, mut deleted) = (Vec::new(), Vec::new());
+
+        let mut set = Vec::new();
+        let mut deleted = Vec::new();
         for (name, value) in &self.limits {
             match value {
                 Some(value) => set.push(format!("{name}={value}")),
                 None => deleted.push(name.clone()),
             }
         }
-        let verbs = [("set", set), ("delete", deleted)].into_iter();
-        let commands = verbs
-            .filter(|(_, limits)| !limits.is_empty())
-            .map(|(verb, limits)| {
-                let arguments: Vec<String> = entity.clone().chain(limits).collect();
-                command("quota", verb, &arguments)
-            });
-        commands.collect::<Vec<_>>().join(" && ")
+
+        let mut commands = Vec::new();
+        for (verb, limits) in [("set", set), ("delete", deleted)] {
+            if !limits.is_empty() {
+                let arguments: Vec<String> = entity_options.clone().chain(limits).collect();
+                commands.push(command("quota", verb, &arguments));
+            }
+        }
+        commands.join(" && ")
     }
 }
 
@@ -123,24 +133,27 @@ impl Change for Edit {
         if self.limits.is_empty() {
             return Err(Error::invalid("Name at least one limit."));
         }
+
         let changes: Self::Plan = self.limits.clone().into_iter().collect();
         let client = call.client().await?;
-        client.alter_quotas(&self.entity, &changes, true).await?;
-        let mut old = BTreeMap::new();
+        let validate_only = true;
+        client
+            .alter_quotas(&self.entity, &changes, validate_only)
+            .await?;
+
+        let mut old_limits = BTreeMap::new();
         if call.allows_on_cluster(DescribeConfigs) {
-            let mut quotas = client.quotas(&[]).await?.into_iter();
-            old.extend(
-                quotas
-                    .find(|quota| quota.entity == self.entity)
-                    .into_iter()
-                    .flat_map(|quota| quota.limits),
-            );
+            let quotas = client.quotas(&[]).await?;
+            if let Some(quota) = quotas.into_iter().find(|quota| quota.entity == self.entity) {
+                old_limits = quota.limits;
+            }
         }
         let differences = changes.iter().map(|(name, new)| Difference {
             name: name.clone(),
-            old: old.get(name).map(f64::to_string),
+            old: old_limits.get(name).map(f64::to_string),
             new: new.as_ref().map(f64::to_string),
         });
+
         let is_removal = self.limits.values().all(Option::is_none);
         let (verb, consequence) = if is_removal {
             (
@@ -153,22 +166,21 @@ impl Change for Edit {
                 "Each broker enforces the limits separately, and delays clients that exceed them.",
             )
         };
-        let name = self.entity.values().flatten().next();
+        let first_name = self.entity.values().flatten().next();
+        let entity_name = first_name.map_or("default", String::as_str);
+
         let preview = Preview {
             summary: format!("{verb} limits of {}", describe(&self.entity)),
             differences: differences.collect(),
             consequences: vec![consequence.to_owned()],
             command: self.command(),
-            confirm: is_removal.then(|| name.map_or("default", String::as_str).to_owned()),
+            confirm: is_removal.then(|| entity_name.to_owned()),
         };
         Ok((preview, changes))
     }
 
     async fn apply(&self, call: &Call, changes: Self::Plan) -> Result<(), Error> {
-        Ok(call
-            .client()
-            .await?
-            .alter_quotas(&self.entity, &changes, false)
-            .await?)
+        let client = call.client().await?;
+        Ok(client.alter_quotas(&self.entity, &changes, false).await?)
     }
 }

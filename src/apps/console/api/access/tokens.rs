@@ -11,18 +11,15 @@ use crate::error::{Code, Error};
 use crate::router::{Access, Call, Change, Preview, Route, command};
 
 pub fn routes() -> Vec<Route> {
-    let list = Route::get(
-        "tokens",
-        "List delegation tokens",
-        Access::in_process(),
-        list,
-    );
+    let summary = "List delegation tokens";
+    let list = Route::get("tokens", summary, Access::in_process(), list);
     Route::change::<Expire>()
         .into_iter()
         .chain([list])
         .collect()
 }
 
+/// Converts an error, and names the remedy if tokens are not available.
 fn explain(error: ClientError) -> Error {
     match error.code() {
         Some(ErrorCode::DelegationTokenAuthDisabled) => Error::new(
@@ -57,15 +54,18 @@ struct Row {
 async fn list(call: Call, paging: Paging<Column>) -> Result<Page<Row>, Error> {
     let mut tokens = Token::list(&call.client().await?).await.map_err(explain)?;
     tokens.retain(|token| paging.matches(&token.id) || paging.matches(&token.owner));
-    let rows = tokens.into_iter().map(|token| Row {
-        may_expire: token.is_managed_by(&call.ctx.connection.principal),
-        token,
-    });
-    Ok(paging.page(rows.collect(), |Row { token, .. }| {
-        Some(match paging.column() {
-            Column::ExpiresMs => SortKey::Long(token.expires_ms),
-            Column::Owner => SortKey::Text(token.owner.clone()),
+
+    let rows = tokens
+        .into_iter()
+        .map(|token| Row {
+            may_expire: token.is_managed_by(&call.ctx.connection.principal),
+            token,
         })
+        .collect();
+
+    Ok(paging.page(rows, |row| match paging.column() {
+        Column::ExpiresMs => Some(SortKey::Long(row.token.expires_ms)),
+        Column::Owner => Some(SortKey::Text(row.token.owner.clone())),
     }))
 }
 
@@ -93,14 +93,14 @@ impl Change for Expire {
         let token = Token::find(&call.client().await?, &self.token)
             .await
             .map_err(explain)?;
+
         // The error does not reveal whether a hidden token exists.
         let token = token.filter(|token| token.is_managed_by(&call.ctx.connection.principal));
-        let token = token.ok_or_else(|| {
-            Error::new(
-                Code::Forbidden,
-                "You are neither the owner nor a renewer of a token with this id.",
-            )
-        })?;
+        let Some(token) = token else {
+            let why = "You are neither the owner nor a renewer of a token with this id.";
+            return Err(Error::new(Code::Forbidden, why));
+        };
+
         let preview = Preview {
             summary: format!("Expire token {} of {}", token.id, token.owner),
             differences: Vec::new(),

@@ -40,14 +40,17 @@ pub struct User {
 /// Returns the principals that have SCRAM credentials or ACLs, in order.
 pub fn all(image: &Image) -> Vec<User> {
     let mut users = BTreeMap::<String, User>::new();
+
     for (mechanism, name, _) in image.scram.iter() {
         let user = users.entry(format!("User:{name}")).or_default();
         user.mechanisms
             .extend(Mechanism::from_code(mechanism.code()).map(Mechanism::name));
     }
+
     for acl in image.acls.values().filter(|acl| acl.principal != EVERYONE) {
         users.entry(acl.principal.clone()).or_default().acls += 1;
     }
+
     users
         .into_iter()
         .map(|(principal, user)| User { principal, ..user })
@@ -67,11 +70,9 @@ async fn list(call: Call, paging: Paging<Column>) -> Result<Page<User>, Error> {
     call.blocking(move |call| {
         let mut users = all(&call.ctx.image());
         users.retain(|user| paging.matches(&user.principal));
-        paging.page(users, |user| {
-            Some(match paging.column() {
-                Column::Principal => SortKey::Text(user.principal.clone()),
-                Column::Acls => SortKey::Count(user.acls),
-            })
+        paging.page(users, |user| match paging.column() {
+            Column::Principal => Some(SortKey::Text(user.principal.clone())),
+            Column::Acls => Some(SortKey::Count(user.acls)),
         })
     })
     .await
@@ -80,41 +81,39 @@ async fn list(call: Call, paging: Paging<Column>) -> Result<Page<User>, Error> {
 /// The SCRAM credentials of a user, without their keys.
 struct Credentials {
     mechanisms: Vec<Mechanism>,
+    /// The largest number of iterations among the mechanisms.
     iterations: u32,
 }
 
 impl Credentials {
-    /// Fails if the user has none.
+    /// Reads the credentials of a user from the metadata image. Fails if the user has none.
     fn of(call: &Call, name: &str) -> Result<Self, Error> {
         let image = call.ctx.image();
-        let stored = |mechanism: Mechanism| {
-            image
-                .scram
-                .get(ScramMechanism::from_code(mechanism.code())?, name)
-        };
-        let iterations = MECHANISMS
-            .into_iter()
-            .filter_map(|mechanism| Some(stored(mechanism)?.iterations));
-        let missing = || {
-            Error::new(
-                Code::NotFound,
-                format!("User {name} has no SCRAM password."),
-            )
+
+        let mut mechanisms = Vec::new();
+        let mut iterations_max = None;
+        for mechanism in MECHANISMS {
+            if let Some(stored_as) = ScramMechanism::from_code(mechanism.code())
+                && let Some(credential) = image.scram.get(stored_as, name)
+            {
+                mechanisms.push(mechanism);
+                iterations_max = iterations_max.max(Some(credential.iterations));
+            }
+        }
+
+        let Some(iterations) = iterations_max else {
+            let why = format!("User {name} has no SCRAM password.");
+            return Err(Error::new(Code::NotFound, why));
         };
         Ok(Self {
-            iterations: iterations.max().ok_or_else(missing)?.unsigned_abs(),
-            mechanisms: MECHANISMS
-                .into_iter()
-                .filter(|mechanism| stored(*mechanism).is_some())
-                .collect(),
+            mechanisms,
+            iterations: iterations.unsigned_abs(),
         })
     }
 
-    fn names(&self) -> String {
-        join(
-            self.mechanisms.iter().map(|mechanism| mechanism.name()),
-            ", ",
-        )
+    fn mechanism_names(&self) -> String {
+        let names = self.mechanisms.iter().map(|mechanism| mechanism.name());
+        join(names, ", ")
     }
 }
 
@@ -137,47 +136,53 @@ impl Login {
         Ok(())
     }
 
+    /// Sets the password for each mechanism of the credentials.
     async fn store(&self, call: &Call, credentials: Credentials) -> Result<(), Error> {
         let Credentials {
             mechanisms,
             iterations,
         } = credentials;
+
         let client = call.client().await?;
-        Ok(
-            users::set_password(&client, &self.user, &mechanisms, iterations, &self.password)
-                .await?,
-        )
+        users::set_password(&client, &self.user, &mechanisms, iterations, &self.password).await?;
+        Ok(())
     }
 }
 
+/// Returns whether `name` is the user of the console.
 fn is_self(call: &Call, name: &str) -> bool {
     call.ctx.connection.principal.strip_prefix("User:") == Some(name)
 }
 
 /// Warns if this node logs in to other brokers with the SCRAM password of this user.
-fn breaks_replication(call: &Call, name: &str) -> Option<String> {
+fn replication_warning(call: &Call, name: &str) -> Option<String> {
     let login = call.ctx.node.config.broker_link().ok()?.login?;
-    let is_own = matches!(&login.credentials, ottla_config::Credentials::Password { user, .. } if user == name);
-    (is_own && login.mechanism != SaslMechanism::Plain).then(|| {
-        format!(
-            "The brokers log in to each other as {name}. Their new connections fail, which stops \
-             replication."
-        )
-    })
+    let ottla_config::Credentials::Password { user, .. } = &login.credentials else {
+        return None;
+    };
+    if user != name || login.mechanism == SaslMechanism::Plain {
+        return None;
+    }
+
+    Some(format!(
+        "The brokers log in to each other as {name}. Their new connections fail, which stops \
+         replication."
+    ))
 }
 
 /// Returns a text such as `3 ACLs`, or `None` if the user has none.
-async fn acls_of(call: &Call, name: &str) -> Result<Option<String>, Error> {
+async fn acl_count_text(call: &Call, name: &str) -> Result<Option<String>, Error> {
     let principal = format!("User:{name}");
-    let own = move |call: &Call| {
-        call.ctx
-            .image()
+    let count_acls = move |call: &Call| {
+        let image = call.ctx.image();
+        image
             .acls
             .values()
             .filter(|acl| acl.principal == principal)
             .count()
     };
-    let acls = call.blocking(own).await?;
+
+    let acls = call.blocking(count_acls).await?;
     Ok((acls > 0).then(|| count(acls, "ACL")))
 }
 
@@ -203,26 +208,30 @@ impl Change for Create {
         self.0.check()?;
         let name = &self.0.user;
         if Credentials::of(call, name).is_ok() {
-            return Err(Error::new(
-                Code::Conflict,
-                format!("User {name} exists already."),
-            ));
+            let why = format!("User {name} exists already.");
+            return Err(Error::new(Code::Conflict, why));
         }
+
         let credentials = Credentials {
             mechanisms: MECHANISMS.to_vec(),
             iterations: ITERATIONS_MIN,
         };
-        let inherited = acls_of(call, name).await?;
-        let inherited = inherited
-            .map(|acls| format!("This name already has {acls}, which the new password can use."));
+
+        let mut consequences = Vec::new();
+        if let Some(acls) = acl_count_text(call, name).await? {
+            consequences.push(format!(
+                "This name already has {acls}, which the new password can use."
+            ));
+        }
+
         let preview = Preview {
             summary: format!("Create user {name}"),
             differences: vec![Difference {
                 name: "mechanisms".to_owned(),
                 old: None,
-                new: Some(credentials.names()),
+                new: Some(credentials.mechanism_names()),
             }],
-            consequences: inherited.into_iter().collect(),
+            consequences,
             command: command("user create", name, &[]),
             confirm: None,
         };
@@ -256,23 +265,29 @@ impl Change for ChangePassword {
         self.0.check()?;
         let name = &self.0.user;
         let credentials = Credentials::of(call, name)?;
+
         let mut consequences =
             vec!["Clients with the old password fail at their next authentication.".to_owned()];
         if is_self(call, name) {
             consequences
                 .push("If you have logged in with this password, your session ends.".to_owned());
         }
-        let warning = breaks_replication(call, name);
-        let confirm = warning.as_ref().map(|_| name.clone());
-        consequences.extend(warning);
-        let iterations =
-            Some(credentials.iterations).filter(|iterations| *iterations != ITERATIONS_MIN);
-        let option = iterations.map(|iterations| format!("--iterations={iterations}"));
+        let mut confirm = None;
+        if let Some(warning) = replication_warning(call, name) {
+            consequences.push(warning);
+            confirm = Some(name.clone());
+        }
+
+        let mut options = Vec::new();
+        if credentials.iterations != ITERATIONS_MIN {
+            options.push(format!("--iterations={}", credentials.iterations));
+        }
+
         let preview = Preview {
             summary: format!("Change the password of user {name}"),
             differences: Vec::new(),
             consequences,
-            command: command("user passwd", name, option.as_slice()),
+            command: command("user passwd", name, &options),
             confirm,
         };
         Ok((preview, credentials))
@@ -306,26 +321,28 @@ impl Change for Delete {
     async fn preview(&self, call: &Call) -> Result<(Preview, Credentials), Error> {
         let name = &self.user;
         let credentials = Credentials::of(call, name)?;
-        let own = "This is your own user. You can no longer log in with its password.";
-        let consequences = [
-            breaks_replication(call, name),
-            is_self(call, name).then(|| own.to_owned()),
-            Some(
-                "Clients of this user fail at their next authentication. Open connections remain."
-                    .to_owned(),
-            ),
-            acls_of(call, name)
-                .await?
-                .map(|acls| format!("This does not delete the {acls} of the user.")),
-        ];
+
+        let mut consequences = Vec::new();
+        consequences.extend(replication_warning(call, name));
+        if is_self(call, name) {
+            let warning = "This is your own user. You can no longer log in with its password.";
+            consequences.push(warning.to_owned());
+        }
+        let effect =
+            "Clients of this user fail at their next authentication. Open connections remain.";
+        consequences.push(effect.to_owned());
+        if let Some(acls) = acl_count_text(call, name).await? {
+            consequences.push(format!("This does not delete the {acls} of the user."));
+        }
+
         let preview = Preview {
             summary: format!("Delete user {name}"),
             differences: vec![Difference {
                 name: "mechanisms".to_owned(),
-                old: Some(credentials.names()),
+                old: Some(credentials.mechanism_names()),
                 new: None,
             }],
-            consequences: consequences.into_iter().flatten().collect(),
+            consequences,
             command: command("user delete", name, &[]),
             confirm: Some(name.clone()),
         };

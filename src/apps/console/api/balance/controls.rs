@@ -12,16 +12,17 @@ use tokio::time::{Instant, sleep};
 
 use super::status::observe;
 use super::{
-    OBSERVE, may_control, may_observe, own_configs, require_driver, shortened, with_all_topics,
+    OBSERVE, balancer_configs, may_control, may_observe, require_driver, shortened, with_all_topics,
 };
-
 use crate::error::{Code, Error, sentence};
 use crate::router::{Access, Call, Change, Difference, Preview};
 
-/// A stop also removes the balancer's replicas from the throttle lists of topics.
+/// The permissions on each topic that a stop needs. It also removes the balancer's replicas from
+/// the throttle lists of topics.
 const STOP: &[Operation] = &[Describe, DescribeConfigs, AlterConfigs];
 /// No further round of a stop starts after this time.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Pause between the rounds of a stop.
 const STOP_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of effects that the preview of a stop lists.
 const EFFECTS_MAX: usize = 20;
@@ -60,6 +61,7 @@ impl Change for Pause {
                 "The open requests and the automatic work continue.",
             )
         };
+
         let preview = Preview {
             summary: summary.to_owned(),
             differences: vec![Difference {
@@ -87,6 +89,20 @@ pub struct Automate {
     kinds: Vec<String>,
 }
 
+impl Automate {
+    fn parse_kinds(&self) -> Result<BTreeSet<Automation>, Error> {
+        let mut kinds = BTreeSet::new();
+        for name in &self.kinds {
+            let Some(kind) = Automation::ALL.into_iter().find(|kind| kind.name() == name) else {
+                let why = format!("The kinds are {}.", names(&Automation::ALL, ", "));
+                return Err(Error::invalid(why));
+            };
+            kinds.insert(kind);
+        }
+        Ok(kinds)
+    }
+}
+
 impl Change for Automate {
     const NAME: &'static str = "automate-balancer";
     const SUMMARY: &'static str = "Choose the work that the balancer starts by itself";
@@ -101,54 +117,45 @@ impl Change for Automate {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
-        let find = |name: &String| Automation::ALL.into_iter().find(|kind| kind.name() == name);
-        let Some(new) = self.kinds.iter().map(find).collect::<Option<Self::Plan>>() else {
-            return Err(Error::invalid(format!(
-                "The kinds are {}.",
-                names(&Automation::ALL, ", ")
-            )));
-        };
-        let configs = own_configs(call);
-        let configs = configs
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()));
-        let old = BalancerSettings::from_configs(configs).auto;
+        let new = self.parse_kinds()?;
+        let old = enabled_kinds(call);
+
+        // Only enabling needs a broker that runs the balancer.
         if !new.is_subset(&old) {
             let check = |client| async move { require_driver(&Observation::read(&client).await?) };
             with_all_topics(call, OBSERVE, check).await?;
         }
+
         let state = |kinds: &Self::Plan, kind| {
-            Some(if kinds.contains(kind) { "on" } else { "off" }.to_owned())
+            let state = if kinds.contains(kind) { "on" } else { "off" };
+            Some(state.to_owned())
         };
         let differences = old.symmetric_difference(&new).map(|kind| Difference {
             name: kind.name().to_owned(),
             old: state(&old, kind),
             new: state(&new, kind),
         });
-        let (mut commands, mut consequences) = (Vec::new(), Vec::new());
-        for (verb, kinds, consequence) in [
-            (
-                "disable",
-                &old - &new,
-                "Running moves and open requests continue.",
-            ),
-            (
-                "enable",
-                &new - &old,
-                "The balancer then starts moves without a confirmation.",
-            ),
-        ] {
-            if !kinds.is_empty() {
-                commands.push(format!("ottla balance {verb} {}", names(&kinds, ",")));
-                consequences.push(consequence.to_owned());
-            }
+
+        let mut commands = Vec::new();
+        let mut consequences = Vec::new();
+        let disabled = &old - &new;
+        if !disabled.is_empty() {
+            commands.push(format!("ottla balance disable {}", names(&disabled, ",")));
+            consequences.push("Running moves and open requests continue.".to_owned());
         }
+        let enabled = &new - &old;
+        if !enabled.is_empty() {
+            commands.push(format!("ottla balance enable {}", names(&enabled, ",")));
+            consequences.push("The balancer then starts moves without a confirmation.".to_owned());
+        }
+
+        let summary = if new.is_empty() {
+            "Move nothing without a request".to_owned()
+        } else {
+            format!("Balance automatically: {}", names(&new, ", "))
+        };
         let preview = Preview {
-            summary: if new.is_empty() {
-                "Move nothing without a request".to_owned()
-            } else {
-                format!("Balance automatically: {}", names(&new, ", "))
-            },
+            summary,
             differences: differences.collect(),
             consequences,
             command: commands.join(" && "),
@@ -160,6 +167,15 @@ impl Change for Automate {
     async fn apply(&self, call: &Call, kinds: Self::Plan) -> Result<(), Error> {
         Ok(balancer::set_automation(&call.client().await?, &kinds).await?)
     }
+}
+
+/// Returns the kinds of automation that are enabled now.
+fn enabled_kinds(call: &Call) -> BTreeSet<Automation> {
+    let configs = balancer_configs(call);
+    let pairs = configs
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    BalancerSettings::from_configs(pairs).auto
 }
 
 fn names<'a>(kinds: impl IntoIterator<Item = &'a Automation>, separator: &str) -> String {
@@ -189,14 +205,14 @@ impl Change for Stop {
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
         let progress =
             with_all_topics(call, STOP, |client| async move { observe(&client).await }).await?;
+
         let effects = progress.effects_of_stop();
-        let mut consequences = shortened(
-            effects.iter().map(|effect| sentence(effect)).collect(),
-            EFFECTS_MAX,
-        );
+        let sentences = effects.iter().map(|effect| sentence(effect)).collect();
+        let mut consequences = shortened(sentences, EFFECTS_MAX);
         let remark = "Incomplete copies are deleted, and the throttles and cordons of the \
                       balancer are removed. Moves of other tools continue.";
         consequences.push(remark.to_owned());
+
         let preview = Preview {
             summary: "Stop the balancer".to_owned(),
             differences: Vec::new(),
@@ -215,7 +231,9 @@ impl Change for Stop {
 /// Executes the rounds of a stop. Unlike all other work, it must not depend on the built-in driver,
 /// which may be failing.
 async fn stop(client: Client) -> Result<(), Error> {
-    let (mut driver, deadline) = (Driver::new(Role::Stop), Instant::now() + STOP_WAIT_MAX);
+    let mut driver = Driver::new(Role::Stop);
+    let deadline = Instant::now() + STOP_WAIT_MAX;
+
     loop {
         let why = match driver.step(&client).await {
             Ok(progress) if progress.is_stopped() => return Ok(()),
@@ -224,6 +242,7 @@ async fn stop(client: Client) -> Result<(), Error> {
             // The action may have lost a race with the built-in driver.
             Err(error) => Some(error.to_string()),
         };
+
         if Instant::now() >= deadline {
             let why = sentence(why.as_deref().unwrap_or("moves or throttles remain"));
             let message = format!("The balancer has not stopped completely. {why} Stop it again.");

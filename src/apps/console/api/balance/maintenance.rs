@@ -36,7 +36,8 @@ impl Change for Begin {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Terms), Error> {
-        let (id, Long(duration_ms)) = (self.broker, self.duration_ms);
+        let id = self.broker;
+        let Long(duration_ms) = self.duration_ms;
         if !DURATIONS_MS.contains(&duration_ms) {
             return Err(Error::invalid(
                 "The duration must be between 1 second and 30 days.",
@@ -46,27 +47,29 @@ impl Change for Begin {
             duration: Duration::from_millis(duration_ms.unsigned_abs()),
             allows_unavailable: self.allows_unavailable,
         };
-        let is_enforced = with_all_topics(call, OBSERVE, move |client| async move {
+
+        let check = move |client| async move {
             maintenance::check(&client, &[id], terms).await?;
             Ok(maintenance::is_enforced(&client).await?)
-        });
-        let effect = if is_enforced.await? {
+        };
+        let is_enforced = with_all_topics(call, OBSERVE, check).await?;
+
+        let effect = if is_enforced {
             "Its leaders move to other brokers, and it can then be stopped. The balancer does not \
              replace its replicas meanwhile."
         } else {
             "The active controller is Apache Kafka, which does not enforce maintenance. Do not \
              stop other nodes at the same time. Leaders move when the broker shuts down."
         };
-        let (mut consequences, mut options) = (
-            vec![effect.to_owned()],
-            vec![format!("--for={}s", duration_ms / 1000)],
-        );
+        let mut consequences = vec![effect.to_owned()];
+        let mut options = vec![format!("--for={}s", duration_ms / 1000)];
         if self.allows_unavailable {
             options.push("--allow-unavailable".to_owned());
             let risk = "While the node is stopped, partitions and a quorum with too few members \
                         are unavailable.";
             consequences.push(risk.to_owned());
         }
+
         let preview = Preview {
             summary: format!("Begin the maintenance of broker {id}"),
             differences: vec![Difference {
@@ -83,14 +86,16 @@ impl Change for Begin {
 
     async fn apply(&self, call: &Call, terms: Terms) -> Result<(), Error> {
         let nodes = [self.broker];
-        let begin = with_all_topics(call, OBSERVE, move |client| async move {
-            let once = Waiting {
+        let begin = move |client| async move {
+            let no_wait = Waiting {
                 limit: Duration::ZERO,
                 report: &|_| {},
             };
-            Ok(maintenance::begin(&client, &nodes, terms, once).await?)
-        });
-        begin.await.map(drop)
+            Ok(maintenance::begin(&client, &nodes, terms, no_wait).await?)
+        };
+
+        with_all_topics(call, OBSERVE, begin).await?;
+        Ok(())
     }
 }
 
@@ -117,12 +122,14 @@ impl Change for End {
     async fn preview(&self, call: &Call) -> Result<(Preview, i32), Error> {
         let id = i32::try_from(self.broker)
             .map_err(|_| Error::invalid("The id of the broker is too large."))?;
+
         let effect = if maintenance::is_enforced(&call.client().await?).await? {
             "Its leaders return gradually, as soon as it is in all its ISRs."
         } else {
             "The active controller is Apache Kafka, so its leaders return with the next election \
              of preferred leaders."
         };
+
         let preview = Preview {
             summary: format!("End the maintenance of broker {id}"),
             differences: vec![Difference {

@@ -27,7 +27,6 @@ use crate::router::{Access, Call, Route};
 const OBSERVE: &[Operation] = &[Describe, DescribeConfigs];
 
 pub fn routes() -> Vec<Route> {
-    let summary = "Describe the load of the brokers, and the work of the balancer";
     let changes = [
         Route::change::<requests::BalanceCluster>(),
         Route::change::<requests::Decommission>(),
@@ -39,11 +38,13 @@ pub fn routes() -> Vec<Route> {
         Route::change::<maintenance::Begin>(),
         Route::change::<maintenance::End>(),
     ];
+    let summary = "Describe the load of the brokers, and the work of the balancer";
     let status = Route::get("balance", summary, may_observe(), status::get);
     changes.into_iter().flatten().chain([status]).collect()
 }
 
-/// The handler must also use [`with_all_topics`].
+/// The permissions on the cluster for an observation. The handler must also use
+/// [`with_all_topics`], which checks the permissions on the topics.
 fn may_observe<I: 'static>() -> Access<I> {
     on_cluster(Describe)
         .and(on_cluster(DescribeConfigs))
@@ -70,6 +71,7 @@ where
 {
     let check = || call.blocking(move |call| require_all_topics(call, operations));
     check().await??;
+
     let permit = call.state.plans.acquire(call.account.owner()).await;
     let client = call.client().await?;
     let task = tokio::spawn(async move {
@@ -77,7 +79,9 @@ where
         work(client).await
     });
     let result = task.await.map_err(|_| Error::internal())?;
-    // The report of another broker can name a topic that has been created meanwhile.
+
+    // The check runs again, because the report of another broker can name a topic that has been
+    // created meanwhile.
     check().await??;
     result
 }
@@ -104,6 +108,7 @@ fn require_driver(observation: &Observation) -> Result<(), Error> {
     if observation.driver().is_some() {
         return Ok(());
     }
+
     let why = observation.why_no_driver();
     let message =
         format!("No broker runs the balancer, because {why}. Only commands can execute moves.");
@@ -112,12 +117,11 @@ fn require_driver(observation: &Observation) -> Result<(), Error> {
 
 /// Returns the cluster-wide keys of the balancer with their values. Only users with DescribeConfigs
 /// on the cluster may see them.
-pub fn own_configs(call: &Call) -> Vec<(String, String)> {
+pub fn balancer_configs(call: &Call) -> Vec<(String, String)> {
     let image = call.ctx.image();
-    let configs = image
+    image
         .configs
-        .with_prefix(&ConfigResource::cluster_default(), PREFIX);
-    configs
+        .with_prefix(&ConfigResource::cluster_default(), PREFIX)
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
 }
@@ -133,22 +137,22 @@ pub struct BrokerDirectives {
 
 /// Returns the directives by node. The caller must check DescribeConfigs on the cluster.
 pub fn broker_directives(call: &Call) -> BTreeMap<i32, BrokerDirectives> {
-    let mut all = BTreeMap::<i32, BrokerDirectives>::new();
-    for (name, value) in own_configs(call) {
+    let mut by_node = BTreeMap::<i32, BrokerDirectives>::new();
+    for (name, value) in balancer_configs(call) {
         match Directive::parse(&name) {
-            Some(Directive::Drain(id)) => all.entry(id).or_default().is_draining = true,
+            Some(Directive::Drain(id)) => by_node.entry(id).or_default().is_draining = true,
             Some(Directive::DrainDir(id, path)) => {
-                all.entry(id).or_default().draining_dirs.push(path)
+                by_node.entry(id).or_default().draining_dirs.push(path);
             }
             Some(Directive::Maintenance(id)) => {
                 let expiry_ms = Maintenance::parse(&value).map(|maintenance| maintenance.expiry_ms);
-                all.entry(id).or_default().maintenance_until_ms =
-                    expiry_ms.filter(|expiry_ms| *expiry_ms > call.ctx.now_ms());
+                let until_ms = expiry_ms.filter(|expiry_ms| *expiry_ms > call.ctx.now_ms());
+                by_node.entry(id).or_default().maintenance_until_ms = until_ms;
             }
             _ => {}
         }
     }
-    all
+    by_node
 }
 
 /// Keeps the first `max` sentences, and replaces the others by their number.

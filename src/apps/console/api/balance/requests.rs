@@ -32,17 +32,17 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// Fails with the reasons if the request is impossible.
+    /// Observes the cluster and plans the request. Fails with the reasons if the request is
+    /// impossible.
     async fn new(call: &Call, mut request: Request, rate: Option<Long>) -> Result<Self, Error> {
-        request.rate_bytes_per_s = match rate {
-            Some(Long(..=0)) => {
-                return Err(Error::invalid(
-                    "The rate must be at least 1 byte per second.",
-                ));
-            }
-            rate => rate.map(|rate| rate.0.unsigned_abs()),
-        };
-        let planned = with_all_topics(call, OBSERVE, |client| async move {
+        if let Some(Long(..=0)) = rate {
+            return Err(Error::invalid(
+                "The rate must be at least 1 byte per second.",
+            ));
+        }
+        request.rate_bytes_per_s = rate.map(|Long(rate)| rate.unsigned_abs());
+
+        let plan = |client| async move {
             let observation = Observation::read(&client).await?;
             require_driver(&observation)?;
             let preview = request.preview(&observation.cluster).await?;
@@ -50,23 +50,24 @@ impl Planned {
                 preview,
                 observation,
             })
-        });
-        let planned = planned.await?;
-        if planned.preview.refusals.is_empty() {
-            return Ok(planned);
+        };
+        let planned = with_all_topics(call, OBSERVE, plan).await?;
+
+        let refusals = &planned.preview.refusals;
+        if !refusals.is_empty() {
+            let reasons = shortened(refusals.iter().map(obstacle_text).collect(), MESSAGES_MAX);
+            let why = format!("This request is impossible.\n{}", reasons.join("\n"));
+            return Err(Error::invalid(why));
         }
-        let reasons = shortened(
-            planned.preview.refusals.iter().map(explain).collect(),
-            MESSAGES_MAX,
-        );
-        Err(Error::invalid(format!(
-            "This request is impossible.\n{}",
-            reasons.join("\n")
-        )))
+        Ok(planned)
     }
 
+    /// Returns the preview of the plan: the load of each changed broker, the cost, and the
+    /// obstacles.
     fn describe(&self, summary: String, command: String) -> Preview {
-        let (plan, cluster) = (&self.preview.plan, &self.observation.cluster);
+        let plan = &self.preview.plan;
+        let cluster = &self.observation.cluster;
+
         let changed = plan
             .brokers
             .iter()
@@ -76,11 +77,12 @@ impl Planned {
             old: Some(load_text(&broker.before)),
             new: Some(load_text(&broker.after)),
         });
-        let mut consequences = vec![cost(plan)];
+
+        let mut consequences = vec![cost_text(plan)];
         let blocked = plan
             .blocked
             .iter()
-            .map(|one| format!("Blocked: {}", explain(one)));
+            .map(|blocked| format!("Blocked: {}", obstacle_text(blocked)));
         consequences.extend(shortened(blocked.collect(), MESSAGES_MAX));
         if !self.observation.unresponsive.is_empty() {
             let ids = join(self.observation.unresponsive.keys(), ", ");
@@ -93,6 +95,7 @@ impl Planned {
             consequences
                 .push("The balancer is paused, so nothing moves until it is resumed.".to_owned());
         }
+
         Preview {
             summary,
             differences: differences.collect(),
@@ -102,6 +105,7 @@ impl Planned {
         }
     }
 
+    /// Stores the request in the cluster, unless there is nothing to do.
     async fn submit(self, call: &Call) -> Result<(), Error> {
         if !self.preview.is_needless {
             self.preview.submit(&call.client().await?).await?;
@@ -110,45 +114,45 @@ impl Planned {
     }
 }
 
-fn explain(blocked: &Blocked) -> String {
-    // A preview is plain text.
-    let (message, examples) = (
-        blocked.message.replace('`', ""),
-        blocked.examples.join(", "),
-    );
+/// Returns the message of an obstacle, with the partitions that it concerns.
+fn obstacle_text(blocked: &Blocked) -> String {
+    // A preview is plain text, so it has no backticks.
+    let message = blocked.message.replace('`', "");
+    let examples = blocked.examples.join(", ");
+
     match blocked.partitions {
         0 => message,
-        all if all == blocked.examples.len() => format!("{message} This concerns {examples}."),
-        all => format!("{message} This concerns {all} partitions, such as {examples}."),
+        total if total == blocked.examples.len() => format!("{message} This concerns {examples}."),
+        total => format!("{message} This concerns {total} partitions, such as {examples}."),
     }
 }
 
 fn load_text(load: &Load) -> String {
-    let number = |number| usize::try_from(number).unwrap_or(usize::MAX);
-    let (replicas, leaders) = (number(load.replicas), number(load.leaders));
+    let to_usize = |number| usize::try_from(number).unwrap_or(usize::MAX);
+    let replicas = count(to_usize(load.replicas), "replica");
+    let leaders = count(to_usize(load.leaders), "leader");
     let size = bytes_text(load.size_bytes);
-    format!(
-        "{}, {size}, {}",
-        count(replicas, "replica"),
-        count(leaders, "leader")
-    )
+    format!("{replicas}, {size}, {leaders}")
 }
 
-fn cost(plan: &Plan) -> String {
+fn cost_text(plan: &Plan) -> String {
     let partitions = count(plan.moves.len(), "partition");
     match plan.copied_bytes {
         0 if plan.moves.is_empty() => "Nothing has to move.".to_owned(),
         0 => format!("Changes {partitions}, and copies no records."),
-        bytes => format!(
-            "Changes {partitions}, and copies {} in about {} at the maximum rate.",
-            bytes_text(bytes),
-            duration_text(i64::try_from(plan.duration_ms.max(1000)).unwrap_or(i64::MAX))
-        ),
+        bytes => {
+            let duration_ms = i64::try_from(plan.duration_ms.max(1000)).unwrap_or(i64::MAX);
+            format!(
+                "Changes {partitions}, and copies {} in about {} at the maximum rate.",
+                bytes_text(bytes),
+                duration_text(duration_ms)
+            )
+        }
     }
 }
 
 fn rate_option(rate: Option<Long>) -> Option<String> {
-    rate.map(|rate| format!("--rate={}", rate.0))
+    rate.map(|Long(rate)| format!("--rate={rate}"))
 }
 
 #[derive(Deserialize)]
@@ -184,41 +188,37 @@ impl Change for BalanceCluster {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Planned), Error> {
-        let (goals, summary, option) = match &self.scope {
+        let mut options = Vec::new();
+        let (goals, summary) = match &self.scope {
             Scope::All => (
                 vec![Goal::Balance],
                 "Even out the replicas and leaders".to_owned(),
-                None,
             ),
             Scope::Leaders => {
-                let option = Some("--leaders-only".to_owned());
+                options.push("--leaders-only".to_owned());
                 (
                     vec![Goal::BalanceLeaders],
                     "Even out the leaders".to_owned(),
-                    option,
                 )
             }
-            Scope::Fill(ids) if ids.is_empty() || ids.len() > call.ctx.image().brokers.len() => {
-                return Err(Error::invalid(
-                    "Name at least one broker, and each only once.",
-                ));
-            }
             Scope::Fill(ids) => {
-                let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+                if ids.is_empty() || ids.len() > call.ctx.image().brokers.len() {
+                    return Err(Error::invalid(
+                        "Name at least one broker, and each only once.",
+                    ));
+                }
+
+                options.push(format!("--to={}", join(ids, ",")));
                 let goals = ids.iter().copied().map(Goal::Fill).collect();
-                let option = Some(format!("--to={}", join(ids, ",")));
-                (goals, format!("Fill {noun} {}", join(ids, ", ")), option)
+                let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+                (goals, format!("Fill {noun} {}", join(ids, ", ")))
             }
         };
+        options.extend(rate_option(self.rate_bytes_per_s));
+
         let planned = Planned::new(call, Request::new(goals), self.rate_bytes_per_s).await?;
-        let options: Vec<String> = option
-            .into_iter()
-            .chain(rate_option(self.rate_bytes_per_s))
-            .collect();
-        Ok((
-            planned.describe(summary, command("balance", "run", &options)),
-            planned,
-        ))
+        let preview = planned.describe(summary, command("balance", "run", &options));
+        Ok((preview, planned))
     }
 
     async fn apply(&self, call: &Call, planned: Planned) -> Result<(), Error> {
@@ -232,8 +232,8 @@ fn drain_command(drain: Drain<'_>, options: impl IntoIterator<Item = String>) ->
     command("broker decommission", &drain.broker.to_string(), &options)
 }
 
-/// The audit log does not contain the summary, so the first difference names the drained broker or
-/// directory.
+/// Returns the first difference of a preview. It names the drained broker or directory, because the
+/// audit log does not contain the summary.
 fn drain_difference(drain: Drain<'_>, old: &str, new: &str) -> Difference {
     Difference {
         name: format!("state of {drain}"),
@@ -274,26 +274,30 @@ impl Change for Decommission {
             ..Request::new([drain.goal()])
         };
         let planned = Planned::new(call, request, self.rate_bytes_per_s).await?;
-        let relax = self.relaxes_racks.then(|| "--relax-racks".to_owned());
-        let command = drain_command(
-            drain,
-            relax.into_iter().chain(rate_option(self.rate_bytes_per_s)),
-        );
-        let mut preview = planned.describe(format!("Decommission {drain}"), command);
-        preview
-            .differences
-            .insert(0, drain_difference(drain, "in use", "decommissioning"));
-        preview.consequences.push(match drain.log_dir {
-            Some(_) => "The directory accepts no new replicas. When it is empty, the page Balance \
-                        lists the remaining steps."
-                .to_owned(),
-            None => "The broker accepts no new replicas. When it is empty and stopped, the \
-                     cluster unregisters it."
-                .to_owned(),
-        });
+
+        let mut options = Vec::new();
+        if self.relaxes_racks {
+            options.push("--relax-racks".to_owned());
+        }
+        options.extend(rate_option(self.rate_bytes_per_s));
+
+        let summary = format!("Decommission {drain}");
+        let mut preview = planned.describe(summary, drain_command(drain, options));
+        let difference = drain_difference(drain, "in use", "decommissioning");
+        preview.differences.insert(0, difference);
+        preview.confirm = Some(self.broker.to_string());
+
+        let effect = if drain.log_dir.is_some() {
+            "The directory accepts no new replicas. When it is empty, the page Balance lists the \
+             remaining steps."
+        } else {
+            "The broker accepts no new replicas. When it is empty and stopped, the cluster \
+             unregisters it."
+        };
+        preview.consequences.push(effect.to_owned());
         let quorum = call.client().await?.describe_quorum().await?;
         preview.consequences.extend(drain.warning(&quorum));
-        preview.confirm = Some(self.broker.to_string());
+
         Ok((preview, planned))
     }
 
@@ -331,19 +335,21 @@ impl Change for CancelDecommission {
             let why = format!("There is no decommission of {drain}.");
             return Err(Error::new(Code::NotFound, why));
         }
-        let consequence = "It accepts new replicas again. Replicas that have moved do not return \
-                           until the brokers are balanced.";
-        let moves = drain.log_dir.is_none().then_some(
-            "The balancer's moves off the broker are cancelled, and their copies deleted.",
-        );
+
+        let mut consequences = Vec::new();
+        if drain.log_dir.is_none() {
+            let effect =
+                "The balancer's moves off the broker are cancelled, and their copies deleted.";
+            consequences.push(effect.to_owned());
+        }
+        let effect = "It accepts new replicas again. Replicas that have moved do not return until \
+                      the brokers are balanced.";
+        consequences.push(effect.to_owned());
+
         let preview = Preview {
             summary: format!("Cancel the decommission of {drain}"),
             differences: vec![drain_difference(drain, "decommissioning", "in use")],
-            consequences: moves
-                .into_iter()
-                .chain([consequence])
-                .map(str::to_owned)
-                .collect(),
+            consequences,
             command: drain_command(drain, ["--cancel".to_owned()]),
             confirm: None,
         };
@@ -383,18 +389,22 @@ impl Change for SetReplicationFactor {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Planned), Error> {
-        let (topic, factor) = (self.topic.clone(), usize::from(self.replication_factor));
-        let (mut old, mut removed) = (None, 0);
+        let topic = self.topic.clone();
+        let factor = usize::from(self.replication_factor);
+
+        // Replicas that a reassignment is already removing do not count.
+        let mut old_factor = None;
+        let mut deleted_replicas = 0;
         for partition in find(&call.ctx.image(), &topic)?.partitions.values() {
-            let replicas = partition
-                .replicas
-                .len()
-                .saturating_sub(partition.removing.len());
-            old = old.max(Some(replicas));
-            removed += replicas.saturating_sub(factor);
+            let removing = partition.removing.len();
+            let replicas = partition.replicas.len().saturating_sub(removing);
+            old_factor = old_factor.max(Some(replicas));
+            deleted_replicas += replicas.saturating_sub(factor);
         }
+
         let request = Request::new([Goal::ReplicationFactor { topic, factor }]);
         let planned = Planned::new(call, request, self.rate_bytes_per_s).await?;
+
         let mut options = vec![format!("--replication-factor={factor}")];
         options.extend(rate_option(self.rate_bytes_per_s));
         let summary = format!(
@@ -405,13 +415,14 @@ impl Change for SetReplicationFactor {
         let mut preview = planned.describe(summary, command("topic alter", &self.topic, &options));
         let difference = Difference {
             name: "replication factor".to_owned(),
-            old: old.map(|old| old.to_string()),
+            old: old_factor.map(|old| old.to_string()),
             new: Some(factor.to_string()),
         };
         preview.differences.insert(0, difference);
-        if removed > 0 {
+
+        if deleted_replicas > 0 {
             preview.confirm = Some(self.topic.clone());
-            let replicas = count(removed, "replica");
+            let replicas = count(deleted_replicas, "replica");
             preview.consequences.push(match factor {
                 1 => format!("Deletes {replicas}. If a disk then fails, its records are lost."),
                 _ => format!(
@@ -420,6 +431,7 @@ impl Change for SetReplicationFactor {
                 ),
             });
         }
+
         Ok((preview, planned))
     }
 

@@ -79,27 +79,34 @@ struct Obstacle {
 }
 
 pub async fn get(call: Call, _: NoInput) -> Result<Balance, Error> {
-    let (progress, drained) = with_all_topics(&call, OBSERVE, |client| async move {
+    let read = |client| async move {
         let progress = observe(&client).await?;
-        let drained = drained(&client, &progress).await?;
+        let drained = completed_drains(&client, &progress).await?;
         Ok((progress, drained))
-    })
-    .await?;
-    let omissions = progress.unresponsive.iter().map(|(id, why)| {
-        let error = Error::new(Code::Unavailable, sentence(why));
-        call.omission("sizes", Some(*id), None, error)
-    });
+    };
+    let (progress, drained) = with_all_topics(&call, OBSERVE, read).await?;
+
+    let omissions = progress
+        .unresponsive
+        .iter()
+        .map(|(id, why)| {
+            let error = Error::new(Code::Unavailable, sentence(why));
+            call.omission("sizes", Some(*id), None, error)
+        })
+        .collect();
+    let driver_error = match require_driver(&progress.observation) {
+        Ok(()) => progress.driver_error.as_deref().map(sentence),
+        Err(error) => Some(error.message),
+    };
+
     Ok(Balance {
-        omissions: omissions.collect(),
+        omissions,
         remaining_moves: progress.remaining_moves(),
         remaining_bytes: progress.remaining_bytes(),
         deviation_percent: progress.deviation_percent(),
         tolerance_percent: progress.observation.cluster.settings.tolerance_percent,
         driver: progress.driver,
-        driver_error: match require_driver(&progress.observation) {
-            Ok(()) => progress.driver_error.as_deref().map(sentence),
-            Err(error) => Some(error.message),
-        },
+        driver_error,
         is_idle: progress.status.is_idle,
         is_paused: progress.is_paused,
         automation: progress.automation,
@@ -110,19 +117,21 @@ pub async fn get(call: Call, _: NoInput) -> Result<Balance, Error> {
     })
 }
 
+/// Runs one round of the balancer as an observer, which changes nothing.
 pub(super) async fn observe(client: &Client) -> Result<Progress, Error> {
     let step = || async { Driver::new(Role::Observer).step(client).await };
     Ok(client.retry(step).await?)
 }
 
-async fn drained(client: &Client, progress: &Progress) -> Result<Vec<Drained>, Error> {
-    let (brokers, dirs) = (
-        &progress.status.drained_brokers,
-        &progress.status.drained_dirs,
-    );
+/// Returns the drained brokers and log directories, each with the steps that remain for the
+/// operator.
+async fn completed_drains(client: &Client, progress: &Progress) -> Result<Vec<Drained>, Error> {
+    let brokers = &progress.status.drained_brokers;
+    let dirs = &progress.status.drained_dirs;
     if brokers.is_empty() && dirs.is_empty() {
         return Ok(Vec::new());
     }
+
     let quorum = client.describe_quorum().await?;
     let brokers = brokers.iter().map(|id| Drain::new(*id, None));
     let dirs = dirs.iter().map(|(id, path)| Drain::new(*id, Some(path)));
@@ -135,12 +144,16 @@ async fn drained(client: &Client, progress: &Progress) -> Result<Vec<Drained>, E
 }
 
 impl Work {
+    /// Shortens the lists of a status, and keeps the most important entries.
     fn new(mut status: Status, driver_obstacles: Vec<balancer::Obstacle>) -> Self {
+        // The balancer's own moves sort before those of other tools.
         status.running.sort_by_key(|running| !running.is_own);
-        let mut plan = status.plan;
+
         // The obstacles that need the operator sort first.
+        let mut plan = status.plan;
         plan.blocked.sort_by_key(|blocked| blocked.reason);
-        let blocked = plan.blocked.into_iter().map(|blocked| Obstacle {
+
+        let of_plan = plan.blocked.into_iter().map(|blocked| Obstacle {
             cause: Some(blocked.cause.to_string()),
             reason: blocked.reason.to_string(),
             message: blocked.message,
@@ -162,7 +175,7 @@ impl Work {
             duration_ms: plan.duration_ms,
             running: First::of(status.running, MOVES_MAX),
             planned: First::of(plan.moves, MOVES_MAX),
-            blocked: First::of(blocked.chain(of_driver).collect(), MESSAGES_MAX),
+            blocked: First::of(of_plan.chain(of_driver).collect(), MESSAGES_MAX),
             warnings: plan.warnings,
         }
     }
@@ -184,7 +197,8 @@ mod tests {
 
     #[test]
     fn the_size_of_the_response_does_not_grow_with_the_plan() {
-        let (mut status, topic) = (Status::default(), "t".repeat(249));
+        let topic = "t".repeat(249);
+        let mut status = Status::default();
         status.plan.brokers = vec![BrokerBalance::default(); 200];
         for partition in 0..50_000 {
             status.plan.moves.push(Move {

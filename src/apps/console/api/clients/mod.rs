@@ -5,13 +5,15 @@ mod producers;
 mod refusals;
 mod telemetry;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_api::authorizer::Operation::{Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_client::Client;
-use ottla_client_operations::clients::{Application, ApplicationWithHints, Hint, Query};
+use ottla_client_operations::clients::{
+    Application, ApplicationWithHints, ClusterActivity, Hint, Query,
+};
 use ottla_security::acls::CLUSTER;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -22,12 +24,13 @@ use super::paging::{Page, Paging, SortKey};
 use crate::error::{Code, Error};
 use crate::router::{Access, Call, Omission, Route};
 
-/// Maximum number of topics that a row of the list names, and of refusals beside an application or
-/// a topic.
+/// Maximum number of topics that a row of the list names.
 const NAMED_TOPICS_MAX: usize = 3;
+/// Maximum number of refusals on the page of an application or a topic.
 const REFUSALS_MAX: usize = 20;
-/// An error or a refusal is a problem for this long.
+/// An error or a refusal counts as a current problem for this long.
 const RECENT_MS: i64 = 600_000;
+/// Time for which the quick search waits for the client data.
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub fn routes() -> Vec<Route> {
@@ -52,9 +55,11 @@ fn access<I: 'static>() -> Access<I> {
 
 /// Returns whether `id` is the client id of the application or of one of its instances.
 fn has_client_id(application: &Application, id: &str) -> bool {
-    let mut instances = application.instances.iter();
     application.client_id.as_deref() == Some(id)
-        || instances.any(|instance| instance.client_id == id)
+        || application
+            .instances
+            .iter()
+            .any(|instance| instance.client_id == id)
 }
 
 /// The fields that identify an application in a table.
@@ -73,13 +78,14 @@ impl Identity {
         let software = application
             .instances
             .iter()
-            .filter_map(|instance| instance.software.as_ref());
+            .filter_map(|instance| instance.software.as_ref())
+            .map(|(name, version)| format!("{name} {version}"))
+            .collect();
+
         Self {
             principal: application.principal.clone(),
             client_id: application.client_id.clone(),
-            software: software
-                .map(|(name, version)| format!("{name} {version}"))
-                .collect(),
+            software,
             instances: application.instances.len(),
         }
     }
@@ -120,6 +126,7 @@ struct Traffic {
 }
 
 impl Traffic {
+    /// Sums pairs of a topic and its bytes per second.
     fn new<'a>(
         rows: impl Iterator<Item = (&'a Option<String>, f64)> + Clone,
         paging: &Paging<Column>,
@@ -129,6 +136,7 @@ impl Traffic {
             .filter_map(|(topic, _)| topic.as_ref())
             .collect();
         topics.sort_by_cached_key(|topic| !paging.matches(topic));
+
         Self {
             bytes_per_second: rows.fold(0.0, |sum, (_, rate)| sum + rate),
             topic_count: topics.len(),
@@ -137,47 +145,82 @@ impl Traffic {
     }
 }
 
+/// The totals of the failed writes and reads of an application.
+#[derive(Default)]
+struct Failures {
+    errors: u64,
+    retries: u64,
+    last_error_ms: Option<i64>,
+}
+
+impl Failures {
+    /// Adds the failures on one topic. The maps have a count for each error name.
+    fn add(
+        &mut self,
+        errors: &BTreeMap<String, u64>,
+        retries: &BTreeMap<String, u64>,
+        last_error_ms: Option<i64>,
+    ) {
+        for count in errors.values() {
+            self.errors = self.errors.saturating_add(*count);
+        }
+        for count in retries.values() {
+            self.retries = self.retries.saturating_add(*count);
+        }
+        self.last_error_ms = self.last_error_ms.max(last_error_ms);
+    }
+}
+
 impl Row {
-    fn new(one: ApplicationWithHints, is_refused: bool, paging: &Paging<Column>) -> Self {
-        let (writes, reads) = (one.application.writes.iter(), one.application.reads.iter());
-        let failures = writes
-            .clone()
-            .map(|row| (&row.errors, &row.retries, row.last_error_ms))
-            .chain(
-                reads
-                    .clone()
-                    .map(|row| (&row.errors, &row.retries, row.last_error_ms)),
-            );
+    fn new(entry: ApplicationWithHints, is_refused: bool, paging: &Paging<Column>) -> Self {
+        let ApplicationWithHints { application, hints } = entry;
+
+        let mut failures = Failures::default();
+        for row in &application.writes {
+            failures.add(&row.errors, &row.retries, row.last_error_ms);
+        }
+        for row in &application.reads {
+            failures.add(&row.errors, &row.retries, row.last_error_ms);
+        }
+
+        let writes = application
+            .writes
+            .iter()
+            .map(|row| (&row.topic, row.bytes_per_second));
+        let reads = application
+            .reads
+            .iter()
+            .map(|row| (&row.topic, row.bytes_per_second));
+
         Self {
-            identity: Identity::of(&one.application),
-            open_connections: one.application.open_connections,
-            writes: Traffic::new(writes.map(|row| (&row.topic, row.bytes_per_second)), paging),
-            reads: Traffic::new(reads.map(|row| (&row.topic, row.bytes_per_second)), paging),
-            errors: failures
-                .clone()
-                .flat_map(|(errors, ..)| errors.values().copied())
-                .fold(0, u64::saturating_add),
-            retries: failures
-                .clone()
-                .flat_map(|(_, retries, _)| retries.values().copied())
-                .fold(0, u64::saturating_add),
-            last_error_ms: failures.filter_map(|(.., time_ms)| time_ms).max(),
+            identity: Identity::of(&application),
+            open_connections: application.open_connections,
+            writes: Traffic::new(writes, paging),
+            reads: Traffic::new(reads, paging),
+            errors: failures.errors,
+            last_error_ms: failures.last_error_ms,
+            retries: failures.retries,
             is_refused,
-            throttle_ms: one.application.throttle_ms,
-            hints: one.hints,
-            last_seen_ms: one.application.last_seen_ms,
+            throttle_ms: application.throttle_ms,
+            hints,
+            last_seen_ms: application.last_seen_ms,
         }
     }
 
+    /// Returns whether one of the names in this row contains the filter.
     fn matches(&self, paging: &Paging<Column>) -> bool {
         let identity = &self.identity;
-        let names = identity
+        let mut names = identity
             .client_id
             .iter()
             .chain(&identity.principal)
-            .chain(&identity.software);
-        let mut names = names.chain(&self.writes.topics).chain(&self.reads.topics);
-        paging.matches("") || names.any(|name| paging.matches(name))
+            .chain(&identity.software)
+            .chain(&self.writes.topics)
+            .chain(&self.reads.topics);
+
+        // A row without any name is listed only if there is no filter.
+        let is_unfiltered = paging.matches("");
+        is_unfiltered || names.any(|name| paging.matches(name))
     }
 
     fn sort_key(&self, column: Column, since_ms: i64) -> Option<SortKey> {
@@ -185,20 +228,34 @@ impl Row {
             Column::Name => SortKey::Text(self.identity.client_id.as_ref()?.to_lowercase()),
             Column::Writes => SortKey::Long(self.writes.bytes_per_second.ceil() as i64),
             Column::Reads => SortKey::Long(self.reads.bytes_per_second.ceil() as i64),
-            Column::Problems => {
-                let has_warning = self.throttle_ms > 0 || !self.hints.is_empty();
-                let by_urgency = [
-                    true,
-                    self.errors > 0,
-                    has_warning,
-                    self.last_error_ms >= Some(since_ms),
-                    self.is_refused,
-                ];
-                SortKey::Count(by_urgency.iter().rposition(|applies| *applies)?)
-            }
+            Column::Problems => SortKey::Count(self.urgency(since_ms) as usize),
             Column::LastSeen => SortKey::Long(self.last_seen_ms),
         })
     }
+
+    /// Returns the most urgent problem. An error counts as recent from `since_ms` on.
+    fn urgency(&self, since_ms: i64) -> Urgency {
+        if self.is_refused {
+            Urgency::Refused
+        } else if self.last_error_ms >= Some(since_ms) {
+            Urgency::RecentError
+        } else if self.throttle_ms > 0 || !self.hints.is_empty() {
+            Urgency::Warning
+        } else if self.errors > 0 {
+            Urgency::OldError
+        } else {
+            Urgency::NoProblem
+        }
+    }
+}
+
+/// The problems of an application, from the least to the most urgent.
+enum Urgency {
+    NoProblem,
+    OldError,
+    Warning,
+    RecentError,
+    Refused,
 }
 
 #[derive(Deserialize)]
@@ -208,6 +265,17 @@ struct ListQuery {
     client_id: Option<String>,
     #[serde(flatten)]
     paging: Paging<Column>,
+}
+
+impl ListQuery {
+    fn selects(&self, application: &Application) -> bool {
+        if self.principal.is_some() && application.principal != self.principal {
+            return false;
+        }
+        self.client_id
+            .as_ref()
+            .is_none_or(|id| has_client_id(application, id))
+    }
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -223,43 +291,42 @@ enum Column {
 }
 
 async fn list(call: Call, query: ListQuery) -> Result<Page<Row>, Error> {
-    let wanted = Query {
+    let activity_query = Query {
         applications: true,
         rebalances: true,
         refusals: true,
         ..Query::default()
     };
-    let (activity, omissions) = call.activity(&call.client().await?, &wanted).await?;
-    call.blocking(move |call| {
-        let since_ms = call.ctx.now_ms() - RECENT_MS;
-        let denied = BTreeSet::from_iter(refusals::denied_applications(
-            call,
-            activity.refusals,
-            since_ms,
-        ));
-        let (applications, paging) = (activity.applications.into_iter(), &query.paging);
-        let selected = applications.filter(|ApplicationWithHints { application, .. }| {
-            (query.principal.is_none() || application.principal == query.principal)
-                && query
-                    .client_id
-                    .as_ref()
-                    .is_none_or(|id| has_client_id(application, id))
-        });
-        let rows = selected
-            .map(|one| {
-                let key = (
-                    one.application.principal.clone(),
-                    one.application.client_id.clone(),
-                );
-                Row::new(one, denied.contains(&key), paging)
-            })
-            .filter(|row| row.matches(paging));
-        let page = paging.page(rows.collect(), |row: &Row| {
-            row.sort_key(paging.column(), since_ms)
-        });
-        Page { omissions, ..page }
-    })
-    .await
+    let (activity, omissions) = call
+        .activity(&call.client().await?, &activity_query)
+        .await?;
+
+    let page = call
+        .blocking(move |call| page_of_applications(call, activity, &query))
+        .await?;
+    Ok(Page { omissions, ..page })
+}
+
+fn page_of_applications(call: &Call, activity: ClusterActivity, query: &ListQuery) -> Page<Row> {
+    let paging = &query.paging;
+    let since_ms = call.ctx.now_ms() - RECENT_MS;
+    let denied = refusals::denied_applications(call, activity.refusals, since_ms);
+
+    let mut rows = Vec::new();
+    for entry in activity.applications {
+        let application = &entry.application;
+        if !query.selects(application) {
+            continue;
+        }
+
+        let key = (application.principal.clone(), application.client_id.clone());
+        let row = Row::new(entry, denied.contains(&key), paging);
+        if row.matches(paging) {
+            rows.push(row);
+        }
+    }
+
+    paging.page(rows, |row| row.sort_key(paging.column(), since_ms))
 }
 
 #[derive(Deserialize)]
@@ -284,18 +351,21 @@ struct Details {
 }
 
 async fn get(call: Call, named: Named) -> Result<Details, Error> {
-    let wanted = Query {
+    let activity_query = Query {
         applications: true,
         refusals: true,
         rebalances: true,
         ..Query::default()
     };
-    let (activity, omissions) = call.activity(&call.client().await?, &wanted).await?;
-    let found = activity.applications.into_iter().find(|one| {
-        one.application.principal.as_ref() == Some(&named.principal)
-            && has_client_id(&one.application, &named.client_id)
+    let (activity, omissions) = call
+        .activity(&call.client().await?, &activity_query)
+        .await?;
+
+    let entry = activity.applications.into_iter().find(|entry| {
+        entry.application.principal.as_ref() == Some(&named.principal)
+            && has_client_id(&entry.application, &named.client_id)
     });
-    let Some(found) = found else {
+    let Some(entry) = entry else {
         let scope = if omissions.is_empty() {
             "broker"
         } else {
@@ -305,22 +375,27 @@ async fn get(call: Call, named: Named) -> Result<Details, Error> {
             format!("No {scope} has seen this client since its start or during the last 24 hours.");
         return Err(Error::new(Code::NotFound, why));
     };
-    let application = &found.application;
-    let own = activity.refusals.into_iter().filter(|one| {
-        let client = &one.refusal.client;
-        client.principal == application.principal && client.client_id == application.client_id
-    });
+
+    let application = &entry.application;
+    let refusals = activity
+        .refusals
+        .into_iter()
+        .filter(|merged| {
+            let client = &merged.refusal.client;
+            client.principal == application.principal && client.client_id == application.client_id
+        })
+        .take(REFUSALS_MAX)
+        .map(|merged| RefusalRow::new(&call, merged))
+        .collect();
+
+    let client_id = application.client_id.as_deref().unwrap_or_default();
+    let collection = telemetry::Collection::of(&call, client_id);
+
     Ok(Details {
         produce_latency_ms: application.produce_latency_ms(),
-        refusals: own
-            .take(REFUSALS_MAX)
-            .map(|one| RefusalRow::new(&call, one))
-            .collect(),
-        collection: telemetry::Collection::of(
-            &call,
-            application.client_id.as_deref().unwrap_or_default(),
-        ),
-        application: found,
+        application: entry,
+        refusals,
+        collection,
         omissions,
     })
 }
@@ -328,32 +403,32 @@ async fn get(call: Call, named: Named) -> Result<Details, Error> {
 /// Returns the principal and the client id of each application, for the quick search. It is empty
 /// without Describe on the cluster.
 pub async fn client_names(call: &Call, client: &Client) -> (Vec<(String, String)>, Vec<Omission>) {
-    let wanted = Query {
+    let activity_query = Query {
         applications: true,
         ..Query::default()
     };
-    match timeout(SEARCH_WAIT_MAX, call.activity(client, &wanted)).await {
-        Ok(Ok((activity, mut omissions))) => {
-            // Each search would repeat that an Apache Kafka broker has no client data.
-            omissions.retain(|omission| omission.code != Code::Unsupported);
-            let applications = activity.applications.into_iter().map(|one| one.application);
-            (
-                applications
-                    .filter_map(|one| one.principal.zip(one.client_id))
-                    .collect(),
-                omissions,
-            )
-        }
-        Ok(Err(_)) => (Vec::new(), Vec::new()),
-        Err(_) => {
-            let error = Error::new(
-                Code::Unavailable,
-                "Clients are missing, because a broker does not respond.",
-            );
-            (
-                Vec::new(),
-                vec![call.omission("client data", None, None, error)],
-            )
-        }
-    }
+    let Ok(result) = timeout(SEARCH_WAIT_MAX, call.activity(client, &activity_query)).await else {
+        let why = "Clients are missing, because a broker does not respond.";
+        let omission = call.omission(
+            "client data",
+            None,
+            None,
+            Error::new(Code::Unavailable, why),
+        );
+        return (Vec::new(), vec![omission]);
+    };
+    let Ok((activity, mut omissions)) = result else {
+        return (Vec::new(), Vec::new());
+    };
+
+    // Each search would repeat that an Apache Kafka broker has no client data.
+    omissions.retain(|omission| omission.code != Code::Unsupported);
+
+    let names = activity
+        .applications
+        .into_iter()
+        .map(|entry| entry.application)
+        .filter_map(|application| Some((application.principal?, application.client_id?)))
+        .collect();
+    (names, omissions)
 }

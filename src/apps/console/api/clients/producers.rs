@@ -1,6 +1,7 @@
 //! The producers of a topic. For a leader without client data, only the ids of idempotent producers
 //! are known.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
@@ -8,7 +9,10 @@ use ottla_api::authorizer::Operation::{Describe, Read};
 use ottla_api::authorizer::Resource;
 use ottla_base::TopicPartition;
 use ottla_client::Client;
-use ottla_client_operations::clients::{ApplicationWithHints, Hint, Query, Writes};
+use ottla_client_operations::clients::{
+    ApplicationWithHints, ClusterActivity, Hint, Query, Writes,
+};
+use ottla_metadata::image::Topic;
 use serde::{Deserialize, Serialize};
 
 use super::refusals::RefusalRow;
@@ -17,20 +21,17 @@ use crate::api::topics::find;
 use crate::error::{Code, Error};
 use crate::router::{Access, Call, Omission, Route};
 
-/// Maximum number of partitions whose producer ids are requested, and of the rows of each list.
+/// Maximum number of partitions whose producer ids are requested.
 const PARTITIONS_MAX: usize = 200;
+/// Maximum number of rows in each list.
 const ROWS_MAX: usize = 1000;
 
 pub(super) fn route() -> Route {
     let access = Access::<Named>::requires(Describe, Resource::Topic, |named| &named.topic)
         .and(Access::filtered_by(Describe, Resource::Cluster))
         .and(Access::filtered_by(Read, Resource::Topic));
-    Route::get(
-        "topic/producers",
-        "List the producers of a topic",
-        access,
-        list,
-    )
+    let summary = "List the producers of a topic";
+    Route::get("topic/producers", summary, access, list)
 }
 
 #[derive(Deserialize)]
@@ -75,12 +76,14 @@ struct ProducerId {
 }
 
 impl Producer {
-    fn of(
-        ApplicationWithHints {
+    /// Returns `None` if the application has not written to the topic. The query selects one topic,
+    /// so the application has no other writes.
+    fn of(entry: ApplicationWithHints) -> Option<Self> {
+        let ApplicationWithHints {
             mut application,
             hints,
-        }: ApplicationWithHints,
-    ) -> Option<Self> {
+        } = entry;
+
         Some(Self {
             writes: application.writes.pop()?,
             identity: Identity::of(&application),
@@ -92,59 +95,86 @@ impl Producer {
 }
 
 async fn list(call: Call, named: Named) -> Result<Producers, Error> {
-    let (topic, client) = (find(&call.ctx.image(), &named.topic)?, call.client().await?);
-    let wanted = Query {
+    let topic = find(&call.ctx.image(), &named.topic)?;
+    let client = call.client().await?;
+
+    let activity_query = Query {
         applications: true,
         refusals: true,
         topic: Some(named.topic),
         ..Query::default()
     };
     let (activity, mut omissions) = call
-        .activity_or_omission(&client, &wanted, "client data")
+        .activity_or_omission(&client, &activity_query, "client data")
         .await;
-    let has_data = |id: i32| activity.brokers.iter().any(|broker| broker.broker == id);
-    // A second request to a broker that has failed would only delay the page.
-    let has_failed = |id: i32| {
-        activity
-            .missing
-            .iter()
-            .any(|one| one.broker == id && one.error.is_some())
-    };
-    let unobserved = topic
-        .partitions
-        .iter()
-        .filter(|(_, state)| !has_data(state.leader));
-    let reachable = unobserved
-        .clone()
-        .filter(|(_, state)| state.has_leader() && !has_failed(state.leader));
-    let leaders: Vec<(i32, i32)> = reachable
-        .map(|(index, state)| (*index, state.leader))
-        .collect();
-    let unobserved_partitions = unobserved.count();
-    let (producer_ids, failure) = producer_ids(&call, &client, &topic.name, &leaders).await;
-    omissions.extend(failure.map(|error| call.omission("producer ids", None, None, error)));
+
+    let unobserved = Unobserved::of(&topic, &activity);
+    let (producer_ids, failure) =
+        producer_ids(&call, &client, &topic.name, &unobserved.reachable).await;
+    if let Some(error) = failure {
+        omissions.push(call.omission("producer ids", None, None, error));
+    }
+
     let mut producers: Vec<Producer> = activity
         .applications
         .into_iter()
         .filter_map(Producer::of)
         .collect();
-    producers.sort_by_key(|producer| std::cmp::Reverse(producer.writes.last_seen_ms));
+    producers.sort_by_key(|producer| Reverse(producer.writes.last_seen_ms));
     if producers.len() > ROWS_MAX {
         producers.truncate(ROWS_MAX);
-        let error = Error::new(
-            Code::Unavailable,
-            format!("Only the latest {ROWS_MAX} producers are listed."),
-        );
+        let why = format!("Only the latest {ROWS_MAX} producers are listed.");
+        let error = Error::new(Code::Unavailable, why);
         omissions.push(call.omission("producers", None, None, error));
     }
-    let refusals = activity.refusals.into_iter().take(REFUSALS_MAX);
+
+    let refusals = activity
+        .refusals
+        .into_iter()
+        .take(REFUSALS_MAX)
+        .map(|refusal| RefusalRow::new(&call, refusal))
+        .collect();
     Ok(Producers {
         producers,
-        refusals: refusals.map(|one| RefusalRow::new(&call, one)).collect(),
-        unobserved_partitions,
+        refusals,
+        unobserved_partitions: unobserved.partitions,
         producer_ids,
         omissions,
     })
+}
+
+/// The partitions of a topic whose leader has no client data.
+#[derive(Default)]
+struct Unobserved {
+    partitions: usize,
+    /// The index and the leader of those that can be queried with DescribeProducers.
+    reachable: Vec<(i32, i32)>,
+}
+
+impl Unobserved {
+    fn of(topic: &Topic, activity: &ClusterActivity) -> Self {
+        let has_data = |id: i32| activity.brokers.iter().any(|broker| broker.broker == id);
+        let has_failed = |id: i32| {
+            activity
+                .missing
+                .iter()
+                .any(|missing| missing.broker == id && missing.error.is_some())
+        };
+
+        let mut unobserved = Self::default();
+        for (&index, partition) in &topic.partitions {
+            if has_data(partition.leader) {
+                continue;
+            }
+            unobserved.partitions += 1;
+
+            // A second request to a broker that has failed would only delay the page.
+            if partition.has_leader() && !has_failed(partition.leader) {
+                unobserved.reachable.push((index, partition.leader));
+            }
+        }
+        unobserved
+    }
 }
 
 /// Sends DescribeProducers for each pair of partition and leader. The error is a reason why the
@@ -159,28 +189,38 @@ async fn producer_ids(
         let why = "Producer ids need the permission Read on the topic.";
         return (Vec::new(), Some(Error::new(Code::Forbidden, why)));
     }
+
     let mut requests = Vec::new();
     for &(index, leader) in leaders.iter().take(PARTITIONS_MAX) {
         let partition = TopicPartition::new(topic, index);
         requests.push(async move { (index, client.producers(&partition, Some(leader)).await) });
     }
-    let (mut by_id, mut failure) = (BTreeMap::new(), None);
-    for (index, response) in join_all(requests).await {
-        for state in response
-            .map_err(|error| failure = Some(Error::from(error)))
-            .unwrap_or_default()
-        {
-            let known = by_id.entry(state.producer_id.0).or_insert(ProducerId {
+    let responses = join_all(requests).await;
+
+    let mut by_id = BTreeMap::new();
+    let mut failure = None;
+    for (index, response) in responses {
+        let states = match response {
+            Ok(states) => states,
+            Err(error) => {
+                failure = Some(Error::from(error));
+                continue;
+            }
+        };
+
+        for state in states {
+            let row = by_id.entry(state.producer_id.0).or_insert(ProducerId {
                 producer_id: state.producer_id.0,
                 partitions: Vec::new(),
                 last_timestamp_ms: state.last_timestamp,
                 has_open_transaction: false,
             });
-            known.partitions.push(index);
-            known.last_timestamp_ms = known.last_timestamp_ms.max(state.last_timestamp);
-            known.has_open_transaction |= state.current_txn_start_offset >= 0;
+            row.partitions.push(index);
+            row.last_timestamp_ms = row.last_timestamp_ms.max(state.last_timestamp);
+            row.has_open_transaction |= state.current_txn_start_offset >= 0;
         }
     }
+
     if leaders.len() > PARTITIONS_MAX || by_id.len() > ROWS_MAX {
         let why = format!(
             "Only the latest {ROWS_MAX} producer ids of the first {PARTITIONS_MAX} partitions are \
@@ -188,8 +228,9 @@ async fn producer_ids(
         );
         failure.get_or_insert(Error::new(Code::Unavailable, why));
     }
+
     let mut ids: Vec<ProducerId> = by_id.into_values().collect();
-    ids.sort_by_key(|id| std::cmp::Reverse(id.last_timestamp_ms));
+    ids.sort_by_key(|id| Reverse(id.last_timestamp_ms));
     ids.truncate(ROWS_MAX);
     (ids, failure)
 }

@@ -1,6 +1,7 @@
 //! Refused connections and requests, and whether the ACLs would still refuse them.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use ottla_activity::ResourceKind;
 use ottla_api::Ctx;
@@ -10,8 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::paging::{Page, Paging, SortKey};
 use crate::error::Error;
-use crate::router::{Call, Route};
+use crate::router::{CLIENT_ID, Call, Route};
 
+const MINUTE_MS: i64 = 60_000;
+
+/// All operations. A refusal names its operation in the `Debug` format.
 const OPERATIONS: [Operation; 13] = [
     Operation::Read,
     Operation::Write,
@@ -57,21 +61,21 @@ pub(super) fn denied_applications(
     call: &Call,
     refusals: Vec<BrokerRefusal>,
     since_ms: i64,
-) -> Vec<(Option<String>, Option<String>)> {
-    let recent = refusals
+) -> BTreeSet<(Option<String>, Option<String>)> {
+    // A user with few permissions causes refusals by browsing the console. Those do not count.
+    let is_console = |refusal: &Refusal| refusal.client.client_id.as_deref() == Some(CLIENT_ID);
+
+    refusals
         .into_iter()
-        .map(|one| one.refusal)
-        .filter(|refusal| refusal.last_ms >= since_ms);
-    // A user with few permissions causes refusals by browsing the console.
-    let denied = recent.filter(|refusal| {
-        refusal.client.client_id.as_deref() != Some("ottla-console")
-            && is_allowed_now(call, refusal) == Some(false)
-    });
-    denied
+        .map(|merged| merged.refusal)
+        .filter(|refusal| refusal.last_ms >= since_ms && !is_console(refusal))
+        .filter(|refusal| is_allowed_now(call, refusal) == Some(false))
         .map(|refusal| (refusal.client.principal, refusal.client.client_id))
         .collect()
 }
 
+/// Repeats the authorization of a refused request with the current ACLs. Returns `None` if no ACL
+/// has caused the refusal, or if its principal or operation is unknown.
 fn is_allowed_now(call: &Call, Refusal { client, cause, .. }: &Refusal) -> Option<bool> {
     let Cause::Acl {
         operation,
@@ -81,9 +85,10 @@ fn is_allowed_now(call: &Call, Refusal { client, cause, .. }: &Refusal) -> Optio
     else {
         return None;
     };
+
     let operation = OPERATIONS
         .into_iter()
-        .find(|known| format!("{known:?}") == *operation)?;
+        .find(|candidate| format!("{candidate:?}") == *operation)?;
     let resource = match resource {
         ResourceKind::Topic => Resource::Topic,
         ResourceKind::Group => Resource::Group,
@@ -92,12 +97,10 @@ fn is_allowed_now(call: &Call, Refusal { client, cause, .. }: &Refusal) -> Optio
         ResourceKind::DelegationToken => Resource::DelegationToken,
         ResourceKind::User => Resource::User,
     };
-    let refused = Ctx::inside(
-        &call.ctx.node,
-        client.principal.as_ref()?,
-        (client.host, 0).into(),
-    );
-    Some(refused.allows(operation, resource, name))
+
+    let principal = client.principal.as_ref()?;
+    let client_ctx = Ctx::inside(&call.ctx.node, principal, (client.host, 0).into());
+    Some(client_ctx.allows(operation, resource, name))
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -122,51 +125,68 @@ struct ListQuery {
 }
 
 async fn list(call: Call, query: ListQuery) -> Result<Page<RefusalRow>, Error> {
-    let paging = query.paging;
-    let wanted = Query {
+    let activity_query = Query {
         refusals: true,
         topic: query.topic,
         ..Query::default()
     };
-    let (mut activity, omissions) = call.activity(&call.client().await?, &wanted).await?;
-    call.blocking(move |call| {
+    let (activity, omissions) = call
+        .activity(&call.client().await?, &activity_query)
+        .await?;
+
+    let select = move |call: &Call| {
+        let mut refusals = activity.refusals;
         if query.only_denials {
-            activity
-                .refusals
-                .retain(|one| matches!(one.refusal.cause, Cause::Acl { .. }));
+            refusals.retain(|merged| matches!(merged.refusal.cause, Cause::Acl { .. }));
         }
-        activity.refusals.retain(|one| {
-            let Refusal { client, cause, .. } = &one.refusal;
-            let mut names = client.principal.iter().chain(&client.client_id);
-            names.any(|name| paging.matches(name))
-                || paging.matches(&format!("{} {cause}", client.host))
-        });
-        // Refusals of the same age in minutes keep their order, so that repeated ones do not swap
-        // places with each reload.
-        activity
-            .refusals
-            .sort_by_key(|one| Reverse(one.refusal.first_ms));
-        let now_ms = call.ctx.now_ms();
-        let page = paging.page(
-            activity.refusals,
-            |BrokerRefusal { refusal, .. }| match paging.column() {
-                Column::Last => Some(SortKey::Long(
-                    refusal.last_ms.saturating_sub(now_ms) / 60_000,
-                )),
-                Column::Count => Some(SortKey::Count(refusal.count as usize)),
-                Column::Client => refusal.client.client_id.clone().map(SortKey::Text),
-            },
-        );
-        Page {
-            items: page
-                .items
-                .into_iter()
-                .map(|one| RefusalRow::new(call, one))
-                .collect(),
-            total: page.total,
-            offset: page.offset,
-            omissions,
+        page_of_refusals(call, refusals, &query.paging)
+    };
+    let page = call.blocking(select).await?;
+    Ok(Page { omissions, ..page })
+}
+
+fn page_of_refusals(
+    call: &Call,
+    mut refusals: Vec<BrokerRefusal>,
+    paging: &Paging<Column>,
+) -> Page<RefusalRow> {
+    refusals.retain(|merged| matches_filter(&merged.refusal, paging));
+
+    // Refusals of the same age in minutes keep this order, so that repeated ones do not swap places
+    // with each reload.
+    refusals.sort_by_key(|merged| Reverse(merged.refusal.first_ms));
+    let now_ms = call.ctx.now_ms();
+    let page = paging.page(refusals, |merged| {
+        sort_key(&merged.refusal, paging.column(), now_ms)
+    });
+
+    // Only the refusals of the page are authorized again.
+    let items = page
+        .items
+        .into_iter()
+        .map(|merged| RefusalRow::new(call, merged))
+        .collect();
+    Page {
+        items,
+        total: page.total,
+        offset: page.offset,
+        omissions: page.omissions,
+    }
+}
+
+/// Returns whether the principal, the client id, the host or the cause contains the filter.
+fn matches_filter(Refusal { client, cause, .. }: &Refusal, paging: &Paging<Column>) -> bool {
+    let mut names = client.principal.iter().chain(&client.client_id);
+    names.any(|name| paging.matches(name)) || paging.matches(&format!("{} {cause}", client.host))
+}
+
+fn sort_key(refusal: &Refusal, column: Column, now_ms: i64) -> Option<SortKey> {
+    match column {
+        Column::Last => {
+            let minutes_from_now = refusal.last_ms.saturating_sub(now_ms) / MINUTE_MS;
+            Some(SortKey::Long(minutes_from_now))
         }
-    })
-    .await
+        Column::Count => Some(SortKey::Count(refusal.count as usize)),
+        Column::Client => refusal.client.client_id.clone().map(SortKey::Text),
+    }
 }

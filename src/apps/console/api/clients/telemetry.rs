@@ -1,8 +1,8 @@
 //! Temporary subscriptions to the metrics of a client (KIP-714).
 //!
-//! The name of a subscription holds its end, and the address and the principal of the user that has
-//! created it. Any console of the cluster can therefore remove it with that user's permission, also
-//! after a restart.
+//! The name of a subscription holds its expiry time, and the address and the principal of the user
+//! that has created it. Any console of the cluster can therefore remove it with that user's
+//! permission, also after a restart.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,11 +28,18 @@ use tracing::{info, warn};
 use crate::error::{Code, Error};
 use crate::router::{Access, CLIENT_ID, Call, Change, Difference, Preview, command};
 
+/// Lifetime of a subscription.
 const DURATION_MS: i64 = 15 * 60_000;
 const CLIENT_ID_BYTES_MAX: usize = 256;
+
+/// The settings of a subscription.
 const KEYS: [&str; 3] = ["match", "metrics", "interval.ms"];
+/// The value of `metrics`: prefixes of the names of the collected metrics.
 const METRICS: &str = "org.apache.kafka.producer.,org.apache.kafka.consumer.";
+/// The value of `interval.ms`.
 const PUSH_INTERVAL_MS: &str = "10000";
+
+/// Interval between the searches for expired subscriptions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -52,6 +59,7 @@ impl Subscription {
         )
     }
 
+    /// Returns `None` for a name that no console has created.
     fn parse(name: &str) -> Option<Self> {
         let (until_ms, rest) = name.strip_prefix("console-until-")?.split_once("-from-")?;
         let (address, principal) = rest.split_once("-by-")?;
@@ -60,20 +68,27 @@ impl Subscription {
             address: address.parse().ok()?,
             principal: principal.to_owned(),
         };
+
+        // Numbers and addresses have several spellings, but a removal uses only that of `name`.
         (parsed.name() == name).then_some(parsed)
     }
 
+    /// Returns the console's subscription for a client id, even if it has expired.
     fn of_client(image: &Image, client_id: &str) -> Option<Self> {
-        let wanted = pattern(client_id);
-        let all = image.configs.of_kind(ConfigKind::ClientMetrics);
-        let matching = all.filter(|(_, values)| values.get("match") == Some(&wanted));
-        matching.filter_map(|(name, _)| Self::parse(name)).last()
+        let pattern = pattern(client_id);
+        image
+            .configs
+            .of_kind(ConfigKind::ClientMetrics)
+            .filter(|(_, values)| values.get("match") == Some(&pattern))
+            .filter_map(|(name, _)| Self::parse(name))
+            .last()
     }
 
     fn resource(&self) -> ConfigResource {
         ConfigResource::new(ResourceKind::ClientMetrics, self.name())
     }
 
+    /// Resets all keys, which deletes the subscription.
     async fn remove(&self, client: &Client) -> Result<(), ClientError> {
         let changes = KEYS.map(|key| (key.to_owned(), None));
         client
@@ -90,6 +105,8 @@ fn pattern(client_id: &str) -> String {
         .chars()
         .map(|c| if is_plain(c) { c } else { '.' })
         .collect();
+
+    // The suffix covers the numbers and UUIDs that distinguish the instances.
     format!("client_id={literal}[-_.#:0-9a-fA-F]*")
 }
 
@@ -106,35 +123,38 @@ pub(super) struct Collection {
 impl Collection {
     pub fn of(call: &Call, client_id: &str) -> Self {
         let is_visible = call.allows_on_cluster(Operation::DescribeConfigs);
-        let subscription =
-            Subscription::of_client(&call.ctx.image(), client_id).filter(|_| is_visible);
-        let denied = if call.allows_on_cluster(Operation::AlterConfigs) {
-            check_enabled(call)
-                .err()
-                .filter(|_| subscription.is_none())
-                .map(|error| error.message)
+        let subscription = if is_visible {
+            Subscription::of_client(&call.ctx.image(), client_id)
         } else {
-            Some("You lack the permission AlterConfigs on the cluster.".to_owned())
+            None
         };
+
+        let denied = if !call.allows_on_cluster(Operation::AlterConfigs) {
+            Some("You lack the permission AlterConfigs on the cluster.".to_owned())
+        } else if subscription.is_some() {
+            // A subscription can be stopped even if telemetry is switched off.
+            None
+        } else {
+            check_enabled(call).err().map(|error| error.message)
+        };
+
         let until_ms = subscription.map(|subscription| subscription.until_ms);
         Self { denied, until_ms }
     }
 }
 
 fn check_enabled(call: &Call) -> Result<(), Error> {
-    if call
-        .ctx
-        .node
-        .config
-        .get(keys::OTTLA_CLIENT_TELEMETRY_ENABLE)
-    {
+    let config = &call.ctx.node.config;
+    if config.get(keys::OTTLA_CLIENT_TELEMETRY_ENABLE) {
         return Ok(());
     }
+
     let why = "Telemetry is switched off. Set ottla.client.telemetry.enable=true on each broker.";
     Err(Error::new(Code::Disabled, why))
 }
 
-/// Both changes reveal whether a subscription exists.
+/// Returns the checks of both changes. They need DescribeConfigs, because they reveal whether a
+/// subscription exists.
 fn access<I: 'static>() -> Access<I> {
     let requires = |operation| Access::requires(operation, Resource::Cluster, |_| CLUSTER);
     requires(Operation::AlterConfigs).and(requires(Operation::DescribeConfigs))
@@ -167,27 +187,29 @@ impl Change for Collect {
                 "The client id exceeds {CLIENT_ID_BYTES_MAX} bytes."
             )));
         }
+
         let now_ms = call.ctx.now_ms();
-        if Subscription::of_client(&call.ctx.image(), &self.client_id)
-            .is_some_and(|one| one.until_ms > now_ms)
-        {
-            return Err(Error::new(
-                Code::Conflict,
-                "The metrics of this client are already being collected.",
-            ));
+        let existing = Subscription::of_client(&call.ctx.image(), &self.client_id);
+        if existing.is_some_and(|subscription| subscription.until_ms > now_ms) {
+            let why = "The metrics of this client are already being collected.";
+            return Err(Error::new(Code::Conflict, why));
         }
+
         let principal: &str = &call.ctx.connection.principal;
         let subscription = Subscription {
             until_ms: now_ms + DURATION_MS,
             address: call.ctx.connection.peer_addr.ip(),
             principal: principal.to_owned(),
         };
+
         let values = [
             pattern(&self.client_id),
             METRICS.to_owned(),
             PUSH_INTERVAL_MS.to_owned(),
         ];
-        let (mut differences, mut options, mut changes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut differences = Vec::new();
+        let mut options = Vec::new();
+        let mut changes = Vec::new();
         for (key, value) in KEYS.into_iter().zip(values) {
             options.push(format!("{key}={value}"));
             changes.push((key.to_owned(), Some(value.clone())));
@@ -197,6 +219,8 @@ impl Change for Collect {
                 new: Some(value),
             });
         }
+
+        let resource = format!("client-metrics/{}", subscription.name());
         let preview = Preview {
             summary: format!(
                 "Collect the metrics of client {} for 15 minutes",
@@ -207,22 +231,15 @@ impl Change for Collect {
                 "A running client can take 5 minutes to notice the subscription.".to_owned(),
                 "The subscription applies to this client id of all principals.".to_owned(),
             ],
-            command: command(
-                "config set",
-                &format!("client-metrics/{}", subscription.name()),
-                &options,
-            ),
+            command: command("config set", &resource, &options),
             confirm: None,
         };
         Ok((preview, (subscription.resource(), changes)))
     }
 
     async fn apply(&self, call: &Call, (resource, changes): Self::Plan) -> Result<(), Error> {
-        Ok(call
-            .client()
-            .await?
-            .alter_configs(&resource, &changes, false)
-            .await?)
+        let client = call.client().await?;
+        Ok(client.alter_configs(&resource, &changes, false).await?)
     }
 }
 
@@ -247,14 +264,11 @@ impl Change for Stop {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Subscription), Error> {
-        let missing = || {
-            Error::new(
-                Code::NotFound,
-                "The console has no subscription for this client.",
-            )
+        let Some(subscription) = Subscription::of_client(&call.ctx.image(), &self.client_id) else {
+            let why = "The console has no subscription for this client.";
+            return Err(Error::new(Code::NotFound, why));
         };
-        let subscription =
-            Subscription::of_client(&call.ctx.image(), &self.client_id).ok_or_else(missing)?;
+
         let resource = format!("client-metrics/{}", subscription.name());
         let preview = Preview {
             summary: format!("Stop collecting the metrics of client {}", self.client_id),
@@ -290,20 +304,10 @@ impl Transport for ThisNode {
     }
 }
 
-/// Removes the console's subscriptions after their end. Never returns.
+/// Removes the console's subscriptions after they expire. Never returns.
 pub async fn remove_expired_subscriptions(node: Arc<Node>, service: Arc<dyn Service>) {
     loop {
-        let (image, now_ms) = (node.image.load_full(), node.clock.now_ms());
-        let names = image
-            .configs
-            .of_kind(ConfigKind::ClientMetrics)
-            .map(|(name, _)| name);
-        let expired: Vec<Subscription> = names
-            .filter_map(Subscription::parse)
-            .filter(|one| one.until_ms <= now_ms)
-            .collect();
-        drop(image);
-        for subscription in expired {
+        for subscription in expired_subscriptions(&node) {
             let name = subscription.name();
             match remove_as_creator(&node, service.clone(), &subscription).await {
                 Ok(()) => info!(?name, "removed expired client metrics subscription"),
@@ -312,10 +316,25 @@ pub async fn remove_expired_subscriptions(node: Arc<Node>, service: Arc<dyn Serv
                 }
             }
         }
+
         sleep(CHECK_INTERVAL).await;
     }
 }
 
+fn expired_subscriptions(node: &Node) -> Vec<Subscription> {
+    let image = node.image.load_full();
+    let now_ms = node.clock.now_ms();
+
+    image
+        .configs
+        .of_kind(ConfigKind::ClientMetrics)
+        .filter_map(|(name, _)| Subscription::parse(name))
+        .filter(|subscription| subscription.until_ms <= now_ms)
+        .collect()
+}
+
+/// Removes a subscription with the principal and the address in its name, so the ACLs of that user
+/// apply.
 async fn remove_as_creator(
     node: &Arc<Node>,
     service: Arc<dyn Service>,
@@ -327,6 +346,7 @@ async fn remove_as_creator(
         (subscription.address, 0).into(),
     );
     let transport = Arc::new(ThisNode(InProcess::new(service, ctx.connection, CLIENT_ID)));
+
     let address = Address {
         host: "localhost".to_owned(),
         port: 0,
@@ -340,7 +360,9 @@ async fn remove_as_creator(
         REMOVAL_WAIT_MAX,
         REMOVAL_WAIT_MAX,
     );
-    subscription.remove(&Client::connect(settings).await?).await
+    let client = Client::connect(settings).await?;
+
+    subscription.remove(&client).await
 }
 
 #[cfg(test)]
@@ -354,6 +376,7 @@ mod tests {
             address: "::1".parse().unwrap(),
             principal: "User:CN=a-by-b-from-c".to_owned(),
         };
+
         assert_eq!(
             Subscription::parse(&subscription.name()),
             Some(subscription)

@@ -1,6 +1,7 @@
 //! The registered brokers, the controller quorum and the feature levels.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_api::authorizer::Operation::{self, Alter, AlterConfigs, Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
@@ -8,13 +9,15 @@ use ottla_client_operations::cluster::{self, Feature, QuorumMember};
 use ottla_config::Address;
 use ottla_metadata::Image;
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
+use ottla_metadata::image::{self, Partition};
 use serde::{Deserialize, Serialize};
 
-use super::{is_fenced, on_cluster};
+use super::{on_cluster, require_registered};
 use crate::api::balance::{BrokerDirectives, broker_directives};
 use crate::error::{Code, Error};
 use crate::router::{Access, Call, Change, Difference, NoInput, Preview, Route, command};
 
+/// The operations on the cluster, with their names in [`Brokers::operations`].
 const OPERATIONS: [(Operation, &str); 3] = [
     (Alter, "alter"),
     (DescribeConfigs, "describe_configs"),
@@ -95,60 +98,98 @@ struct Load {
     electable: usize,
 }
 
+impl Broker {
+    fn new(broker: &image::Broker, load: Load, directives: Option<BrokerDirectives>) -> Self {
+        let state = match (broker.fenced, broker.in_controlled_shutdown) {
+            (true, _) => BrokerState::Fenced,
+            (false, true) => BrokerState::Stopping,
+            (false, false) => BrokerState::Active,
+        };
+        let endpoints = broker.endpoints.iter().map(|endpoint| {
+            let address = Address {
+                host: endpoint.host.clone(),
+                port: endpoint.port,
+            };
+            format!("{}://{address}", endpoint.name)
+        });
+
+        Self {
+            id: broker.id,
+            rack: broker.rack.clone(),
+            state,
+            endpoints: endpoints.collect(),
+            load,
+            directives,
+        }
+    }
+}
+
 async fn list(call: Call, _: NoInput) -> Result<Brokers, Error> {
     call.blocking(brokers).await
 }
 
 fn brokers(call: &Call) -> Brokers {
     let image = call.ctx.image();
-    let (mut loads, mut partitions, mut moving) = (BTreeMap::<i32, Load>::new(), 0, 0);
-    for partition in image
+
+    let mut loads = BTreeMap::new();
+    let mut partitions = 0;
+    let mut moving = 0;
+    for partition in all_partitions(&image) {
+        partitions += 1;
+        moving += usize::from(!partition.adding.is_empty() || !partition.removing.is_empty());
+        add_load(&mut loads, partition);
+    }
+
+    let mut directives_by_node = call
+        .allows_on_cluster(DescribeConfigs)
+        .then(|| broker_directives(call));
+    let mut brokers = Vec::with_capacity(image.brokers.len());
+    for broker in image.brokers.values() {
+        let load = loads.remove(&broker.id).unwrap_or_default();
+        let directives = directives_by_node
+            .as_mut()
+            .map(|by_node| by_node.remove(&broker.id).unwrap_or_default());
+        brokers.push(Broker::new(broker, load, directives));
+    }
+
+    let leader_id = call.ctx.node.controller.quorum().leader_id;
+    let operations = OPERATIONS
+        .into_iter()
+        .filter(|(operation, _)| call.allows_on_cluster(*operation))
+        .map(|(_, name)| name)
+        .collect();
+
+    Brokers {
+        brokers,
+        controller: (leader_id >= 0).then_some(leader_id),
+        partitions,
+        moving,
+        operations,
+    }
+}
+
+/// Returns the partitions of all topics, whether or not the user may describe them.
+fn all_partitions(image: &Image) -> impl Iterator<Item = &Partition> {
+    image
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.values())
-    {
-        partitions += 1;
-        moving += usize::from(!partition.adding.is_empty() || !partition.removing.is_empty());
-        for (rank, id) in partition.replicas.iter().enumerate() {
-            let (is_leader, is_in_sync) = (partition.leader == *id, partition.isr.contains(id));
-            let load = loads.entry(*id).or_default();
-            load.replicas += 1;
-            load.leaders += usize::from(is_leader);
-            load.out_of_sync += usize::from(!is_in_sync && !partition.adding.contains(id));
-            load.electable +=
-                usize::from(rank == 0 && is_in_sync && !is_leader && partition.has_leader());
-        }
-    }
-    let mut directives = call
-        .allows_on_cluster(DescribeConfigs)
-        .then(|| broker_directives(call));
-    let brokers = image.brokers.values().map(|broker| {
-        let endpoints = broker.endpoints.iter().map(|endpoint| {
-            let (host, port) = (endpoint.host.clone(), endpoint.port);
-            format!("{}://{}", endpoint.name, Address { host, port })
-        });
-        Broker {
-            id: broker.id,
-            rack: broker.rack.clone(),
-            state: match (broker.fenced, broker.in_controlled_shutdown) {
-                (true, _) => BrokerState::Fenced,
-                (false, true) => BrokerState::Stopping,
-                (false, false) => BrokerState::Active,
-            },
-            endpoints: endpoints.collect(),
-            load: loads.remove(&broker.id).unwrap_or_default(),
-            directives: (directives.as_mut()).map(|all| all.remove(&broker.id).unwrap_or_default()),
-        }
-    });
-    let allowed = OPERATIONS
-        .into_iter()
-        .filter(|(operation, _)| call.allows_on_cluster(*operation));
-    Brokers {
-        brokers: brokers.collect(),
-        controller: Some(call.ctx.node.controller.quorum().leader_id).filter(|id| *id >= 0),
-        partitions,
-        moving,
-        operations: allowed.map(|(_, name)| name).collect(),
+        .map(Arc::as_ref)
+}
+
+/// Adds a partition to the load of each broker that has one of its replicas.
+fn add_load(loads: &mut BTreeMap<i32, Load>, partition: &Partition) {
+    for (position, id) in partition.replicas.iter().enumerate() {
+        let is_preferred = position == 0;
+        let is_leader = partition.leader == *id;
+        let is_in_sync = partition.isr.contains(id);
+        let is_electable = is_preferred && is_in_sync && !is_leader && partition.has_leader();
+
+        let load = loads.entry(*id).or_default();
+        load.replicas += 1;
+        load.leaders += usize::from(is_leader);
+        load.out_of_sync += usize::from(!is_in_sync && !partition.adding.contains(id));
+        load.electable += usize::from(is_electable);
     }
 }
 
@@ -218,16 +259,19 @@ impl Change for Unregister {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
         let id = self.broker;
-        is_fenced(&call.ctx.image(), id)?;
+        require_registered(&call.ctx.image(), id)?;
         cluster::check_unused(&call.client().await?, id).await?;
-        if call
+
+        // The check above sees only the topics that the user may describe.
+        let has_hidden_replicas = call
             .blocking(move |call| has_replicas(&call.ctx.image(), id))
-            .await?
-        {
+            .await?;
+        if has_hidden_replicas {
             let why =
                 format!("Broker {id} still has replicas of topics that you may not describe.");
             return Err(Error::new(Code::InvalidRequest, why));
         }
+
         let preview = Preview {
             summary: format!("Unregister broker {id}"),
             differences: vec![Difference {
@@ -248,9 +292,5 @@ impl Change for Unregister {
 }
 
 fn has_replicas(image: &Image, broker: i32) -> bool {
-    let mut partitions = image
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.values());
-    partitions.any(|partition| partition.replicas.contains(&broker))
+    all_partitions(image).any(|partition| partition.replicas.contains(&broker))
 }

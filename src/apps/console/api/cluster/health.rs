@@ -1,6 +1,6 @@
 //! The check of `ottla cluster health`, with the topics from the metadata of this node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_api::authorizer::Operation::{Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
@@ -11,11 +11,12 @@ use ottla_client_operations::balancer::directives;
 use ottla_client_operations::health::{Health, Problem, ProblemKind, RequiredNode, State};
 use ottla_config::balancer::Directive;
 use ottla_config::{Settings, keys};
+use ottla_metadata::Image;
 use ottla_metadata::image::ConfigResource;
 use serde::Serialize;
 
 use super::topics_with;
-use crate::api::balance::own_configs;
+use crate::api::balance::balancer_configs;
 use crate::error::Error;
 use crate::router::{Access, Call, NoInput, Route};
 
@@ -57,61 +58,68 @@ struct ProblemRow {
 }
 
 async fn check(call: Call, _: NoInput) -> Result<Checked, Error> {
-    // A maintenance can end while the nodes are checked.
+    // A maintenance can end while the nodes are checked, so the directives are read both before and
+    // after.
     let directives = visible_directives(&call);
+
     // Without the permission, each request would be logged as a denial, and would appear as a
     // refused client.
-    let state = if call.allows_on_cluster(Describe) {
+    let mut state = if call.allows_on_cluster(Describe) {
         State::read_nodes(&call.client().await?).await?
     } else {
-        let image = call.ctx.image();
-        let with_state = |is_fenced: bool| -> Vec<i32> {
-            let brokers = image
-                .brokers
-                .values()
-                .filter(|broker| broker.fenced == is_fenced);
-            brokers.map(|broker| broker.id).collect()
-        };
-        State {
-            brokers: with_state(false),
-            fenced: with_state(true),
-            is_quorum_denied: true,
-            ..State::default()
-        }
+        nodes_from_metadata(&call.ctx.image())
     };
-    call.blocking(move |call| {
-        evaluate(
-            call,
-            State {
-                directives,
-                ..state
-            },
-        )
-    })
-    .await
+    state.directives = directives;
+
+    call.blocking(move |call| evaluate(call, state)).await
 }
 
+/// Returns the state of the nodes for a user who may not describe the cluster.
+fn nodes_from_metadata(image: &Image) -> State {
+    let mut state = State {
+        is_quorum_denied: true,
+        ..State::default()
+    };
+    for broker in image.brokers.values() {
+        if broker.fenced {
+            state.fenced.push(broker.id);
+        } else {
+            state.brokers.push(broker.id);
+        }
+    }
+    state
+}
+
+/// Returns the directives of the balancer, or none if the user may not see them.
 fn visible_directives(call: &Call) -> BTreeSet<Directive> {
     if !call.allows_on_cluster(DescribeConfigs) {
         return BTreeSet::new();
     }
-    directives(&own_configs(call).into_iter().collect(), call.ctx.now_ms())
+
+    let configs = balancer_configs(call).into_iter().collect();
+    directives(&configs, call.ctx.now_ms())
 }
 
+/// Adds the topics that the user may describe to the state of the nodes, and finds the problems.
 fn evaluate(call: &Call, mut state: State) -> Checked {
     let image = call.ctx.image();
     let defaults = effective(&call.ctx, &image);
+
     state.topics = topics_with(call, &image, Describe);
     state.has_hidden_topics = state.topics.len() < image.topics.iter().count();
+
     for topic in &state.topics {
         if call.allows(DescribeConfigs, Resource::Topic, &topic.name) {
-            let own = dynamic_configs(&image, &ConfigResource::topic(topic.name.as_str()));
-            let min_insync = defaults.topic(own).get(keys::topic::MIN_INSYNC_REPLICAS);
-            state
-                .min_insync
-                .insert(topic.name.clone(), usize::try_from(min_insync).unwrap_or(1));
+            let overrides = dynamic_configs(&image, &ConfigResource::topic(topic.name.as_str()));
+            let min_insync = defaults
+                .topic(overrides)
+                .get(keys::topic::MIN_INSYNC_REPLICAS);
+            let min_insync = usize::try_from(min_insync).unwrap_or(1);
+            state.min_insync.insert(topic.name.clone(), min_insync);
         }
     }
+
+    // The reports of the brokers can name topics that the user may not describe.
     for status in state.repairs.values_mut() {
         status
             .damage
@@ -120,50 +128,51 @@ fn evaluate(call: &Call, mut state: State) -> Checked {
             .remote_topics
             .retain(|remote| call.allows(Describe, Resource::Topic, &remote.topic));
     }
+
     state.directives.extend(visible_directives(call));
-    // The reassignments must be of the same time as the ISRs.
-    state.reassignments.clear();
+
+    // The reassignments must come from the same image as the ISRs.
+    state.reassignments = reassignments(&image);
+
+    let health = Health::of(&state);
+    let user_topics = state.topics.iter().filter(|topic| !topic.is_internal);
+    let problems = health.problems.into_iter().chain(health.warnings);
+    Checked {
+        brokers: health.brokers,
+        fenced_brokers: state.fenced.len(),
+        topics: user_topics.count(),
+        partitions: health.partitions,
+        problems: problems.map(ProblemRow::from).collect(),
+        required_nodes: health.required_nodes,
+        unchecked: health.unchecked,
+    }
+}
+
+/// Returns the reassignments that are adding replicas.
+fn reassignments(image: &Image) -> BTreeMap<TopicPartition, Reassignment> {
+    let mut reassignments = BTreeMap::new();
     for topic in image.topics.iter() {
-        for (index, partition) in topic
-            .partitions
-            .iter()
-            .filter(|(_, one)| !one.adding.is_empty())
-        {
-            let change = Reassignment {
+        for (&index, partition) in &topic.partitions {
+            if partition.adding.is_empty() {
+                continue;
+            }
+
+            let reassignment = Reassignment {
                 replicas: partition.replicas.clone(),
                 adding: partition.adding.clone(),
                 removing: partition.removing.clone(),
             };
-            state
-                .reassignments
-                .insert(TopicPartition::new(topic.name.clone(), *index), change);
+            reassignments.insert(TopicPartition::new(topic.name.clone(), index), reassignment);
         }
     }
-    let health = Health::of(&state);
-    Checked {
-        brokers: health.brokers,
-        fenced_brokers: state.fenced.len(),
-        topics: state
-            .topics
-            .iter()
-            .filter(|topic| !topic.is_internal)
-            .count(),
-        partitions: health.partitions,
-        problems: health
-            .problems
-            .into_iter()
-            .chain(health.warnings)
-            .map(ProblemRow::from)
-            .collect(),
-        required_nodes: health.required_nodes,
-        unchecked: health.unchecked,
-    }
+    reassignments
 }
 
 impl From<Problem> for ProblemRow {
     fn from(problem: Problem) -> Self {
         let mut topics: Vec<&str> = problem.partitions.iter().map(|name| &*name.topic).collect();
         topics.dedup();
+
         Self {
             kind: problem.kind,
             partitions: problem.partitions.len(),

@@ -11,7 +11,7 @@ mod transactions;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::ids::is_internal_topic;
 use ottla_client::{Partition, Topic};
-use ottla_metadata::Image;
+use ottla_metadata::{Image, image};
 use ottla_security::acls::CLUSTER;
 
 use crate::error::{Code, Error};
@@ -29,46 +29,62 @@ pub fn routes() -> Vec<Route> {
     modules.into_iter().flatten().collect()
 }
 
+/// Requires an operation on the cluster.
 pub(super) fn on_cluster<I: 'static>(operation: Operation) -> Access<I> {
     Access::requires(operation, Resource::Cluster, |_| CLUSTER)
 }
 
 /// Returns whether a broker is fenced, or an error if it is not registered.
 fn is_fenced(image: &Image, id: i32) -> Result<bool, Error> {
-    let broker = image.brokers.get(&id).map(|broker| broker.fenced);
-    broker.ok_or_else(|| Error::new(Code::NotFound, format!("There is no broker {id}.")))
+    match image.brokers.get(&id) {
+        Some(broker) => Ok(broker.fenced),
+        None => Err(Error::new(
+            Code::NotFound,
+            format!("There is no broker {id}."),
+        )),
+    }
 }
 
-/// Returns the topics on which the user has a permission, ordered by name, in the types of the
-/// client.
+/// Fails unless a broker is registered.
+fn require_registered(image: &Image, id: i32) -> Result<(), Error> {
+    is_fenced(image, id)?;
+    Ok(())
+}
+
+/// Returns the topics on which the user has both Describe and `operation`, ordered by name.
 fn topics_with(call: &Call, image: &Image, operation: Operation) -> Vec<Topic> {
     let allowed = image.topics.iter().filter(|topic| {
         let allows = |operation| call.allows(operation, Resource::Topic, &topic.name);
         allows(Operation::Describe) && allows(operation)
     });
-    let converted = allowed.map(|topic| {
-        let partitions = topic
-            .partitions
-            .iter()
-            .map(|(&index, partition)| Partition {
-                index,
-                leader: partition.has_leader().then_some(partition.leader),
-                leader_epoch: partition.leader_epoch,
-                replicas: partition.replicas.clone(),
-                isr: partition.isr.clone(),
-                offline: Vec::new(),
-                elr: None,
-                last_known_elr: None,
-            });
-        Topic {
-            name: topic.name.to_string(),
-            id: topic.id,
-            is_internal: is_internal_topic(&topic.name),
-            partitions: partitions.collect(),
-            authorized_operations: i32::MIN,
-        }
-    });
-    let mut topics: Vec<Topic> = converted.collect();
+
+    let mut topics: Vec<Topic> = allowed.map(|topic| to_client_topic(topic)).collect();
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     topics
+}
+
+/// Converts a topic of the metadata image to the type that the operations of the client take.
+fn to_client_topic(topic: &image::Topic) -> Topic {
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|(&index, partition)| Partition {
+            index,
+            leader: partition.has_leader().then_some(partition.leader),
+            leader_epoch: partition.leader_epoch,
+            replicas: partition.replicas.clone(),
+            isr: partition.isr.clone(),
+            offline: Vec::new(),
+            elr: None,
+            last_known_elr: None,
+        });
+
+    Topic {
+        name: topic.name.to_string(),
+        id: topic.id,
+        is_internal: is_internal_topic(&topic.name),
+        partitions: partitions.collect(),
+        // In the Kafka protocol, this value means that the operations were not requested.
+        authorized_operations: i32::MIN,
+    }
 }

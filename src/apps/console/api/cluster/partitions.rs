@@ -29,6 +29,7 @@ pub fn routes() -> Vec<Route> {
     routes
 }
 
+/// Returns the checks of an election or a cancellation.
 fn may_change<I: 'static>() -> Access<I> {
     on_cluster(Alter)
         .and(Access::filtered_by(Describe, Resource::Cluster))
@@ -52,18 +53,22 @@ impl Scope {
     }
 
     fn resource(&self) -> String {
-        self.0
-            .as_ref()
-            .map_or("cluster".to_owned(), |topic| format!("topic/{topic}"))
+        match &self.0 {
+            Some(topic) => format!("topic/{topic}"),
+            None => "cluster".to_owned(),
+        }
     }
 
     fn command(&self, verb: &str) -> String {
-        self.0
-            .as_ref()
-            .map_or(format!("ottla {verb}"), |topic| command(verb, topic, &[]))
+        match &self.0 {
+            Some(topic) => command(verb, topic, &[]),
+            None => format!("ottla {verb}"),
+        }
     }
 }
 
+/// Returns the reassignments of the topics that the user may describe. An empty list selects all
+/// topics.
 async fn visible_moves(
     call: &Call,
     client: &Client,
@@ -93,32 +98,15 @@ struct Progress {
 }
 
 async fn list(call: Call, _: NoInput) -> Result<Reassignments, Error> {
-    let (client, image) = (call.client().await?, call.ctx.image());
+    let client = call.client().await?;
+    let image = call.ctx.image();
     let moves = visible_moves(&call, &client, &[]).await?;
-    let brokers: BTreeSet<[i32; 1]> = moves
-        .iter()
-        .flat_map(|moving| &moving.replicas)
-        .map(|id| [*id])
-        .collect();
-    let requests: Vec<_> = brokers
-        .iter()
-        .map(|id| log_dirs::usage(&client, id, &[]))
-        .collect();
-    let (mut sizes, mut omissions) = (BTreeMap::new(), Vec::new());
-    for (&[broker], usage) in brokers.iter().zip(join_all(requests).await) {
-        match usage {
-            Ok((_, replicas)) => {
-                let current = replicas.into_iter().filter(|replica| !replica.future);
-                sizes.extend(current.map(|one| ((one.topic, one.partition, broker), one.bytes)));
-            }
-            Err(error) => omissions.push(call.omission("sizes", Some(broker), None, error.into())),
-        }
-    }
+    let (sizes, omissions) = replica_sizes(&call, &client, &moves).await;
+
     let moves = moves.into_iter().map(|moving| {
         let size = |broker: i32| {
-            sizes
-                .get(&(moving.topic.clone(), moving.partition, broker))
-                .copied()
+            let key = (moving.topic.clone(), moving.partition, broker);
+            sizes.get(&key).copied()
         };
         let partition = image.partition(&moving.topic, moving.partition);
         Progress {
@@ -128,10 +116,47 @@ async fn list(call: Call, _: NoInput) -> Result<Reassignments, Error> {
             moving,
         }
     });
+
     Ok(Reassignments {
         moves: moves.collect(),
         omissions,
     })
+}
+
+/// The size of each replica in bytes, by topic, partition and broker.
+type ReplicaSizes = BTreeMap<(String, i32, i32), i64>;
+
+/// Reads the sizes from the brokers that take part in the moves. Each broker gets its own request,
+/// so that a failure omits only its replicas.
+async fn replica_sizes(
+    call: &Call,
+    client: &Client,
+    moves: &[Moving],
+) -> (ReplicaSizes, Vec<Omission>) {
+    let brokers: BTreeSet<i32> = moves
+        .iter()
+        .flat_map(|moving| &moving.replicas)
+        .copied()
+        .collect();
+    let requests: Vec<_> = brokers
+        .iter()
+        .map(|id| log_dirs::usage(client, std::slice::from_ref(id), &[]))
+        .collect();
+    let responses = join_all(requests).await;
+
+    let mut sizes = ReplicaSizes::new();
+    let mut omissions = Vec::new();
+    for (&broker, response) in brokers.iter().zip(responses) {
+        match response {
+            Ok((_, replicas)) => {
+                for replica in replicas.into_iter().filter(|replica| !replica.future) {
+                    sizes.insert((replica.topic, replica.partition, broker), replica.bytes);
+                }
+            }
+            Err(error) => omissions.push(call.omission("sizes", Some(broker), None, error.into())),
+        }
+    }
+    (sizes, omissions)
 }
 
 #[derive(Deserialize)]
@@ -155,32 +180,40 @@ impl Change for ElectLeaders {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
-        let names = self.topic.check(call)?;
-        let all =
+        let selected = self.topic.check(call)?;
+
+        let find_candidates =
             |call: &Call| elections::candidates(&topics_with(call, &call.ctx.image(), Describe));
-        let mut found = call.blocking(all).await?;
-        found.retain(|one| names.iter().all(|name| **name == *one.partition.topic));
-        let (electable, behind): (Vec<_>, Vec<_>) = found
+        let mut candidates = call.blocking(find_candidates).await?;
+        if let [topic] = selected {
+            candidates.retain(|candidate| *candidate.partition.topic == **topic);
+        }
+        let (electable, skipped): (Vec<_>, Vec<_>) = candidates
             .into_iter()
-            .partition(|one| one.is_in_sync && one.leader.is_some());
+            .partition(|candidate| candidate.is_in_sync && candidate.leader.is_some());
+
         let differences = electable
             .iter()
             .take(DIFFERENCES_MAX)
-            .map(|one| Difference {
-                name: format!("leader of {}", one.partition),
-                old: one.leader.map(|id| id.to_string()),
-                new: Some(one.preferred.to_string()),
+            .map(|candidate| Difference {
+                name: format!("leader of {}", candidate.partition),
+                old: candidate.leader.map(|id| id.to_string()),
+                new: Some(candidate.preferred.to_string()),
             });
-        let mut consequences = vec![match electable.len() {
-            0 => "No partition gets another leader.".to_owned(),
-            _ => "Clients of these partitions retry their requests on the new leaders.".to_owned(),
-        }];
-        if !behind.is_empty() {
-            let partitions = count(behind.len(), "partition");
+
+        let effect = if electable.is_empty() {
+            "No partition gets another leader."
+        } else {
+            "Clients of these partitions retry their requests on the new leaders."
+        };
+        let mut consequences = vec![effect.to_owned()];
+        if !skipped.is_empty() {
+            let partitions = count(skipped.len(), "partition");
             consequences.push(format!(
                 "Skips {partitions} whose preferred leader is not in sync."
             ));
         }
+
         let preview = Preview {
             summary: format!(
                 "Elect the preferred leaders of {}",
@@ -191,22 +224,23 @@ impl Change for ElectLeaders {
             command: self.topic.command("topic elect-leaders"),
             confirm: None,
         };
-        Ok((
-            preview,
-            electable.into_iter().map(|one| one.partition).collect(),
-        ))
+        let partitions = electable.into_iter().map(|candidate| candidate.partition);
+        Ok((preview, partitions.collect()))
     }
 
     async fn apply(&self, call: &Call, partitions: Self::Plan) -> Result<(), Error> {
         if partitions.is_empty() {
             return Ok(());
         }
+
         let outcome = elections::elect(&call.client().await?, Some(&partitions)).await?;
         let Some(first) = outcome.failures.first() else {
             return Ok(());
         };
-        let (failed, all) = (outcome.failures.len(), count(partitions.len(), "election"));
-        let message = format!("{failed} of {all} failed, such as {first}");
+
+        let failed = outcome.failures.len();
+        let total = count(partitions.len(), "election");
+        let message = format!("{failed} of {total} failed, such as {first}");
         Err(Error::new(Code::Unavailable, sentence(&message)))
     }
 }
@@ -232,31 +266,35 @@ impl Change for Cancel {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
-        let moves = visible_moves(call, &call.client().await?, self.topic.check(call)?).await?;
-        let differences = moves.iter().take(DIFFERENCES_MAX).map(|moving| Difference {
-            name: format!("replicas of {}-{}", moving.topic, moving.partition),
-            old: Some(join(&moving.replicas, ", ")),
-            new: Some(join(
-                moving
-                    .replicas
-                    .iter()
-                    .filter(|id| !moving.adding.contains(id)),
-                ", ",
-            )),
+        let client = call.client().await?;
+        let selected = self.topic.check(call)?;
+        let moves = visible_moves(call, &client, selected).await?;
+
+        let differences = moves.iter().take(DIFFERENCES_MAX).map(|moving| {
+            let previous_replicas = moving
+                .replicas
+                .iter()
+                .filter(|id| !moving.adding.contains(id));
+            Difference {
+                name: format!("replicas of {}-{}", moving.topic, moving.partition),
+                old: Some(join(&moving.replicas, ", ")),
+                new: Some(join(previous_replicas, ", ")),
+            }
         });
-        let consequences = vec![match moves.len() {
-            0 => "No partition is being moved.".to_owned(),
-            _ => "The partitions stay on their previous brokers. The incomplete copies are \
-                  deleted. The balancer starts its own moves again, unless you stop it."
-                .to_owned(),
-        }];
+        let effect = if moves.is_empty() {
+            "No partition is being moved."
+        } else {
+            "The partitions stay on their previous brokers. The incomplete copies are deleted. The \
+             balancer starts its own moves again, unless you stop it."
+        };
+
         let preview = Preview {
             summary: format!(
                 "Cancel the reassignment of {}",
                 count(moves.len(), "partition")
             ),
             differences: differences.collect(),
-            consequences,
+            consequences: vec![effect.to_owned()],
             command: self.topic.command("reassign cancel"),
             confirm: None,
         };

@@ -12,7 +12,7 @@ use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{is_fenced, on_cluster};
+use super::{on_cluster, require_registered};
 use crate::error::Error;
 use crate::router::{Access, Call, Omission, Route};
 
@@ -73,42 +73,52 @@ enum Product {
 async fn list(call: Call, selection: Selection) -> Result<Reports, Error> {
     let image = call.ctx.image();
     if let Some(id) = selection.broker {
-        is_fenced(&image, id)?;
+        require_registered(&image, id)?;
     }
+
     let client = call.client().await?;
     let mut requests = Vec::new();
     for broker in image.brokers.values() {
-        if !broker.fenced && selection.broker.is_none_or(|id| id == broker.id) {
+        let is_selected = selection.broker.is_none_or(|id| id == broker.id);
+        if is_selected && !broker.fenced {
             requests.push(report(&call, &client, broker.id));
         }
     }
     let (reports, omissions): (Vec<Report>, Vec<Option<Omission>>) =
         join_all(requests).await.into_iter().unzip();
+
     Ok(Reports {
         reports,
         omissions: omissions.into_iter().flatten().collect(),
     })
 }
 
-/// Returns at most one omission, because the requests usually fail for the same reason.
+/// Collects the report of one broker. Returns at most one omission, because the requests usually
+/// fail for the same reason.
 async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Omission>) {
-    let (query, brokers) = (log_dirs::history_query(), [broker]);
+    let query = log_dirs::history_query();
+    let brokers = [broker];
     let (activity, usage, repairs) = tokio::join!(
         client.activity(broker, &query, RESPONSE_WAIT_MAX),
         log_dirs::usage(client, &brokers, &[]),
         timeout(RESPONSE_WAIT_MAX, client.describe_repairs(broker))
     );
-    let repairs = repairs.ok().and_then(Result::ok).flatten();
+
     let mut report = Report {
         broker,
-        repairs: repairs.map(|status| Repairs {
+        ..Report::default()
+    };
+    let mut omission = None;
+
+    if let Ok(Ok(Some(status))) = repairs {
+        report.repairs = Some(Repairs {
             repaired_segments: status.repaired_segments,
             is_scrub_enabled: status.pass_age_ms.is_some(),
             scrub_age_ms: status.pass_age_ms.filter(|_| status.has_complete_pass),
-        }),
-        ..Report::default()
-    };
-    let (mut history, mut omission) = (Vec::new(), None);
+        });
+    }
+
+    let mut history = Vec::new();
     match activity {
         Ok(Some(activity)) => {
             report.product = Some(Product::Ottla);
@@ -123,19 +133,24 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Om
         }
         Err(error) => omission = Some(call.omission("version", Some(broker), None, error.into())),
     }
+
     match usage {
         Ok((mut directories, replicas)) => {
-            directories
-                .iter_mut()
-                .for_each(|directory| directory.forecast(&history));
+            for directory in &mut directories {
+                directory.forecast(&history);
+            }
             report.disks = Some(directories);
-            let topics = log_dirs::by_topic(&replicas).into_iter();
-            let visible =
-                topics.filter(|usage| call.allows(Describe, Resource::Topic, &usage.topic));
-            report.largest_topics = Some(visible.take(LARGEST_TOPICS_MAX).collect());
+
+            let largest_topics = log_dirs::by_topic(&replicas)
+                .into_iter()
+                .filter(|usage| call.allows(Describe, Resource::Topic, &usage.topic))
+                .take(LARGEST_TOPICS_MAX)
+                .collect();
+            report.largest_topics = Some(largest_topics);
         }
         Err(error) => omission = Some(call.omission("disks", Some(broker), None, error.into())),
     }
+
     (report, omission)
 }
 
@@ -143,12 +158,18 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Om
 /// `metadata.version`.
 fn kafka_release(call: &Call, broker: i32) -> Option<String> {
     let image = call.ctx.image();
-    let mut features = image.brokers.get(&broker)?.features.iter();
-    let level = features
-        .find(|feature| feature.name == METADATA_VERSION)?
-        .max_supported_version;
-    let name = MetadataVersion::RANGE
-        .contains(&level)
-        .then(|| MetadataVersion(level).to_string())?;
-    Some(name.split_once('-')?.0.to_owned())
+    let features = &image.brokers.get(&broker)?.features;
+    let feature = features
+        .iter()
+        .find(|feature| feature.name == METADATA_VERSION)?;
+
+    let level = feature.max_supported_version;
+    if !MetadataVersion::RANGE.contains(&level) {
+        return None;
+    }
+
+    // The name of a level has the form `4.3-IV0`.
+    let name = MetadataVersion(level).to_string();
+    let (release, _) = name.split_once('-')?;
+    Some(release.to_owned())
 }

@@ -52,6 +52,7 @@ fn resource_of(call: &Call, kind: ResourceKind, id: i32) -> Result<ConfigResourc
     Ok(ConfigResource::new(kind, id.to_string()))
 }
 
+/// Returns the settings or loggers of a broker, ordered by name.
 async fn describe(call: &Call, kind: ResourceKind, id: i32) -> Result<Vec<ConfigEntry>, Error> {
     let resource = resource_of(call, kind, id)?;
     let mut entries = call.client().await?.describe_configs(&resource).await?;
@@ -81,38 +82,44 @@ struct Setting {
     doc: Option<&'static str>,
 }
 
-async fn settings(call: Call, of: OfBroker) -> Result<SettingList, Error> {
-    let entries = describe(&call, ResourceKind::Broker, of.broker).await?;
+async fn settings(call: Call, query: OfBroker) -> Result<SettingList, Error> {
+    let entries = describe(&call, ResourceKind::Broker, query.broker).await?;
     Ok(SettingList {
         settings: entries.into_iter().map(setting).collect(),
     })
 }
 
 fn setting(entry: ConfigEntry) -> Setting {
-    let def = find(Scope::Broker, &entry.name);
-    let mut others = entry
+    let definition = find(Scope::Broker, &entry.name);
+
+    // The synonyms are in order of precedence, so the first one from another source applies after a
+    // reset. It is not shown if it has another name, because it can then have another unit.
+    let inherited = entry
         .synonyms
         .iter()
-        .filter(|synonym| synonym.source != entry.source);
-    // A synonym with another name can have another unit.
-    let inherited = others.next().filter(|synonym| synonym.name == entry.name);
+        .find(|synonym| synonym.source != entry.source)
+        .filter(|synonym| synonym.name == entry.name);
+
+    let source = match entry.source {
+        ConfigSource::Broker => "broker",
+        ConfigSource::BrokerDefault => "cluster",
+        ConfigSource::Static => "file",
+        _ => "default",
+    };
+    let scope = match definition.map(|definition| definition.update_mode) {
+        Some(UpdateMode::ClusterWide) => "cluster",
+        Some(UpdateMode::ReadOnly) => "none",
+        // Keys with the prefix of a listener have no definition of their own.
+        Some(UpdateMode::PerBroker) | None => "broker",
+    };
+
     Setting {
         default: inherited.and_then(|synonym| synonym.value.clone()),
-        source: match entry.source {
-            ConfigSource::Broker => "broker",
-            ConfigSource::BrokerDefault => "cluster",
-            ConfigSource::Static => "file",
-            _ => "default",
-        },
+        source,
         is_sensitive: entry.is_sensitive,
-        scope: match def.map(|def| def.update_mode) {
-            Some(UpdateMode::ClusterWide) => "cluster",
-            Some(UpdateMode::ReadOnly) => "none",
-            // Keys with the prefix of a listener have no definition of their own.
-            Some(UpdateMode::PerBroker) | None => "broker",
-        },
-        r#type: def.map(|def| def.kind.name().to_lowercase()),
-        doc: def.map(|def| def.doc),
+        scope,
+        r#type: definition.map(|definition| definition.kind.name().to_lowercase()),
+        doc: definition.map(|definition| definition.doc),
         name: entry.name,
         value: entry.value,
     }
@@ -131,8 +138,8 @@ struct Logger {
     level: Option<String>,
 }
 
-async fn loggers(call: Call, of: OfBroker) -> Result<LoggerList, Error> {
-    let entries = describe(&call, ResourceKind::BrokerLogger, of.broker).await?;
+async fn loggers(call: Call, query: OfBroker) -> Result<LoggerList, Error> {
+    let entries = describe(&call, ResourceKind::BrokerLogger, query.broker).await?;
     let loggers = entries.into_iter().map(|entry| Logger {
         name: entry.name,
         level: entry.value,
@@ -145,13 +152,15 @@ async fn loggers(call: Call, of: OfBroker) -> Result<LoggerList, Error> {
 /// New values by key. `None` resets a setting.
 type Values = Vec<(String, Option<String>)>;
 
+/// Returns the checks for changing a setting or a log level.
 fn may_change<I: 'static>() -> Access<I> {
     on_cluster(AlterConfigs).and(Access::filtered_by(DescribeConfigs, Resource::Cluster))
 }
 
 /// Returns the commands that make the changes to a resource such as `broker/1`.
 fn commands(resource: &str, differences: &[Difference]) -> String {
-    let (mut sets, mut resets) = (Vec::new(), Vec::new());
+    let mut sets = Vec::new();
+    let mut resets = Vec::new();
     for Difference { name, new, .. } in differences {
         match new {
             // The command would store the placeholder instead of the secret.
@@ -160,11 +169,13 @@ fn commands(resource: &str, differences: &[Difference]) -> String {
             None => resets.push(name.clone()),
         }
     }
-    let verbs = [("config set", sets), ("config unset", resets)];
-    let used = verbs.iter().filter(|(_, arguments)| !arguments.is_empty());
-    let lines: Vec<String> = used
-        .map(|(verb, arguments)| command(verb, resource, arguments))
-        .collect();
+
+    let mut lines = Vec::new();
+    for (verb, arguments) in [("config set", sets), ("config unset", resets)] {
+        if !arguments.is_empty() {
+            lines.push(command(verb, resource, &arguments));
+        }
+    }
     lines.join(" && ")
 }
 
@@ -178,17 +189,44 @@ struct EditSettings {
     settings: BTreeMap<String, Option<String>>,
 }
 
-/// Like the brokers, treats an unknown key as sensitive.
+/// Returns whether the value of a key must be hidden. Like the brokers, it treats an unknown key as
+/// sensitive.
 fn is_secret(key: &str) -> bool {
-    find(Scope::Broker, key).is_none_or(|def| def.is_sensitive())
+    find(Scope::Broker, key).is_none_or(|definition| definition.is_sensitive())
+}
+
+/// Compares a new value with the current settings, and hides both values if they are sensitive.
+fn difference(name: &str, new: Option<&str>, current: &[ConfigEntry]) -> Difference {
+    let entry = current.iter().find(|entry| entry.name == name);
+    let old = entry.and_then(|entry| entry.value.as_deref());
+
+    let is_hidden = match entry {
+        Some(entry) => entry.is_sensitive,
+        None => is_secret(name),
+    };
+    let shown = |value: &str| {
+        let text = if is_hidden { HIDDEN } else { value };
+        text.to_owned()
+    };
+
+    Difference {
+        name: name.to_owned(),
+        old: old.map(shown),
+        new: new.map(shown),
+    }
 }
 
 impl EditSettings {
+    fn sets_secret(&self) -> bool {
+        self.settings
+            .iter()
+            .any(|(key, value)| value.is_some() && is_secret(key))
+    }
+
     /// Replaces the message of an error if it may quote a secret. A parser can quote any part of
     /// its input.
     fn without_secrets(&self, mut error: Error) -> Error {
-        let mut set = self.settings.iter().filter(|(_, value)| value.is_some());
-        if error.code == Code::InvalidRequest && set.any(|(key, _)| is_secret(key)) {
+        if error.code == Code::InvalidRequest && self.sets_secret() {
             error.message = "The broker has rejected the change. The reason is not shown here, \
                              because it may contain a secret; ottla config set shows it."
                 .to_owned();
@@ -207,8 +245,10 @@ impl Change for EditSettings {
     }
 
     fn resource(&self) -> String {
-        self.broker
-            .map_or("broker/default".to_owned(), |id| format!("broker/{id}"))
+        match self.broker {
+            Some(id) => format!("broker/{id}"),
+            None => "broker/default".to_owned(),
+        }
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
@@ -216,54 +256,40 @@ impl Change for EditSettings {
         if values.is_empty() {
             return Err(Error::invalid("The change contains no setting."));
         }
-        let (resource, target, confirm) = match self.broker {
-            Some(id) => (
-                resource_of(call, ResourceKind::Broker, id)?,
-                format!("broker {id}"),
-                id.to_string(),
-            ),
-            None => (
-                ConfigResource::new(ResourceKind::Broker, ""),
-                "all brokers".to_owned(),
-                "all".to_owned(),
-            ),
+
+        let resource = match self.broker {
+            Some(id) => resource_of(call, ResourceKind::Broker, id)?,
+            // The empty name stands for the default of all brokers.
+            None => ConfigResource::new(ResourceKind::Broker, ""),
         };
         let checked = configs::check(&call.client().await?, &resource, &values).await;
         let checked = checked.map_err(|error| self.without_secrets(error.into()))?;
-        let differences = values.iter().map(|(name, value)| {
-            let entry = checked.current.iter().find(|entry| entry.name == *name);
-            let is_hidden = entry.map_or_else(|| is_secret(name), |entry| entry.is_sensitive);
-            let shown = |value: &String| {
-                if is_hidden {
-                    HIDDEN.to_owned()
-                } else {
-                    value.clone()
-                }
-            };
-            Difference {
-                name: name.clone(),
-                old: entry.and_then(|entry| entry.value.as_ref()).map(shown),
-                new: value.as_ref().map(shown),
-            }
-        });
-        let differences: Vec<Difference> = differences.collect();
+
+        let differences: Vec<Difference> = values
+            .iter()
+            .map(|(name, value)| difference(name, value.as_deref(), &checked.current))
+            .collect();
+        let (target, confirm) = match self.broker {
+            Some(id) => (format!("broker {id}"), id.to_string()),
+            None => ("all brokers".to_owned(), "all".to_owned()),
+        };
+
+        // Only a change that can delete records needs a confirmation.
+        let is_destructive = !checked.losses.is_empty();
         let findings = checked.warnings.iter().chain(&checked.losses);
         let preview = Preview {
             summary: format!("Change the settings of {target}"),
             command: commands(&self.resource(), &differences),
             differences,
             consequences: findings.map(|finding| sentence(finding)).collect(),
-            confirm: (!checked.losses.is_empty()).then_some(confirm),
+            confirm: is_destructive.then_some(confirm),
         };
         Ok((preview, (resource, values)))
     }
 
     async fn apply(&self, call: &Call, (resource, values): Self::Plan) -> Result<(), Error> {
-        let applied = call
-            .client()
-            .await?
-            .alter_configs(&resource, &values, false)
-            .await;
+        let client = call.client().await?;
+        let applied = client.alter_configs(&resource, &values, false).await;
         applied.map_err(|error| self.without_secrets(error.into()))
     }
 }
@@ -295,6 +321,7 @@ impl Change for SetLogLevel {
         let resource = resource_of(call, ResourceKind::BrokerLogger, self.broker)?;
         let values = vec![(self.logger.clone(), self.level.clone())];
         let checked = configs::check(&call.client().await?, &resource, &values).await?;
+
         let entry = checked
             .current
             .into_iter()
@@ -304,11 +331,13 @@ impl Change for SetLogLevel {
             old: entry.and_then(|entry| entry.value),
             new: self.level.clone(),
         }];
+
         let mut consequences = vec!["The level applies until the broker restarts.".to_owned()];
         if matches!(self.level.as_deref(), Some("DEBUG" | "TRACE")) {
             consequences
                 .push("This level can write many lines and slow the broker down.".to_owned());
         }
+
         let preview = Preview {
             summary: format!("Change a log level of broker {}", self.broker),
             command: commands(&self.resource(), &differences),
@@ -320,10 +349,7 @@ impl Change for SetLogLevel {
     }
 
     async fn apply(&self, call: &Call, (resource, values): Self::Plan) -> Result<(), Error> {
-        Ok(call
-            .client()
-            .await?
-            .alter_configs(&resource, &values, false)
-            .await?)
+        let client = call.client().await?;
+        Ok(client.alter_configs(&resource, &values, false).await?)
     }
 }

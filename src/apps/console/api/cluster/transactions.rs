@@ -18,21 +18,22 @@ use crate::json::Long;
 use crate::router::{Access, Call, Change, Difference, NoInput, Omission, Preview, Route, command};
 
 pub fn routes() -> Vec<Route> {
-    let of_open = Access::filtered_by(Describe, Resource::TransactionalId)
+    let open_access = Access::filtered_by(Describe, Resource::TransactionalId)
         .and(Access::filtered_by(Describe, Resource::Topic));
-    let of_hanging = Access::filtered_by(Read, Resource::Topic)
+    let hanging_access = Access::filtered_by(Read, Resource::Topic)
         .and(Access::filtered_by(Describe, Resource::TransactionalId));
+
     let mut routes = vec![
         Route::get(
             "cluster/transactions",
             "List the open transactions",
-            of_open,
+            open_access,
             open,
         ),
         Route::get(
             "cluster/transactions/hanging",
             "List the transactions that no coordinator will end",
-            of_hanging,
+            hanging_access,
             hanging,
         ),
     ];
@@ -48,22 +49,21 @@ struct List<T> {
     omissions: Vec<Omission>,
 }
 
+/// Returns an omission for each broker that has failed, and one if a coordinator is offline.
 fn omissions(
     call: &Call,
     subject: &'static str,
     failures: Vec<(i32, OperationError)>,
 ) -> Vec<Omission> {
-    let omission = |(broker, error): (i32, OperationError)| {
-        call.omission(subject, Some(broker), None, error.into())
-    };
     failures
         .into_iter()
-        .map(omission)
+        .map(|(broker, error)| call.omission(subject, Some(broker), None, error.into()))
         .chain(coordinator_omission(call))
         .collect()
 }
 
-/// ListTransactions reports no error for the transactions of an offline coordinator.
+/// Returns an omission if a transaction coordinator is offline. ListTransactions reports no error
+/// for its transactions.
 fn coordinator_omission(call: &Call) -> Option<Omission> {
     let message = "A transaction coordinator is offline. Its transactions can seem to hang, but \
                    it may still commit them.";
@@ -105,27 +105,37 @@ impl From<&TopicPartition> for Partition {
 
 async fn open(call: Call, _: NoInput) -> Result<List<Open>, Error> {
     let is_visible = |id: &str| call.allows(Describe, Resource::TransactionalId, id);
-    let found = transactions::open(&call.client().await?, &is_visible).await;
+    let listing = transactions::open(&call.client().await?, &is_visible).await;
+
     let now_ms = call.ctx.node.clock.now_ms();
-    let rows = found.items.into_iter().map(|(id, transaction)| {
-        let partitions = transaction.partitions.iter();
-        let visible = partitions.filter(|name| call.allows(Describe, Resource::Topic, &name.topic));
-        Open {
-            may_abort: call.allows(Write, Resource::TransactionalId, &id),
+    let mut rows = Vec::with_capacity(listing.items.len());
+    for (id, transaction) in listing.items {
+        let may_abort = call.allows(Write, Resource::TransactionalId, &id);
+        let partitions = transaction
+            .partitions
+            .iter()
+            .filter(|partition| call.allows(Describe, Resource::Topic, &partition.topic))
+            .map(Partition::from)
+            .collect();
+        let open_for_ms = transaction
+            .start_ms
+            .map(|start_ms| now_ms.saturating_sub(start_ms).max(0));
+
+        rows.push(Open {
             transactional_id: id,
-            partitions: visible.map(Partition::from).collect(),
             state: transaction.state,
             producer_id: transaction.producer_id,
             coordinator: transaction.coordinator,
-            open_for_ms: transaction
-                .start_ms
-                .map(|start_ms| now_ms.saturating_sub(start_ms).max(0)),
+            open_for_ms,
             timeout_ms: transaction.timeout_ms,
-        }
-    });
+            partitions,
+            may_abort,
+        });
+    }
+
     Ok(List {
-        transactions: rows.collect(),
-        omissions: omissions(&call, "open transactions", found.failures),
+        transactions: rows,
+        omissions: omissions(&call, "open transactions", listing.failures),
     })
 }
 
@@ -153,29 +163,35 @@ async fn hanging(call: Call, query: HangingQuery) -> Result<List<Hanging>, Error
     let topics = call
         .blocking(|call| topics_with(call, &call.ctx.image(), Read))
         .await?;
-    let age_min = query
-        .min_age_ms
-        .map_or(HANGING_AGE_MIN, |ms| Duration::from_millis(ms.into()));
-    let found = transactions::hanging(&call.client().await?, &topics, age_min).await;
-    let rows = found.items.iter().map(|open| Hanging {
-        partition: Partition::from(&open.partition),
-        start_offset: open.producer.current_txn_start_offset,
-        producer_id: open.producer.producer_id.0,
-        last_record_ms: open.producer.last_timestamp,
-    });
-    let transactions = rows.collect();
-    let mut omissions = omissions(&call, "hanging transactions", found.failures);
-    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    let offline = partitions
+    let age_min = match query.min_age_ms {
+        Some(age_ms) => Duration::from_millis(age_ms.into()),
+        None => HANGING_AGE_MIN,
+    };
+    let listing = transactions::hanging(&call.client().await?, &topics, age_min).await;
+
+    let transactions = listing
+        .items
+        .iter()
+        .map(|open| Hanging {
+            partition: Partition::from(&open.partition),
+            start_offset: open.producer.current_txn_start_offset,
+            producer_id: open.producer.producer_id.0,
+            last_record_ms: open.producer.last_timestamp,
+        })
+        .collect();
+
+    let mut omissions = omissions(&call, "hanging transactions", listing.failures);
+    let offline = topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
         .filter(|partition| partition.leader.is_none())
         .count();
     if offline > 0 {
-        let error = Error::new(
-            Code::Unavailable,
-            "Partitions without a leader were not searched.",
-        );
+        let why = "Partitions without a leader were not searched.";
+        let error = Error::new(Code::Unavailable, why);
         omissions.push(call.omission("hanging transactions", None, Some(offline), error));
     }
+
     Ok(List {
         transactions,
         omissions,
@@ -209,19 +225,20 @@ impl Change for Abort {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
         let id = &self.transactional_id;
-        let found = call.client().await?.describe_transaction(id).await?;
-        if found.state != "Ongoing" {
+        let transaction = call.client().await?.describe_transaction(id).await?;
+        if transaction.state != "Ongoing" {
             let why = format!(
                 "{id} has no transaction that can be aborted. Its state is {}.",
-                found.state
+                transaction.state
             );
             return Err(Error::new(Code::Conflict, why));
         }
+
         let preview = Preview {
             summary: format!("Abort the transaction of {id}"),
             differences: vec![Difference {
                 name: "state".to_owned(),
-                old: Some(found.state),
+                old: Some(transaction.state),
                 new: Some("CompleteAbort".to_owned()),
             }],
             consequences: vec![
@@ -235,11 +252,8 @@ impl Change for Abort {
     }
 
     async fn apply(&self, call: &Call, _plan: ()) -> Result<(), Error> {
-        Ok(call
-            .client()
-            .await?
-            .terminate_transaction(&self.transactional_id)
-            .await?)
+        let client = call.client().await?;
+        Ok(client.terminate_transaction(&self.transactional_id).await?)
     }
 }
 
@@ -272,24 +286,28 @@ impl Change for AbortHanging {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, AbortTarget), Error> {
-        let (partition, Long(offset)) = (
-            TopicPartition::new(self.topic.as_str(), self.partition),
-            self.start_offset,
-        );
+        let partition = TopicPartition::new(self.topic.as_str(), self.partition);
+        let Long(offset) = self.start_offset;
+
+        // While a coordinator is offline, its transactions can seem to hang.
         if let Some(omission) = coordinator_omission(call) {
             return Err(Error::new(omission.code, omission.message));
         }
+
         let client = call.client().await?;
         let open = transactions::starting_at(&client, partition, offset).await?;
         let target = AbortTarget::from(&open);
-        // The coordinator could commit the transaction, and the records in this partition would be
-        // lost.
+
+        // The coordinator could still commit a transaction that does not hang, and its records in
+        // this partition would be lost.
         if client.retain_hanging(vec![open]).await?.is_empty() {
             let why = "This transaction does not hang. Its coordinator will end it, or you can \
                        abort it by its transactional id.";
             return Err(Error::new(Code::Conflict, why));
         }
-        let (partition, producer) = (&target.partition, target.producer_id);
+
+        let partition = &target.partition;
+        let producer = target.producer_id;
         let preview = Preview {
             summary: format!("Abort the transaction of producer {producer} in {partition}"),
             differences: vec![Difference {
