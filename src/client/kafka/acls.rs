@@ -47,8 +47,9 @@ macro_rules! named_codes {
 
             /// Parses a name without underscores, such as `AlterConfigs`. Case is ignored.
             pub fn parse(text: &str) -> Option<Self> {
-                let mut known = [$(Self::$variant),*].into_iter();
-                known.find(|value| value.name().replace('_', "").eq_ignore_ascii_case(text))
+                [$(Self::$variant),*]
+                    .into_iter()
+                    .find(|value| value.name().replace('_', "").eq_ignore_ascii_case(text))
             }
         }
 
@@ -120,6 +121,7 @@ impl ResourceType {
             Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,
             DescribeConfigs, DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
         };
+
         match self {
             Self::Topic => &[
                 Read,
@@ -189,6 +191,7 @@ pub struct AclEntry {
     pub permission: Permission,
 }
 
+/// An entry together with the resources that it applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Acl {
     pub resource: ResourcePattern,
@@ -249,22 +252,20 @@ impl AclFilter {
 
 impl fmt::Display for ResourcePattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (resource, name, pattern) = (self.resource_type, &self.name, self.pattern_type);
         write!(
             f,
-            "ResourcePattern(resourceType={resource}, name={name}, patternType={pattern})"
+            "ResourcePattern(resourceType={}, name={}, patternType={})",
+            self.resource_type, self.name, self.pattern_type
         )
     }
 }
 
 impl fmt::Display for AclEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (principal, host) = (&self.principal, &self.host);
-        write!(f, "(principal={principal}, host={host}, ")?;
         write!(
             f,
-            "operation={}, permissionType={})",
-            self.operation, self.permission
+            "(principal={}, host={}, operation={}, permissionType={})",
+            self.principal, self.host, self.operation, self.permission
         )
     }
 }
@@ -297,22 +298,26 @@ impl Client {
             DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
         let response = self.retry(|| self.any(&request)).await?;
         check(response.error_code, response.error_message.as_ref())?;
-        let allowed = response.cluster_authorized_operations;
-        Ok(operations
-            .iter()
-            .all(|operation| allowed & (1 << *operation as i8) != 0))
+
+        // The bit field has one bit for each operation code.
+        let allowed_bits = response.cluster_authorized_operations;
+        let is_allowed = |operation: &Operation| allowed_bits & (1 << *operation as i8) != 0;
+        Ok(operations.iter().all(is_allowed))
     }
 
     /// Returns the ACLs that match the filter, ordered by resource.
     pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let request = filter_message!(DescribeAclsRequest, filter);
-        let response = self.retry(|| async {
-            let response = self.any(&request).await?;
-            check(response.error_code, response.error_message.as_ref())?;
-            Ok(response)
-        });
+        let response = self
+            .retry(|| async {
+                let response = self.any(&request).await?;
+                check(response.error_code, response.error_message.as_ref())?;
+                Ok(response)
+            })
+            .await?;
+
         let mut acls = Vec::new();
-        for resource in response.await?.resources {
+        for resource in response.resources {
             let pattern = ResourcePattern {
                 resource_type: ResourceType::from_code(resource.resource_type),
                 name: resource.resource_name.to_string(),
@@ -328,6 +333,7 @@ impl Client {
                 },
             }));
         }
+
         acls.sort();
         Ok(acls)
     }
@@ -345,6 +351,7 @@ impl Client {
                 .with_permission_type(entry.permission as i8)
         });
         let request = CreateAclsRequest::default().with_creations(creations.collect());
+
         self.retry(|| async {
             for result in self.controller(&request).await?.results {
                 check(result.error_code, result.error_message.as_ref())?;
@@ -360,6 +367,7 @@ impl Client {
             .iter()
             .map(|filter| filter_message!(DeleteAclsFilter, filter));
         let request = DeleteAclsRequest::default().with_filters(filters.collect());
+
         self.retry(|| async {
             for result in self.controller(&request).await?.filter_results {
                 check(result.error_code, result.error_message.as_ref())?;

@@ -19,10 +19,8 @@ impl Client {
         query: &Query,
         limit: Duration,
     ) -> Result<Option<Report>, ClientError> {
-        match self
-            .broker_within(broker, &ActivityRequest(query), limit)
-            .await
-        {
+        let request = ActivityRequest(query);
+        match self.broker_within(broker, &request, limit).await {
             Ok(response) => {
                 check(response.error_code, None)?;
                 Ok(Some(response.report))

@@ -1,4 +1,9 @@
 //! Cluster metadata, and routing of requests to brokers, coordinators and the controller.
+//!
+//! [`Client`] caches the list of nodes and keeps the connections to them. [`Client::any`],
+//! [`Client::broker`] and [`Client::controller`] send a request without retrying it. The other
+//! modules of this crate add their operations to [`Client`], and wrap these calls in
+//! [`Client::retry`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +26,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::settings::Endpoints;
 use crate::versions::AtLeast;
-use crate::{ClientError, ClientSettings, check, millis, text};
+use crate::{ClientError, ClientSettings, check, millis, non_negative, text};
 
 /// Initial and maximum time between two attempts. `retry.backoff.ms`, `retry.backoff.max.ms`
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -30,7 +35,14 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Endpoint type of controllers in DescribeCluster (KIP-919).
 const CONTROLLER_ENDPOINT: i8 = 2;
+/// First version of DescribeCluster that has an endpoint type.
+const ENDPOINT_TYPE_SINCE: i16 = 1;
+/// First version of DescribeCluster that can include fenced brokers.
+const FENCED_BROKERS_SINCE: i16 = 2;
+/// First version of FindCoordinator that has a list of keys.
+const KEY_LIST_SINCE: i16 = 4;
 
+/// A broker, or a controller if the client is connected to controllers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     pub id: i32,
@@ -59,12 +71,14 @@ pub enum CoordinatorKind {
 /// Client for one cluster. Requests can be sent concurrently.
 pub struct Client {
     settings: ClientSettings,
+
     peers: Arc<BrokerPeers>,
     /// Separate connections for controller requests. While there is no active controller, a broker
     /// cannot answer a forwarded request, which blocks all later requests on the same connection.
     controller_peers: Arc<BrokerPeers>,
     /// Node that answered the last call of [`Self::any`]. The next call tries this node first.
     responsive: Arc<Mutex<Option<Arc<Peer>>>>,
+
     cluster: Arc<Mutex<Arc<Cluster>>>,
     /// Time of the last refresh of `cluster`. `None` if a node has been unreachable since then.
     refreshed_at: Mutex<Option<Instant>>,
@@ -85,11 +99,14 @@ impl Client {
         limit: Duration,
         mut on_failure: impl FnMut(&ClientError),
     ) -> Result<Self, ClientError> {
-        let (client, mut retries) = (Self::new(settings), Retries::new(limit));
+        let client = Self::new(settings);
+        let mut retries = Retries::new(limit);
+
         while let Err(error) = client.refresh().await {
             on_failure(&error);
             retries.wait(error).await?;
         }
+
         Ok(client)
     }
 
@@ -156,7 +173,8 @@ impl Client {
     /// or a node has been unreachable. Falls back to the cached metadata if the refresh fails.
     pub async fn current_cluster(&self) -> Arc<Cluster> {
         let refreshed_at = *self.refreshed_at.lock();
-        if refreshed_at.is_none_or(|at| at.elapsed() >= self.settings.metadata_age) {
+        let is_stale = refreshed_at.is_none_or(|at| at.elapsed() >= self.settings.metadata_age);
+        if is_stale {
             let _ = self.refresh().await;
         }
         self.cluster()
@@ -173,10 +191,12 @@ impl Client {
 
     /// Fetches the cluster metadata and updates the cache.
     pub async fn refresh(&self) -> Result<Arc<Cluster>, ClientError> {
-        let cluster = Arc::new(match self.settings.endpoints {
-            Endpoints::Brokers => self.brokers().await?,
-            Endpoints::Controllers => self.controllers().await?,
-        });
+        let cluster = match self.settings.endpoints {
+            Endpoints::Brokers => self.fetch_brokers().await?,
+            Endpoints::Controllers => self.fetch_controllers().await?,
+        };
+        let cluster = Arc::new(cluster);
+
         *self.cluster.lock() = cluster.clone();
         *self.refreshed_at.lock() = Some(Instant::now());
         Ok(cluster)
@@ -205,9 +225,10 @@ impl Client {
                 Ok(value) => return Ok(value),
                 Err(error) => error,
             };
-            let has_moved = error.code() == Some(ErrorCode::NotController);
+
+            let has_controller_moved = error.code() == Some(ErrorCode::NotController);
             retries.wait(error).await?;
-            if has_moved {
+            if has_controller_moved {
                 let _ = self.refresh().await;
             }
         }
@@ -223,40 +244,45 @@ impl Client {
         if let Some((_, peer)) = self.pinned_peer() {
             return vec![peer];
         }
+
         let cluster = self.cluster();
-        let known = cluster.nodes.values().map(|node| self.peer(node));
-        let bootstrap = self.settings.bootstrap.iter().enumerate();
+        let nodes = cluster.nodes.values().map(|node| self.peer(node));
         // Bootstrap servers get negative ids, which cannot collide with broker ids.
-        let bootstrap =
-            bootstrap.map(|(index, address)| self.peers.at(-1 - index as i32, address.clone()));
-        let mut peers: Vec<Arc<Peer>> = bootstrap.chain(known).collect();
+        let bootstrap = self
+            .settings
+            .bootstrap
+            .iter()
+            .enumerate()
+            .map(|(index, address)| self.peers.at(-1 - index as i32, address.clone()));
+        let mut peers: Vec<Arc<Peer>> = bootstrap.chain(nodes).collect();
+
         if let Some(responsive) = &*self.responsive.lock() {
             peers.sort_by_key(|peer| !Arc::ptr_eq(peer, responsive));
         }
         peers
     }
 
+    /// Returns the id of the pinned broker and the connection to it, if the client is pinned.
     fn pinned_peer(&self) -> Option<(i32, Arc<Peer>)> {
-        let (id, address) = (
-            self.settings.pinned_broker?,
-            self.settings.bootstrap.first()?,
-        );
+        let id = self.settings.pinned_broker?;
+        let address = self.settings.bootstrap.first()?;
         Some((id, self.controller_peers.at(id, address.clone())))
     }
 
     /// Sends a request to the first reachable node.
     pub async fn any<R: PeerRequest>(&self, request: &R) -> Result<R::Response, ClientError> {
-        let mut last = None;
+        let mut last_error = None;
         for peer in self.all_peers() {
             match peer.call(request, self.settings.request_timeout).await {
-                Err(error) if error.is_unreachable() => last = Some(error),
+                Err(error) if error.is_unreachable() => last_error = Some(error),
                 response => {
                     *self.responsive.lock() = Some(peer);
                     return Ok(response?);
                 }
             }
         }
-        Err(last.map_or(ClientError::NoController, ClientError::from))
+
+        Err(last_error.map_or(ClientError::NoController, ClientError::from))
     }
 
     /// Sends a request to one broker.
@@ -284,24 +310,20 @@ impl Client {
 
     /// Returns the connection to one broker.
     pub(crate) async fn broker_peer(&self, id: i32) -> Result<Arc<Peer>, ClientError> {
-        Ok(self.peer(&self.node(id).await?))
+        let node = self.node(id).await?;
+        Ok(self.peer(&node))
     }
 
     /// Returns the node with this id, even if it joined the cluster after the last metadata
     /// refresh.
     pub(crate) async fn node(&self, id: i32) -> Result<Node, ClientError> {
-        let known = self.current_cluster().await.nodes.get(&id).cloned();
-        match known {
-            Some(node) => Ok(node),
-            None => {
-                let cluster = self.refresh().await?;
-                cluster
-                    .nodes
-                    .get(&id)
-                    .cloned()
-                    .ok_or(ClientError::NoBroker(id))
-            }
+        if let Some(node) = self.current_cluster().await.nodes.get(&id) {
+            return Ok(node.clone());
         }
+
+        let cluster = self.refresh().await?;
+        let node = cluster.nodes.get(&id).ok_or(ClientError::NoBroker(id))?;
+        Ok(node.clone())
     }
 
     /// Sends a request to the controller, or to the broker that forwards it.
@@ -310,44 +332,49 @@ impl Client {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let (id, peer) = self.controller_peer().await?;
+
         // As in Kafka's admin client, the API timeout also limits each request.
         let limit = match self.settings.api_timeout {
             Duration::ZERO => self.settings.request_timeout,
             limit => limit.min(self.settings.request_timeout),
         };
+
         match peer.call(request, limit).await {
             Ok(response) => Ok(response),
             Err(error) => Err(self.controller_failed(id, error).await),
         }
     }
 
+    /// Returns the id of the node that receives controller requests, and the connection to it.
     async fn controller_peer(&self) -> Result<(i32, Arc<Peer>), ClientError> {
         if let Some(pinned) = self.pinned_peer() {
             return Ok(pinned);
         }
-        let known = self.cluster().controller;
-        let id = match known {
+
+        let cached_id = self.cluster().controller;
+        let id = match cached_id {
             Some(id) => id,
-            None => self
-                .refresh()
-                .await?
-                .controller
-                .ok_or(ClientError::NoController)?,
+            None => {
+                let cluster = self.refresh().await?;
+                cluster.controller.ok_or(ClientError::NoController)?
+            }
         };
-        Ok((
-            id,
-            self.controller_peers.at(id, self.node(id).await?.address),
-        ))
+
+        let node = self.node(id).await?;
+        Ok((id, self.controller_peers.at(id, node.address)))
     }
 
     /// Handles a failed controller request: refreshes the metadata, so that the next attempt finds
     /// the new controller, and returns the error to report.
     async fn controller_failed(&self, id: i32, error: PeerError) -> ClientError {
+        // A forwarded request also times out if the broker is running but no controller answers it.
+        // A Metadata request, which the broker answers itself, distinguishes the two cases.
         let is_forwarded = self.settings.endpoints == Endpoints::Brokers;
-        let is_broker_running = is_forwarded
-            && matches!(error, PeerError::TimedOut { .. })
-            && (self.broker_within(id, &no_topics(), PROBE_TIMEOUT).await).is_ok();
+        let is_timeout = matches!(error, PeerError::TimedOut { .. });
+        let is_broker_running = is_forwarded && is_timeout && self.is_running(id).await;
+
         let _ = self.refresh().await;
+
         if is_broker_running {
             ClientError::NotForwarded(id)
         } else {
@@ -355,13 +382,24 @@ impl Client {
         }
     }
 
+    /// Returns whether the broker answers a Metadata request within [`PROBE_TIMEOUT`].
+    async fn is_running(&self, broker: i32) -> bool {
+        self.broker_within(broker, &no_topics(), PROBE_TIMEOUT)
+            .await
+            .is_ok()
+    }
+
     /// Returns the id of the broker that coordinates a group or a transactional id.
     pub async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> Result<i32, ClientError> {
         let response = self.any(&FindCoordinator { kind, key }).await?;
+
+        // Newer versions return a list of coordinators, older ones a single one in top-level
+        // fields.
         if let Some(coordinator) = response.coordinators.first() {
             check(coordinator.error_code, coordinator.error_message.as_ref())?;
             return Ok(coordinator.node_id.0);
         }
+
         check(response.error_code, response.error_message.as_ref())?;
         Ok(response.node_id.0)
     }
@@ -370,8 +408,9 @@ impl Client {
         self.peers.at(node.id, node.address.clone())
     }
 
-    async fn brokers(&self) -> Result<Cluster, ClientError> {
+    async fn fetch_brokers(&self) -> Result<Cluster, ClientError> {
         let response = self.any(&no_topics()).await?;
+
         let nodes = response.brokers.iter().map(|broker| Node {
             id: broker.node_id.0,
             address: Address {
@@ -383,17 +422,18 @@ impl Client {
         Ok(Cluster {
             id: response.cluster_id.as_ref().map(ToString::to_string),
             nodes: nodes.map(|node| (node.id, node)).collect(),
-            controller: Some(response.controller_id.0).filter(|id| *id >= 0),
+            controller: non_negative(response.controller_id.0),
         })
     }
 
-    async fn controllers(&self) -> Result<Cluster, ClientError> {
+    async fn fetch_controllers(&self) -> Result<Cluster, ClientError> {
         let response = self.describe_cluster(false).await?;
-        let nodes = response.brokers.iter().map(node);
+
+        let nodes = response.brokers.iter().map(described_node);
         Ok(Cluster {
             id: Some(response.cluster_id.to_string()),
             nodes: nodes.map(|node| (node.id, node)).collect(),
-            controller: Some(response.controller_id.0).filter(|id| *id >= 0),
+            controller: non_negative(response.controller_id.0),
         })
     }
 
@@ -407,7 +447,7 @@ impl Client {
         Ok(response
             .brokers
             .into_iter()
-            .map(|broker| (node(&broker), broker.is_fenced))
+            .map(|broker| (described_node(&broker), broker.is_fenced))
             .collect())
     }
 
@@ -421,10 +461,12 @@ impl Client {
         broker: i32,
         limit: Duration,
     ) -> Result<Option<BTreeMap<i32, Uuid>>, ClientError> {
+        // Only Ottla's brokers know this tagged field. They answer with a field of the same tag.
         let request =
             DescribeClusterRequest::default().with_unknown_tagged_field(TAG, Bytes::new());
         let response = self.broker_within(broker, &request, limit).await?;
         check(response.error_code, response.error_message.as_ref())?;
+
         let field = response.unknown_tagged_fields.get(&TAG);
         Ok(field.and_then(|field| decode_incarnations(field)))
     }
@@ -444,17 +486,20 @@ impl Client {
         with_fenced: bool,
     ) -> Result<DescribeClusterResponse, ClientError> {
         let mut request = DescribeClusterRequest::default();
-        let is_controller = self.settings.endpoints == Endpoints::Controllers;
-        if is_controller {
+        let mut version_min = 0;
+        if self.settings.endpoints == Endpoints::Controllers {
             request.endpoint_type = CONTROLLER_ENDPOINT;
+            version_min = ENDPOINT_TYPE_SINCE;
         }
+
         let request = AtLeast {
-            version: i16::from(is_controller),
+            version: version_min,
             request: DescribeCluster {
                 request,
                 with_fenced,
             },
         };
+
         let response = self.any(&request).await?;
         check(response.error_code, response.error_message.as_ref())?;
         Ok(response)
@@ -466,7 +511,7 @@ fn no_topics() -> MetadataRequest {
     MetadataRequest::default().with_topics(Some(Vec::new()))
 }
 
-fn node(broker: &DescribeClusterBroker) -> Node {
+fn described_node(broker: &DescribeClusterBroker) -> Node {
     Node {
         id: broker.broker_id.0,
         address: Address {
@@ -499,12 +544,14 @@ impl Retries {
         if !error.is_temporary() || self.limit.is_zero() {
             return Err(error);
         }
+
         if self.start.elapsed() + self.backoff >= self.limit {
             return Err(ClientError::TimedOut {
                 after: self.start.elapsed(),
                 last: Box::new(error),
             });
         }
+
         tracing::debug!(%error, "request failed; retrying");
         sleep(self.backoff).await;
         self.backoff = (self.backoff * 2).min(RETRY_BACKOFF_MAX);
@@ -512,7 +559,7 @@ impl Retries {
     }
 }
 
-/// DescribeCluster request. Fenced brokers can only be requested from version 2 on.
+/// DescribeCluster request that includes fenced brokers only if the version allows it.
 struct DescribeCluster {
     request: DescribeClusterRequest,
     with_fenced: bool,
@@ -524,7 +571,7 @@ impl PeerRequest for DescribeCluster {
     type Response = DescribeClusterResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
-        let with_fenced = self.with_fenced && version >= 2;
+        let with_fenced = self.with_fenced && version >= FENCED_BROKERS_SINCE;
         let request = self
             .request
             .clone()
@@ -533,7 +580,7 @@ impl PeerRequest for DescribeCluster {
     }
 }
 
-/// FindCoordinator request for one key. From version 4 on, the key is sent in a list.
+/// FindCoordinator request for one key, in the field that the version has for it.
 struct FindCoordinator<'a> {
     kind: CoordinatorKind,
     key: &'a str,
@@ -546,7 +593,7 @@ impl PeerRequest for FindCoordinator<'_> {
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let request = FindCoordinatorRequest::default().with_key_type(self.kind as i8);
-        let request = if version >= 4 {
+        let request = if version >= KEY_LIST_SINCE {
             request.with_coordinator_keys(vec![text(self.key)])
         } else {
             request.with_key(text(self.key))

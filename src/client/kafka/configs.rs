@@ -40,6 +40,7 @@ pub struct ConfigResource {
     pub name: String,
 }
 
+/// One config of a resource, with the value that currently applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
     pub name: String,
@@ -51,6 +52,7 @@ pub struct ConfigEntry {
     pub synonyms: Vec<ConfigSynonym>,
 }
 
+/// The value that one source sets for a config, possibly under another name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
     pub name: String,
@@ -58,6 +60,7 @@ pub struct ConfigSynonym {
     pub source: ConfigSource,
 }
 
+/// Origin of the value of a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
     Unknown,
@@ -134,16 +137,20 @@ impl ConfigResource {
     /// Replaces the generic INVALID_REQUEST error of a broker that does not support this resource
     /// type by an error that names the required Kafka release.
     fn explain(&self, error: ApiError) -> ApiError {
-        let (what, release) = match self.kind {
+        let (resource_type, release) = match self.kind {
             ResourceKind::Group => ("groups", "4.0"),
             ResourceKind::ClientMetrics => ("client metrics", "3.7"),
             _ => return error,
         };
-        if error.code != ErrorCode::InvalidRequest || error.message != error.code.message() {
+        let is_generic =
+            error.code == ErrorCode::InvalidRequest && error.message == error.code.message();
+        if !is_generic {
             return error;
         }
+
         let why = format!(
-            "The broker does not support configs of {what}, which require Apache Kafka {release}."
+            "The broker does not support configs of {resource_type}, which require Apache Kafka \
+             {release}."
         );
         ApiError::new(ErrorCode::UnsupportedVersion, Some(&why))
     }
@@ -171,22 +178,21 @@ impl Client {
             .await
     }
 
+    /// Adds the resource to `request`, and sends it to a node that can describe the resource.
     async fn describe_with(
         &self,
         request: DescribeConfigsRequest,
         resource: &ConfigResource,
     ) -> Result<Vec<ConfigEntry>, ClientError> {
         let request = request
-            .with_resources(vec![described(resource)])
+            .with_resources(vec![resource_to_describe(resource)])
             .with_include_synonyms(true);
-        let response = self.retry(|| async {
-            match resource.broker() {
-                Some(id) => self.broker(id, &request).await,
-                None => self.any_or_controller(&request).await,
-            }
-        });
-        let result = response.await?.results.pop().ok_or_else(no_result)?;
-        Ok(entries(result).map_err(|error| resource.explain(error))?)
+        let mut response = self
+            .retry(|| self.broker_or_any(resource.broker(), &request))
+            .await?;
+
+        let result = response.results.pop().ok_or_else(no_result)?;
+        entries(result).map_err(|error| resource.explain(error).into())
     }
 
     /// Returns the configs of each topic, or an error for that topic. If `name` is given, only that
@@ -205,17 +211,21 @@ impl Client {
         topics: &[&str],
         names: &[&str],
     ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, ApiError>>, ClientError> {
-        let names =
-            (!names.is_empty()).then(|| names.iter().copied().map(text).collect::<Vec<_>>());
-        let resource = |topic: &&str| {
-            let resource = ConfigResource::new(ResourceKind::Topic, *topic);
-            described(&resource).with_configuration_keys(names.clone())
+        let keys: Option<Vec<StrBytes>> = if names.is_empty() {
+            None
+        } else {
+            Some(names.iter().copied().map(text).collect())
         };
-        let request =
-            DescribeConfigsRequest::default().with_resources(topics.iter().map(resource).collect());
-        let response = self.retry(|| self.any_or_controller(&request));
-        let results = response.await?.results.into_iter();
-        Ok(results
+        let resources = topics.iter().map(|topic| {
+            let resource = ConfigResource::new(ResourceKind::Topic, *topic);
+            resource_to_describe(&resource).with_configuration_keys(keys.clone())
+        });
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+
+        let response = self.retry(|| self.any_or_controller(&request)).await?;
+        Ok(response
+            .results
+            .into_iter()
             .map(|result| (result.resource_name.to_string(), entries(result)))
             .collect())
     }
@@ -233,6 +243,7 @@ impl Client {
             None => (name.as_str(), AlterOperation::Delete, ""),
         });
         let resources = [(resource.clone(), alterations.collect())];
+
         let mut results = self.alter_resources(&resources, validate_only).await?;
         let (_, outcome) = results.pop().ok_or_else(no_result)?;
         Ok(outcome.map_err(|error| resource.explain(error))?)
@@ -260,18 +271,21 @@ impl Client {
                 .with_configs(configs.collect());
             request.resources.push(altered);
         }
-        let broker = resources.first().and_then(|(resource, _)| {
-            let is_logger = resource.kind == ResourceKind::BrokerLogger;
-            let is_direct = is_logger || self.settings().endpoints == Endpoints::Brokers;
-            resource.broker().filter(|_| is_direct)
-        });
-        let response = self.retry(|| async {
-            match broker {
-                Some(id) => self.broker(id, &request).await,
-                None => self.any_or_controller(&request).await,
+
+        // Only the node itself can change its loggers. A client that is connected to controllers
+        // sends all other changes to the active controller.
+        let is_connected_to_brokers = self.settings().endpoints == Endpoints::Brokers;
+        let broker = match resources.first() {
+            Some((resource, _))
+                if resource.kind == ResourceKind::BrokerLogger || is_connected_to_brokers =>
+            {
+                resource.broker()
             }
-        });
-        let results = response.await?.responses.into_iter().map(|result| {
+            _ => None,
+        };
+        let response = self.retry(|| self.broker_or_any(broker, &request)).await?;
+
+        let results = response.responses.into_iter().map(|result| {
             let outcome = check(result.error_code, result.error_message.as_ref());
             (result.resource_name.to_string(), outcome)
         });
@@ -290,12 +304,24 @@ impl Client {
             response => response?,
         };
         check(response.error_code, None)?;
-        let resources = response.config_resources.into_iter();
-        Ok(Some(
-            resources
-                .map(|resource| resource.resource_name.to_string())
-                .collect(),
-        ))
+
+        let names = response
+            .config_resources
+            .into_iter()
+            .map(|resource| resource.resource_name.to_string());
+        Ok(Some(names.collect()))
+    }
+
+    /// Sends a request to `broker`, or like [`Self::any_or_controller`] if it is `None`.
+    async fn broker_or_any<R: PeerRequest>(
+        &self,
+        broker: Option<i32>,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        match broker {
+            Some(id) => self.broker(id, request).await,
+            None => self.any_or_controller(request).await,
+        }
     }
 
     /// Sends a request to any broker, or to the active controller if the client is connected to
@@ -316,7 +342,8 @@ fn no_result() -> ApiError {
     ApiError::new(ErrorCode::UnknownServerError, Some(message))
 }
 
-fn described(resource: &ConfigResource) -> DescribeConfigsResource {
+/// Returns the entry of a DescribeConfigs request that selects all configs of the resource.
+fn resource_to_describe(resource: &ConfigResource) -> DescribeConfigsResource {
     DescribeConfigsResource::default()
         .with_resource_type(resource.kind as i8)
         .with_resource_name(text(&resource.name))
@@ -335,6 +362,7 @@ fn entry(config: DescribeConfigsResourceResult) -> ConfigEntry {
         value: value(synonym.value),
         source: ConfigSource::from_code(synonym.source),
     });
+
     ConfigEntry {
         synonyms: synonyms.collect(),
         name: config.name.to_string(),

@@ -29,6 +29,7 @@ pub struct Principal {
     pub name: String,
 }
 
+/// A token as the brokers describe it. All times are timestamps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelegationToken {
     pub id: String,
@@ -93,9 +94,10 @@ impl Client {
                 lifetime_ms,
             },
         };
+
         let response = self.retry(|| self.any(&request)).await?;
         check_token(response.error_code)?;
-        let owner = Principal::new(&response.principal_type, &response.principal_name);
+
         Ok(DelegationToken {
             id: response.token_id.to_string(),
             hmac: response.hmac,
@@ -103,7 +105,7 @@ impl Client {
                 &response.token_requester_principal_type,
                 &response.token_requester_principal_name,
             ),
-            owner,
+            owner: Principal::new(&response.principal_type, &response.principal_name),
             renewers: renewers.to_vec(),
             issued_ms: response.issue_timestamp_ms,
             expires_ms: response.expiry_timestamp_ms,
@@ -114,16 +116,23 @@ impl Client {
     /// Returns the tokens of these owners that the user may see. Without owners, returns all of
     /// them.
     pub async fn tokens(&self, owners: &[Principal]) -> Result<Vec<DelegationToken>, ClientError> {
-        let owner = |owner: &Principal| {
+        let owners = owners.iter().map(|owner| {
             DescribeDelegationTokenOwner::default()
                 .with_principal_type(text(&owner.kind))
                 .with_principal_name(text(&owner.name))
+        });
+        let owners: Vec<_> = owners.collect();
+        // An empty list would select no tokens; null selects all.
+        let owners = if owners.is_empty() {
+            None
+        } else {
+            Some(owners)
         };
-        let owners: Vec<_> = owners.iter().map(owner).collect();
-        let request = DescribeDelegationTokenRequest::default()
-            .with_owners(Some(owners).filter(|all| !all.is_empty()));
+        let request = DescribeDelegationTokenRequest::default().with_owners(owners);
+
         let response = self.retry(|| self.any(&request)).await?;
         check_token(response.error_code)?;
+
         let tokens = response.tokens.into_iter().map(|token| DelegationToken {
             id: token.token_id.to_string(),
             hmac: token.hmac,
@@ -150,6 +159,7 @@ impl Client {
         let request = RenewDelegationTokenRequest::default()
             .with_hmac(Bytes::copy_from_slice(hmac))
             .with_renew_period_ms(period_ms);
+
         let response = self.retry(|| self.any(&request)).await?;
         check_token(response.error_code)?;
         Ok(response.expiry_timestamp_ms)
@@ -161,6 +171,7 @@ impl Client {
         let request = ExpireDelegationTokenRequest::default()
             .with_hmac(Bytes::copy_from_slice(hmac))
             .with_expiry_time_period_ms(period_ms);
+
         let response = self.retry(|| self.any(&request)).await?;
         check_token(response.error_code)?;
         Ok(response.expiry_timestamp_ms)
@@ -186,8 +197,10 @@ fn check_token(code: i16) -> Result<(), ApiError> {
             "The user may not manage delegation tokens of this owner."
         }
         Some(ErrorCode::DelegationTokenExpired) => "The delegation token has expired.",
+        // An empty message selects Kafka's default message for the code.
         _ => "",
     };
+
     check(code, Some(&text(message)))
 }
 
@@ -212,10 +225,12 @@ impl PeerRequest for CreateToken<'_> {
         let mut request = CreateDelegationTokenRequest::default()
             .with_renewers(self.renewers.iter().map(renewer).collect())
             .with_max_lifetime_ms(self.lifetime_ms);
+
         if version >= OWNERS_SINCE {
             request.owner_principal_type = self.owner.map(|owner| text(&owner.kind));
             request.owner_principal_name = self.owner.map(|owner| text(&owner.name));
         }
+
         request.write_body(version, frame)
     }
 }

@@ -103,26 +103,33 @@ impl ApiError {
         Self { code, message }
     }
 
+    /// Returns whether the same request may succeed later.
+    pub(crate) fn is_temporary(&self) -> bool {
+        is_retriable(self.code)
+    }
+
     /// Name of the exception that Kafka's Java clients throw, such as
     /// `UnknownTopicOrPartitionException`.
     pub fn exception(&self) -> String {
-        if let Some((_, name)) = IRREGULAR_EXCEPTIONS
+        let irregular = IRREGULAR_EXCEPTIONS
             .iter()
-            .find(|(code, _)| *code == self.code)
-        {
+            .find(|(code, _)| *code == self.code);
+        if let Some((_, name)) = irregular {
             return (*name).to_owned();
         }
-        let words = self.code.name().split('_').map(|word| {
+
+        let capitalize = |word: &str| {
             let (first, rest) = word.split_at(1);
             format!("{first}{}", rest.to_lowercase())
-        });
-        let name = words.collect::<String>();
-        let name = name.strip_suffix("Exception").unwrap_or(&name);
-        let name = match name.strip_suffix("AuthorizationFailed") {
-            Some(resource) => format!("{resource}Authorization"),
-            None => name.to_owned(),
         };
-        name + "Exception"
+        let camel_case: String = self.code.name().split('_').map(capitalize).collect();
+
+        // Some codes, such as INVALID_TOPIC_EXCEPTION, already have the suffix.
+        let name = camel_case.strip_suffix("Exception").unwrap_or(&camel_case);
+        match name.strip_suffix("AuthorizationFailed") {
+            Some(resource) => format!("{resource}AuthorizationException"),
+            None => format!("{name}Exception"),
+        }
     }
 
     /// The error as Kafka's tools print it: the class of the exception and the message.
@@ -191,14 +198,9 @@ impl ClientError {
     /// Returns whether the same request may succeed later.
     pub fn is_temporary(&self) -> bool {
         match self {
-            Self::Peer(error) => {
-                !error.is_refusal()
-                    && !matches!(
-                        error,
-                        PeerError::UnsupportedVersion { .. } | PeerError::Wire { .. }
-                    )
-            }
-            Self::Api(error) => is_temporary(error.code),
+            Self::Peer(PeerError::UnsupportedVersion { .. } | PeerError::Wire { .. }) => false,
+            Self::Peer(error) => !error.is_refusal(),
+            Self::Api(error) => error.is_temporary(),
             Self::NoBroker(_) | Self::NoController | Self::NotForwarded(_) => true,
             Self::Settings(_)
             | Self::Address(_)
@@ -210,7 +212,7 @@ impl ClientError {
 }
 
 /// Returns whether the code corresponds to a `RetriableException` in Kafka's Java client.
-fn is_temporary(code: ErrorCode) -> bool {
+fn is_retriable(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::CorruptMessage

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest};
 
-use crate::{ApiError, Client, ClientError, check, text};
+use crate::{ApiError, Client, ClientError, check, non_negative, text};
 
 /// Features that a node supports, and their levels in the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,6 +37,7 @@ impl Client {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text("ottla"))
             .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
+
         let response = match node {
             Some(id) => self.broker(id, &request).await?,
             None => self.any(&request).await?,
@@ -48,21 +49,19 @@ impl Client {
     /// Returns the features of a node, or of any node if `node` is `None`.
     pub async fn features(&self, node: Option<i32>) -> Result<Features, ClientError> {
         let response = self.retry(|| self.api_versions(node)).await?;
-        let supported = response.supported_features.iter();
-        let finalized = response.finalized_features.iter();
+
+        let supported = response.supported_features.iter().map(|feature| {
+            let levels = feature.min_version..=feature.max_version;
+            (feature.name.to_string(), levels)
+        });
+        let finalized = response
+            .finalized_features
+            .iter()
+            .map(|feature| (feature.name.to_string(), feature.max_version_level));
         Ok(Features {
-            supported: supported
-                .map(|feature| {
-                    (
-                        feature.name.to_string(),
-                        feature.min_version..=feature.max_version,
-                    )
-                })
-                .collect(),
-            finalized: finalized
-                .map(|feature| (feature.name.to_string(), feature.max_version_level))
-                .collect(),
-            epoch: Some(response.finalized_features_epoch).filter(|epoch| *epoch >= 0),
+            supported: supported.collect(),
+            finalized: finalized.collect(),
+            epoch: non_negative(response.finalized_features_epoch),
         })
     }
 
@@ -84,14 +83,18 @@ impl Client {
             .with_timeout_ms(self.request_timeout_ms())
             .with_feature_updates(updates.collect())
             .with_validate_only(dry_run);
-        let response = self.retry(|| async {
+
+        // Only a retriable top-level error fails the attempt. Any other one is reported for each
+        // feature.
+        let attempt = || async {
             let response = self.controller(&request).await?;
             match check(response.error_code, response.error_message.as_ref()) {
-                Err(error) if ClientError::from(error.clone()).is_temporary() => Err(error.into()),
-                result => Ok((result, response.results)),
+                Err(error) if error.is_temporary() => Err(error.into()),
+                overall => Ok((overall, response.results)),
             }
-        });
-        let (overall, results) = response.await?;
+        };
+        let (overall, results) = self.retry(attempt).await?;
+
         // From version 2 on, the response has no per-feature results, so each feature gets the
         // top-level result.
         let mut by_feature: BTreeMap<String, Result<(), ApiError>> = levels

@@ -79,10 +79,15 @@ pub(crate) fn millis(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
+/// Converts a protocol field in which a negative number, usually -1, means that there is no value.
+pub(crate) fn non_negative<T: PartialOrd + From<i8>>(value: T) -> Option<T> {
+    (value >= T::from(0)).then_some(value)
+}
+
 /// Formats a count with its noun, such as `1 partition` or `2 partitions`.
-pub fn count(count: usize, what: &str) -> String {
+pub fn count(count: usize, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {what}{plural}")
+    format!("{count} {noun}{plural}")
 }
 
 /// Formats the items with a separator between them.

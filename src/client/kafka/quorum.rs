@@ -5,15 +5,18 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::describe_quorum_response::ReplicaState;
-use kafka_protocol::messages::{DescribeQuorumRequest, RemoveRaftVoterRequest, TopicName};
+use kafka_protocol::messages::{
+    DescribeQuorumRequest, DescribeQuorumResponse, RemoveRaftVoterRequest, TopicName,
+};
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_config::Address;
 use ottla_wire::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
 use ottla_wire::messages::unregister_controller::UnregisterControllerRequest;
 
-use crate::{ApiError, Client, ClientError, check, text};
+use crate::{ApiError, Client, ClientError, check, non_negative, text};
 
+/// State of the quorum, as its leader reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
     /// Id of the active controller.
@@ -60,42 +63,16 @@ impl Quorum {
 }
 
 impl Client {
+    /// Returns the state of the quorum from the active controller.
     pub async fn describe_quorum(&self) -> Result<Quorum, ClientError> {
         let topic = TopicData::default()
             .with_topic_name(TopicName(text(METADATA_TOPIC)))
             .with_partitions(vec![PartitionData::default()]);
         let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+
         self.retry(|| async {
             let response = self.controller(&request).await?;
-            check(response.error_code, response.error_message.as_ref())?;
-            let partition = response
-                .topics
-                .into_iter()
-                .flat_map(|topic| topic.partitions)
-                .next();
-            let partition = partition.ok_or_else(|| {
-                let why = "the response does not describe the metadata log";
-                ApiError::new(ErrorCode::UnknownServerError, Some(why))
-            })?;
-            check(partition.error_code, partition.error_message.as_ref())?;
-            let endpoints = response.nodes.into_iter().map(|node| {
-                let listeners = node.listeners.into_iter().map(|listener| Endpoint {
-                    listener: listener.name.to_string(),
-                    address: Address {
-                        host: listener.host.to_string(),
-                        port: listener.port,
-                    },
-                });
-                (node.node_id.0, listeners.collect())
-            });
-            Ok(Quorum {
-                leader: partition.leader_id.0,
-                leader_epoch: partition.leader_epoch,
-                high_watermark: partition.high_watermark,
-                voters: partition.current_voters.into_iter().map(replica).collect(),
-                observers: partition.observers.into_iter().map(replica).collect(),
-                endpoints: endpoints.collect(),
-            })
+            Ok(quorum(response)?)
         })
         .await
     }
@@ -120,6 +97,7 @@ impl Client {
             listeners: endpoints.iter().map(listener).collect(),
             ack_when_committed: true,
         };
+
         self.retry(|| async {
             let response = self.controller(&request).await?;
             Ok(check(response.error_code, response.error_message.as_ref())?)
@@ -134,6 +112,7 @@ impl Client {
             .with_cluster_id(None)
             .with_voter_id(id)
             .with_voter_directory_id(directory);
+
         self.retry(|| async {
             let response = self.controller(&request).await?;
             Ok(check(response.error_code, response.error_message.as_ref())?)
@@ -147,22 +126,55 @@ impl Client {
         let request = UnregisterControllerRequest { controller_id: id };
         self.retry(|| async {
             let response = self.controller(&request).await?;
-            Ok(check(
-                response.error_code,
-                response.error_message.map(text).as_ref(),
-            )?)
+            let message = response.error_message.map(text);
+            Ok(check(response.error_code, message.as_ref())?)
         })
         .await
     }
 }
 
+/// Converts the response to a DescribeQuorum request for the only partition of the metadata log.
+fn quorum(response: DescribeQuorumResponse) -> Result<Quorum, ApiError> {
+    check(response.error_code, response.error_message.as_ref())?;
+
+    let mut partitions = response
+        .topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions);
+    let Some(partition) = partitions.next() else {
+        let why = "the response does not describe the metadata log";
+        return Err(ApiError::new(ErrorCode::UnknownServerError, Some(why)));
+    };
+    check(partition.error_code, partition.error_message.as_ref())?;
+
+    let mut endpoints = BTreeMap::new();
+    for node in response.nodes {
+        let listeners = node.listeners.into_iter().map(|listener| Endpoint {
+            listener: listener.name.to_string(),
+            address: Address {
+                host: listener.host.to_string(),
+                port: listener.port,
+            },
+        });
+        endpoints.insert(node.node_id.0, listeners.collect());
+    }
+
+    Ok(Quorum {
+        leader: partition.leader_id.0,
+        leader_epoch: partition.leader_epoch,
+        high_watermark: partition.high_watermark,
+        voters: partition.current_voters.into_iter().map(replica).collect(),
+        observers: partition.observers.into_iter().map(replica).collect(),
+        endpoints,
+    })
+}
+
 fn replica(state: ReplicaState) -> QuorumReplica {
-    let time = |timestamp_ms: i64| Some(timestamp_ms).filter(|time| *time >= 0);
     QuorumReplica {
         id: state.replica_id.0,
         directory: state.replica_directory_id,
         log_end_offset: state.log_end_offset,
-        last_fetch_ms: time(state.last_fetch_timestamp),
-        last_caught_up_ms: time(state.last_caught_up_timestamp),
+        last_fetch_ms: non_negative(state.last_fetch_timestamp),
+        last_caught_up_ms: non_negative(state.last_caught_up_timestamp),
     }
 }

@@ -51,6 +51,11 @@ impl QuotaEntityKind {
             Self::Ip => "ip",
         }
     }
+
+    /// Parses the name of an entity type in the protocol.
+    fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
+    }
 }
 
 impl Client {
@@ -74,12 +79,15 @@ impl Client {
         let request = DescribeClientQuotasRequest::default()
             .with_components(filter.iter().map(component).collect())
             .with_strict(!filter.is_empty());
-        let response = self.retry(|| async {
-            let response = self.any_or_controller(&request).await?;
-            check(response.error_code, response.error_message.as_ref())?;
-            Ok(response)
-        });
-        let response = response.await?;
+
+        let response = self
+            .retry(|| async {
+                let response = self.any_or_controller(&request).await?;
+                check(response.error_code, response.error_message.as_ref())?;
+                Ok(response)
+            })
+            .await?;
+
         Ok(response.entries.into_iter().flatten().map(quota).collect())
     }
 
@@ -91,23 +99,25 @@ impl Client {
         changes: &[(String, Option<f64>)],
         validate_only: bool,
     ) -> Result<(), ClientError> {
-        let part = |(kind, name): (&QuotaEntityKind, &Option<String>)| {
+        let component = |(kind, name): (&QuotaEntityKind, &Option<String>)| {
             EntityData::default()
                 .with_entity_type(text(kind.name()))
                 .with_entity_name(name.as_ref().map(text))
         };
-        let change = |(name, value): &(String, Option<f64>)| {
+        let operation = |(name, value): &(String, Option<f64>)| {
             OpData::default()
                 .with_key(text(name))
                 .with_value(value.unwrap_or_default())
                 .with_remove(value.is_none())
         };
+
         let entry = EntryData::default()
-            .with_entity(entity.iter().map(part).collect())
-            .with_ops(changes.iter().map(change).collect());
+            .with_entity(entity.iter().map(component).collect())
+            .with_ops(changes.iter().map(operation).collect());
         let request = AlterClientQuotasRequest::default()
             .with_entries(vec![entry])
             .with_validate_only(validate_only);
+
         self.retry(|| async {
             for entry in self.any_or_controller(&request).await?.entries {
                 check(entry.error_code, entry.error_message.as_ref())?;
@@ -118,19 +128,21 @@ impl Client {
     }
 }
 
+/// Converts an entry of a DescribeClientQuotas response. Omits components of unknown entity types.
 fn quota(entry: describe_client_quotas_response::EntryData) -> Quota {
-    let parts = entry.entity.iter().filter_map(|part| {
-        let kind = QuotaEntityKind::ALL
-            .into_iter()
-            .find(|kind| kind.name() == &*part.entity_type);
-        Some((kind?, part.entity_name.as_ref().map(ToString::to_string)))
+    let components = entry.entity.iter().filter_map(|component| {
+        let kind = QuotaEntityKind::parse(&component.entity_type)?;
+        let name = component.entity_name.as_ref().map(ToString::to_string);
+        Some((kind, name))
     });
+
     let limits = entry
         .values
         .iter()
         .map(|limit| (limit.key.to_string(), limit.value));
+
     Quota {
-        entity: parts.collect(),
+        entity: components.collect(),
         limits: limits.collect(),
     }
 }

@@ -30,6 +30,7 @@ impl Client {
         self.repair_status(broker, action).await
     }
 
+    /// Sends a request that returns the status. Returns `None` if the broker lacks the API.
     async fn repair_status<R: PeerRequest<Response = StatusResponse>>(
         &self,
         broker: i32,

@@ -14,70 +14,81 @@ const RETENTION: [(&str, &str); 4] = [
 /// Describes a change that lowers the retention, adds a cleanup policy or disables tiering. An
 /// unknown old value counts as unlimited.
 ///
-/// `config` is the current entry, `value` is `None` for a reset, and `own` is the source of the
-/// values of the changed resource.
+/// `config` is the current entry, `value` is `None` for a reset, and `own_source` is the source of
+/// the values of the changed resource.
 pub fn describe_loss(
     key: &str,
     config: Option<&ConfigEntry>,
     value: Option<&str>,
-    own: ConfigSource,
+    own_source: ConfigSource,
 ) -> Option<String> {
     let name = key.strip_prefix("log.").unwrap_or(key);
-    let (_, default) = RETENTION.iter().find(|(known, _)| *known == name)?;
-    let new = match value {
-        Some(value) => value.to_owned(),
-        None if config.is_some_and(|config| config.source != own) => return None,
-        // The defaults of the cluster have no synonyms from the files of the brokers.
-        None => match config.filter(|_| own != ConfigSource::BrokerDefault) {
-            Some(config) => inherited(config, own).unwrap_or_else(|| (*default).to_owned()),
-            None => {
-                return Some(format!(
-                    "resetting {key} can delete records, because the value that then applies is \
-                     unknown"
-                ));
-            }
-        },
+    let (_, default) = RETENTION
+        .iter()
+        .find(|(retention_key, _)| *retention_key == name)?;
+
+    let new = match (value, config) {
+        (Some(value), _) => value.to_owned(),
+        // The resource does not set the config, so a reset changes nothing.
+        (None, Some(config)) if config.source != own_source => return None,
+        (None, Some(config)) if own_source != ConfigSource::BrokerDefault => {
+            inherited(config, own_source).unwrap_or_else(|| (*default).to_owned())
+        }
+        // The synonyms of a cluster-wide default do not include the configuration files of the
+        // brokers, so they do not show which value applies next.
+        (None, _) => {
+            return Some(format!(
+                "resetting {key} can delete records, because the value that then applies is unknown"
+            ));
+        }
     };
+
     let old = config
         .and_then(|config| config.value.as_deref())
         .unwrap_or_default();
-    let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
-    let keeps_less = if name == "cleanup.policy" {
-        ["compact", "delete"]
-            .iter()
-            .any(|policy| new.contains(policy) && !old.contains(policy))
-    } else if name == "remote.storage.enable" {
-        new.trim().eq_ignore_ascii_case("false") && old != "false"
-    } else {
-        limit(&new) < limit(old)
-    };
+    if !keeps_fewer_records(name, old, &new) {
+        return None;
+    }
+
     let from = if old.is_empty() {
         String::new()
     } else {
         format!(" from {old}")
     };
-    keeps_less.then(|| format!("changing {key}{from} to {new} can delete records"))
+    Some(format!("changing {key}{from} to {new} can delete records"))
 }
 
-/// Returns the value that applies once `own` no longer sets the config, in the unit of the config.
-fn inherited(config: &ConfigEntry, own: ConfigSource) -> Option<String> {
+/// Compares two values of a config in [`RETENTION`]. `old` is empty if it is unknown.
+fn keeps_fewer_records(name: &str, old: &str, new: &str) -> bool {
+    match name {
+        "cleanup.policy" => ["compact", "delete"]
+            .iter()
+            .any(|policy| new.contains(policy) && !old.contains(policy)),
+        "remote.storage.enable" => new.trim().eq_ignore_ascii_case("false") && old != "false",
+        _ => {
+            // Neither -1 nor an unknown value parses, so both count as unlimited.
+            let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
+            limit(new) < limit(old)
+        }
+    }
+}
+
+/// Returns the value that applies once `own_source` no longer sets the config, in the unit of the
+/// config.
+fn inherited(config: &ConfigEntry, own_source: ConfigSource) -> Option<String> {
     let synonym = config
         .synonyms
         .iter()
-        .find(|synonym| synonym.source != own)?;
+        .find(|synonym| synonym.source != own_source)?;
     let value = synonym.value.as_deref()?;
+
     let unit_ms = match synonym.name.as_str() {
         "log.retention.hours" => 3_600_000,
         "log.retention.minutes" => 60_000,
         _ => return Some(value.to_owned()),
     };
-    Some(
-        value
-            .parse::<i64>()
-            .ok()?
-            .saturating_mul(unit_ms)
-            .to_string(),
-    )
+    let units: i64 = value.parse().ok()?;
+    Some(units.saturating_mul(unit_ms).to_string())
 }
 
 #[cfg(test)]
@@ -108,6 +119,7 @@ mod tests {
                 is_sensitive: false,
                 synonyms: Vec::new(),
             };
+
             let loss = describe_loss(key, Some(&config), new, ConfigSource::Topic);
             assert_eq!(loss.is_some(), is_loss, "{key} from {old} to {new:?}");
         }
@@ -122,6 +134,7 @@ mod tests {
             is_sensitive: false,
             synonyms: Vec::new(),
         };
+
         assert!(
             describe_loss(
                 &config.name,

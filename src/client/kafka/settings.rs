@@ -11,6 +11,7 @@ use crate::ClientError;
 
 /// Maximum size of a response. Kafka's Java clients have no such limit.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
+/// Default of `client.id`.
 const CLIENT_ID: &str = "ottla";
 /// `metadata.max.age.ms` inside a broker, where a refresh is cheap.
 const LOCAL_METADATA_AGE: Duration = Duration::from_secs(5);
@@ -23,16 +24,20 @@ pub enum Endpoints {
     Controllers,
 }
 
+/// Settings that all operations of a [`crate::Client`] share.
 #[derive(Clone)]
 pub struct ClientSettings {
     pub bootstrap: Vec<Address>,
     pub endpoints: Endpoints,
+
     /// Time until a request without a response fails. `request.timeout.ms`
     pub request_timeout: Duration,
     /// Timeout of an operation, including its retries. `default.api.timeout.ms`
     pub api_timeout: Duration,
     /// Time after which the metadata is requested again. `metadata.max.age.ms`
     pub metadata_age: Duration,
+
+    /// Opens the connections to the nodes.
     pub(crate) peer: Connector,
     /// Id of the broker that receives all requests that are not for a particular broker. It is the
     /// only bootstrap server.
@@ -46,24 +51,26 @@ impl ClientSettings {
             .split(',')
             .map(str::trim)
             .filter(|entry| !entry.is_empty());
-        let bootstrap: Vec<Address> = entries.map(address).collect::<Result<_, _>>()?;
+        let bootstrap: Vec<Address> = entries.map(parse_address).collect::<Result<_, _>>()?;
         if bootstrap.is_empty() {
             return Err(ClientError::Address(String::new()));
         }
-        let timeout = |key: &str, default_ms: u64| {
-            let timeout_ms = config.number(key, default_ms);
-            timeout_ms
+
+        let duration = |key: &str, default_ms: u64| {
+            config
+                .number(key, default_ms)
                 .map(Duration::from_millis)
                 .map_err(StartError::from)
         };
         let security = Security::open(config.connection()?)
             .map_err(|error| StartError::from(config.locate(error)))?;
+
         Ok(Self {
             bootstrap,
             endpoints: Endpoints::Brokers,
-            request_timeout: timeout("request.timeout.ms", 30_000)?,
-            api_timeout: timeout("default.api.timeout.ms", 60_000)?,
-            metadata_age: timeout("metadata.max.age.ms", 300_000)?,
+            request_timeout: duration("request.timeout.ms", 30_000)?,
+            api_timeout: duration("default.api.timeout.ms", 60_000)?,
+            metadata_age: duration("metadata.max.age.ms", 300_000)?,
             peer: Connector::Network(PeerSettings {
                 client_id: config.get("client.id").unwrap_or(CLIENT_ID).to_owned(),
                 security: Arc::new(security),
@@ -95,7 +102,7 @@ impl ClientSettings {
     }
 }
 
-fn address(entry: &str) -> Result<Address, ClientError> {
+fn parse_address(entry: &str) -> Result<Address, ClientError> {
     entry
         .parse()
         .map_err(|()| ClientError::Address(entry.to_owned()))

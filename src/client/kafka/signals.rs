@@ -20,7 +20,8 @@ const DUPLICATES_WITHIN: Duration = Duration::from_millis(100);
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    last: Option<Instant>,
+    /// Time of the last signal that was not a duplicate.
+    last_signal_at: Option<Instant>,
 }
 
 impl Signals {
@@ -28,7 +29,7 @@ impl Signals {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            last: None,
+            last_signal_at: None,
         })
     }
 
@@ -39,11 +40,12 @@ impl Signals {
                 _ = self.interrupt.recv() => INTERRUPTED,
                 _ = self.terminate.recv() => TERMINATED,
             };
-            if self
-                .last
-                .is_none_or(|last| last.elapsed() >= DUPLICATES_WITHIN)
-            {
-                self.last = Some(Instant::now());
+
+            let is_duplicate = self
+                .last_signal_at
+                .is_some_and(|at| at.elapsed() < DUPLICATES_WITHIN);
+            if !is_duplicate {
+                self.last_signal_at = Some(Instant::now());
                 return code;
             }
         }
@@ -53,34 +55,40 @@ impl Signals {
 /// Graceful shutdown on SIGINT or SIGTERM. The first signal notifies the caller. On the second
 /// signal, a background task exits the process, which also works while the caller is blocked on a
 /// full pipe.
-pub struct StopSignal(watch::Receiver<Option<u8>>);
+pub struct StopSignal {
+    /// `None` until the first signal arrives.
+    exit_code: watch::Receiver<Option<u8>>,
+}
 
 impl StopSignal {
     /// Starts listening for signals. If `limit` is set, the process exits at most that long after
     /// the first signal.
     pub fn listen(limit: Option<Duration>) -> io::Result<Self> {
         let mut signals = Signals::new()?;
-        let (sender, received) = watch::channel(None);
+        let (sender, exit_code) = watch::channel(None);
+
         tokio::spawn(async move {
             let code = signals.next().await;
             sender.send_replace(Some(code));
+
             tokio::select! {
                 _ = signals.next() => {}
                 () = sleep(limit.unwrap_or_default()), if limit.is_some() => {}
             }
             std::process::exit(code.into());
         });
-        Ok(Self(received))
+
+        Ok(Self { exit_code })
     }
 
     /// Returns the exit code for the signal if it has arrived.
     pub fn received(&self) -> Option<u8> {
-        *self.0.borrow()
+        *self.exit_code.borrow()
     }
 
     /// Waits for the signal, and returns the exit code for it.
     pub async fn wait(&self) -> u8 {
-        let _ = self.0.clone().wait_for(Option::is_some).await;
+        let _ = self.exit_code.clone().wait_for(Option::is_some).await;
         match self.received() {
             Some(code) => code,
             None => pending().await,

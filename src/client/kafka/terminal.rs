@@ -62,11 +62,13 @@ fn is_special(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-fn escape_except<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
-    let is_escaped = |c: char| is_special(c) && !kept.contains(&c);
+/// Escapes the special characters of `text`, other than those in `exceptions`.
+fn escape_except<'a>(text: &'a str, exceptions: &[char]) -> Cow<'a, str> {
+    let is_escaped = |c: char| is_special(c) && !exceptions.contains(&c);
     if !text.contains(is_escaped) {
         return Cow::Borrowed(text);
     }
+
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
@@ -112,6 +114,7 @@ impl<W: Write> Write for Escaping<W> {
         if !self.is_enabled {
             return self.out.write(bytes);
         }
+
         for chunk in bytes.utf8_chunks() {
             self.out.write_all(escape_text(chunk.valid()).as_bytes())?;
             write!(self.out, "{}", chunk.invalid().escape_ascii())?;
@@ -127,27 +130,35 @@ impl<W: Write> Write for Escaping<W> {
 /// Like [`std::print!`], with control characters escaped.
 #[macro_export]
 macro_rules! print {
-    ($($text:tt)+) => { ::std::print!("{}", $crate::terminal::for_stdout(::std::format_args!($($text)+))) };
+    ($($text:tt)+) => {
+        ::std::print!("{}", $crate::terminal::for_stdout(::std::format_args!($($text)+)))
+    };
 }
 
 /// Like [`std::println!`], with control characters escaped.
 #[macro_export]
 macro_rules! println {
     () => { ::std::println!() };
-    ($($text:tt)+) => { ::std::println!("{}", $crate::terminal::for_stdout(::std::format_args!($($text)+))) };
+    ($($text:tt)+) => {
+        ::std::println!("{}", $crate::terminal::for_stdout(::std::format_args!($($text)+)))
+    };
 }
 
 /// Like [`std::eprint!`], with control characters escaped.
 #[macro_export]
 macro_rules! eprint {
-    ($($text:tt)+) => { ::std::eprint!("{}", $crate::terminal::for_stderr(::std::format_args!($($text)+))) };
+    ($($text:tt)+) => {
+        ::std::eprint!("{}", $crate::terminal::for_stderr(::std::format_args!($($text)+)))
+    };
 }
 
 /// Like [`std::eprintln!`], with control characters escaped.
 #[macro_export]
 macro_rules! eprintln {
     () => { ::std::eprintln!() };
-    ($($text:tt)+) => { ::std::eprintln!("{}", $crate::terminal::for_stderr(::std::format_args!($($text)+))) };
+    ($($text:tt)+) => {
+        ::std::eprintln!("{}", $crate::terminal::for_stderr(::std::format_args!($($text)+)))
+    };
 }
 
 #[cfg(test)]

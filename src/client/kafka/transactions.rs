@@ -18,7 +18,7 @@ use ottla_base::{ErrorCode, TopicPartition};
 use crate::partitions::{indexes_by_topic, topic_partitions};
 use crate::time::now_ms;
 use crate::versions::AtLeast;
-use crate::{ApiError, Client, ClientError, CoordinatorKind, Topic, check, text};
+use crate::{ApiError, Client, ClientError, CoordinatorKind, Topic, check, non_negative, text};
 
 /// Maximum number of partitions in a DescribeProducers request.
 const PARTITIONS_MAX: usize = 500;
@@ -33,6 +33,19 @@ pub struct TransactionFilter {
     pub id_pattern: Option<String>,
 }
 
+impl TransactionFilter {
+    /// Returns the first version of ListTransactions that has all fields of this filter.
+    fn version_min(&self) -> i16 {
+        if self.id_pattern.is_some() {
+            2
+        } else if self.min_duration_ms.is_some() {
+            1
+        } else {
+            0
+        }
+    }
+}
+
 /// A transactional id with the state of its latest transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionListing {
@@ -42,6 +55,7 @@ pub struct TransactionListing {
     pub state: String,
 }
 
+/// The latest transaction of a transactional id, as its coordinator describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     pub coordinator: i32,
@@ -90,12 +104,13 @@ impl Client {
         &self,
         filter: &TransactionFilter,
     ) -> Result<Vec<TransactionListing>, ClientError> {
-        let mut found = Vec::new();
         let coordinators: Vec<i32> = self.current_cluster().await.nodes.keys().copied().collect();
+
+        let mut transactions = Vec::new();
         for coordinator in coordinators {
-            found.extend(self.list_transactions_on(coordinator, filter).await?);
+            transactions.extend(self.list_transactions_on(coordinator, filter).await?);
         }
-        Ok(found)
+        Ok(transactions)
     }
 
     /// Returns the transactions that one broker coordinates.
@@ -109,63 +124,58 @@ impl Client {
             .with_producer_id_filters(ids.collect())
             .with_duration_filter(filter.min_duration_ms.unwrap_or(-1))
             .with_transactional_id_pattern(filter.id_pattern.as_ref().map(text));
-        let version = match filter {
-            TransactionFilter {
-                id_pattern: Some(_),
-                ..
-            } => 2,
-            TransactionFilter {
-                min_duration_ms: Some(_),
-                ..
-            } => 1,
-            _ => 0,
+        let request = AtLeast {
+            version: filter.version_min(),
+            request,
         };
-        let request = AtLeast { version, request };
-        let response = self.retry(|| async {
-            let response = self.broker(coordinator, &request).await?;
-            check(response.error_code, None)?;
-            Ok(response.transaction_states)
+
+        let states = self
+            .retry(|| async {
+                let response = self.broker(coordinator, &request).await?;
+                check(response.error_code, None)?;
+                Ok(response.transaction_states)
+            })
+            .await?;
+
+        let transactions = states.into_iter().map(|state| TransactionListing {
+            transactional_id: state.transactional_id.to_string(),
+            coordinator,
+            producer_id: state.producer_id.0,
+            state: state.transaction_state.to_string(),
         });
-        let found = response
-            .await?
-            .into_iter()
-            .map(|listed| TransactionListing {
-                transactional_id: listed.transactional_id.to_string(),
-                coordinator,
-                producer_id: listed.producer_id.0,
-                state: listed.transaction_state.to_string(),
-            });
-        Ok(found.collect())
+        Ok(transactions.collect())
     }
 
+    /// Returns the latest transaction of a transactional id from its coordinator.
     pub async fn describe_transaction(
         &self,
         transactional_id: &str,
     ) -> Result<Transaction, ClientError> {
         let request = DescribeTransactionsRequest::default()
             .with_transactional_ids(vec![TransactionalId(text(transactional_id))]);
+
         self.retry(|| async {
             let coordinator = self
                 .coordinator(CoordinatorKind::Transaction, transactional_id)
                 .await?;
-            let state = self
-                .broker(coordinator, &request)
-                .await?
-                .transaction_states
-                .pop();
-            let state =
-                state.ok_or_else(|| ApiError::new(ErrorCode::TransactionalIdNotFound, None))?;
+            let mut response = self.broker(coordinator, &request).await?;
+
+            let Some(state) = response.transaction_states.pop() else {
+                return Err(ApiError::new(ErrorCode::TransactionalIdNotFound, None).into());
+            };
             check(state.error_code, None)?;
-            let topics = state.topics.iter();
-            let partitions =
-                topics.flat_map(|topic| topic_partitions(&topic.topic, &topic.partitions));
+
+            let partitions = state
+                .topics
+                .iter()
+                .flat_map(|topic| topic_partitions(&topic.topic, &topic.partitions));
             Ok(Transaction {
                 coordinator,
                 producer_id: state.producer_id.0,
                 producer_epoch: state.producer_epoch,
                 state: state.transaction_state.to_string(),
                 timeout_ms: state.transaction_timeout_ms,
-                start_ms: Some(state.transaction_start_time_ms).filter(|start| *start >= 0),
+                start_ms: non_negative(state.transaction_start_time_ms),
                 partitions: partitions.collect(),
             })
         })
@@ -174,9 +184,11 @@ impl Client {
 
     /// Aborts the open transaction of a transactional id, if there is one, and fences its producer.
     pub async fn terminate_transaction(&self, transactional_id: &str) -> Result<(), ClientError> {
+        // InitProducerId bumps the producer epoch, which has both effects.
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(TransactionalId(text(transactional_id))))
             .with_transaction_timeout_ms(self.request_timeout_ms());
+
         self.retry(|| async {
             let coordinator = self
                 .coordinator(CoordinatorKind::Transaction, transactional_id)
@@ -198,22 +210,22 @@ impl Client {
             Some(broker) => broker,
             None => self.leader(partition).await?,
         };
-        let found = self
+
+        let by_partition = self
             .producers_on(broker, std::slice::from_ref(partition))
             .await?;
-        Ok(found
+        Ok(by_partition
             .into_iter()
             .flat_map(|(_, producers)| producers)
             .collect())
     }
 
     async fn leader(&self, partition: &TopicPartition) -> Result<i32, ClientError> {
-        Ok(self
-            .topic(&partition.topic)
-            .await?
-            .leader(partition.partition)?)
+        let topic = self.topic(&partition.topic).await?;
+        Ok(topic.leader(partition.partition)?)
     }
 
+    /// Returns the active producers of each partition, as reported by one broker. Does not retry.
     async fn producers_on(
         &self,
         broker: i32,
@@ -226,15 +238,16 @@ impl Client {
         });
         let request = DescribeProducersRequest::default().with_topics(topics.collect());
         let response = self.broker(broker, &request).await?;
-        let mut found = Vec::new();
+
+        let mut producers = Vec::new();
         for topic in response.topics {
             for partition in topic.partitions {
                 check(partition.error_code, partition.error_message.as_ref())?;
                 let name = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                found.push((name, partition.active_producers));
+                producers.push((name, partition.active_producers));
             }
         }
-        Ok(found)
+        Ok(producers)
     }
 
     /// Aborts an open transaction in one partition only. Its coordinator is not involved.
@@ -248,9 +261,10 @@ impl Client {
             .with_coordinator_epoch(target.coordinator_epoch)
             .with_topics(vec![topic]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-        let response = self
-            .broker(self.leader(&target.partition).await?, &request)
-            .await?;
+
+        let leader = self.leader(&target.partition).await?;
+        let response = self.broker(leader, &request).await?;
+
         let topics = response
             .markers
             .into_iter()
@@ -282,6 +296,7 @@ impl Client {
         if hanging.is_empty() {
             return Ok(hanging);
         }
+
         let filter = TransactionFilter {
             producer_ids: hanging
                 .iter()
@@ -289,24 +304,29 @@ impl Client {
                 .collect(),
             ..TransactionFilter::default()
         };
+
         for listed in self.list_transactions(&filter).await? {
-            let waiting = match self.describe_transaction(&listed.transactional_id).await {
+            let awaiting_marker = match self.describe_transaction(&listed.transactional_id).await {
                 Ok(transaction) => transaction.partitions,
                 Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
                     Vec::new()
                 }
                 Err(error) => return Err(error),
             };
+
             // A transaction is not hanging if its coordinator still lists the partition, because
             // the coordinator will write the marker.
             hanging.retain(|open| {
-                open.producer.producer_id.0 != listed.producer_id
-                    || !waiting.contains(&open.partition)
+                let is_same_producer = open.producer.producer_id.0 == listed.producer_id;
+                let will_end = is_same_producer && awaiting_marker.contains(&open.partition);
+                !will_end
             });
         }
         Ok(hanging)
     }
 
+    /// Returns the open transactions whose producer has not written for longer than `min_age`.
+    /// Searches the replicas on `broker`, or the leaders if it is `None`.
     async fn open_transactions(
         &self,
         topics: &[Topic],
@@ -316,24 +336,26 @@ impl Client {
         let mut by_broker: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         for topic in topics {
             for (name, partition) in topic.named_partitions() {
-                let searched = match broker {
-                    Some(broker) => Some(broker).filter(|id| partition.replicas.contains(id)),
+                let replica = match broker {
+                    Some(broker) => partition.replicas.contains(&broker).then_some(broker),
                     None => partition.leader,
                 };
-                if let Some(id) = searched {
+                if let Some(id) = replica {
                     by_broker.entry(id).or_default().push(name);
                 }
             }
         }
+
         let mut open = Vec::new();
         for (id, partitions) in &by_broker {
-            for batch in partitions.chunks(PARTITIONS_MAX) {
-                let found = self.retry(|| self.producers_on(*id, batch)).await?;
+            for chunk in partitions.chunks(PARTITIONS_MAX) {
+                let by_partition = self.retry(|| self.producers_on(*id, chunk)).await?;
+
                 let now = now_ms();
-                for (partition, producers) in found {
-                    let is_old = |producer: &ProducerState| {
-                        now - producer.last_timestamp > min_age.as_millis() as i64
-                    };
+                let is_old = |producer: &ProducerState| {
+                    now - producer.last_timestamp > min_age.as_millis() as i64
+                };
+                for (partition, producers) in by_partition {
                     let producers = producers.into_iter().filter(is_open).filter(is_old);
                     open.extend(producers.map(|producer| OpenTransaction {
                         partition: partition.clone(),

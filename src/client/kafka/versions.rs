@@ -63,27 +63,68 @@ impl<R: PeerRequest> PeerRequest for AtLeast<R> {
     }
 }
 
-/// Returns whether the node lacks the API, or the version that the request needs.
-pub(crate) fn is_unsupported(error: &PeerError) -> bool {
-    missing(error).is_some()
+/// An API version that a node does not support.
+struct MissingVersion<'a> {
+    address: &'a Address,
+    key: i16,
+    /// Version that the request needs, or 0 if the node lacks the whole API.
+    version: i16,
 }
 
-/// Describes an error of a node. If the node is too old, the text names the release that the
-/// request requires.
-pub(crate) fn describe(error: &PeerError) -> String {
-    let known = missing(error).and_then(|(address, key, version)| {
-        let name = schema::message(key)?.name;
-        let mut releases = RELEASES.iter();
-        let (_, _, release) = releases.find(|(api, since, _)| *api == name && *since == version)?;
-        let version = match version {
+impl<'a> MissingVersion<'a> {
+    /// Returns `None` if the error has another cause.
+    fn from_error(error: &'a PeerError) -> Option<Self> {
+        match error {
+            PeerError::UnsupportedVersion { address, key } => Some(Self {
+                address,
+                key: *key,
+                version: 0,
+            }),
+            PeerError::Wire {
+                address,
+                source: WireError::UnsupportedVersion { key, version },
+            } => Some(Self {
+                address,
+                key: *key,
+                version: *version,
+            }),
+            _ => None,
+        }
+    }
+
+    /// Returns a text that names the required release, or `None` if [`RELEASES`] does not list it.
+    fn describe(&self) -> Option<String> {
+        let name = schema::message(self.key)?.name;
+        let (_, _, release) = RELEASES
+            .iter()
+            .find(|(api, since, _)| *api == name && *since == self.version)?;
+
+        let address = self.address;
+        let version = match self.version {
             0 => String::new(),
             version => format!("version {version} of "),
         };
         Some(format!(
             "{address} does not support {version}{name}, which requires Apache Kafka {release}"
         ))
-    });
-    known.unwrap_or_else(|| match error {
+    }
+}
+
+/// Returns whether the node lacks the API, or the version that the request needs.
+pub(crate) fn is_unsupported(error: &PeerError) -> bool {
+    MissingVersion::from_error(error).is_some()
+}
+
+/// Describes an error of a node. If the node is too old, the text names the release that the
+/// request requires.
+pub(crate) fn describe(error: &PeerError) -> String {
+    if let Some(missing) = MissingVersion::from_error(error)
+        && let Some(description) = missing.describe()
+    {
+        return description;
+    }
+
+    match error {
         // The `Display` output of these errors names a listener, which only brokers and controllers
         // have.
         PeerError::Tls {
@@ -96,19 +137,6 @@ pub(crate) fn describe(error: &PeerError) -> String {
             ..
         } => format!("{address} rejected {mechanism} authentication: {source}"),
         _ => error.to_string(),
-    })
-}
-
-/// Returns the address, API key and version if the error means that a node does not support that
-/// API version.
-fn missing(error: &PeerError) -> Option<(&Address, i16, i16)> {
-    match error {
-        PeerError::UnsupportedVersion { address, key } => Some((address, *key, 0)),
-        PeerError::Wire {
-            address,
-            source: WireError::UnsupportedVersion { key, version },
-        } => Some((address, *key, *version)),
-        _ => None,
     }
 }
 
@@ -123,6 +151,7 @@ mod tests {
             key: 66,
             version: 2,
         };
+
         assert_eq!(
             describe(&PeerError::Wire { address, source }),
             "localhost:9092 does not support version 2 of ListTransactions, which requires Apache \

@@ -62,6 +62,8 @@ pub struct FetchedBatches {
 }
 
 impl FetchedBatches {
+    /// Splits the response for the fetch offset `offset` into batches, and determines their
+    /// outcomes.
     fn new(offset: i64, isolation: Isolation, data: PartitionData) -> Result<Self, BatchError> {
         let mut fetched = Self {
             batches: Vec::new(),
@@ -69,20 +71,27 @@ impl FetchedBatches {
             high_watermark: data.high_watermark,
             last_stable_offset: data.last_stable_offset,
         };
+
         let mut filter = TransactionFilter::new(data.aborted_transactions.unwrap_or_default());
         let mut markers = BTreeMap::new();
         let mut rest = data.records.unwrap_or_default();
         while let Some(header) = complete_batch(&rest)? {
             let bytes = rest.split_to(header.size_bytes());
             fetched.next_offset = fetched.next_offset.max(header.next_offset());
+
+            // The filter must see the control batches too, because they end the aborted
+            // transactions.
             let is_allowed = filter.allows(&header, &bytes)?;
-            let transaction = match &header {
-                AnyBatch::Current(control) if control.is_control() => {
-                    if let Some((end, _)) = end_txn_of(control, &bytes)? {
-                        markers.insert((control.producer_id, control.base_offset), end);
-                    }
-                    continue;
+            if let AnyBatch::Current(control) = &header
+                && control.is_control()
+            {
+                if let Some((end, _)) = end_txn_of(control, &bytes)? {
+                    markers.insert((control.producer_id, control.base_offset), end);
                 }
+                continue;
+            }
+
+            let transaction = match &header {
                 _ if !is_allowed => Some(TransactionOutcome::Aborted),
                 AnyBatch::Current(batch) if batch.is_transactional() => {
                     Some(TransactionOutcome::Committed)
@@ -95,6 +104,7 @@ impl FetchedBatches {
                 bytes,
             });
         }
+
         if isolation == Isolation::ReadUncommitted {
             fetched.read_outcomes_from(&markers);
         }
@@ -104,25 +114,25 @@ impl FetchedBatches {
     /// Sets the outcomes for `read_uncommitted`, whose responses do not list the aborted
     /// transactions. The keys of `markers` are the producer id and the offset.
     fn read_outcomes_from(&mut self, markers: &BTreeMap<(i64, i64), EndTxn>) {
-        let (is_at_end, last_stable_offset) = (
-            self.next_offset >= self.high_watermark,
-            self.last_stable_offset,
-        );
+        let is_at_end = self.next_offset >= self.high_watermark;
+        let last_stable_offset = self.last_stable_offset;
         let outcome = |batch: &BatchHeader| {
-            let mut later = markers
-                .range((batch.producer_id, batch.base_offset)..=(batch.producer_id, i64::MAX));
-            match later.next() {
+            // The producer's next marker ends the transaction.
+            let later = (batch.producer_id, batch.base_offset)..=(batch.producer_id, i64::MAX);
+            match markers.range(later).next() {
                 Some((_, EndTxn::Commit)) => TransactionOutcome::Committed,
                 Some((_, EndTxn::Abort)) => TransactionOutcome::Aborted,
+                // The last stable offset is the first offset of the oldest open transaction.
                 None if is_at_end || batch.base_offset == last_stable_offset => {
                     TransactionOutcome::Open
                 }
                 None => TransactionOutcome::Unknown,
             }
         };
+
         for batch in &mut self.batches {
-            if let (AnyBatch::Current(header), Some(transaction)) =
-                (&batch.header, &mut batch.transaction)
+            if let AnyBatch::Current(header) = &batch.header
+                && let Some(transaction) = &mut batch.transaction
             {
                 *transaction = outcome(header);
             }
@@ -147,32 +157,36 @@ impl Client {
     ) -> Result<BTreeMap<i32, Result<FetchedBatches, ClientError>>, ClientError> {
         let mut fetch = Fetch::new(settings);
         for (index, offset) in offsets {
-            let from = FetchPartition::default()
+            let partition = FetchPartition::default()
                 .with_partition(*index)
                 .with_fetch_offset(*offset)
                 .with_partition_max_bytes(settings.partition_bytes);
-            fetch.add(&TopicPartition::new(topic, *index), topic_id, from);
+            fetch.add(&TopicPartition::new(topic, *index), topic_id, partition);
         }
+
         let peer = self.broker_peer(leader).await?;
         let response = fetch.send(&peer, limit).await;
         let response = response.map_err(|error| self.node_failed(error))?;
         check(response.error_code, None)?;
+
         if let Ok(throttle_ms @ 1..) = u64::try_from(response.throttle_time_ms)
             && response.responses.is_empty()
         {
             sleep(Duration::from_millis(throttle_ms)).await;
         }
+
         let offsets: BTreeMap<i32, i64> = offsets.iter().copied().collect();
-        let mut results = BTreeMap::new();
-        for data in response
+        let partitions = response
             .responses
             .into_iter()
-            .flat_map(|topic| topic.partitions)
-        {
+            .flat_map(|topic| topic.partitions);
+        let mut results = BTreeMap::new();
+        for data in partitions {
             let index = data.partition_index;
             let Some(&offset) = offsets.get(&index) else {
                 continue;
             };
+
             let invalid = |source| ClientError::Records {
                 broker: leader,
                 partition: TopicPartition::new(topic, index),

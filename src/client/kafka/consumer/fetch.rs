@@ -36,31 +36,35 @@ impl Fetch {
         Self(request)
     }
 
-    pub fn add(&mut self, of: &TopicPartition, topic_id: Uuid, partition: FetchPartition) {
+    /// Appends a partition. It shares the topic entry of the previous partition only, so that the
+    /// request keeps the order of the calls.
+    pub fn add(&mut self, name: &TopicPartition, topic_id: Uuid, partition: FetchPartition) {
         let topics = &mut self.0.topics;
         if let Some(last) = topics.last_mut()
-            && *last.topic.0 == *of.topic
+            && *last.topic.0 == *name.topic
         {
             last.partitions.push(partition);
             return;
         }
-        let topic = FetchTopic::default().with_topic(TopicName(text(&*of.topic)));
-        topics.push(
-            topic
-                .with_topic_id(topic_id)
-                .with_partitions(vec![partition]),
-        );
+
+        let topic = FetchTopic::default()
+            .with_topic(TopicName(text(&*name.topic)))
+            .with_topic_id(topic_id)
+            .with_partitions(vec![partition]);
+        topics.push(topic);
     }
 
     /// Sends the request to the leader of its partitions.
     pub async fn send(&self, leader: &Peer, limit: Duration) -> Result<FetchResponse, PeerError> {
         let response = leader.call_up_to(self.version_max(), self, limit).await?;
+
         let partitions = response
             .responses
             .iter()
             .flat_map(|topic| &topic.partitions);
         let errors = partitions.filter_map(|partition| ErrorCode::from_code(partition.error_code));
         leader.reconnect_if_misrouted(errors);
+
         Ok(response)
     }
 
@@ -89,6 +93,7 @@ impl PeerRequest for Fetch {
                 topic.topic_id = Uuid::nil();
             }
         }
+
         request.write_body(version, frame)
     }
 }
@@ -98,16 +103,21 @@ pub(super) struct FetchedRecords {
     /// Broker that has sent the batches.
     broker: i32,
     pub partition: TopicPartition,
+
     /// Offset after the last returned record, or after the last batch once all records are read.
     pub position: i64,
+    /// Leader epoch of the last batch that was opened or skipped, or -1.
     leader_epoch: i32,
     /// Records from this offset on are not returned.
     stop: i64,
+
+    /// Batches that have not been opened yet.
     batches: Bytes,
     batch: Option<OpenBatch>,
     filter: TransactionFilter,
 }
 
+/// The batch whose records are being read.
 struct OpenBatch {
     header: AnyBatch,
     records: Records,
@@ -123,9 +133,11 @@ impl FetchedRecords {
         isolation: Isolation,
         data: PartitionData,
     ) -> Self {
-        let aborted = data
-            .aborted_transactions
-            .filter(|_| isolation == Isolation::ReadCommitted);
+        let aborted = match isolation {
+            Isolation::ReadCommitted => data.aborted_transactions.unwrap_or_default(),
+            Isolation::ReadUncommitted => Vec::new(),
+        };
+
         Self {
             broker,
             partition,
@@ -134,7 +146,7 @@ impl FetchedRecords {
             stop: stop.unwrap_or(i64::MAX),
             batches: data.records.unwrap_or_default(),
             batch: None,
-            filter: TransactionFilter::new(aborted.unwrap_or_default()),
+            filter: TransactionFilter::new(aborted),
         }
     }
 
@@ -148,10 +160,12 @@ impl FetchedRecords {
         }
     }
 
+    /// Returns the offset and the leader epoch to commit for the records read so far.
     pub fn consumed(&self) -> OffsetAndEpoch {
         OffsetAndEpoch::new(self.position, self.leader_epoch)
     }
 
+    /// Returns the size of the batches that have not been opened yet.
     pub fn size_bytes(&self) -> usize {
         self.batches.len()
     }
@@ -159,10 +173,11 @@ impl FetchedRecords {
     /// Returns the offset after the last complete batch, where the next fetch continues, and the
     /// leader epoch of that batch.
     pub fn next_fetch_offset(&self) -> Result<OffsetAndEpoch, BatchError> {
-        let (mut rest, mut next) = (&self.batches[..], self.consumed());
+        let mut rest = &self.batches[..];
+        let mut next = self.consumed();
         while let Some(header) = complete_batch(rest)? {
-            next =
-                OffsetAndEpoch::new(next.offset.max(header.next_offset()), header.leader_epoch());
+            let offset = next.offset.max(header.next_offset());
+            next = OffsetAndEpoch::new(offset, header.leader_epoch());
             rest = rest.get(header.size_bytes()..).unwrap_or_default();
         }
         Ok(next)
@@ -177,6 +192,7 @@ impl FetchedRecords {
                 }
                 return Ok(None);
             };
+
             match batch.records.next().transpose()? {
                 Some(record) if record.offset < self.position => {}
                 Some(record) if record.offset >= self.stop => {
@@ -204,6 +220,7 @@ impl FetchedRecords {
             if !header.crc_is_valid(&batch) {
                 return Err(BatchError::BadCrc);
             }
+
             self.leader_epoch = header.leader_epoch();
             if self.filter.allows(&header, &batch)? {
                 let records = records_shared(&batch, DECOMPRESSED_BYTES_MAX)?;
@@ -212,6 +229,8 @@ impl FetchedRecords {
             }
             self.position = self.position.max(header.next_offset());
         }
+
+        // Drop the incomplete batch at the end, if there is one.
         self.batches.advance(self.batches.len());
         Ok(false)
     }
@@ -229,37 +248,44 @@ pub(super) fn complete_batch(batches: &[u8]) -> Result<Option<AnyBatch>, BatchEr
 /// Skips control batches and, for `read_committed`, the batches of aborted transactions.
 pub(super) struct TransactionFilter {
     /// Aborted transactions whose first offset has not been reached yet, sorted by first offset.
-    later: VecDeque<AbortedTransaction>,
+    upcoming: VecDeque<AbortedTransaction>,
     /// Producers whose current transaction is aborted.
-    aborted: HashSet<i64>,
+    aborted_producers: HashSet<i64>,
 }
 
 impl TransactionFilter {
     pub fn new(mut transactions: Vec<AbortedTransaction>) -> Self {
         transactions.sort_by_key(|transaction| transaction.first_offset);
         Self {
-            later: transactions.into(),
-            aborted: HashSet::new(),
+            upcoming: transactions.into(),
+            aborted_producers: HashSet::new(),
         }
     }
 
+    /// Returns whether a consumer receives the records of this batch. The caller must pass all
+    /// batches of the response in order.
     pub fn allows(&mut self, header: &AnyBatch, batch: &Bytes) -> Result<bool, BatchError> {
         let AnyBatch::Current(header) = header else {
             return Ok(true);
         };
-        while let Some(transaction) = self.later.front()
+
+        while let Some(transaction) = self.upcoming.front()
             && transaction.first_offset <= header.last_offset()
         {
-            self.aborted.insert(transaction.producer_id.0);
-            self.later.pop_front();
+            self.aborted_producers.insert(transaction.producer_id.0);
+            self.upcoming.pop_front();
         }
+
         if header.is_control() {
             if let Some((EndTxn::Abort, _)) = end_txn_of(header, batch)? {
-                self.aborted.remove(&header.producer_id);
+                self.aborted_producers.remove(&header.producer_id);
             }
             return Ok(false);
         }
-        Ok(!(header.is_transactional() && self.aborted.contains(&header.producer_id)))
+
+        let is_aborted =
+            header.is_transactional() && self.aborted_producers.contains(&header.producer_id);
+        Ok(!is_aborted)
     }
 }
 
@@ -302,6 +328,7 @@ mod tests {
             marker(7, EndTxn::Commit, 7),
         ]
         .concat();
+
         let read = |isolation, position, stop| {
             let aborted = AbortedTransaction::default().with_producer_id(ProducerId(7));
             let data = PartitionData::default()
@@ -310,12 +337,14 @@ mod tests {
             let partition = TopicPartition::new("t", 0);
             let mut fetched = FetchedRecords::new(1, partition, position, stop, isolation, data);
             assert_eq!(fetched.next_fetch_offset().map(|next| next.offset), Ok(8));
+
             let mut values = String::new();
             while let Some((record, _)) = fetched.next_record().expect("valid records") {
                 values += std::str::from_utf8(&record.value.expect("a value")).expect("text");
             }
             (values, fetched.position)
         };
+
         assert_eq!(
             read(Isolation::ReadCommitted, 0, None),
             ("cdef".to_owned(), 8)

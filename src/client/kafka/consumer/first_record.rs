@@ -44,32 +44,38 @@ impl Client {
         offsets: Range<i64>,
         isolation: Isolation,
     ) -> Result<FirstRecord, ClientError> {
-        let (mut offset, end) = (offsets.start, offsets.end);
-        if offset >= end {
+        if offsets.is_empty() {
             return Ok(FirstRecord::Absent);
         }
+
+        let mut offset = offsets.start;
         for size_bytes in FETCH_SIZES_BYTES {
             let request = FetchByName::new(partition, offset, size_bytes, isolation);
-            let data = partition_data(self.broker(leader, &request).await?)?;
+            let response = self.broker(leader, &request).await?;
+            let data = partition_data(response)?;
+
             let invalid = |source| ClientError::Records {
                 broker: leader,
                 partition: partition.clone(),
                 offset,
                 source,
             };
-            match scan(data, offset, end).map_err(invalid)? {
+            match scan(data, offset, offsets.end).map_err(invalid)? {
                 FirstRecord::Undecided { next_offset } => offset = next_offset,
                 decided => return Ok(decided),
             }
         }
+
         Ok(FirstRecord::Undecided {
             next_offset: offset,
         })
     }
 }
 
+/// Returns the only partition of a response, or the error of the response.
 fn partition_data(mut response: FetchResponse) -> Result<PartitionData, ApiError> {
     check(response.error_code, None)?;
+
     let data = response
         .responses
         .pop()
@@ -84,12 +90,15 @@ fn partition_data(mut response: FetchResponse) -> Result<PartitionData, ApiError
 fn scan(data: PartitionData, mut offset: i64, end: i64) -> Result<FirstRecord, BatchError> {
     let mut filter = TransactionFilter::new(data.aborted_transactions.unwrap_or_default());
     let mut batches = data.records.unwrap_or_default();
+
     while let Some(header) = complete_batch(&batches)? {
         let batch = batches.split_to(header.size_bytes());
         if !header.crc_is_valid(&batch) {
             return Err(BatchError::BadCrc);
         }
-        let is_wanted = move |found: i64, _: i64| (offset..end).contains(&found);
+
+        let is_wanted =
+            move |record_offset: i64, _timestamp_ms: i64| (offset..end).contains(&record_offset);
         if filter.allows(&header, &batch)?
             && let Some((offset, timestamp_ms)) =
                 find_record(&batch, DECOMPRESSED_BYTES_MAX, is_wanted)?
@@ -99,11 +108,13 @@ fn scan(data: PartitionData, mut offset: i64, end: i64) -> Result<FirstRecord, B
                 timestamp_ms,
             });
         }
+
         offset = offset.max(header.next_offset());
         if offset >= end {
             return Ok(FirstRecord::Absent);
         }
     }
+
     Ok(FirstRecord::Undecided {
         next_offset: offset,
     })
@@ -114,13 +125,13 @@ struct FetchByName(FetchRequest);
 
 impl FetchByName {
     fn new(partition: &TopicPartition, offset: i64, size_bytes: i32, isolation: Isolation) -> Self {
-        let from = FetchPartition::default()
+        let fetch_partition = FetchPartition::default()
             .with_partition(partition.partition)
             .with_fetch_offset(offset)
             .with_partition_max_bytes(size_bytes);
         let topic = FetchTopic::default()
             .with_topic(TopicName(text(&*partition.topic)))
-            .with_partitions(vec![from]);
+            .with_partitions(vec![fetch_partition]);
         let request = FetchRequest::default()
             .with_max_bytes(size_bytes)
             .with_isolation_level(isolation as i8)

@@ -1,4 +1,7 @@
 //! Consumer that is a member of a group, or reads all partitions of its topics.
+//!
+//! [`GroupConsumer`] applies the assignment changes of a [`Membership`] to a [`Consumer`], and
+//! commits the offsets. Auto-commits run inside the calls that return records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,12 +25,16 @@ pub enum ConsumerEvent {
     Revoked(BTreeSet<TopicPartition>),
 }
 
+/// Reads the partitions of a subscription that are assigned to it.
 pub struct GroupConsumer {
     consumer: Consumer,
     membership: Membership,
-    /// `auto.commit.interval.ms`, or `None` without `enable.auto.commit`.
+
+    /// `auto.commit.interval.ms`, or `None` without `enable.auto.commit` or without a group.
     auto_commit: Option<Duration>,
+    /// Time of the next auto-commit.
     commit_at: Instant,
+    /// Last known committed offsets of the assigned partitions.
     committed: CommittedOffsets,
     /// Timeout of a commit, including its retries.
     api_timeout: Duration,
@@ -44,25 +51,27 @@ impl GroupConsumer {
         subscription: Subscription,
     ) -> Result<Self, ClientError> {
         let number = |key, default: u64| config.number(key, default).map_err(StartError::from);
-        let is_auto = config
+        let is_auto_commit_enabled = config
             .flag("enable.auto.commit", true)
             .map_err(StartError::from)?;
         let interval = Duration::from_millis(number("auto.commit.interval.ms", 5_000)?);
+
         let membership = match group {
-            Some(id) => Membership::join(
-                client.clone(),
-                GroupSettings::new(id, config)?,
-                subscription,
-            ),
+            Some(id) => {
+                let group_settings = GroupSettings::new(id, config)?;
+                Membership::join(client.clone(), group_settings, subscription)
+            }
             None => {
                 let age = Duration::from_millis(number("metadata.max.age.ms", 300_000)?);
                 Membership::standalone(client.clone(), age, subscription)
             }
         };
+
+        let is_auto_commit = is_auto_commit_enabled && membership.is_in_group();
         Ok(Self {
             api_timeout: client.settings().api_timeout,
             consumer: Consumer::new(client, settings),
-            auto_commit: Some(interval).filter(|_| is_auto && membership.is_in_group()),
+            auto_commit: is_auto_commit.then_some(interval),
             membership,
             commit_at: Instant::now() + interval,
             committed: CommittedOffsets::new(),
@@ -88,12 +97,15 @@ impl GroupConsumer {
         if let Some(record) = self.next_ready()? {
             return Ok(Some(ConsumerEvent::Record(record)));
         }
+
         loop {
             let commit_at = self.commit_at;
             let change = tokio::select! {
                 biased;
                 change = self.membership.change() => change?,
-                record = self.consumer.next_until(ends) => return Ok(record?.map(ConsumerEvent::Record)),
+                record = self.consumer.next_until(ends) => {
+                    return Ok(record?.map(ConsumerEvent::Record));
+                }
                 () = tokio::time::sleep_until(commit_at), if self.auto_commit.is_some() => {
                     self.commit_if_due().await;
                     continue;
@@ -136,20 +148,12 @@ impl GroupConsumer {
         self.membership.unassigned()
     }
 
+    /// Applies a change of the assignment, and returns the event that reports it to the caller.
     fn apply(&mut self, change: Change) -> Result<ConsumerEvent, ClientError> {
         match change {
             Change::Assigned(partitions) => {
                 for (partition, committed) in &partitions {
-                    let position = committed
-                        .map(Position::Offset)
-                        .or(self.consumer.settings().reset);
-                    let none = "there is no committed offset, and auto.offset.reset is none";
-                    let position = position
-                        .ok_or_else(|| ApiError::new(ErrorCode::OffsetOutOfRange, Some(none)))?;
-                    self.consumer.assign(partition.clone(), position, None);
-                    let committed = committed.map(|offset| OffsetAndEpoch::new(offset, -1));
-                    self.committed
-                        .extend(committed.map(|offset| (partition.clone(), offset)));
+                    self.assign(partition, *committed)?;
                 }
                 Ok(ConsumerEvent::Assigned(partitions.into_keys().collect()))
             }
@@ -157,10 +161,11 @@ impl GroupConsumer {
                 partitions,
                 release,
             } => {
+                // Without auto-commit, the partitions are released without a final commit.
+                let is_auto_commit = self.auto_commit.is_some();
                 let mut offsets = self.uncommitted();
-                offsets.retain(|partition, _| {
-                    partitions.contains(partition) && self.auto_commit.is_some()
-                });
+                offsets.retain(|partition, _| is_auto_commit && partitions.contains(partition));
+
                 let _ = release.send(offsets);
                 Ok(self.forget(partitions))
             }
@@ -168,6 +173,27 @@ impl GroupConsumer {
         }
     }
 
+    /// Starts reading a partition at its committed offset, or else at `auto.offset.reset`.
+    fn assign(
+        &mut self,
+        partition: &TopicPartition,
+        committed: Option<i64>,
+    ) -> Result<(), ApiError> {
+        let reset = self.consumer.settings().reset;
+        let Some(position) = committed.map(Position::Offset).or(reset) else {
+            let why = "there is no committed offset, and auto.offset.reset is none";
+            return Err(ApiError::new(ErrorCode::OffsetOutOfRange, Some(why)));
+        };
+
+        self.consumer.assign(partition.clone(), position, None);
+        if let Some(offset) = committed {
+            self.committed
+                .insert(partition.clone(), OffsetAndEpoch::new(offset, -1));
+        }
+        Ok(())
+    }
+
+    /// Stops reading partitions that are no longer assigned.
     fn forget(&mut self, partitions: BTreeSet<TopicPartition>) -> ConsumerEvent {
         for partition in &partitions {
             self.consumer.unassign(partition);
@@ -193,6 +219,7 @@ impl GroupConsumer {
         if Instant::now() < self.commit_at {
             return;
         }
+
         // An auto-commit is not retried, because the caller is waiting for records. If it fails,
         // for example during a rebalance, the next commit includes these offsets.
         if let Err(error) = self.commit_within(Duration::ZERO, self.uncommitted()).await {
@@ -224,6 +251,7 @@ impl GroupConsumer {
             Some(_) => self.commit(self.uncommitted()).await,
             None => Ok(()),
         };
+
         self.leave().await;
         result
     }

@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_request::FetchPartition;
-use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_peers::PeerError;
 use ottla_peers::brokers::BrokerPeers;
@@ -41,7 +41,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::partitions::topic_names;
-use crate::{ApiError, Client, ClientError, CommittedOffsets, OffsetAndEpoch, Position, check};
+use crate::{
+    ApiError, Client, ClientError, CommittedOffsets, OffsetAndEpoch, Position, Topic, check,
+};
 pub use batches::{FetchedBatch, FetchedBatches, TransactionOutcome};
 use fetch::{Fetch, FetchedRecords};
 pub use first_record::FirstRecord;
@@ -56,18 +58,9 @@ const READ_AHEAD_BYTES: usize = 32 << 20;
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
+/// Errors with which a leader reports that it cannot read its log. The consumer does not retry
+/// them, although CORRUPT_MESSAGE is retriable.
 const READ_FAILURES: [ErrorCode; 2] = [ErrorCode::CorruptMessage, ErrorCode::UnknownServerError];
-
-fn read_failure(code: ErrorCode, partition: &TopicPartition, offset: i64, leader: i32) -> ApiError {
-    let state = if code == ErrorCode::CorruptMessage {
-        "is damaged"
-    } else {
-        "cannot be read"
-    };
-    let why =
-        format!("{partition} {state} at offset {offset}; see the server log of broker {leader}");
-    ApiError::new(code, Some(&why))
-}
 
 /// A record with its partition and the header of its batch.
 #[derive(Clone, Debug)]
@@ -96,31 +89,62 @@ struct Assigned {
     /// Leader epoch of the batch before `fetch_offset`, or -1. The leader uses it to detect a
     /// truncation (KIP-320).
     last_fetched_epoch: i32,
+
     /// Offset after the last record that the caller has read.
     position: OffsetAndEpoch,
     /// Offset before which the consumer stops.
     stop: Option<i64>,
+
+    /// Nil until the first leader lookup, and if the brokers do not report topic ids.
     topic_id: Uuid,
+    /// Id and epoch of the leader.
     leader: Option<(i32, i32)>,
+
     /// Sequence number of the in-flight Fetch request. A response with another number predates a
     /// reassignment or seek and is ignored.
     in_flight: Option<u64>,
     /// Number of the last request that returned records. The size of a response is limited and the
     /// leader fills it in request order, so partitions that have waited longest come first.
-    last_data: u64,
+    last_data_request: u64,
     /// Whether the last request failed, or there is no leader.
     is_unavailable: bool,
 }
 
 impl Assigned {
+    fn new(position: Position, stop: Option<i64>) -> Self {
+        let (seek, offset) = match position {
+            Position::Offset(offset) => (None, offset),
+            unresolved => (Some(unresolved), 0),
+        };
+
+        Self {
+            seek,
+            fetch_offset: offset,
+            last_fetched_epoch: -1,
+            position: OffsetAndEpoch::new(offset, -1),
+            stop,
+            topic_id: Uuid::nil(),
+            leader: None,
+            in_flight: None,
+            last_data_request: 0,
+            is_unavailable: false,
+        }
+    }
+
     /// Returns whether the leader or the offset must be looked up before the partition can be
     /// fetched.
     fn needs_search(&self) -> bool {
         self.leader.is_none() || self.seek.is_some()
     }
 
+    /// Returns whether all records before the stop offset have been fetched.
     fn is_at_stop(&self) -> bool {
         self.seek.is_none() && self.stop.is_some_and(|stop| self.fetch_offset >= stop)
+    }
+
+    /// Returns whether the caller has read all records before `offset`.
+    fn has_reached(&self, offset: i64) -> bool {
+        self.seek.is_none() && self.position.offset >= offset
     }
 
     /// Sets the topic id. A changed id means that the topic was recreated and the offsets are
@@ -133,16 +157,82 @@ impl Assigned {
                 let why = format!("topic {name} was deleted and created again");
                 return Err(ApiError::new(ErrorCode::InconsistentTopicId, Some(&why)));
             }
-            (self.seek, self.in_flight) = (Some(Position::Earliest), None);
+            self.seek = Some(Position::Earliest);
+            self.in_flight = None;
         }
+
         self.topic_id = id;
         Ok(())
     }
 
+    /// Moves both the position of the caller and the fetch offset.
     fn continue_at(&mut self, position: OffsetAndEpoch) {
-        (self.seek, self.position) = (None, position);
-        (self.fetch_offset, self.last_fetched_epoch) =
-            (position.offset, position.leader_epoch.unwrap_or(-1));
+        self.seek = None;
+        self.position = position;
+        self.fetch_from(position);
+    }
+
+    /// Sets the offset and the last fetched epoch of the next Fetch request.
+    fn fetch_from(&mut self, next: OffsetAndEpoch) {
+        self.fetch_offset = next.offset;
+        self.last_fetched_epoch = next.leader_epoch.unwrap_or(-1);
+    }
+
+    /// Moves back to the offset at which the leader's log diverges from the fetched records
+    /// (KIP-320). Fails instead if `auto.offset.reset` is `none`.
+    fn handle_truncation(
+        &mut self,
+        partition: &TopicPartition,
+        diverging: &EpochEndOffset,
+        settings: &ConsumerSettings,
+    ) -> Result<(), ApiError> {
+        let offset = self.fetch_offset;
+        let end = diverging.end_offset.min(offset);
+        if settings.reset.is_none() {
+            let why =
+                format!("an unclean leader election has truncated {partition} to offset {end}");
+            return Err(ApiError::new(ErrorCode::OffsetOutOfRange, Some(&why)));
+        }
+
+        tracing::warn!(
+            %partition,
+            from = offset,
+            to = end,
+            "log was truncated; resetting the position"
+        );
+        self.continue_at(OffsetAndEpoch::new(end, diverging.epoch));
+        Ok(())
+    }
+
+    /// Handles the error that `leader` has returned for this partition. Fails if the consumer
+    /// cannot recover from it.
+    fn handle_error(
+        &mut self,
+        partition: &TopicPartition,
+        leader: i32,
+        error: ApiError,
+        settings: &ConsumerSettings,
+    ) -> Result<(), ApiError> {
+        if error.code == ErrorCode::OffsetOutOfRange {
+            // Apply `auto.offset.reset`. Records that are already buffered can still be read.
+            self.seek = Some(settings.reset.ok_or(error)?);
+            return Ok(());
+        }
+        if READ_FAILURES.contains(&error.code) {
+            return Err(read_failure(
+                error.code,
+                partition,
+                self.fetch_offset,
+                leader,
+            ));
+        }
+        if !error.is_temporary() {
+            return Err(error);
+        }
+
+        tracing::debug!(%partition, %error, "fetch failed; searching for the leader");
+        self.lose_leader();
+        Ok(())
     }
 
     /// Forgets the leader after a failed request, so that it is looked up again.
@@ -152,26 +242,38 @@ impl Assigned {
     }
 }
 
+/// Outcome of a Fetch request.
 struct Fetched {
+    /// Sequence number of the request.
     request: u64,
     leader: i32,
     result: Result<FetchResponse, PeerError>,
 }
 
+/// Reads the records of the partitions that the caller assigns.
 pub struct Consumer {
     client: Arc<Client>,
     settings: ConsumerSettings,
     peers: BrokerPeers,
     partitions: BTreeMap<TopicPartition, Assigned>,
-    topics: HashMap<Uuid, Arc<str>>,
+    /// Topic names by id, because newer Fetch responses contain only the id.
+    topic_names: HashMap<Uuid, Arc<str>>,
+
+    /// In-flight Fetch requests, at most one for each leader.
     fetches: JoinSet<Fetched>,
+    /// Leaders that have a request in `fetches`.
     busy_leaders: BTreeSet<i32>,
-    requests: u64,
+    /// Sequence number of the last Fetch request.
+    last_request: u64,
     /// Whether `start_fetches` may have work to do, because a response has arrived or a leader
     /// lookup has finished.
     is_fetch_due: bool,
+
+    /// Fetched records that the caller reads after `current`.
     ready: VecDeque<FetchedRecords>,
+    /// Fetched records that the caller is reading.
     current: Option<FetchedRecords>,
+
     /// Earliest time for the next leader lookup.
     search_at: Instant,
     retry_backoff: Duration,
@@ -185,10 +287,10 @@ impl Consumer {
             client,
             settings,
             partitions: BTreeMap::new(),
-            topics: HashMap::new(),
+            topic_names: HashMap::new(),
             fetches: JoinSet::new(),
             busy_leaders: BTreeSet::new(),
-            requests: 0,
+            last_request: 0,
             is_fetch_due: false,
             ready: VecDeque::new(),
             current: None,
@@ -209,14 +311,16 @@ impl Consumer {
     }
 
     fn update_outage(&self) {
-        let mut partitions = self.partitions.iter();
-        let found =
-            partitions.find(|(_, assigned)| assigned.is_unavailable && !assigned.is_at_stop());
-        let found = found.map(|(partition, _)| partition);
-        self.outage.send_if_modified(|known| {
-            let has_changed = known.as_ref() != found;
+        let unavailable = self
+            .partitions
+            .iter()
+            .find(|(_, assigned)| assigned.is_unavailable && !assigned.is_at_stop())
+            .map(|(partition, _)| partition);
+
+        self.outage.send_if_modified(|published| {
+            let has_changed = published.as_ref() != unavailable;
             if has_changed {
-                *known = found.cloned();
+                *published = unavailable.cloned();
             }
             has_changed
         });
@@ -226,44 +330,29 @@ impl Consumer {
     /// `stop` on.
     pub fn assign(&mut self, partition: TopicPartition, position: Position, stop: Option<i64>) {
         self.unassign(&partition);
-        let offset = match position {
-            Position::Offset(offset) => Some(offset),
-            _ => None,
-        };
-        let assigned = Assigned {
-            seek: Some(position).filter(|_| offset.is_none()),
-            fetch_offset: offset.unwrap_or(0),
-            last_fetched_epoch: -1,
-            position: OffsetAndEpoch::new(offset.unwrap_or(0), -1),
-            stop,
-            topic_id: Uuid::nil(),
-            leader: None,
-            in_flight: None,
-            last_data: 0,
-            is_unavailable: false,
-        };
-        self.partitions.insert(partition, assigned);
+        self.partitions
+            .insert(partition, Assigned::new(position, stop));
         self.search_at = Instant::now();
     }
 
+    /// Removes a partition, and drops its buffered records.
     pub fn unassign(&mut self, partition: &TopicPartition) {
         self.partitions.remove(partition);
         self.ready.retain(|fetched| fetched.partition != *partition);
-        self.current = self
-            .current
-            .take()
-            .filter(|fetched| fetched.partition != *partition);
+        self.current
+            .take_if(|fetched| fetched.partition == *partition);
     }
 
     /// Returns the offsets after the last records that the caller has read.
     pub fn positions(&self) -> CommittedOffsets {
-        let known = self
+        let mut positions: CommittedOffsets = self
             .partitions
             .iter()
-            .filter(|(_, assigned)| assigned.seek.is_none());
-        let mut positions: BTreeMap<_, _> = known
+            .filter(|(_, assigned)| assigned.seek.is_none())
             .map(|(partition, assigned)| (partition.clone(), assigned.position))
             .collect();
+
+        // `Assigned::position` is only updated once all records in `current` are read.
         if let Some(current) = &self.current {
             positions.insert(current.partition.clone(), current.consumed());
         }
@@ -287,42 +376,51 @@ impl Consumer {
             if let Some(record) = self.next_ready()? {
                 return Ok(Some(record));
             }
-            let is_reached = |(partition, end): (&TopicPartition, &i64)| {
-                let assigned = self.partitions.get(partition);
-                assigned.is_some_and(|assigned| {
-                    assigned.seek.is_none() && assigned.position.offset >= *end
-                })
-            };
-            let is_at_end = !ends.is_empty() && ends.iter().all(is_reached);
-            let is_at_stop =
-                !self.partitions.is_empty() && self.partitions.values().all(Assigned::is_at_stop);
-            if is_at_end || is_at_stop {
+            if self.has_reached(ends) || self.is_at_stop() {
                 return Ok(None);
             }
+
             self.wait().await?;
             self.update_outage();
         }
+    }
+
+    /// Returns whether `ends` is not empty and the caller has read all records before these
+    /// offsets.
+    fn has_reached(&self, ends: &BTreeMap<TopicPartition, i64>) -> bool {
+        let is_reached = |(partition, end): (&TopicPartition, &i64)| {
+            let assigned = self.partitions.get(partition);
+            assigned.is_some_and(|assigned| assigned.has_reached(*end))
+        };
+        !ends.is_empty() && ends.iter().all(is_reached)
+    }
+
+    /// Returns whether there are partitions and all have been fetched up to their stop offsets.
+    fn is_at_stop(&self) -> bool {
+        !self.partitions.is_empty() && self.partitions.values().all(Assigned::is_at_stop)
     }
 
     /// Returns the next record if it has already been fetched.
     pub fn next_ready(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         loop {
             if let Some(current) = &mut self.current {
-                match current.next_record() {
-                    Ok(Some((record, batch))) => {
-                        return Ok(Some(ConsumedRecord {
-                            partition: current.partition.clone(),
-                            record,
-                            batch,
-                        }));
-                    }
-                    Ok(None) => {}
-                    Err(source) => return Err(current.invalid(source)),
+                let next = current
+                    .next_record()
+                    .map_err(|source| current.invalid(source))?;
+                if let Some((record, batch)) = next {
+                    return Ok(Some(ConsumedRecord {
+                        partition: current.partition.clone(),
+                        record,
+                        batch,
+                    }));
                 }
+
                 if let Some(assigned) = self.partitions.get_mut(&current.partition) {
                     assigned.position = current.consumed();
                 }
             }
+
+            // Taking records from `ready` may make room for more read-ahead.
             self.current = self.ready.pop_front();
             self.start_fetches();
             if self.current.is_none() {
@@ -333,19 +431,22 @@ impl Consumer {
 
     /// Waits for a Fetch response, or looks up the leaders if a lookup is due.
     async fn wait(&mut self) -> Result<(), ClientError> {
-        let mut partitions = self.partitions.values();
-        let is_search_due =
-            partitions.any(|assigned| assigned.needs_search() && !assigned.is_at_stop());
-        if is_search_due && self.search_at <= Instant::now() {
+        let is_search_needed = self
+            .partitions
+            .values()
+            .any(|assigned| assigned.needs_search() && !assigned.is_at_stop());
+        if is_search_needed && self.search_at <= Instant::now() {
             return self.find_leaders().await;
         }
-        let (search_at, is_idle) = (self.search_at, self.fetches.is_empty());
+
+        let search_at = self.search_at;
+        let is_idle = self.fetches.is_empty();
         tokio::select! {
             Some(fetched) = self.fetches.join_next(), if !is_idle => match fetched {
                 Ok(fetched) => self.accept(fetched),
                 Err(_) => Ok(()),
             },
-            () = sleep_until(search_at), if is_search_due => Ok(()),
+            () = sleep_until(search_at), if is_search_needed => Ok(()),
             // Keeps `select!` from panicking if no partition is assigned. A group consumer cancels
             // this wait when its assignment arrives.
             () = std::future::pending() => Ok(()),
@@ -356,52 +457,71 @@ impl Consumer {
     async fn find_leaders(&mut self) -> Result<(), ClientError> {
         self.search_at = Instant::now() + self.retry_backoff;
         self.retry_backoff = (self.retry_backoff * 2).min(RETRY_BACKOFF_MAX);
+
         let searched = self
             .partitions
             .iter()
             .filter(|(_, assigned)| assigned.needs_search());
         let names = topic_names(searched.map(|(partition, _)| partition));
-        let described = async {
+        let describe_topics = async {
             self.client.refresh().await?;
             self.client.topics(&names).await
         };
-        let topics = match described.await {
+        let topics = match describe_topics.await {
+            Ok(topics) => topics,
             Err(error) if error.is_temporary() => {
-                let partitions = self.partitions.values_mut();
-                partitions
-                    .filter(|assigned| assigned.needs_search())
-                    .for_each(Assigned::lose_leader);
+                self.lose_leaders(Assigned::needs_search);
                 return Ok(());
             }
-            topics => topics?,
+            Err(error) => return Err(error),
         };
+
         for (name, topic) in topics {
-            let topic = match topic.map_err(ClientError::from) {
-                Err(error) if error.is_temporary() => continue,
-                topic => topic?,
-            };
-            let name: Arc<str> = name.into();
-            self.topics.insert(topic.id, name.clone());
-            for known in topic.partitions {
-                let partition = TopicPartition::new(name.clone(), known.index);
-                if let Some(assigned) = self.partitions.get_mut(&partition) {
-                    assigned.leader = known.leader.map(|leader| (leader, known.leader_epoch));
-                    assigned.is_unavailable |= known.leader.is_none();
-                    assigned.set_topic_id(&name, topic.id)?;
-                }
+            match topic {
+                Ok(topic) => self.update_leaders(name.into(), topic)?,
+                Err(error) if error.is_temporary() => {}
+                Err(error) => return Err(error.into()),
             }
         }
+
         self.find_offsets().await
     }
 
+    /// Applies the metadata of a topic to its assigned partitions.
+    fn update_leaders(&mut self, name: Arc<str>, topic: Topic) -> Result<(), ApiError> {
+        self.topic_names.insert(topic.id, name.clone());
+
+        for metadata in topic.partitions {
+            let partition = TopicPartition::new(name.clone(), metadata.index);
+            if let Some(assigned) = self.partitions.get_mut(&partition) {
+                assigned.leader = metadata
+                    .leader
+                    .map(|leader| (leader, metadata.leader_epoch));
+                assigned.is_unavailable |= metadata.leader.is_none();
+                assigned.set_topic_id(&name, topic.id)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets the leaders of the partitions that a failed request was for.
+    fn lose_leaders(&mut self, is_affected: impl Fn(&Assigned) -> bool) {
+        for assigned in self.partitions.values_mut() {
+            if is_affected(assigned) {
+                assigned.lose_leader();
+            }
+        }
+    }
+
+    /// Resolves the pending seeks of the partitions that have a leader, and starts fetching.
     async fn find_offsets(&mut self) -> Result<(), ClientError> {
-        let seeks = self
+        let seeks: BTreeMap<TopicPartition, Position> = self
             .partitions
             .iter()
-            .filter(|(_, assigned)| assigned.leader.is_some());
-        let seeks =
-            seeks.filter_map(|(partition, assigned)| Some((partition.clone(), assigned.seek?)));
-        let seeks: BTreeMap<TopicPartition, Position> = seeks.collect();
+            .filter(|(_, assigned)| assigned.leader.is_some())
+            .filter_map(|(partition, assigned)| Some((partition.clone(), assigned.seek?)))
+            .collect();
+
         let offsets = self
             .client
             .find_positions(&seeks, self.settings.isolation)
@@ -417,6 +537,7 @@ impl Consumer {
             Err(error) if error.is_temporary() => tracing::debug!(%error, "offsets not found"),
             Err(error) => return Err(error),
         }
+
         self.is_fetch_due = true;
         self.start_fetches();
         Ok(())
@@ -424,40 +545,38 @@ impl Consumer {
 
     /// Sends a request to each leader that has none in flight.
     fn start_fetches(&mut self) {
-        let waiting = || {
-            self.ready
-                .iter()
-                .map(FetchedRecords::size_bytes)
-                .sum::<usize>()
-        };
-        if !self.is_fetch_due || waiting() >= READ_AHEAD_BYTES {
+        if !self.is_fetch_due || self.buffered_bytes() >= READ_AHEAD_BYTES {
             return;
         }
         self.is_fetch_due = false;
-        let mut leaders: BTreeMap<i32, Vec<(&TopicPartition, &mut Assigned)>> = BTreeMap::new();
+
+        let mut by_leader: BTreeMap<i32, Vec<(&TopicPartition, &mut Assigned)>> = BTreeMap::new();
         for (partition, assigned) in &mut self.partitions {
             if let Some((leader, _)) = assigned.leader
                 && !assigned.needs_search()
                 && !self.busy_leaders.contains(&leader)
                 && !assigned.is_at_stop()
             {
-                leaders
+                by_leader
                     .entry(leader)
                     .or_default()
                     .push((partition, assigned));
             }
         }
-        let nodes = self.client.cluster();
-        for (leader, mut partitions) in leaders {
-            let Some(node) = nodes.nodes.get(&leader) else {
-                partitions
-                    .iter_mut()
-                    .for_each(|(_, assigned)| assigned.leader = None);
+
+        let cluster = self.client.cluster();
+        for (leader, mut partitions) in by_leader {
+            let Some(node) = cluster.nodes.get(&leader) else {
+                // The leader's address is unknown. The next lookup refreshes the list of nodes.
+                for (_, assigned) in partitions {
+                    assigned.leader = None;
+                }
                 continue;
             };
-            self.requests += 1;
-            let request = self.requests;
-            partitions.sort_by_key(|(_, assigned)| assigned.last_data);
+
+            self.last_request += 1;
+            let request = self.last_request;
+            partitions.sort_by_key(|(_, assigned)| assigned.last_data_request);
             let mut fetch = Fetch::new(&self.settings);
             for (partition, assigned) in partitions {
                 assigned.in_flight = Some(request);
@@ -469,9 +588,11 @@ impl Consumer {
                     .with_partition_max_bytes(self.settings.partition_bytes);
                 fetch.add(partition, assigned.topic_id, fetch_partition);
             }
+
             let peer = self.peers.at(leader, node.address.clone());
-            let wait = Duration::from_millis(u64::try_from(self.settings.max_wait_ms).unwrap_or(0));
-            let limit = self.client.settings().request_timeout + wait;
+            let max_wait =
+                Duration::from_millis(u64::try_from(self.settings.max_wait_ms).unwrap_or(0));
+            let limit = self.client.settings().request_timeout + max_wait;
             self.busy_leaders.insert(leader);
             self.fetches.spawn(async move {
                 let result = fetch.send(&peer, limit).await;
@@ -484,26 +605,28 @@ impl Consumer {
         }
     }
 
+    fn buffered_bytes(&self) -> usize {
+        self.ready.iter().map(FetchedRecords::size_bytes).sum()
+    }
+
+    /// Applies the outcome of a Fetch request, and sends the next requests.
     fn accept(&mut self, fetched: Fetched) -> Result<(), ClientError> {
         self.busy_leaders.remove(&fetched.leader);
         self.is_fetch_due = true;
+
         let response = match fetched.result.map_err(ClientError::from) {
             Ok(response) => response,
             Err(error) if error.is_temporary() => {
                 tracing::debug!(%error, "fetch failed; searching for the leader");
-                let of_leader =
-                    |assigned: &&mut Assigned| assigned.in_flight == Some(fetched.request);
-                self.partitions
-                    .values_mut()
-                    .filter(of_leader)
-                    .for_each(Assigned::lose_leader);
+                self.lose_leaders(|assigned| assigned.in_flight == Some(fetched.request));
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
         check(response.error_code, None)?;
+
         for topic in response.responses {
-            let name = match self.topics.get(&topic.topic_id) {
+            let name = match self.topic_names.get(&topic.topic_id) {
                 Some(name) if !topic.topic_id.is_nil() => name.clone(),
                 _ => (**topic.topic).into(),
             };
@@ -512,10 +635,12 @@ impl Consumer {
                 self.accept_partition(fetched.leader, partition, data, fetched.request)?;
             }
         }
+
         self.start_fetches();
         Ok(())
     }
 
+    /// Buffers the records of one partition in a response, and advances its fetch offset.
     fn accept_partition(
         &mut self,
         leader: i32,
@@ -530,58 +655,50 @@ impl Consumer {
             return Ok(());
         }
         assigned.in_flight = None;
-        match check(data.error_code, None).map_err(ClientError::from) {
-            Ok(()) => assigned.is_unavailable = false,
-            Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-                // Apply `auto.offset.reset`. Records that are already buffered can still be read.
-                assigned.seek = Some(self.settings.reset.ok_or(error)?);
-                return Ok(());
-            }
-            Err(ClientError::Api(ApiError { code, .. })) if READ_FAILURES.contains(&code) => {
-                return Err(read_failure(code, &partition, assigned.fetch_offset, leader).into());
-            }
-            Err(error) if error.is_temporary() => {
-                tracing::debug!(%partition, %error, "fetch failed; searching for the leader");
-                assigned.lose_leader();
-                return Ok(());
-            }
-            Err(error) => return Err(error),
+
+        if let Err(error) = check(data.error_code, None) {
+            return Ok(assigned.handle_error(&partition, leader, error, &self.settings)?);
         }
+        assigned.is_unavailable = false;
         self.retry_backoff = RETRY_BACKOFF_MIN;
-        let offset = assigned.fetch_offset;
-        if data.diverging_epoch.end_offset >= 0 {
-            let (end, epoch) = (
-                data.diverging_epoch.end_offset.min(offset),
-                data.diverging_epoch.epoch,
-            );
-            if self.settings.reset.is_none() {
-                let why =
-                    format!("an unclean leader election has truncated {partition} to offset {end}");
-                return Err(ApiError::new(ErrorCode::OffsetOutOfRange, Some(&why)).into());
-            }
-            tracing::warn!(%partition, from = offset, to = end, "log was truncated; resetting the position");
-            assigned.continue_at(OffsetAndEpoch::new(end, epoch));
-            return Ok(());
+
+        let diverging = &data.diverging_epoch;
+        if diverging.end_offset >= 0 {
+            return Ok(assigned.handle_truncation(&partition, diverging, &self.settings)?);
         }
+
         let records = FetchedRecords::new(
             leader,
             partition,
-            offset,
+            assigned.fetch_offset,
             assigned.stop,
             self.settings.isolation,
             data,
         );
-        if records.size_bytes() > 0 {
-            let next = records
-                .next_fetch_offset()
-                .map_err(|source| records.invalid(source))?;
-            (assigned.fetch_offset, assigned.last_fetched_epoch) =
-                (next.offset, next.leader_epoch.unwrap_or(-1));
-            assigned.last_data = request;
-            self.ready.push_back(records);
+        if records.size_bytes() == 0 {
+            return Ok(());
         }
+
+        let next = records
+            .next_fetch_offset()
+            .map_err(|source| records.invalid(source))?;
+        assigned.fetch_from(next);
+        assigned.last_data_request = request;
+        self.ready.push_back(records);
         Ok(())
     }
+}
+
+/// Returns the error for one of the [`READ_FAILURES`], with a message that locates the failure.
+fn read_failure(code: ErrorCode, partition: &TopicPartition, offset: i64, leader: i32) -> ApiError {
+    let state = if code == ErrorCode::CorruptMessage {
+        "is damaged"
+    } else {
+        "cannot be read"
+    };
+    let why =
+        format!("{partition} {state} at offset {offset}; see the server log of broker {leader}");
+    ApiError::new(code, Some(&why))
 }
 
 #[cfg(test)]

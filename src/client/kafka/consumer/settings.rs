@@ -29,17 +29,16 @@ impl ConsumerSettings {
             let error = SettingError::new(key, message.to_owned());
             StartError::from(config.locate(error))
         };
+
         let isolation = match config.get("isolation.level") {
             None | Some("read_uncommitted") => Isolation::ReadUncommitted,
             Some("read_committed") => Isolation::ReadCommitted,
             Some(_) => {
-                return Err(invalid(
-                    "isolation.level",
-                    "expected read_uncommitted or read_committed",
-                )
-                .into());
+                let expected = "expected read_uncommitted or read_committed";
+                return Err(invalid("isolation.level", expected).into());
             }
         };
+
         let strategy = config.get("auto.offset.reset").map_or("latest", str::trim);
         // Reuse the parser for share groups, which have the same strategies except for `none`
         // (KIP-1106).
@@ -54,6 +53,7 @@ impl ConsumerSettings {
                 return Err(invalid("auto.offset.reset", expected).into());
             }
         };
+
         Ok(Self {
             isolation,
             reset,

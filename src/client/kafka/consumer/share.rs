@@ -19,7 +19,8 @@ use kafka_protocol::messages::share_fetch_request::{
 };
 use kafka_protocol::messages::share_fetch_response::PartitionData;
 use kafka_protocol::messages::{
-    GroupId, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest, TopicName,
+    GroupId, ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse,
+    ShareGroupHeartbeatRequest, TopicName,
 };
 use ottla_base::ids::uuid_to_string;
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
@@ -31,6 +32,10 @@ use crate::partitions::api_error;
 use crate::{ApiError, Client, ClientError, Isolation, check, millis, text};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// Longest heartbeat interval while the member waits for its first assignment.
+const UNASSIGNED_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// Default limit for the size of a response.
+const RESPONSE_BYTES_DEFAULT: i32 = 50 << 20;
 /// Maximum number of records in a response.
 const RECORDS_MAX: i32 = 500;
 /// Member epochs that join and leave the group. As share session epochs, they open and close the
@@ -60,32 +65,64 @@ pub struct SharedRecord {
 /// Share session with one leader.
 #[derive(Default)]
 struct Session {
+    /// Share session epoch of the next request.
     epoch: i32,
+    /// Indexes of the partitions in the last request.
     partitions: BTreeSet<i32>,
 }
 
-/// Pending acknowledgements of a partition, as (first offset, last offset, type).
-type Acknowledged = Vec<(i64, i64, Acknowledgement)>;
+/// Consecutive offsets of a partition that are acknowledged in the same way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct AcknowledgedRange {
+    first_offset: i64,
+    last_offset: i64,
+    how: Acknowledgement,
+}
 
+impl AcknowledgedRange {
+    fn for_share_fetch(self) -> AcknowledgementBatch {
+        AcknowledgementBatch::default()
+            .with_first_offset(self.first_offset)
+            .with_last_offset(self.last_offset)
+            .with_acknowledge_types(vec![self.how as i8])
+    }
+
+    fn for_share_acknowledge(self) -> FinalAcknowledgement {
+        FinalAcknowledgement::default()
+            .with_first_offset(self.first_offset)
+            .with_last_offset(self.last_offset)
+            .with_acknowledge_types(vec![self.how as i8])
+    }
+}
+
+/// Member of a share group that reads one topic. It has no background task: [`Self::poll`] also
+/// sends the heartbeats.
 pub struct ShareConsumer {
     client: Arc<Client>,
     group: String,
     topic: String,
     topic_id: Uuid,
-    member_id: String,
-    member_epoch: i32,
-    heartbeat_at: Instant,
-    assigned: Vec<i32>,
-    /// Leader id of each assigned partition.
-    partitions: BTreeMap<i32, i32>,
-    /// Share session with each leader.
-    sessions: BTreeMap<i32, Session>,
-    acknowledged: BTreeMap<i32, Acknowledged>,
-    /// First error of each partition since the last call of [`Self::take_acknowledgement_errors`].
-    acknowledgement_errors: BTreeMap<i32, ApiError>,
-    ready: VecDeque<SharedRecord>,
     /// Maximum size of a response.
     response_bytes: i32,
+
+    member_id: String,
+    member_epoch: i32,
+    /// Time of the next heartbeat.
+    heartbeat_at: Instant,
+    /// Indexes of the assigned partitions.
+    assigned: Vec<i32>,
+
+    /// Leader id of each assigned partition that has one.
+    leaders: BTreeMap<i32, i32>,
+    /// Share session with each leader.
+    sessions: BTreeMap<i32, Session>,
+    /// Acquired records that the caller has not received yet.
+    ready: VecDeque<SharedRecord>,
+
+    /// Acknowledgements of each partition that have not been sent yet.
+    acknowledged: BTreeMap<i32, Vec<AcknowledgedRange>>,
+    /// First error of each partition since the last call of [`Self::take_acknowledgement_errors`].
+    acknowledgement_errors: BTreeMap<i32, ApiError>,
 }
 
 impl ShareConsumer {
@@ -95,16 +132,16 @@ impl ShareConsumer {
             group: group.to_owned(),
             topic: topic.to_owned(),
             topic_id: Uuid::nil(),
+            response_bytes: RESPONSE_BYTES_DEFAULT,
             member_id: uuid_to_string(ottla_base::ids::random_id()),
             member_epoch: JOIN,
             heartbeat_at: Instant::now(),
             assigned: Vec::new(),
-            partitions: BTreeMap::new(),
+            leaders: BTreeMap::new(),
             sessions: BTreeMap::new(),
+            ready: VecDeque::new(),
             acknowledged: BTreeMap::new(),
             acknowledgement_errors: BTreeMap::new(),
-            ready: VecDeque::new(),
-            response_bytes: 50 << 20,
         }
     }
 
@@ -116,24 +153,30 @@ impl ShareConsumer {
     /// Returns the next record, or `None` if the broker has none within `wait`. This method is not
     /// cancel safe.
     pub async fn poll(&mut self, wait: Duration) -> Result<Option<SharedRecord>, ClientError> {
-        if self.ready.is_empty() {
-            let polled = async {
-                if self.heartbeat_at <= Instant::now() {
-                    self.send_heartbeat().await?;
-                    self.find_leaders().await?;
-                }
-                self.fetch(wait).await
-            };
-            match polled.await {
-                Err(error) if error.is_temporary() => {
-                    tracing::debug!(%error, "fetch failed");
-                    self.heartbeat_at = Instant::now();
-                    sleep(RETRY_BACKOFF).await;
-                }
-                polled => polled?,
+        if let Some(record) = self.ready.pop_front() {
+            return Ok(Some(record));
+        }
+
+        match self.heartbeat_and_fetch(wait).await {
+            Ok(()) => {}
+            Err(error) if error.is_temporary() => {
+                tracing::debug!(%error, "fetch failed");
+                // The next poll starts with a heartbeat, and so looks up the leaders again.
+                self.heartbeat_at = Instant::now();
+                sleep(RETRY_BACKOFF).await;
             }
+            Err(error) => return Err(error),
         }
         Ok(self.ready.pop_front())
+    }
+
+    /// Updates the assignment and its leaders if a heartbeat is due, and then fetches records.
+    async fn heartbeat_and_fetch(&mut self, wait: Duration) -> Result<(), ClientError> {
+        if self.heartbeat_at <= Instant::now() {
+            self.send_heartbeat().await?;
+            self.find_leaders().await?;
+        }
+        self.fetch(wait).await
     }
 
     /// Returns whether [`Self::poll`] returns a record without waiting.
@@ -143,11 +186,10 @@ impl ShareConsumer {
 
     /// Queues an acknowledgement, which is sent with the next request.
     pub fn acknowledge(&mut self, record: &SharedRecord, how: Acknowledgement) {
-        let (partition, offset) = (
-            record.record.partition.partition,
-            record.record.record.offset,
-        );
-        self.add(partition, offset, offset, how);
+        let ConsumedRecord {
+            partition, record, ..
+        } = &record.record;
+        self.acknowledge_range(partition.partition, record.offset, record.offset, how);
     }
 
     /// Drops the acknowledgements since the last request, so that the broker delivers these records
@@ -156,11 +198,19 @@ impl ShareConsumer {
         self.acknowledged.clear();
     }
 
-    fn add(&mut self, partition: i32, first: i64, last: i64, how: Acknowledgement) {
-        self.acknowledged
-            .entry(partition)
-            .or_default()
-            .push((first, last, how));
+    fn acknowledge_range(
+        &mut self,
+        partition: i32,
+        first_offset: i64,
+        last_offset: i64,
+        how: Acknowledgement,
+    ) {
+        let range = AcknowledgedRange {
+            first_offset,
+            last_offset,
+            how,
+        };
+        self.acknowledged.entry(partition).or_default().push(range);
     }
 
     /// Returns the partitions whose acknowledgements have failed since the last call, for example
@@ -179,35 +229,42 @@ impl ShareConsumer {
     /// released. Also fails if there are errors that [`Self::take_acknowledgement_errors`] has not
     /// returned yet.
     pub async fn close(mut self) -> Result<(), ClientError> {
+        // Each step runs even if an earlier one has failed. `result` keeps the first error.
         let mut result = Ok(());
         for leader in std::mem::take(&mut self.sessions).into_keys() {
-            result = result.and(self.close_session(leader).await);
+            let closed = self.close_session(leader).await;
+            result = result.and(closed);
         }
+
+        // The remaining acknowledgements have no session in which they could be sent.
         if !self.acknowledged.is_empty() {
-            result = result.and(Err(
-                ApiError::new(ErrorCode::ShareSessionNotFound, None).into()
-            ));
+            let error = ApiError::new(ErrorCode::ShareSessionNotFound, None);
+            result = result.and(Err(error.into()));
         }
+
         self.member_epoch = LEAVE;
-        result.and(self.send_heartbeat().await)?;
-        let failed = self.acknowledgement_errors.pop_first();
-        failed.map_or(Ok(()), |(_, error)| Err(error.into()))
+        let left = self.send_heartbeat().await;
+        result.and(left)?;
+
+        match self.acknowledgement_errors.pop_first() {
+            Some((_, error)) => Err(error.into()),
+            None => Ok(()),
+        }
     }
 
+    /// Closes the share session with a leader, and sends the pending acknowledgements for it.
     async fn close_session(&mut self, leader: i32) -> Result<(), ClientError> {
-        let acknowledged = self.take_acknowledged(leader).into_iter();
-        let partitions = acknowledged.map(|(index, batches)| {
-            let batches = batches.into_iter().map(|(first, last, how)| {
-                FinalAcknowledgement::default()
-                    .with_first_offset(first)
-                    .with_last_offset(last)
-                    .with_acknowledge_types(vec![how as i8])
-            });
-            AcknowledgePartition::default()
+        let mut partitions = Vec::new();
+        for (index, ranges) in self.take_acknowledged(leader) {
+            let batches = ranges
+                .into_iter()
+                .map(AcknowledgedRange::for_share_acknowledge);
+            let partition = AcknowledgePartition::default()
                 .with_partition_index(index)
-                .with_acknowledgement_batches(batches.collect())
-        });
-        let partitions: Vec<_> = partitions.collect();
+                .with_acknowledgement_batches(batches.collect());
+            partitions.push(partition);
+        }
+
         let topic = AcknowledgeTopic::default().with_topic_id(self.topic_id);
         let topics = if partitions.is_empty() {
             Vec::new()
@@ -219,47 +276,55 @@ impl ShareConsumer {
             .with_member_id(Some(text(&*self.member_id)))
             .with_share_session_epoch(LEAVE)
             .with_topics(topics);
+
         let response = self.client.broker(leader, &request).await?;
         check(response.error_code, response.error_message.as_ref())?;
-        for data in response
+        let partitions = response
             .responses
             .iter()
-            .flat_map(|topic| &topic.partitions)
-        {
+            .flat_map(|topic| &topic.partitions);
+        for data in partitions {
             check(data.error_code, data.error_message.as_ref())?;
         }
         Ok(())
     }
 
+    /// Sends a heartbeat, which joins or leaves the group if the member epoch says so, and stores
+    /// the assignment.
     async fn send_heartbeat(&mut self) -> Result<(), ClientError> {
-        let names = vec![TopicName(text(&*self.topic))];
-        let request = ShareGroupHeartbeatRequest::default()
+        let mut request = ShareGroupHeartbeatRequest::default()
             .with_group_id(GroupId(text(&*self.group)))
             .with_member_id(text(&*self.member_id))
-            .with_member_epoch(self.member_epoch)
-            .with_subscribed_topic_names(Some(names).filter(|_| self.member_epoch == JOIN));
+            .with_member_epoch(self.member_epoch);
+        if self.member_epoch == JOIN {
+            request.subscribed_topic_names = Some(vec![TopicName(text(&*self.topic))]);
+        }
+
         let response = self.client.group_coordinator(&self.group, &request).await?;
-        match check(response.error_code, response.error_message.as_ref()) {
-            Err(error)
-                if [ErrorCode::UnknownMemberId, ErrorCode::FencedMemberEpoch]
-                    .contains(&error.code) =>
-            {
-                self.member_epoch = JOIN;
-                self.assigned.clear();
-                return Ok(());
+        if let Err(error) = check(response.error_code, response.error_message.as_ref()) {
+            let is_fenced = matches!(
+                error.code,
+                ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch
+            );
+            if !is_fenced {
+                return Err(error.into());
             }
-            checked => checked?,
+
+            // The next heartbeat joins the group again.
+            self.member_epoch = JOIN;
+            self.assigned.clear();
+            return Ok(());
         }
         self.member_epoch = response.member_epoch;
-        let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
-        // Send heartbeats more often while waiting for the first assignment.
-        let is_waiting = self.assigned.is_empty() && response.assignment.is_none();
-        self.heartbeat_at = Instant::now()
-            + if is_waiting {
-                interval.min(RETRY_BACKOFF * 5)
-            } else {
-                interval
-            };
+
+        let mut interval =
+            Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
+        let is_waiting_for_assignment = self.assigned.is_empty() && response.assignment.is_none();
+        if is_waiting_for_assignment {
+            interval = interval.min(UNASSIGNED_HEARTBEAT_INTERVAL);
+        }
+        self.heartbeat_at = Instant::now() + interval;
+
         if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.into_iter();
             self.assigned = topics.flat_map(|topic| topic.partitions).collect();
@@ -270,145 +335,179 @@ impl ShareConsumer {
     /// Looks up the leaders of the assigned partitions. Heartbeat responses do not report leader
     /// changes.
     async fn find_leaders(&mut self) -> Result<(), ClientError> {
-        let mut current = BTreeMap::new();
+        let mut new_leaders = BTreeMap::new();
         if !self.assigned.is_empty() {
             let topic = self.client.topic(&self.topic).await?;
             self.topic_id = topic.id;
-            let partitions = topic.partitions.iter();
-            let assigned = partitions.filter(|partition| self.assigned.contains(&partition.index));
-            current = assigned
+            new_leaders = topic
+                .partitions
+                .iter()
+                .filter(|partition| self.assigned.contains(&partition.index))
                 .filter_map(|partition| Some((partition.index, partition.leader?)))
                 .collect();
         }
+
         // No later request can carry the acknowledgements of a partition that was revoked or has
         // another leader.
-        for (index, leader) in self.partitions.clone() {
-            if current.get(&index) != Some(&leader) && self.acknowledged.contains_key(&index) {
-                self.sessions.remove(&leader);
-                let sent = self
-                    .acknowledged
-                    .keys()
-                    .filter(|index| self.partitions.get(index) == Some(&leader));
-                let sent: Vec<i32> = sent.copied().collect();
-                if let Err(error) = self.close_session(leader).await {
-                    for index in sent {
-                        self.fail_acknowledgements(index, api_error(&error));
-                    }
-                }
+        for (index, leader) in self.leaders.clone() {
+            let has_moved = new_leaders.get(&index) != Some(&leader);
+            if has_moved && self.acknowledged.contains_key(&index) {
+                self.close_session_early(leader).await;
             }
         }
-        self.partitions = current;
-        let leaders: BTreeSet<i32> = self.partitions.values().copied().collect();
+
+        self.leaders = new_leaders;
+        let leaders: BTreeSet<i32> = self.leaders.values().copied().collect();
         self.sessions.retain(|leader, _| leaders.contains(leader));
         Ok(())
     }
 
-    fn take_acknowledged(&mut self, leader: i32) -> BTreeMap<i32, Acknowledged> {
-        let is_led = |partition: &i32| self.partitions.get(partition) == Some(&leader);
-        let (mut taken, left): (BTreeMap<i32, Acknowledged>, _) =
-            std::mem::take(&mut self.acknowledged)
-                .into_iter()
-                .partition(|(partition, _)| is_led(partition));
-        self.acknowledged = left;
+    /// Closes a share session while the consumer keeps running. A failure is recorded for each
+    /// partition whose acknowledgements the request carried.
+    async fn close_session_early(&mut self, leader: i32) {
+        self.sessions.remove(&leader);
+
+        let sent: Vec<i32> = self
+            .acknowledged
+            .keys()
+            .copied()
+            .filter(|index| self.leaders.get(index) == Some(&leader))
+            .collect();
+        if let Err(error) = self.close_session(leader).await {
+            for index in sent {
+                self.fail_acknowledgements(index, api_error(&error));
+            }
+        }
+    }
+
+    /// Removes the pending acknowledgements for one leader, and returns them in the order of their
+    /// offsets.
+    fn take_acknowledged(&mut self, leader: i32) -> BTreeMap<i32, Vec<AcknowledgedRange>> {
+        let (mut taken, remaining): (BTreeMap<_, _>, _) = std::mem::take(&mut self.acknowledged)
+            .into_iter()
+            .partition(|(index, _)| self.leaders.get(index) == Some(&leader));
+        self.acknowledged = remaining;
+
         taken.values_mut().for_each(sort_and_merge);
         taken
     }
 
     /// Sends a request to each leader, and waits for all responses.
     async fn fetch(&mut self, wait: Duration) -> Result<(), ClientError> {
-        let leaders: BTreeSet<i32> = self.partitions.values().copied().collect();
+        let leaders: BTreeSet<i32> = self.leaders.values().copied().collect();
         if leaders.is_empty() {
             sleep(wait.min(RETRY_BACKOFF)).await;
             return Ok(());
         }
-        let requests: Vec<_> = leaders
-            .into_iter()
-            .map(|leader| (leader, self.request(leader, wait)))
-            .collect();
+
+        let mut requests = Vec::with_capacity(leaders.len());
+        for leader in leaders {
+            requests.push((leader, self.next_request(leader, wait)));
+        }
+
         let limit = self.client.settings().request_timeout + wait;
-        let client = self.client.clone();
         let mut calls = Vec::new();
         for (leader, request) in &requests {
-            calls.push(client.broker_within(*leader, request, limit));
+            calls.push(self.client.broker_within(*leader, request, limit));
         }
         let responses = join_all(calls).await;
+
         // Process all responses even if one has an error, because the brokers have already acquired
         // their records.
         let mut result = Ok(());
-        for (&(leader, ref request), response) in requests.iter().zip(responses) {
+        for ((leader, request), response) in requests.iter().zip(responses) {
             let checked = response.and_then(|response| {
                 check(response.error_code, response.error_message.as_ref())?;
                 Ok(response)
             });
-            match checked {
-                Ok(response) => {
-                    self.sessions.entry(leader).or_default().epoch += 1;
-                    for data in response
-                        .responses
-                        .into_iter()
-                        .flat_map(|topic| topic.partitions)
-                    {
-                        result = result.and(self.accept_partition(leader, data));
-                    }
-                }
-                // Drop the share session, so that the next request opens a new one.
-                Err(error) => {
-                    self.sessions.remove(&leader);
-                    let sent = request.topics.iter().flat_map(|topic| &topic.partitions);
-                    for partition in
-                        sent.filter(|partition| !partition.acknowledgement_batches.is_empty())
-                    {
-                        self.fail_acknowledgements(partition.partition_index, api_error(&error));
-                    }
-                    let is_session = matches!(
-                        error.code(),
-                        Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch)
-                    );
-                    if !is_session {
-                        result = result.and(Err(error));
-                    }
-                }
+            let outcome = match checked {
+                Ok(response) => self.accept(*leader, response),
+                Err(error) => self.fetch_failed(*leader, request, error),
+            };
+            result = result.and(outcome);
+        }
+        result
+    }
+
+    /// Queues the records of all partitions in a response. Returns the first error of a partition.
+    fn accept(&mut self, leader: i32, response: ShareFetchResponse) -> Result<(), ClientError> {
+        self.sessions.entry(leader).or_default().epoch += 1;
+
+        let mut result = Ok(());
+        for topic in response.responses {
+            for data in topic.partitions {
+                let accepted = self.accept_partition(leader, data);
+                result = result.and(accepted);
             }
         }
         result
     }
 
-    fn request(&mut self, leader: i32, wait: Duration) -> ShareFetchRequest {
+    /// Drops the share session after a failed request, so that the next request opens a new one.
+    /// Returns the error unless a new session resolves it.
+    fn fetch_failed(
+        &mut self,
+        leader: i32,
+        request: &ShareFetchRequest,
+        error: ClientError,
+    ) -> Result<(), ClientError> {
+        self.sessions.remove(&leader);
+
+        for partition in request.topics.iter().flat_map(|topic| &topic.partitions) {
+            if !partition.acknowledgement_batches.is_empty() {
+                self.fail_acknowledgements(partition.partition_index, api_error(&error));
+            }
+        }
+
+        match error.code() {
+            Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) => Ok(()),
+            _ => Err(error),
+        }
+    }
+
+    /// Builds the next request for a leader. Moves the pending acknowledgements into it, and
+    /// updates the partitions of the share session.
+    fn next_request(&mut self, leader: i32, wait: Duration) -> ShareFetchRequest {
         let mut acknowledged = self.take_acknowledged(leader);
-        let led = self.partitions.iter().filter(|(_, of)| **of == leader);
-        let led: BTreeSet<i32> = led.map(|(index, _)| *index).collect();
+        let indexes: BTreeSet<i32> = self
+            .leaders
+            .iter()
+            .filter(|(_, partition_leader)| **partition_leader == leader)
+            .map(|(index, _)| *index)
+            .collect();
+
         let session = self.sessions.entry(leader).or_default();
         let epoch = session.epoch;
-        let forgotten: Vec<i32> = session.partitions.difference(&led).copied().collect();
-        session.partitions.clone_from(&led);
+        let forgotten: Vec<i32> = session.partitions.difference(&indexes).copied().collect();
+        session.partitions.clone_from(&indexes);
+
         // A new session cannot acknowledge records of an earlier one.
         if epoch == JOIN {
             for index in std::mem::take(&mut acknowledged).into_keys() {
-                self.fail_acknowledgements(
-                    index,
-                    ApiError::new(ErrorCode::ShareSessionNotFound, None),
-                );
+                let error = ApiError::new(ErrorCode::ShareSessionNotFound, None);
+                self.fail_acknowledgements(index, error);
             }
         }
-        let partitions = led.iter().map(|index| {
-            let batches = acknowledged.remove(index).unwrap_or_default();
-            let batches = batches.into_iter().map(|(first, last, how)| {
-                AcknowledgementBatch::default()
-                    .with_first_offset(first)
-                    .with_last_offset(last)
-                    .with_acknowledge_types(vec![how as i8])
-            });
+
+        let partitions = indexes.iter().map(|index| {
+            let ranges = acknowledged.remove(index).unwrap_or_default();
+            let batches = ranges.into_iter().map(AcknowledgedRange::for_share_fetch);
             FetchPartition::default()
                 .with_partition_index(*index)
                 .with_acknowledgement_batches(batches.collect())
         });
-        let topic = FetchTopic::default().with_topic_id(self.topic_id);
-        let forgotten = Some(forgotten).filter(|partitions| !partitions.is_empty());
-        let forgotten = forgotten.map(|partitions| {
-            ForgottenTopic::default()
+        let topic = FetchTopic::default()
+            .with_topic_id(self.topic_id)
+            .with_partitions(partitions.collect());
+
+        let mut forgotten_topics = Vec::new();
+        if !forgotten.is_empty() {
+            let topic = ForgottenTopic::default()
                 .with_topic_id(self.topic_id)
-                .with_partitions(partitions)
-        });
+                .with_partitions(forgotten);
+            forgotten_topics.push(topic);
+        }
+
         ShareFetchRequest::default()
             .with_group_id(Some(GroupId(text(&*self.group))))
             .with_member_id(Some(text(&*self.member_id)))
@@ -418,23 +517,25 @@ impl ShareConsumer {
             .with_max_bytes(self.response_bytes)
             .with_max_records(RECORDS_MAX)
             .with_batch_size(RECORDS_MAX)
-            .with_topics(vec![topic.with_partitions(partitions.collect())])
-            .with_forgotten_topics_data(forgotten.into_iter().collect())
+            .with_topics(vec![topic])
+            .with_forgotten_topics_data(forgotten_topics)
     }
 
     /// Queues the acquired records of a partition; the batches may also contain records that were
     /// not acquired. Acquired offsets without a record, such as transaction markers, are
     /// acknowledged as gaps.
     fn accept_partition(&mut self, leader: i32, data: PartitionData) -> Result<(), ClientError> {
-        if let Err(error) = check(
+        let index = data.partition_index;
+        let acknowledge_result = check(
             data.acknowledge_error_code,
             data.acknowledge_error_message.as_ref(),
-        ) {
-            self.fail_acknowledgements(data.partition_index, error);
+        );
+        if let Err(error) = acknowledge_result {
+            self.fail_acknowledgements(index, error);
         }
         check(data.error_code, data.error_message.as_ref())?;
-        let (index, acquired) = (data.partition_index, data.acquired_records);
-        let Some(first) = acquired.first().map(|range| range.first_offset) else {
+
+        let Some(first_range) = data.acquired_records.first() else {
             return Ok(());
         };
         let partition = TopicPartition::new(&*self.topic, index);
@@ -442,7 +543,7 @@ impl ShareConsumer {
         let mut fetched = FetchedRecords::new(
             leader,
             partition.clone(),
-            first,
+            first_range.first_offset,
             None,
             Isolation::ReadUncommitted,
             batches,
@@ -452,49 +553,57 @@ impl ShareConsumer {
                 .next_record()
                 .map_err(|source| fetched.invalid(source))
         };
+
+        // The ranges and the records are both sorted by offset, so one pass over them suffices.
         let mut next = next_record()?;
-        for range in acquired {
-            let mut expected = range.first_offset;
+        for range in data.acquired_records {
+            let mut expected_offset = range.first_offset;
             while let Some((record, batch)) =
                 next.take_if(|(record, _)| record.offset <= range.last_offset)
             {
-                if record.offset >= expected {
-                    self.add_gap(index, expected, record.offset - 1);
-                    expected = record.offset + 1;
-                    let partition = partition.clone();
+                let is_acquired = record.offset >= expected_offset;
+                if is_acquired {
+                    self.acknowledge_gap(index, expected_offset, record.offset - 1);
+                    expected_offset = record.offset + 1;
+
+                    let record = ConsumedRecord {
+                        partition: partition.clone(),
+                        record,
+                        batch,
+                    };
                     self.ready.push_back(SharedRecord {
-                        record: ConsumedRecord {
-                            partition,
-                            record,
-                            batch,
-                        },
+                        record,
                         delivery_count: range.delivery_count,
                     });
                 }
                 next = next_record()?;
             }
-            self.add_gap(index, expected, range.last_offset);
+            self.acknowledge_gap(index, expected_offset, range.last_offset);
         }
         Ok(())
     }
 
-    fn add_gap(&mut self, partition: i32, first: i64, last: i64) {
-        if first <= last {
-            self.add(partition, first, last, Acknowledgement::Gap);
+    /// Acknowledges offsets that have no record. Does nothing for an empty range.
+    fn acknowledge_gap(&mut self, partition: i32, first_offset: i64, last_offset: i64) {
+        if first_offset <= last_offset {
+            self.acknowledge_range(partition, first_offset, last_offset, Acknowledgement::Gap);
         }
     }
 }
 
 /// Sorts ranges by offset, as brokers require, and merges those that touch or overlap. If a record
 /// was acknowledged twice, the first acknowledgement applies.
-fn sort_and_merge(ranges: &mut Acknowledged) {
-    ranges.sort_by_key(|(first, _, _)| *first);
-    ranges.dedup_by(|(first, last, how), (_, end, previous)| {
-        *first = (*first).max(*end + 1);
-        if how == previous && *first == *end + 1 {
-            *end = (*end).max(*last);
+fn sort_and_merge(ranges: &mut Vec<AcknowledgedRange>) {
+    ranges.sort_by_key(|range| range.first_offset);
+    ranges.dedup_by(|range, previous| {
+        let after_previous = previous.last_offset + 1;
+        range.first_offset = range.first_offset.max(after_previous);
+        if range.how == previous.how && range.first_offset == after_previous {
+            previous.last_offset = previous.last_offset.max(range.last_offset);
         }
-        *last <= *end
+
+        // Remove the range if the previous one now covers it.
+        range.last_offset <= previous.last_offset
     });
 }
 
@@ -515,13 +624,19 @@ mod tests {
     #[test]
     fn acknowledgements_are_sorted_by_offset() {
         let mut consumer = consumer();
-        consumer.partitions.insert(0, 1);
+        consumer.leaders.insert(0, 1);
         for (offset, how) in [(2, Gap), (3, Accept), (1, Accept), (0, Accept), (3, Reject)] {
-            consumer.add(0, offset, offset, how);
+            consumer.acknowledge_range(0, offset, offset, how);
         }
+
+        let range = |first_offset, last_offset, how| AcknowledgedRange {
+            first_offset,
+            last_offset,
+            how,
+        };
         assert_eq!(
             consumer.take_acknowledged(1)[&0],
-            [(0, 1, Accept), (2, 2, Gap), (3, 3, Accept)]
+            [range(0, 1, Accept), range(2, 2, Gap), range(3, 3, Accept)]
         );
     }
 
@@ -530,9 +645,11 @@ mod tests {
         let mut consumer = consumer();
         let data = PartitionData::default()
             .with_acknowledge_error_code(ErrorCode::InvalidRecordState.code());
+
         consumer
             .accept_partition(1, data)
             .expect("the fetch has succeeded");
+
         assert_eq!(
             consumer.take_acknowledgement_errors()[&0].code,
             ErrorCode::InvalidRecordState

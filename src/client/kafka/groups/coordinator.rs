@@ -45,8 +45,11 @@ impl Client {
     ) -> Result<Vec<CoordinatedGroup>, ClientError> {
         self.retry(|| async {
             match self.groups_of_coordinator_once(node, is_wanted).await {
+                // An error without a code, such as a failed connection, becomes the inner error,
+                // which is not retried.
                 Err(error) if error.code().is_none() => Ok(Err(error)),
-                result => result.map(Ok),
+                Err(error) => Err(error),
+                Ok(groups) => Ok(Ok(groups)),
             }
         })
         .await?
@@ -60,9 +63,11 @@ impl Client {
         let mut listed = self.list_groups_on(node.id).await?;
         listed.retain(|group| is_wanted(&group.id));
         let mut described = self.describe_listed_groups(node, &listed).await?;
+
         // Only groups that the user may describe are requested, because one denied group fails the
         // whole OffsetFetch call.
-        let (mut share_ids, mut other_ids) = (Vec::new(), Vec::new());
+        let mut share_ids = Vec::new();
+        let mut other_ids = Vec::new();
         for group in described.values().flatten() {
             match group.kind {
                 GroupKind::Share => share_ids.push(group.id.clone()),
@@ -73,12 +78,19 @@ impl Client {
             self.share_offsets_on(node.id, &share_ids),
             self.committed_offsets_on(node.id, &other_ids),
         )?;
+
         let mut details = |id: &str| -> Result<(Group, GroupOffsets), ApiError> {
             let missing = || ApiError::new(ErrorCode::GroupIdNotFound, None);
             let group = described.remove(id).ok_or_else(missing)??;
             let offsets = match group.kind {
-                GroupKind::Share => GroupOffsets::Share(share.remove(id).ok_or_else(missing)??),
-                _ => GroupOffsets::Committed(committed.remove(id).ok_or_else(missing)?),
+                GroupKind::Share => {
+                    let offsets = share.remove(id).ok_or_else(missing)??;
+                    GroupOffsets::Share(offsets)
+                }
+                _ => {
+                    let offsets = committed.remove(id).ok_or_else(missing)?;
+                    GroupOffsets::Committed(offsets)
+                }
             };
             Ok((group, offsets))
         };
@@ -101,6 +113,7 @@ impl Client {
             let kind = group.kind.unwrap_or(GroupKind::Classic);
             ids_by_kind.entry(kind).or_default().push(group.id.clone());
         }
+
         let mut described = GroupResults::new();
         for (kind, ids) in ids_by_kind {
             let groups = match kind {

@@ -32,6 +32,7 @@ pub use share::ShareOffset;
 /// Result for each group of a request.
 pub type GroupResults<T> = BTreeMap<String, Result<T, ApiError>>;
 
+/// Type of a group, which determines its rebalance protocol and the API that describes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupKind {
     Classic,
@@ -40,6 +41,7 @@ pub enum GroupKind {
     Streams,
 }
 
+/// State of a group. Each type of group uses only some of the states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
     Unknown,
@@ -67,6 +69,7 @@ pub struct ListedGroup {
     pub state: Option<GroupState>,
 }
 
+/// Description of a group of any type.
 #[derive(Clone, Debug)]
 pub struct Group {
     pub id: String,
@@ -132,15 +135,18 @@ impl GroupState {
     ];
 
     pub fn name(self) -> &'static str {
-        let row = Self::NAMES.iter().find(|(state, _)| *state == self);
-        row.map_or("Unknown", |(_, name)| name)
+        Self::NAMES
+            .iter()
+            .find(|(state, _)| *state == self)
+            .map_or("Unknown", |(_, name)| name)
     }
 
     /// Parses a state name, ignoring case. Unknown names become [`GroupState::Unknown`].
     pub fn parse(name: &str) -> Self {
-        let mut rows = Self::NAMES.iter();
-        let row = rows.find(|(_, known)| known.eq_ignore_ascii_case(name));
-        row.map_or(Self::Unknown, |(state, _)| *state)
+        Self::NAMES
+            .iter()
+            .find(|(_, state_name)| state_name.eq_ignore_ascii_case(name))
+            .map_or(Self::Unknown, |(state, _)| *state)
     }
 
     /// Returns whether the group has no members, so that its offsets can be changed.
@@ -155,8 +161,9 @@ impl Client {
         self.retry(|| async {
             let cluster = self.refresh().await?;
             let request = ListGroupsRequest::default();
-            let responses =
-                try_join_all(cluster.nodes.keys().map(|id| self.broker(*id, &request))).await?;
+            let calls = cluster.nodes.keys().map(|id| self.broker(*id, &request));
+            let responses = try_join_all(calls).await?;
+
             // Deduplicate by id: two brokers can list the same group if its coordinator has just
             // changed.
             let mut groups = BTreeMap::new();
@@ -177,28 +184,42 @@ impl Client {
         self.retry(|| async {
             let mut groups = BTreeMap::new();
             for (node, ids) in self.coordinators(ids).await? {
-                let mut described = self.describe_consumer_groups(&node, &ids).await?;
-                let is_found = |id: &String| {
-                    let result = described.get(id);
-                    result
-                        .is_some_and(|group| group.as_ref().err().is_none_or(|e| !is_other_type(e)))
-                };
-                let (_, rest): (Vec<String>, Vec<String>) = ids.iter().cloned().partition(is_found);
-                for (id, group) in self.describe_classic_groups(&node, &rest).await? {
-                    // If neither API finds the group, keep the error of ConsumerGroupDescribe,
-                    // which is more specific.
-                    let is_missing = group.as_ref().is_err_and(is_other_type);
-                    if !(is_missing && described.contains_key(&id)) {
-                        described.insert(id, group);
-                    }
-                }
-                groups.extend(described);
+                groups.extend(self.describe_groups_on(&node, &ids).await?);
             }
             Ok(groups)
         })
         .await
     }
 
+    /// Describes groups of one coordinator whose types are unknown: first as consumer groups, and
+    /// the remaining ones as classic groups.
+    async fn describe_groups_on(
+        &self,
+        node: &Node,
+        ids: &[String],
+    ) -> Result<GroupResults<Group>, ClientError> {
+        let mut described = self.describe_consumer_groups(node, ids).await?;
+
+        let may_be_classic = |id: &&String| match described.get(*id) {
+            Some(Ok(_)) => false,
+            Some(Err(error)) => is_other_type(error),
+            None => true,
+        };
+        let remaining: Vec<String> = ids.iter().filter(may_be_classic).cloned().collect();
+
+        for (id, group) in self.describe_classic_groups(node, &remaining).await? {
+            // If neither API finds the group, keep the error of ConsumerGroupDescribe,
+            // which is more specific.
+            let is_missing = group.as_ref().is_err_and(is_other_type);
+            if is_missing && described.contains_key(&id) {
+                continue;
+            }
+            described.insert(id, group);
+        }
+        Ok(described)
+    }
+
+    /// Sends ConsumerGroupDescribe to one coordinator. The result is empty if it lacks the API.
     async fn describe_consumer_groups(
         &self,
         node: &Node,
@@ -211,16 +232,17 @@ impl Client {
             }
             response => response?,
         };
+
         let mut groups = BTreeMap::new();
         for group in response.groups {
-            let result = check(group.error_code, group.error_message.as_ref());
+            let result = keep_permanent(check(group.error_code, group.error_message.as_ref()))?;
             let id = group.group_id.to_string();
-            let group = keep_permanent(result)?.map(|()| consumer::group(group, node));
-            groups.insert(id, group);
+            groups.insert(id, result.map(|()| consumer::group(group, node)));
         }
         Ok(groups)
     }
 
+    /// Sends DescribeGroups to one coordinator.
     async fn describe_classic_groups(
         &self,
         node: &Node,
@@ -230,12 +252,12 @@ impl Client {
         if ids.is_empty() {
             return Ok(groups);
         }
+
         let request = DescribeGroupsRequest::default().with_groups(group_ids(ids));
         for group in self.broker(node.id, &request).await?.groups {
-            let result = check(group.error_code, group.error_message.as_ref());
+            let result = keep_permanent(check(group.error_code, group.error_message.as_ref()))?;
             let id = group.group_id.to_string();
-            let group = keep_permanent(result)?.map(|()| classic::group(group, node));
-            groups.insert(id, group);
+            groups.insert(id, result.map(|()| classic::group(group, node)));
         }
         Ok(groups)
     }
@@ -263,23 +285,21 @@ impl Client {
         members: &[&GroupMember],
     ) -> Result<(), ClientError> {
         let members = members.iter().map(|member| {
+            let identity = MemberIdentity::default();
             // Static members are identified by their instance id.
-            let instance_id = member.instance_id.as_deref().map(text);
-            let id = if instance_id.is_some() {
-                text("")
-            } else {
-                text(member.id.as_str())
-            };
-            MemberIdentity::default()
-                .with_member_id(id)
-                .with_group_instance_id(instance_id)
+            match &member.instance_id {
+                Some(instance_id) => identity.with_group_instance_id(Some(text(instance_id))),
+                None => identity.with_member_id(text(&member.id)),
+            }
         });
         let request = LeaveGroupRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_members(members.collect());
+
         self.retry(|| async {
             let response = self.group_coordinator(group, &request).await?;
             check(response.error_code, None)?;
+
             for member in response.members {
                 match check(member.error_code, None) {
                     // The member has left in the meantime.
@@ -304,32 +324,38 @@ impl Client {
 
     /// Returns the coordinators of the groups, each with its groups.
     async fn coordinators(&self, ids: &[&str]) -> Result<Vec<(Node, Vec<String>)>, ClientError> {
-        let found = ids
+        let lookups = ids
             .iter()
             .map(|id| self.coordinator(CoordinatorKind::Group, id));
-        let found = try_join_all(found).await?;
-        let mut coordinators: BTreeMap<i32, Vec<String>> = BTreeMap::new();
-        for (coordinator, id) in found.into_iter().zip(ids) {
-            coordinators
+        let coordinators = try_join_all(lookups).await?;
+
+        let mut ids_by_coordinator: BTreeMap<i32, Vec<String>> = BTreeMap::new();
+        for (coordinator, id) in coordinators.into_iter().zip(ids) {
+            ids_by_coordinator
                 .entry(coordinator)
                 .or_default()
                 .push((*id).to_owned());
         }
+
         let mut nodes = Vec::new();
-        for (id, ids) in coordinators {
-            nodes.push((self.node(id).await?, ids));
+        for (coordinator, ids) in ids_by_coordinator {
+            let node = self.node(coordinator).await?;
+            nodes.push((node, ids));
         }
         Ok(nodes)
     }
 }
 
 fn listed_group(group: list_groups_response::ListedGroup) -> ListedGroup {
-    let state = Some(group.group_state).filter(|state| !state.is_empty());
+    let state = match &*group.group_state {
+        "" => None,
+        name => Some(GroupState::parse(name)),
+    };
     ListedGroup {
         id: group.group_id.to_string(),
         kind: GroupKind::parse(&group.group_type),
         protocol: group.protocol_type.to_string(),
-        state: state.map(|state| GroupState::parse(&state)),
+        state,
     }
 }
 
@@ -346,7 +372,7 @@ fn is_other_type(error: &ApiError) -> bool {
 /// request is retried. Any other error remains the result of the group.
 fn keep_permanent<T>(result: Result<T, ApiError>) -> Result<Result<T, ApiError>, ClientError> {
     match result {
-        Err(error) if ClientError::from(error.clone()).is_temporary() => Err(error.into()),
+        Err(error) if error.is_temporary() => Err(error.into()),
         result => Ok(result),
     }
 }
@@ -362,6 +388,7 @@ mod consumer {
     };
 
     use super::{Group, GroupKind, GroupMember, GroupState, Node, TopicPartition};
+    use crate::non_negative;
     use crate::partitions::topic_partitions;
 
     /// `member_type` of members that use the consumer protocol. The field is -1 if the broker is
@@ -391,15 +418,16 @@ mod consumer {
             epoch: Some(member.member_epoch),
             assignment: partitions(member.assignment),
             target: Some(partitions(member.target_assignment)),
-            is_upgraded: (member.member_type >= 0).then_some(member.member_type == CONSUMER_MEMBER),
+            is_upgraded: non_negative(member.member_type).map(|kind| kind == CONSUMER_MEMBER),
         }
     }
 
     fn partitions(assignment: Assignment) -> Vec<TopicPartition> {
-        let topics = assignment.topic_partitions.iter();
-        let partitions =
-            topics.flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions));
-        partitions.collect()
+        assignment
+            .topic_partitions
+            .iter()
+            .flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions))
+            .collect()
     }
 }
 
@@ -431,7 +459,11 @@ mod classic {
     pub fn group(group: DescribedGroup, node: &Node) -> Group {
         // Other protocol types, such as Kafka Connect's, use different assignment formats.
         let is_consumer = &*group.protocol_type == "consumer";
-        let members = group.members.into_iter();
+        let members = group
+            .members
+            .into_iter()
+            .map(|described| member(described, is_consumer));
+
         Group {
             id: group.group_id.to_string(),
             kind: GroupKind::Classic,
@@ -441,19 +473,24 @@ mod classic {
             coordinator: node.clone(),
             epoch: None,
             assignment_epoch: None,
-            members: members.map(|listed| member(listed, is_consumer)).collect(),
+            members: members.collect(),
         }
     }
 
     fn member(member: DescribedGroupMember, is_consumer: bool) -> GroupMember {
-        let assignment = is_consumer.then(|| partitions(&member.member_assignment));
+        let assignment = if is_consumer {
+            // A member has no assignment before the first rebalance ends.
+            partitions(&member.member_assignment).unwrap_or_default()
+        } else {
+            Vec::new()
+        };
+
         GroupMember {
             id: member.member_id.to_string(),
             instance_id: member.group_instance_id.map(|id| id.to_string()),
             client_id: member.client_id.to_string(),
             host: member.client_host.to_string(),
-            // A member has no assignment before the first rebalance ends.
-            assignment: assignment.and_then(Result::ok).unwrap_or_default(),
+            assignment,
             ..GroupMember::default()
         }
     }
@@ -463,9 +500,11 @@ mod classic {
         // Newer versions only append fields, so they can be decoded as the latest known version.
         let version = reader.i16()?.min(Assignment::VERSION_MAX);
         let assignment = Assignment::decode(&mut reader, version)?;
-        let topics = assignment.assigned_partitions.iter();
-        let partitions =
-            topics.flat_map(|assigned| topic_partitions(&assigned.topic, &assigned.partitions));
+
+        let partitions = assignment
+            .assigned_partitions
+            .iter()
+            .flat_map(|topic| topic_partitions(&topic.topic, &topic.partitions));
         Ok(partitions.collect())
     }
 }

@@ -21,7 +21,7 @@ use ottla_wire::{PeerRequest, WireError};
 
 use super::group_ids;
 use crate::partitions::{by_topic, in_topic, indexes_by_topic};
-use crate::{Client, ClientError, PartitionResults, check, text};
+use crate::{ApiError, Client, ClientError, PartitionResults, check, non_negative, text};
 
 /// First version of OffsetFetch that accepts several groups.
 const GROUPS_SINCE: i16 = 8;
@@ -39,14 +39,14 @@ pub struct OffsetAndEpoch {
 impl OffsetAndEpoch {
     /// A negative `leader_epoch` means that the epoch is unknown.
     pub fn new(offset: i64, leader_epoch: i32) -> Self {
-        let leader_epoch = Some(leader_epoch).filter(|epoch| *epoch >= 0);
         Self {
             offset,
-            leader_epoch,
+            leader_epoch: non_negative(leader_epoch),
         }
     }
 }
 
+/// Offsets of one group.
 pub type CommittedOffsets = BTreeMap<TopicPartition, OffsetAndEpoch>;
 
 impl Client {
@@ -80,9 +80,11 @@ impl Client {
         if ids.is_empty() {
             return Ok(BTreeMap::new());
         }
+
         let mut fetched = Vec::new();
         match self.broker(coordinator, &FetchOffsets::all(ids)).await {
             Ok(response) => fetched.extend(fetched_offsets(response, ids)?),
+            // A request for several groups cannot be encoded for a broker that is too old.
             Err(ClientError::Peer(PeerError::Wire { .. })) if ids.len() > 1 => {
                 for id in ids {
                     let group = std::slice::from_ref(id);
@@ -92,12 +94,11 @@ impl Client {
             }
             Err(error) => return Err(error),
         }
-        let offsets = fetched.into_iter().map(|(group, offsets)| {
-            let known = offsets.into_iter();
-            let known = known.filter_map(|(partition, offset)| Some((partition, offset.ok()??)));
-            (group, known.collect())
-        });
-        Ok(offsets.collect())
+
+        let by_group = fetched
+            .into_iter()
+            .map(|(group, offsets)| (group, only_committed(offsets)));
+        Ok(by_group.collect())
     }
 
     /// Sets committed offsets. The coordinator only accepts them while the group has no members.
@@ -109,11 +110,12 @@ impl Client {
         if offsets.is_empty() {
             return Ok(());
         }
-        let offsets = offsets.iter();
-        let request = commit_request(
-            group,
-            offsets.map(|(partition, offset)| (partition, OffsetAndEpoch::new(*offset, -1))),
-        );
+
+        let offsets = offsets
+            .iter()
+            .map(|(partition, offset)| (partition, OffsetAndEpoch::new(*offset, -1)));
+        let request = commit_request(group, offsets);
+
         self.retry(|| async {
             let response = self.group_coordinator(group, &request).await?;
             for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
@@ -130,12 +132,12 @@ impl Client {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<PartitionResults<()>, ClientError> {
-        let topics = by_topic(partitions.iter().map(|partition| {
-            let deleted =
+        let entries = partitions.iter().map(|partition| {
+            let entry =
                 OffsetDeleteRequestPartition::default().with_partition_index(partition.partition);
-            (partition, deleted)
-        }));
-        let topics = topics.map(|(name, partitions)| {
+            (partition, entry)
+        });
+        let topics = by_topic(entries).map(|(name, partitions)| {
             OffsetDeleteRequestTopic::default()
                 .with_name(name)
                 .with_partitions(partitions)
@@ -143,9 +145,11 @@ impl Client {
         let request = OffsetDeleteRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.collect());
+
         self.retry(|| async {
             let response = self.group_coordinator(group, &request).await?;
             check(response.error_code, None)?;
+
             let results = response.topics.into_iter().flat_map(|topic| {
                 in_topic(&topic.name, topic.partitions, |partition| {
                     (partition.partition_index, check(partition.error_code, None))
@@ -162,19 +166,20 @@ pub(crate) fn commit_request<'a>(
     group: &str,
     offsets: impl Iterator<Item = (&'a TopicPartition, OffsetAndEpoch)>,
 ) -> OffsetCommitRequest {
-    let topics = by_topic(offsets.map(|(partition, committed)| {
-        let committed = OffsetCommitRequestPartition::default()
+    let entries = offsets.map(|(partition, committed)| {
+        let entry = OffsetCommitRequestPartition::default()
             .with_partition_index(partition.partition)
             .with_committed_offset(committed.offset)
             .with_committed_leader_epoch(committed.leader_epoch.unwrap_or(-1))
             .with_committed_metadata(Some(text("")));
-        (partition, committed)
-    }));
-    let topics = topics.map(|(name, partitions)| {
+        (partition, entry)
+    });
+    let topics = by_topic(entries).map(|(name, partitions)| {
         OffsetCommitRequestTopic::default()
             .with_name(name)
             .with_partitions(partitions)
     });
+
     OffsetCommitRequest::default()
         .with_group_id(GroupId(text(group)))
         .with_topics(topics.collect())
@@ -197,6 +202,51 @@ impl<'a> FetchOffsets<'a> {
             member: None,
         }
     }
+
+    /// Builds the request for the versions that have the group in top-level fields.
+    fn single_group_request(&self) -> Result<OffsetFetchRequest, WireError> {
+        let [group] = self.groups else {
+            let problem = "the broker only accepts one group";
+            return Err(WireError::Unencodable(problem.to_owned()));
+        };
+
+        let topic = |(name, indexes)| {
+            OffsetFetchRequestTopic::default()
+                .with_name(name)
+                .with_partition_indexes(indexes)
+        };
+        let topics = self
+            .partitions
+            .map(|partitions| indexes_by_topic(partitions).map(topic).collect());
+        Ok(OffsetFetchRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_topics(topics))
+    }
+
+    /// Builds the request for the versions that have a list of groups.
+    fn group_list_request(&self, version: i16) -> OffsetFetchRequest {
+        let topic = |(name, indexes)| {
+            OffsetFetchRequestTopics::default()
+                .with_name(name)
+                .with_partition_indexes(indexes)
+        };
+        let topics = self
+            .partitions
+            .map(|partitions| indexes_by_topic(partitions).map(topic).collect());
+
+        let mut template = OffsetFetchRequestGroup::default().with_topics(topics);
+        if version >= MEMBERS_SINCE
+            && let Some((id, epoch)) = &self.member
+        {
+            template.member_id = Some(text(id));
+            template.member_epoch = *epoch;
+        }
+
+        let groups = group_ids(self.groups)
+            .into_iter()
+            .map(|id| template.clone().with_group_id(id));
+        OffsetFetchRequest::default().with_groups(groups.collect())
+    }
 }
 
 impl PeerRequest for FetchOffsets<'_> {
@@ -205,43 +255,16 @@ impl PeerRequest for FetchOffsets<'_> {
     type Response = OffsetFetchResponse;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
-        let groups = group_ids(self.groups);
-        let topics = self.partitions.map(indexes_by_topic);
-        // A consumer requires stable offsets: it must wait for pending transactional offset commits
-        // (KIP-447).
-        let request = OffsetFetchRequest::default().with_require_stable(topics.is_some());
-        if version < GROUPS_SINCE {
-            let [group] = &groups[..] else {
-                let problem = "the broker only accepts one group";
-                return Err(WireError::Unencodable(problem.to_owned()));
-            };
-            let topic = |(name, partitions)| {
-                OffsetFetchRequestTopic::default()
-                    .with_name(name)
-                    .with_partition_indexes(partitions)
-            };
-            return request
-                .with_group_id(group.clone())
-                .with_topics(topics.map(|topics| topics.map(topic).collect()))
-                .write_body(version, frame);
-        }
-        let topic = |(name, partitions)| {
-            OffsetFetchRequestTopics::default()
-                .with_name(name)
-                .with_partition_indexes(partitions)
+        let mut request = if version >= GROUPS_SINCE {
+            self.group_list_request(version)
+        } else {
+            self.single_group_request()?
         };
-        let mut fetched = OffsetFetchRequestGroup::default()
-            .with_topics(topics.map(|topics| topics.map(topic).collect()));
-        if let Some((id, epoch)) = self.member.as_ref().filter(|_| version >= MEMBERS_SINCE) {
-            fetched.member_id = Some(text(id));
-            fetched.member_epoch = *epoch;
-        }
-        let groups = groups
-            .into_iter()
-            .map(|id| fetched.clone().with_group_id(id));
-        request
-            .with_groups(groups.collect())
-            .write_body(version, frame)
+
+        // Only a consumer names its partitions. It requires stable offsets: it must wait for
+        // pending transactional offset commits (KIP-447).
+        request.require_stable = self.partitions.is_some();
+        request.write_body(version, frame)
     }
 }
 
@@ -255,29 +278,58 @@ pub(crate) fn fetched_offsets(
     groups: &[String],
 ) -> Result<Vec<(String, FetchedOffsets)>, ClientError> {
     check(response.error_code, None)?;
-    let committed = |error_code, offset, leader_epoch| {
-        let committed = Some(OffsetAndEpoch::new(offset, leader_epoch)).filter(|_| offset >= 0);
-        check(error_code, None).map(|()| committed)
-    };
+
+    // Older versions have the topics at the top level, with the same fields but other types.
     if response.groups.is_empty() {
         let offsets = response.topics.into_iter().flat_map(|topic| {
-            in_topic(&topic.name, topic.partitions, |p| {
-                let offset = committed(p.error_code, p.committed_offset, p.committed_leader_epoch);
-                (p.partition_index, offset)
+            in_topic(&topic.name, topic.partitions, |partition| {
+                let offset = fetched_offset(
+                    partition.error_code,
+                    partition.committed_offset,
+                    partition.committed_leader_epoch,
+                );
+                (partition.partition_index, offset)
             })
         });
         let group = groups.first().cloned().unwrap_or_default();
         return Ok(vec![(group, offsets.collect())]);
     }
-    let groups = response.groups.into_iter().map(|group| {
+
+    let mut by_group = Vec::new();
+    for group in response.groups {
         check(group.error_code, None)?;
         let offsets = group.topics.into_iter().flat_map(|topic| {
-            in_topic(&topic.name, topic.partitions, |p| {
-                let offset = committed(p.error_code, p.committed_offset, p.committed_leader_epoch);
-                (p.partition_index, offset)
+            in_topic(&topic.name, topic.partitions, |partition| {
+                let offset = fetched_offset(
+                    partition.error_code,
+                    partition.committed_offset,
+                    partition.committed_leader_epoch,
+                );
+                (partition.partition_index, offset)
             })
         });
-        Ok((group.group_id.to_string(), offsets.collect()))
-    });
-    groups.collect()
+        by_group.push((group.group_id.to_string(), offsets.collect()));
+    }
+    Ok(by_group)
+}
+
+/// Converts the fields of one partition. A negative offset means that none is committed.
+fn fetched_offset(
+    error_code: i16,
+    offset: i64,
+    leader_epoch: i32,
+) -> Result<Option<OffsetAndEpoch>, ApiError> {
+    check(error_code, None)?;
+    Ok(non_negative(offset).map(|offset| OffsetAndEpoch::new(offset, leader_epoch)))
+}
+
+/// Omits the partitions that have an error or no committed offset.
+fn only_committed(offsets: FetchedOffsets) -> CommittedOffsets {
+    offsets
+        .into_iter()
+        .filter_map(|(partition, result)| match result {
+            Ok(Some(offset)) => Some((partition, offset)),
+            Ok(None) | Err(_) => None,
+        })
+        .collect()
 }

@@ -22,6 +22,7 @@ pub enum GroupPosition {
     Time(i64),
 }
 
+/// Offset to which a group is moved in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewOffset {
     pub offset: i64,
@@ -48,44 +49,53 @@ impl Client {
         partitions: &[TopicPartition],
         committed: &CommittedOffsets,
     ) -> Result<NewOffsets, ClientError> {
-        let current = |partition: &TopicPartition| Some(committed.get(partition)?.offset);
-        let each =
-            |offset: &(dyn Fn(&TopicPartition) -> Option<i64> + Sync)| -> BTreeMap<TopicPartition, i64> {
-                let offsets = partitions.iter();
-                offsets
-                    .filter_map(|partition| Some((partition.clone(), offset(partition)?)))
-                    .collect()
-            };
-        let mut adjustment = None;
-        let found = match position {
+        let committed_offset = |partition: &TopicPartition| Some(committed.get(partition)?.offset);
+        let resolved = match position {
             GroupPosition::Earliest => self.log_offsets(partitions, OffsetSpec::Earliest).await?,
             GroupPosition::Latest => BTreeMap::new(),
-            GroupPosition::Current => each(&current),
+            GroupPosition::Current => offsets_by_partition(partitions, committed_offset),
             GroupPosition::Time(time_ms) => {
-                adjustment = Some(Adjustment::NoLaterRecord);
                 self.log_offsets(partitions, OffsetSpec::at_time(time_ms))
                     .await?
             }
             GroupPosition::Offset(offset) => {
-                return self.within_log(&each(&|_| Some(offset))).await;
+                let requested = offsets_by_partition(partitions, |_| Some(offset));
+                return self.within_log(&requested).await;
             }
             GroupPosition::ShiftBy(count) => {
-                let shifted = |partition: &_| Some(current(partition)?.saturating_add(count));
-                return self.within_log(&each(&shifted)).await;
+                let requested = offsets_by_partition(partitions, |partition| {
+                    committed_offset(partition).map(|offset| offset.saturating_add(count))
+                });
+                return self.within_log(&requested).await;
             }
         };
-        let others = partitions
+
+        // All other partitions move to the end of the log.
+        let unresolved: Vec<TopicPartition> = partitions
             .iter()
-            .filter(|partition| !found.contains_key(partition));
-        let others: Vec<TopicPartition> = others.cloned().collect();
-        let ends = self.log_offsets(&others, OffsetSpec::Latest).await?;
-        let new = |adjustment| {
-            move |(partition, offset): (TopicPartition, i64)| {
-                (partition, NewOffset { offset, adjustment })
-            }
+            .filter(|partition| !resolved.contains_key(partition))
+            .cloned()
+            .collect();
+        let ends = self.log_offsets(&unresolved, OffsetSpec::Latest).await?;
+        let adjustment = match position {
+            GroupPosition::Time(_) => Some(Adjustment::NoLaterRecord),
+            _ => None,
         };
-        let found = found.into_iter().map(new(None));
-        Ok(found.chain(ends.into_iter().map(new(adjustment))).collect())
+
+        let mut offsets = NewOffsets::new();
+        for (partition, offset) in resolved {
+            offsets.insert(
+                partition,
+                NewOffset {
+                    offset,
+                    adjustment: None,
+                },
+            );
+        }
+        for (partition, offset) in ends {
+            offsets.insert(partition, NewOffset { offset, adjustment });
+        }
+        Ok(offsets)
     }
 
     /// Clamps each offset to the range between the start and the end offset of its partition.
@@ -96,8 +106,10 @@ impl Client {
         let partitions: Vec<TopicPartition> = requested.keys().cloned().collect();
         let starts = self.log_offsets(&partitions, OffsetSpec::Earliest).await?;
         let ends = self.log_offsets(&partitions, OffsetSpec::Latest).await?;
+
         let offsets = requested.iter().filter_map(|(partition, &requested)| {
-            let (start, end) = (*starts.get(partition)?, *ends.get(partition)?);
+            let start = *starts.get(partition)?;
+            let end = *ends.get(partition)?;
             let (offset, adjustment) = if requested > end {
                 (end, Some(Adjustment::AfterEnd(requested)))
             } else if requested < start {
@@ -118,9 +130,11 @@ impl Client {
         if partitions.is_empty() {
             return Ok(BTreeMap::new());
         }
+
         let names = topic_names(partitions);
         let topics = self.retry(|| self.topics(&names)).await?;
         let topics: BTreeMap<_, _> = topics.into_iter().collect();
+
         let has_leader = |partition: &&TopicPartition| match topics.get(&*partition.topic) {
             Some(Ok(topic)) => topic.leader(partition.partition).is_ok(),
             _ => false,
@@ -137,18 +151,35 @@ impl Client {
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        let specs = partitions.iter().map(|partition| (partition.clone(), spec));
+        let specs = partitions
+            .iter()
+            .map(|partition| (partition.clone(), spec))
+            .collect();
+        let results = self
+            .lookup_offsets(&specs, Isolation::ReadUncommitted)
+            .await;
+
         let mut offsets = BTreeMap::new();
-        for (partition, found) in self
-            .lookup_offsets(&specs.collect(), Isolation::ReadUncommitted)
-            .await
-        {
-            let found = found.map_err(|error| ApiError {
+        for (partition, result) in results {
+            let found = result.map_err(|error| ApiError {
                 message: format!("{partition}: {}", error.message),
                 code: error.code,
             })?;
-            offsets.extend(found.offset.map(|offset| (partition, offset)));
+            if let Some(offset) = found.offset {
+                offsets.insert(partition, offset);
+            }
         }
         Ok(offsets)
     }
+}
+
+/// Maps each partition to its offset. Omits the partitions for which `offset` returns `None`.
+fn offsets_by_partition(
+    partitions: &[TopicPartition],
+    offset: impl Fn(&TopicPartition) -> Option<i64>,
+) -> BTreeMap<TopicPartition, i64> {
+    partitions
+        .iter()
+        .filter_map(|partition| Some((partition.clone(), offset(partition)?)))
+        .collect()
 }

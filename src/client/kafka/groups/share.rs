@@ -6,8 +6,8 @@ use bytes::BytesMut;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
-use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::delete_share_group_offsets_request as delete_request;
+use kafka_protocol::messages::describe_share_group_offsets_request as describe_request;
 use kafka_protocol::messages::share_group_describe_response::{Assignment, DescribedGroup, Member};
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest,
@@ -20,7 +20,8 @@ use ottla_wire::{PeerRequest, WireError};
 use super::{Group, GroupKind, GroupMember, GroupResults, GroupState, group_ids, keep_permanent};
 use crate::partitions::{by_topic, in_topic, topic_partitions};
 use crate::{
-    Client, ClientError, CoordinatorKind, Node, PartitionResults, TopicResults, check, text,
+    Client, ClientError, CoordinatorKind, Node, PartitionResults, TopicResults, check,
+    non_negative, text,
 };
 
 /// Position of a share group in a partition.
@@ -49,17 +50,19 @@ impl Client {
         .await
     }
 
+    /// Describes share groups that have the same coordinator.
     pub(super) async fn describe_share_groups_on(
         &self,
         node: &Node,
         ids: &[String],
     ) -> Result<GroupResults<Group>, ClientError> {
         let request = ShareGroupDescribeRequest::default().with_group_ids(group_ids(ids));
+
         let mut groups = BTreeMap::new();
         for group in self.broker(node.id, &request).await?.groups {
             let result = keep_permanent(check(group.error_code, group.error_message.as_ref()))?;
             let id = group.group_id.to_string();
-            groups.insert(id, result.map(|()| described(group, node)));
+            groups.insert(id, result.map(|()| share_group(group, node)));
         }
         Ok(groups)
     }
@@ -73,7 +76,10 @@ impl Client {
         self.retry(|| async {
             let coordinator = self.coordinator(CoordinatorKind::Group, group).await?;
             let mut groups = self.share_offsets_on(coordinator, &ids).await?;
-            Ok(groups.remove(group).transpose()?.unwrap_or_default())
+            match groups.remove(group) {
+                Some(offsets) => Ok(offsets?),
+                None => Ok(PartitionResults::new()),
+            }
         })
         .await
     }
@@ -88,25 +94,29 @@ impl Client {
         if ids.is_empty() {
             return Ok(groups);
         }
+
         let request = DescribeOffsets { groups: ids };
         for group in self.broker(coordinator, &request).await?.groups {
-            let result = check(group.error_code, group.error_message.map(text).as_ref());
+            let message = group.error_message.map(text);
+            if let Err(error) = check(group.error_code, message.as_ref()) {
+                groups.insert(group.group_id, Err(error));
+                continue;
+            }
+
             let mut offsets = BTreeMap::new();
             for topic in group.topics {
                 offsets.extend(in_topic(&topic.topic_name, topic.partitions, |partition| {
                     let offset = ShareOffset {
-                        start: Some(partition.start_offset).filter(|offset| *offset >= 0),
-                        leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
-                        lag: Some(partition.lag).filter(|lag| *lag >= 0),
+                        start: non_negative(partition.start_offset),
+                        leader_epoch: non_negative(partition.leader_epoch),
+                        lag: non_negative(partition.lag),
                     };
-                    let outcome = check(
-                        partition.error_code,
-                        partition.error_message.map(text).as_ref(),
-                    );
+                    let message = partition.error_message.map(text);
+                    let outcome = check(partition.error_code, message.as_ref());
                     (partition.partition_index, outcome.map(|()| offset))
                 }));
             }
-            groups.insert(group.group_id, result.map(|()| offsets));
+            groups.insert(group.group_id, Ok(offsets));
         }
         Ok(groups)
     }
@@ -117,13 +127,13 @@ impl Client {
         group: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<(), ClientError> {
-        let topics = by_topic(offsets.iter().map(|(partition, offset)| {
-            let altered = AlterShareGroupOffsetsRequestPartition::default()
+        let entries = offsets.iter().map(|(partition, offset)| {
+            let entry = AlterShareGroupOffsetsRequestPartition::default()
                 .with_partition_index(partition.partition)
                 .with_start_offset(*offset);
-            (partition, altered)
-        }));
-        let topics = topics.map(|(name, partitions)| {
+            (partition, entry)
+        });
+        let topics = by_topic(entries).map(|(name, partitions)| {
             AlterShareGroupOffsetsRequestTopic::default()
                 .with_topic_name(name)
                 .with_partitions(partitions)
@@ -131,14 +141,16 @@ impl Client {
         let request = AlterShareGroupOffsetsRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.collect());
+
         self.retry(|| async {
             let response = self.group_coordinator(group, &request).await?;
             check(response.error_code, response.error_message.as_ref())?;
-            for partition in response
+
+            let partitions = response
                 .responses
                 .iter()
-                .flat_map(|topic| &topic.partitions)
-            {
+                .flat_map(|topic| &topic.partitions);
+            for partition in partitions {
                 check(partition.error_code, partition.error_message.as_ref())?;
             }
             Ok(())
@@ -153,14 +165,17 @@ impl Client {
         topics: &[&str],
     ) -> Result<TopicResults<()>, ClientError> {
         let topic = |name: &&str| {
-            DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(TopicName(text(*name)))
+            delete_request::DeleteShareGroupOffsetsRequestTopic::default()
+                .with_topic_name(TopicName(text(*name)))
         };
         let request = DeleteShareGroupOffsetsRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.iter().map(topic).collect());
+
         self.retry(|| async {
             let response = self.group_coordinator(group, &request).await?;
             check(response.error_code, response.error_message.as_ref())?;
+
             let results = response.responses.into_iter().map(|topic| {
                 let result = check(topic.error_code, topic.error_message.as_ref());
                 (topic.topic_name.to_string(), result)
@@ -171,7 +186,7 @@ impl Client {
     }
 }
 
-fn described(group: DescribedGroup, node: &Node) -> Group {
+fn share_group(group: DescribedGroup, node: &Node) -> Group {
     Group {
         id: group.group_id.to_string(),
         kind: GroupKind::Share,
@@ -197,10 +212,11 @@ fn member(member: Member) -> GroupMember {
 }
 
 fn partitions(assignment: Assignment) -> Vec<TopicPartition> {
-    let topics = assignment.topic_partitions.iter();
-    let partitions =
-        topics.flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions));
-    partitions.collect()
+    assignment
+        .topic_partitions
+        .iter()
+        .flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions))
+        .collect()
 }
 
 /// DescribeShareGroupOffsets for all partitions, with a response that contains the lag (version 1).
@@ -215,7 +231,7 @@ impl PeerRequest for DescribeOffsets<'_> {
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let groups = group_ids(self.groups).into_iter().map(|id| {
-            DescribeShareGroupOffsetsRequestGroup::default()
+            describe_request::DescribeShareGroupOffsetsRequestGroup::default()
                 .with_group_id(id)
                 .with_topics(None)
         });

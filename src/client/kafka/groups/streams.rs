@@ -19,6 +19,8 @@ use crate::{ApiError, Client, ClientError, CoordinatorKind, Node, check, text};
 
 /// Value of `TopologyDescriptionStatus` if the broker's plugin has failed.
 const TOPOLOGY_ERROR: i8 = 2;
+/// First version of StreamsGroupDescribe that can return the topology description.
+const TOPOLOGY_SINCE: i16 = 1;
 
 /// Result of a request for the topology description of a streams group (KIP-1331).
 #[derive(Clone, Debug)]
@@ -37,6 +39,7 @@ pub struct StreamsGroup {
 }
 
 impl Client {
+    /// Describes a streams group, without its topology description.
     pub async fn describe_streams_group(&self, id: &str) -> Result<StreamsGroup, ClientError> {
         self.streams_group(id, false).await
     }
@@ -53,6 +56,7 @@ impl Client {
         })
     }
 
+    /// Describes streams groups that have the same coordinator, as generic groups.
     pub(super) async fn describe_streams_groups_on(
         &self,
         node: &Node,
@@ -62,10 +66,12 @@ impl Client {
             group_ids: ids.to_vec(),
             ..Default::default()
         };
+
         let mut groups = GroupResults::new();
         for description in self.broker(node.id, &request).await?.groups {
             let message = description.error_message.clone().map(text);
             let result = keep_permanent(check(description.error_code, message.as_ref()))?;
+
             let id = description.group_id.clone();
             let group = StreamsGroup {
                 coordinator: node.clone(),
@@ -82,21 +88,24 @@ impl Client {
         with_topology: bool,
     ) -> Result<StreamsGroup, ClientError> {
         let request = AtLeast {
-            version: i16::from(with_topology),
+            version: if with_topology { TOPOLOGY_SINCE } else { 0 },
             request: StreamsGroupDescribeRequest {
                 group_ids: vec![id.to_owned()],
                 include_topology_description: with_topology,
                 ..Default::default()
             },
         };
+
         self.retry(|| async {
-            let coordinator = self.coordinator(CoordinatorKind::Group, id).await?;
-            let coordinator = self.node(coordinator).await?;
+            let coordinator_id = self.coordinator(CoordinatorKind::Group, id).await?;
+            let coordinator = self.node(coordinator_id).await?;
             let mut response = self.broker(coordinator.id, &request).await?;
+
             let missing = || ApiError::new(ErrorCode::GroupIdNotFound, None);
             let description = response.groups.pop().ok_or_else(missing)?;
             let message = description.error_message.clone().map(text);
             check(description.error_code, message.as_ref())?;
+
             Ok(StreamsGroup {
                 coordinator,
                 description,
@@ -111,20 +120,21 @@ impl StreamsGroup {
         GroupState::parse(&self.description.group_state)
     }
 
+    /// Returns the subtopologies, or none if the coordinator has not reported them.
     pub fn subtopologies(&self) -> &[Subtopology] {
-        let topology = self.description.topology.as_ref();
-        topology
-            .and_then(|topology| topology.subtopologies.as_deref())
-            .unwrap_or_default()
+        let Some(topology) = &self.description.topology else {
+            return &[];
+        };
+        topology.subtopologies.as_deref().unwrap_or_default()
     }
 
     /// Topics that the application reads and does not create itself.
     pub fn source_topics(&self) -> BTreeSet<&str> {
-        let topics = self
-            .subtopologies()
+        self.subtopologies()
             .iter()
-            .flat_map(|subtopology| &subtopology.source_topics);
-        topics.map(String::as_str).collect()
+            .flat_map(|subtopology| &subtopology.source_topics)
+            .map(String::as_str)
+            .collect()
     }
 
     /// Topics that the application creates: for repartitioning, and as changelogs of its state
@@ -146,10 +156,11 @@ impl StreamsGroup {
             let subtopology = self
                 .subtopologies()
                 .iter()
-                .find(|one| one.subtopology_id == tasks.subtopology_id);
+                .find(|subtopology| subtopology.subtopology_id == tasks.subtopology_id);
             let Some(subtopology) = subtopology else {
                 continue;
             };
+
             let repartitioned = subtopology
                 .repartition_source_topics
                 .iter()
@@ -175,6 +186,7 @@ impl StreamsGroup {
             target: Some(self.partitions(&member.target_assignment)),
             is_upgraded: None,
         };
+
         Group {
             id: group.group_id.clone(),
             kind: GroupKind::Streams,

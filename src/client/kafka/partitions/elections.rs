@@ -7,6 +7,7 @@ use ottla_base::TopicPartition;
 use super::{PartitionResults, in_topic, indexes_by_topic};
 use crate::{Client, ClientError, check};
 
+/// Type of a leader election. The discriminants are the protocol's codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
     /// The first replica becomes the leader if it is in the ISR.
@@ -35,18 +36,24 @@ impl Client {
             .with_election_type(election as i8)
             .with_topic_partitions(topics)
             .with_timeout_ms(self.request_timeout_ms());
-        let response = self.retry(|| async {
-            let response = self.controller(&request).await?;
-            check(response.error_code, None)?;
-            Ok(response)
-        });
-        let topics = response.await?.replica_election_results.into_iter();
-        let results = topics.flat_map(|topic| {
-            in_topic(&topic.topic, topic.partition_result, |result| {
-                let outcome = check(result.error_code, result.error_message.as_ref());
-                (result.partition_id, outcome)
+
+        let response = self
+            .retry(|| async {
+                let response = self.controller(&request).await?;
+                check(response.error_code, None)?;
+                Ok(response)
             })
-        });
+            .await?;
+
+        let results = response
+            .replica_election_results
+            .into_iter()
+            .flat_map(|topic| {
+                in_topic(&topic.topic, topic.partition_result, |result| {
+                    let outcome = check(result.error_code, result.error_message.as_ref());
+                    (result.partition_id, outcome)
+                })
+            });
         Ok(results.collect())
     }
 }

@@ -42,21 +42,11 @@ impl Client {
         brokers: &BTreeSet<i32>,
     ) -> Result<BTreeMap<Replica, ReplicaDirs>, ClientError> {
         let described = try_join_all(brokers.iter().map(|broker| self.log_dirs(*broker))).await?;
-        let mut replicas: BTreeMap<Replica, ReplicaDirs> = BTreeMap::new();
+
+        let mut replicas = BTreeMap::new();
         for (&broker, dirs) in brokers.iter().zip(described) {
-            for dir in dirs.into_iter().filter(|dir| dir.error_code == 0) {
-                for topic in dir.topics {
-                    for found in topic.partitions {
-                        let partition = TopicPartition::new(&*topic.name, found.partition_index);
-                        let replica = replicas.entry(Replica { broker, partition }).or_default();
-                        let replica_dir = if found.is_future_key {
-                            &mut replica.future
-                        } else {
-                            &mut replica.current
-                        };
-                        *replica_dir = Some(dir.log_dir.clone());
-                    }
-                }
+            for dir in dirs.iter().filter(|dir| dir.error_code == 0) {
+                add_replicas(&mut replicas, broker, dir);
             }
         }
         Ok(replicas)
@@ -67,38 +57,62 @@ impl Client {
         &self,
         targets: &BTreeMap<Replica, String>,
     ) -> Result<BTreeMap<Replica, Result<(), ApiError>>, ClientError> {
-        let mut requests: BTreeMap<i32, BTreeMap<&str, Vec<&TopicPartition>>> = BTreeMap::new();
+        let mut by_broker: BTreeMap<i32, BTreeMap<&str, Vec<&TopicPartition>>> = BTreeMap::new();
         for (replica, dir) in targets {
-            let dirs = requests.entry(replica.broker).or_default();
-            dirs.entry(dir).or_default().push(&replica.partition);
+            let by_dir = by_broker.entry(replica.broker).or_default();
+            by_dir.entry(dir).or_default().push(&replica.partition);
         }
+
         let mut results = BTreeMap::new();
-        for (broker, dirs) in requests {
-            let dirs = dirs.into_iter().map(|(path, partitions)| {
-                let topics = indexes_by_topic(partitions).map(|(name, partitions)| {
-                    AlterReplicaLogDirTopic::default()
-                        .with_name(name)
-                        .with_partitions(partitions)
-                });
-                AlterReplicaLogDir::default()
-                    .with_path(text(path))
-                    .with_topics(topics.collect())
-            });
-            let request = AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect());
+        for (broker, by_dir) in by_broker {
+            let request = move_request(by_dir);
             let response = self.retry(|| self.broker(broker, &request)).await?;
+
             for topic in response.results {
                 for result in topic.partitions {
                     let partition =
                         TopicPartition::new(&**topic.topic_name, result.partition_index);
-                    results.insert(
-                        Replica { broker, partition },
-                        check(result.error_code, None),
-                    );
+                    let replica = Replica { broker, partition };
+                    results.insert(replica, check(result.error_code, None));
                 }
             }
         }
         Ok(results)
     }
+}
+
+/// Records `dir` as the current or the future directory of each replica in it.
+fn add_replicas(
+    replicas: &mut BTreeMap<Replica, ReplicaDirs>,
+    broker: i32,
+    dir: &DescribeLogDirsResult,
+) {
+    for topic in &dir.topics {
+        for log in &topic.partitions {
+            let partition = TopicPartition::new(&*topic.name, log.partition_index);
+            let dirs = replicas.entry(Replica { broker, partition }).or_default();
+            if log.is_future_key {
+                dirs.future = Some(dir.log_dir.clone());
+            } else {
+                dirs.current = Some(dir.log_dir.clone());
+            }
+        }
+    }
+}
+
+/// Builds the request for one broker from the partitions that move to each of its directories.
+fn move_request(by_dir: BTreeMap<&str, Vec<&TopicPartition>>) -> AlterReplicaLogDirsRequest {
+    let dirs = by_dir.into_iter().map(|(path, partitions)| {
+        let topics = indexes_by_topic(partitions).map(|(name, partitions)| {
+            AlterReplicaLogDirTopic::default()
+                .with_name(name)
+                .with_partitions(partitions)
+        });
+        AlterReplicaLogDir::default()
+            .with_path(text(path))
+            .with_topics(topics.collect())
+    });
+    AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect())
 }
 
 /// DescribeLogDirs for all topics. Version 5 adds to the response whether a directory is cordoned.

@@ -1,4 +1,8 @@
-//! Partitions and their replicas. Many requests have to be sent to the leader of each partition.
+//! Partitions and their replicas.
+//!
+//! Many requests have to be sent to the leader of each partition, which [`Client::send_to_leaders`]
+//! does. The free functions convert between lists of partitions and the layout of messages, which
+//! group partitions by topic.
 
 pub mod elections;
 pub mod log_dirs;
@@ -33,6 +37,7 @@ pub(crate) fn by_topic<'a, T>(
             .or_default()
             .push(value);
     }
+
     topics
         .into_iter()
         .map(|(name, values)| (TopicName(text(&*name)), values))
@@ -42,11 +47,10 @@ pub(crate) fn by_topic<'a, T>(
 pub(crate) fn indexes_by_topic<'a>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
 ) -> impl Iterator<Item = (TopicName, Vec<i32>)> {
-    by_topic(
-        partitions
-            .into_iter()
-            .map(|partition| (partition, partition.partition)),
-    )
+    let indexes = partitions
+        .into_iter()
+        .map(|partition| (partition, partition.partition));
+    by_topic(indexes)
 }
 
 /// Flattens one topic of a response into (partition, value) pairs. `entry` extracts the partition
@@ -57,18 +61,20 @@ pub(crate) fn in_topic<P, T>(
     entry: impl Fn(P) -> (i32, T),
 ) -> Vec<(TopicPartition, T)> {
     let topic: Arc<str> = topic.into();
-    let entries = partitions.into_iter().map(entry);
-    let entries = entries.map(|(index, value)| (TopicPartition::new(topic.clone(), index), value));
-    entries.collect()
+    partitions
+        .into_iter()
+        .map(entry)
+        .map(|(index, value)| (TopicPartition::new(topic.clone(), index), value))
+        .collect()
 }
 
 /// Returns the partitions of a topic with these indexes.
 pub(crate) fn topic_partitions(topic: &str, indexes: &[i32]) -> Vec<TopicPartition> {
     let topic: Arc<str> = topic.into();
-    let partitions = indexes
+    indexes
         .iter()
-        .map(|index| TopicPartition::new(topic.clone(), *index));
-    partitions.collect()
+        .map(|index| TopicPartition::new(topic.clone(), *index))
+        .collect()
 }
 
 /// Returns the distinct topic names of the partitions.
@@ -78,6 +84,14 @@ pub fn topic_names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>)
         .map(|partition| &*partition.topic)
         .collect();
     names.into_iter().collect()
+}
+
+/// Partitions grouped by the broker that leads them.
+#[derive(Default)]
+struct Leaders {
+    by_leader: BTreeMap<i32, Vec<TopicPartition>>,
+    /// Partitions that have no leader, each with the reason.
+    without_leader: Vec<(TopicPartition, ApiError)>,
 }
 
 impl Client {
@@ -95,89 +109,65 @@ impl Client {
         if pending.is_empty() {
             return done;
         }
+
         let mut retries = Retries::new(self.settings().api_timeout);
         let error = loop {
-            let mut temporary = None;
             let round = self
                 .send_to_leaders_once(&pending, &request, &results)
                 .await;
-            match round {
-                Ok(round) => {
-                    for (partition, result) in round {
-                        match result {
-                            Err(error) if is_temporary(&error) => temporary = Some(error.into()),
-                            result => {
-                                pending.remove(&partition);
-                                done.insert(partition, result);
-                            }
-                        }
-                    }
-                }
-                Err(error) => temporary = Some(error),
-            }
-            let Some(error) = temporary else {
+            let error = match round {
+                Ok(round) => record_results(round, &mut pending, &mut done),
+                Err(error) => Some(error),
+            };
+
+            // Without an error, a partition is only still pending if its leader's response has
+            // omitted it.
+            let Some(error) = error else {
                 break ApiError::new(ErrorCode::UnknownServerError, None);
             };
             if let Err(error) = retries.wait(error).await {
                 break api_error(&error);
             }
         };
-        done.extend(
-            pending
-                .into_iter()
-                .map(|partition| (partition, Err(error.clone()))),
-        );
+
+        for partition in pending {
+            done.insert(partition, Err(error.clone()));
+        }
         done
     }
 
+    /// Looks up the leaders, and sends one request to each of them concurrently.
     async fn send_to_leaders_once<R: PeerRequest, T>(
         &self,
         partitions: &BTreeSet<TopicPartition>,
         request: &impl Fn(&[TopicPartition]) -> R,
         results: &impl Fn(R::Response) -> Vec<(TopicPartition, (i16, T))>,
     ) -> Result<Vec<(TopicPartition, Result<T, ApiError>)>, ClientError> {
-        let (leaders, without_leader) = self.leaders(partitions).await?;
-        let responses = join_all(leaders.into_iter().map(|(leader, partitions)| async move {
-            match self.broker(leader, &request(&partitions)).await {
-                Ok(response) => results(response)
-                    .into_iter()
-                    .map(|(partition, (code, value))| {
-                        (partition, check_leader(code).map(|()| value))
-                    })
-                    .collect::<Vec<_>>(),
-                Err(error) => {
-                    let error = api_error(&error);
-                    let failed = partitions
-                        .into_iter()
-                        .map(|partition| (partition, Err(error.clone())));
-                    failed.collect()
-                }
-            }
-        }));
-        let mut all: Vec<_> = responses.await.into_iter().flatten().collect();
-        let failed = without_leader
+        let leaders = self.leaders(partitions).await?;
+
+        let calls = leaders
+            .by_leader
             .into_iter()
-            .map(|(partition, error)| (partition, Err(error)));
-        all.extend(failed);
-        Ok(all)
+            .map(|(leader, partitions)| async move {
+                match self.broker(leader, &request(&partitions)).await {
+                    Ok(response) => check_leader_results(results(response)).collect(),
+                    Err(error) => fail_all(partitions, &error),
+                }
+            });
+        let mut round: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+
+        for (partition, error) in leaders.without_leader {
+            round.push((partition, Err(error)));
+        }
+        Ok(round)
     }
 
-    /// Groups the partitions by leader. Partitions without a leader are returned separately, each
-    /// with its error.
-    async fn leaders(
-        &self,
-        partitions: &BTreeSet<TopicPartition>,
-    ) -> Result<
-        (
-            BTreeMap<i32, Vec<TopicPartition>>,
-            Vec<(TopicPartition, ApiError)>,
-        ),
-        ClientError,
-    > {
+    /// Fetches the metadata of the partitions, and groups them by leader.
+    async fn leaders(&self, partitions: &BTreeSet<TopicPartition>) -> Result<Leaders, ClientError> {
         let described = self.topics(&topic_names(partitions)).await?;
         let described: BTreeMap<_, _> = described.into_iter().collect();
-        let mut leaders: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-        let mut without_leader = Vec::new();
+
+        let mut leaders = Leaders::default();
         for partition in partitions {
             let leader = match described.get(&*partition.topic) {
                 Some(Ok(topic)) => topic.leader(partition.partition),
@@ -185,12 +175,58 @@ impl Client {
                 None => Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, None)),
             };
             match leader {
-                Ok(leader) => leaders.entry(leader).or_default().push(partition.clone()),
-                Err(error) => without_leader.push((partition.clone(), error)),
+                Ok(leader) => leaders
+                    .by_leader
+                    .entry(leader)
+                    .or_default()
+                    .push(partition.clone()),
+                Err(error) => leaders.without_leader.push((partition.clone(), error)),
             }
         }
-        Ok((leaders, without_leader))
+        Ok(leaders)
     }
+}
+
+/// Moves the partitions that have a final result from `pending` to `done`. Returns the last
+/// retriable error, if there is one.
+fn record_results<T>(
+    round: Vec<(TopicPartition, Result<T, ApiError>)>,
+    pending: &mut BTreeSet<TopicPartition>,
+    done: &mut PartitionResults<T>,
+) -> Option<ClientError> {
+    let mut retriable = None;
+    for (partition, result) in round {
+        match result {
+            Err(error) if is_temporary(&error) => retriable = Some(error.into()),
+            result => {
+                pending.remove(&partition);
+                done.insert(partition, result);
+            }
+        }
+    }
+    retriable
+}
+
+/// Reports the error of a whole request for each of its partitions.
+fn fail_all<T>(
+    partitions: Vec<TopicPartition>,
+    error: &ClientError,
+) -> Vec<(TopicPartition, Result<T, ApiError>)> {
+    let error = api_error(error);
+    partitions
+        .into_iter()
+        .map(|partition| (partition, Err(error.clone())))
+        .collect()
+}
+
+/// Converts the error code and the value of each partition in a leader's response to a result.
+fn check_leader_results<T>(
+    results: Vec<(TopicPartition, (i16, T))>,
+) -> impl Iterator<Item = (TopicPartition, Result<T, ApiError>)> {
+    results.into_iter().map(|(partition, (code, value))| {
+        let result = check_leader(code).map(|()| value);
+        (partition, result)
+    })
 }
 
 /// Converts an error code from a leader. UNKNOWN_TOPIC_OR_PARTITION becomes the retriable
@@ -205,8 +241,7 @@ fn check_leader(code: i16) -> Result<(), ApiError> {
 /// Returns whether the error is retriable. A topic that is missing from the metadata is treated as
 /// a permanent error.
 fn is_temporary(error: &ApiError) -> bool {
-    error.code != ErrorCode::UnknownTopicOrPartition
-        && ClientError::from(error.clone()).is_temporary()
+    error.code != ErrorCode::UnknownTopicOrPartition && error.is_temporary()
 }
 
 /// Converts the error of a whole request to an error that can be reported for each of its

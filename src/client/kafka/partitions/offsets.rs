@@ -11,10 +11,11 @@ use kafka_protocol::messages::{
 };
 use ottla_base::TopicPartition;
 
-use super::{PartitionResults, by_topic, check_leader, in_topic};
+use super::replica_fetch::DEBUGGING;
+use super::{PartitionResults, by_topic, check_leader_results, in_topic};
 use crate::time::now_ms;
 use crate::versions::AtLeast;
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, check, non_negative};
 
 /// Replica id that identifies a consumer in ListOffsets.
 const CLIENT: BrokerId = BrokerId(-1);
@@ -75,6 +76,7 @@ impl OffsetSpec {
         }
     }
 
+    /// Inverse of [`Self::from_timestamp`].
     fn timestamp(self) -> i64 {
         match self {
             Self::Latest => -1,
@@ -128,8 +130,7 @@ impl Client {
         let request = |partitions: &[TopicPartition]| {
             let specs = partitions
                 .iter()
-                .filter_map(|partition| specs.get_key_value(partition));
-            let specs = specs.map(|(partition, spec)| (partition, *spec));
+                .filter_map(|partition| Some((partition, *specs.get(partition)?)));
             self.list_offsets_request(specs.collect(), isolation)
         };
         self.send_to_leaders(specs.keys().cloned(), request, found_offsets)
@@ -150,11 +151,9 @@ impl Client {
             .map(|partition| (partition, spec))
             .collect();
         let request = self.list_offsets_request(specs, isolation);
+
         let response = self.broker(leader, &request).await?;
-        let results = found_offsets(response).into_iter();
-        Ok(results
-            .map(|(partition, (code, found))| (partition, check_leader(code).map(|()| found)))
-            .collect())
+        Ok(check_leader_results(found_offsets(response)).collect())
     }
 
     /// Returns the log start offset, the local start offset or the log end offset of the replica on
@@ -166,28 +165,32 @@ impl Client {
         spec: OffsetSpec,
     ) -> Result<i64, ClientError> {
         let mut request = self.list_offsets_request(vec![(partition, spec)], Isolation::default());
-        request.request.replica_id = super::replica_fetch::DEBUGGING;
+        request.request.replica_id = DEBUGGING;
+        let response = self.broker(broker, &request).await?;
+
         let mut offset = 0;
-        for (_, (code, found)) in found_offsets(self.broker(broker, &request).await?) {
-            crate::check(code, None)?;
+        for (_, (code, found)) in found_offsets(response) {
+            check(code, None)?;
             offset = found.offset.unwrap_or(offset);
         }
         Ok(offset)
     }
 
+    /// Builds a ListOffsets request that is only sent in a version that supports all of the specs.
     fn list_offsets_request(
         &self,
         specs: Vec<(&TopicPartition, OffsetSpec)>,
         isolation: Isolation,
     ) -> AtLeast<ListOffsetsRequest> {
         let version_min = specs.iter().map(|(_, spec)| spec.version_min()).max();
-        let topics = by_topic(specs.into_iter().map(|(partition, spec)| {
+
+        let queries = specs.into_iter().map(|(partition, spec)| {
             let query = ListOffsetsPartition::default()
                 .with_partition_index(partition.partition)
                 .with_timestamp(spec.timestamp());
             (partition, query)
-        }));
-        let topics = topics.map(|(name, partitions)| {
+        });
+        let topics = by_topic(queries).map(|(name, partitions)| {
             ListOffsetsTopic::default()
                 .with_name(name)
                 .with_partitions(partitions)
@@ -197,6 +200,7 @@ impl Client {
             .with_isolation_level(isolation as i8)
             .with_topics(topics.collect())
             .with_timeout_ms(self.request_timeout_ms());
+
         AtLeast {
             version: version_min.unwrap_or(0),
             request,
@@ -209,7 +213,8 @@ impl Client {
         positions: &BTreeMap<TopicPartition, Position>,
         isolation: Isolation,
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        let (mut offsets, mut specs) = (BTreeMap::new(), BTreeMap::new());
+        let mut offsets = BTreeMap::new();
+        let mut specs = BTreeMap::new();
         for (partition, position) in positions {
             let spec = match position {
                 Position::Offset(offset) => {
@@ -223,6 +228,7 @@ impl Client {
             };
             specs.insert(partition.clone(), spec);
         }
+
         while !specs.is_empty() {
             for (partition, found) in self.lookup_offsets(&specs, isolation).await {
                 match found?.offset {
@@ -230,11 +236,15 @@ impl Client {
                         specs.remove(&partition);
                         offsets.insert(partition, offset);
                     }
-                    // All records are older than the timestamp.
-                    None => drop(specs.insert(partition, OffsetSpec::Latest)),
+                    None => {
+                        // All records are older than the timestamp, so the next round looks up the
+                        // end offset.
+                        specs.insert(partition, OffsetSpec::Latest);
+                    }
                 }
             }
         }
+
         Ok(offsets)
     }
 
@@ -244,51 +254,59 @@ impl Client {
         &self,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> PartitionResults<i64> {
-        let request = |partitions: &[TopicPartition]| {
-            let offsets = partitions
-                .iter()
-                .filter_map(|partition| offsets.get_key_value(partition));
-            let topics = by_topic(offsets.map(|(partition, offset)| {
-                let deleted = DeleteRecordsPartition::default()
-                    .with_partition_index(partition.partition)
-                    .with_offset(*offset);
-                (partition, deleted)
-            }));
-            let topics = topics.map(|(name, partitions)| {
-                DeleteRecordsTopic::default()
-                    .with_name(name)
-                    .with_partitions(partitions)
-            });
-            DeleteRecordsRequest::default()
-                .with_topics(topics.collect())
-                .with_timeout_ms(self.request_timeout_ms())
-        };
-        let results = |response: DeleteRecordsResponse| {
-            let topics = response.topics.into_iter().flat_map(|topic| {
-                in_topic(&topic.name, topic.partitions, |result| {
-                    (
-                        result.partition_index,
-                        (result.error_code, result.low_watermark),
-                    )
-                })
-            });
-            topics.collect()
-        };
-        self.send_to_leaders(offsets.keys().cloned(), request, results)
+        let request =
+            |partitions: &[TopicPartition]| self.delete_records_request(partitions, offsets);
+        self.send_to_leaders(offsets.keys().cloned(), request, low_watermarks)
             .await
+    }
+
+    /// Builds the request for the partitions of one leader, which are a subset of those in
+    /// `offsets`.
+    fn delete_records_request(
+        &self,
+        partitions: &[TopicPartition],
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> DeleteRecordsRequest {
+        let entries = partitions.iter().filter_map(|partition| {
+            let entry = DeleteRecordsPartition::default()
+                .with_partition_index(partition.partition)
+                .with_offset(*offsets.get(partition)?);
+            Some((partition, entry))
+        });
+        let topics = by_topic(entries).map(|(name, partitions)| {
+            DeleteRecordsTopic::default()
+                .with_name(name)
+                .with_partitions(partitions)
+        });
+
+        DeleteRecordsRequest::default()
+            .with_topics(topics.collect())
+            .with_timeout_ms(self.request_timeout_ms())
     }
 }
 
+/// Returns the error code and the new log start offset of each partition in a response.
+fn low_watermarks(response: DeleteRecordsResponse) -> Vec<(TopicPartition, (i16, i64))> {
+    let results = response.topics.into_iter().flat_map(|topic| {
+        in_topic(&topic.name, topic.partitions, |result| {
+            let outcome = (result.error_code, result.low_watermark);
+            (result.partition_index, outcome)
+        })
+    });
+    results.collect()
+}
+
+/// Returns the error code and the offset of each partition in a response.
 fn found_offsets(response: ListOffsetsResponse) -> Vec<(TopicPartition, (i16, FoundOffset))> {
-    let topics = response.topics.into_iter().flat_map(|topic| {
+    let results = response.topics.into_iter().flat_map(|topic| {
         in_topic(&topic.name, topic.partitions, |result| {
             let found = FoundOffset {
-                offset: Some(result.offset).filter(|offset| *offset >= 0),
-                timestamp: Some(result.timestamp).filter(|timestamp| *timestamp >= 0),
+                offset: non_negative(result.offset),
+                timestamp: non_negative(result.timestamp),
                 leader_epoch: result.leader_epoch,
             };
             (result.partition_index, (result.error_code, found))
         })
     });
-    topics.collect()
+    results.collect()
 }

@@ -9,6 +9,8 @@ use crate::{Node, Topic};
 
 /// Value in `log_dirs` that lets the broker choose the log directory.
 const ANY: &str = "any";
+/// Version of the JSON format.
+const VERSION: i32 = 1;
 
 /// Target replica assignment of a set of partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -17,6 +19,7 @@ pub struct Plan {
     pub partitions: Vec<Assignment>,
 }
 
+/// Target replicas of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
     pub topic: String,
@@ -40,6 +43,21 @@ impl Assignment {
     pub fn topic_partition(&self) -> TopicPartition {
         TopicPartition::new(self.topic.as_str(), self.partition)
     }
+
+    /// Returns the first problem of the replicas and their log directories, as the end of a
+    /// sentence about the partition.
+    fn problem(&self) -> Option<&'static str> {
+        let distinct: BTreeSet<i32> = self.replicas.iter().copied().collect();
+        if distinct.is_empty() {
+            Some("has no replicas")
+        } else if distinct.len() < self.replicas.len() {
+            Some("has two replicas on the same broker")
+        } else if !self.log_dirs.is_empty() && self.log_dirs.len() != self.replicas.len() {
+            Some("has a different number of replicas and log directories")
+        } else {
+            None
+        }
+    }
 }
 
 impl Plan {
@@ -51,12 +69,14 @@ impl Plan {
     ) -> Self {
         let partitions = partitions.iter().map(|(partition, replicas)| {
             let dir = |broker: &i32| {
-                let partition = partition.clone();
-                let dir = log_dirs.get(&Replica {
+                let replica = Replica {
                     broker: *broker,
-                    partition,
-                });
-                dir.cloned().unwrap_or_else(|| ANY.to_owned())
+                    partition: partition.clone(),
+                };
+                log_dirs
+                    .get(&replica)
+                    .cloned()
+                    .unwrap_or_else(|| ANY.to_owned())
             };
             Assignment {
                 topic: partition.topic.to_string(),
@@ -65,8 +85,9 @@ impl Plan {
                 replicas: replicas.clone(),
             }
         });
+
         Self {
-            version: 1,
+            version: VERSION,
             partitions: partitions.collect(),
         }
     }
@@ -76,10 +97,10 @@ impl Plan {
     /// fewer brokers than replicas.
     pub fn spread(topics: &[Topic], brokers: &[Node]) -> Option<Self> {
         let ring = alternate_racks(brokers);
+        let partitions = topics.iter().flat_map(Topic::named_partitions);
+
         let mut assignment = BTreeMap::new();
-        for (turn, (partition, state)) in
-            topics.iter().flat_map(Topic::named_partitions).enumerate()
-        {
+        for (turn, (partition, state)) in partitions.enumerate() {
             // The partitions of a topic can differ, for example after a cancelled change of the
             // replication factor.
             let factor = state.replicas.len();
@@ -88,6 +109,7 @@ impl Plan {
             }
             assignment.insert(partition, place(&ring, turn, factor));
         }
+
         Some(Self::new(&assignment, &BTreeMap::new()))
     }
 
@@ -96,59 +118,51 @@ impl Plan {
         if self.partitions.is_empty() {
             return Some("Partition reassignment list cannot be empty".to_owned());
         }
+
         let mut seen = BTreeSet::new();
-        self.partitions.iter().find_map(|assignment| {
+        for assignment in &self.partitions {
             let partition = assignment.topic_partition();
-            let replicas: BTreeSet<i32> = assignment.replicas.iter().copied().collect();
-            let problem = if replicas.is_empty() {
-                "has no replicas"
-            } else if replicas.len() < assignment.replicas.len() {
-                "has two replicas on the same broker"
-            } else if !assignment.log_dirs.is_empty()
-                && assignment.log_dirs.len() != assignment.replicas.len()
-            {
-                "has a different number of replicas and log directories"
-            } else if !seen.insert(partition.clone()) {
-                "is contained more than once"
-            } else {
-                return None;
-            };
-            Some(format!("{partition} {problem}"))
-        })
+            if let Some(problem) = assignment.problem() {
+                return Some(format!("{partition} {problem}"));
+            }
+            if !seen.insert(partition.clone()) {
+                return Some(format!("{partition} is contained more than once"));
+            }
+        }
+        None
     }
 
     /// Returns the new replicas of each partition.
     pub fn replicas(&self) -> BTreeMap<TopicPartition, Vec<i32>> {
-        let partitions = self.partitions.iter();
-        partitions
+        self.partitions
+            .iter()
             .map(|assignment| (assignment.topic_partition(), assignment.replicas.clone()))
             .collect()
     }
 
     /// Returns the target log directory of each replica for which the plan specifies one.
     pub fn log_dirs(&self) -> BTreeMap<Replica, String> {
-        let replicas = self.partitions.iter().flat_map(|assignment| {
+        let mut log_dirs = BTreeMap::new();
+        for assignment in &self.partitions {
             let partition = assignment.topic_partition();
-            let dirs = assignment.replicas.iter().zip(&assignment.log_dirs);
-            dirs.map(move |(broker, dir)| {
-                let partition = partition.clone();
-                (
-                    Replica {
-                        broker: *broker,
-                        partition,
-                    },
-                    dir.clone(),
-                )
-            })
-        });
-        replicas.filter(|(_, dir)| dir != ANY).collect()
+            for (&broker, dir) in assignment.replicas.iter().zip(&assignment.log_dirs) {
+                if dir != ANY {
+                    let replica = Replica {
+                        broker,
+                        partition: partition.clone(),
+                    };
+                    log_dirs.insert(replica, dir.clone());
+                }
+            }
+        }
+        log_dirs
     }
 }
 
 impl From<Vec<Assignment>> for Plan {
     fn from(partitions: Vec<Assignment>) -> Self {
         Self {
-            version: 1,
+            version: VERSION,
             partitions,
         }
     }
@@ -156,13 +170,15 @@ impl From<Vec<Assignment>> for Plan {
 
 /// Orders brokers so that neighbours are in different racks where possible.
 fn alternate_racks(brokers: &[Node]) -> Vec<&Node> {
-    let mut racks: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+    // The rank of a broker is its position within its rack.
+    let mut next_ranks: BTreeMap<Option<&str>, usize> = BTreeMap::new();
     let mut ordered: Vec<(usize, &Node)> = Vec::new();
     for broker in brokers {
-        let rank = racks.entry(broker.rack.as_deref()).or_default();
+        let rank = next_ranks.entry(broker.rack.as_deref()).or_default();
         ordered.push((*rank, broker));
         *rank += 1;
     }
+
     ordered.sort_by_key(|(rank, broker)| (*rank, broker.rack.clone(), broker.id));
     ordered.into_iter().map(|(_, broker)| broker).collect()
 }
@@ -171,29 +187,34 @@ fn alternate_racks(brokers: &[Node]) -> Vec<&Node> {
 /// shift by one broker relative to the leader, so that the partitions of a failed broker fail over
 /// to different brokers.
 fn place(ring: &[&Node], turn: usize, factor: usize) -> Vec<i32> {
-    let mut rest: Vec<&Node> = ring.to_vec();
-    rest.rotate_left(turn % ring.len().max(1));
-    if let Some((_, followers)) = rest.split_first_mut()
+    let mut candidates: Vec<&Node> = ring.to_vec();
+    candidates.rotate_left(turn % ring.len().max(1));
+    if let Some((_, followers)) = candidates.split_first_mut()
         && !followers.is_empty()
     {
         let round = turn / ring.len();
         followers.rotate_left(round % followers.len());
     }
+
+    // Each replica goes to the first candidate among those whose rack has the fewest replicas.
     let mut chosen: Vec<&Node> = Vec::with_capacity(factor);
-    while chosen.len() < factor && !rest.is_empty() {
-        let in_rack = |node: &Node| {
+    while chosen.len() < factor {
+        let replicas_in_rack = |node: &Node| {
             chosen
                 .iter()
                 .filter(|other| other.rack == node.rack)
                 .count()
         };
-        let next = rest
+        let best = candidates
             .iter()
             .enumerate()
-            .min_by_key(|(_, node)| in_rack(node));
-        let next = next.map_or(0, |(at, _)| at);
-        chosen.push(rest.remove(next));
+            .min_by_key(|(_, node)| replicas_in_rack(node));
+        let Some((index, _)) = best else {
+            break;
+        };
+        chosen.push(candidates.remove(index));
     }
+
     chosen.iter().map(|node| node.id).collect()
 }
 
@@ -216,6 +237,7 @@ mod tests {
             .map(|(id, rack)| node(*id, Some(rack)))
             .collect();
         let ring = alternate_racks(&brokers);
+
         for turn in 0..16 {
             let replicas = place(&ring, turn, 2);
             assert!(
@@ -246,11 +268,12 @@ mod tests {
             partitions: vec![partition(0, &[1]), partition(1, &[1, 2, 3])],
             authorized_operations: i32::MIN,
         };
+
         let plan = Plan::spread(&[topic], &[1, 2, 3].map(|id| node(id, None))).unwrap();
         assert!(
             plan.partitions
                 .iter()
-                .map(|one| one.replicas.len())
+                .map(|assignment| assignment.replicas.len())
                 .eq([1, 3])
         );
     }
@@ -264,6 +287,7 @@ mod tests {
             log_dirs: Vec::new(),
         };
         let problem = |partitions: Vec<Assignment>| Plan::from(partitions).problem();
+
         assert_eq!(problem(vec![assignment(&[1, 2])]), None);
         for refused in [
             vec![],

@@ -16,6 +16,9 @@ use crate::topics::{broker_ids, ids};
 use crate::versions::AtLeast;
 use crate::{Client, ClientError, check};
 
+/// First version of AlterPartitionReassignments that can forbid a change of the replication factor.
+const FIXED_REPLICATION_FACTOR_SINCE: i16 = 1;
+
 /// A reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
@@ -28,6 +31,7 @@ pub struct Reassignment {
 /// A partition, its expected replicas, and its target.
 pub type ConditionalReassignment = (TopicPartition, Vec<i32>, Option<Vec<i32>>);
 
+/// Returns the entry of a request for one partition. `None` cancels its reassignment.
 fn reassignable(partition: &TopicPartition, replicas: Option<&[i32]>) -> ReassignablePartition {
     ReassignablePartition::default()
         .with_partition_index(partition.partition)
@@ -42,12 +46,16 @@ impl Client {
         let request = ListPartitionReassignmentsRequest::default()
             .with_topics(None)
             .with_timeout_ms(self.request_timeout_ms());
-        let response = self.retry(|| async {
-            let response = self.controller(&request).await?;
-            check(response.error_code, response.error_message.as_ref())?;
-            Ok(response)
-        });
-        let reassignments = response.await?.topics.into_iter().flat_map(|topic| {
+
+        let response = self
+            .retry(|| async {
+                let response = self.controller(&request).await?;
+                check(response.error_code, response.error_message.as_ref())?;
+                Ok(response)
+            })
+            .await?;
+
+        let reassignments = response.topics.into_iter().flat_map(|topic| {
             in_topic(&topic.name, topic.partitions, |partition| {
                 let reassignment = Reassignment {
                     replicas: ids(partition.replicas),
@@ -85,11 +93,9 @@ impl Client {
         changes: &[ConditionalReassignment],
     ) -> Result<PartitionResults<()>, ClientError> {
         let targets = changes.iter().map(|(partition, expected, replicas)| {
-            let target = reassignable(partition, replicas.as_deref());
-            (
-                partition,
-                target.with_unknown_tagged_field(TAG, encode_replicas(expected)),
-            )
+            let target = reassignable(partition, replicas.as_deref())
+                .with_unknown_tagged_field(TAG, encode_replicas(expected));
+            (partition, target)
         });
         self.alter_reassignments(targets.collect(), true).await
     }
@@ -108,16 +114,22 @@ impl Client {
             .with_topics(topics.collect())
             .with_allow_replication_factor_change(allow_replication_factor_change)
             .with_timeout_ms(self.request_timeout_ms());
-        let request = AtLeast {
-            version: i16::from(!allow_replication_factor_change),
-            request,
+        let version = if allow_replication_factor_change {
+            0
+        } else {
+            FIXED_REPLICATION_FACTOR_SINCE
         };
-        let response = self.retry(|| async {
-            let response = self.controller(&request).await?;
-            check(response.error_code, response.error_message.as_ref())?;
-            Ok(response)
-        });
-        let results = response.await?.responses.into_iter().flat_map(|topic| {
+        let request = AtLeast { version, request };
+
+        let response = self
+            .retry(|| async {
+                let response = self.controller(&request).await?;
+                check(response.error_code, response.error_message.as_ref())?;
+                Ok(response)
+            })
+            .await?;
+
+        let results = response.responses.into_iter().flat_map(|topic| {
             in_topic(&topic.name, topic.partitions, |result| {
                 let outcome = check(result.error_code, result.error_message.as_ref());
                 (result.partition_index, outcome)

@@ -9,14 +9,14 @@ use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse, TopicName}
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_wire::{PeerRequest, WireError};
 
-use super::by_topic;
+use super::{PartitionResults, by_topic};
 use crate::{ApiError, Client, ClientError, Topic, check, millis};
 
 /// Replica id of tools that read from any replica.
 pub(super) const DEBUGGING: BrokerId = BrokerId(-2);
-/// First Fetch version that identifies topics by id, and first version that carries the replica id
-/// in `ReplicaState`.
+/// First Fetch version that identifies topics by id.
 const TOPIC_IDS_SINCE: i16 = 13;
+/// First Fetch version that carries the replica id in `ReplicaState`.
 const REPLICA_STATE_SINCE: i16 = 15;
 
 /// Part of a replica's log.
@@ -46,9 +46,9 @@ impl Client {
     ) -> Result<BTreeMap<TopicPartition, ReplicaRecords>, ClientError> {
         let results = self
             .try_fetch_replicas(broker, offsets, topic_ids, limits)
-            .await?
-            .into_iter();
+            .await?;
         Ok(results
+            .into_iter()
             .filter_map(|(partition, result)| Some((partition, result.ok()?)))
             .collect())
     }
@@ -68,61 +68,67 @@ impl Client {
             partition_bytes,
             max_wait: Duration::ZERO,
         };
-        let result = self
+
+        let results = self
             .try_fetch_replicas(broker, &offsets, &ids, limits)
-            .await?
-            .into_values()
-            .next();
-        // The response is empty if a quota is exceeded.
-        Ok(result
-            .unwrap_or_else(|| Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, None)))?)
+            .await?;
+        match results.into_values().next() {
+            Some(result) => Ok(result?),
+            // The response is empty if a quota is exceeded.
+            None => Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, None).into()),
+        }
     }
 
+    /// Sends one Fetch request, and returns the records or the error of each partition in the
+    /// response.
     async fn try_fetch_replicas(
         &self,
         broker: i32,
         offsets: &BTreeMap<TopicPartition, i64>,
         topic_ids: &BTreeMap<String, Uuid>,
         limits: FetchLimits,
-    ) -> Result<BTreeMap<TopicPartition, Result<ReplicaRecords, ApiError>>, ClientError> {
-        let topics = by_topic(offsets.iter().map(|(partition, offset)| {
-            let from = FetchPartition::default()
+    ) -> Result<PartitionResults<ReplicaRecords>, ClientError> {
+        let entries = offsets.iter().map(|(partition, offset)| {
+            let entry = FetchPartition::default()
                 .with_partition(partition.partition)
                 .with_fetch_offset(*offset)
                 .with_partition_max_bytes(limits.partition_bytes);
-            (partition, from)
-        }));
+            (partition, entry)
+        });
         let request = ReplicaFetch {
-            topics: topics.collect(),
+            topics: by_topic(entries).collect(),
             topic_ids,
             max_wait_ms: millis(limits.max_wait),
         };
+
         let time_limit = self.settings().request_timeout + limits.max_wait;
         let response = self.broker_within(broker, &request, time_limit).await?;
         check(response.error_code, None)?;
-        let name = |id: Uuid| topic_ids.iter().find(|(_, known)| **known == id);
+
         let mut records = BTreeMap::new();
         for topic in response.responses {
-            let name = match name(topic.topic_id) {
+            // Depending on its version, the response has either the id or the name of the topic.
+            let with_same_id = topic_ids.iter().find(|(_, id)| **id == topic.topic_id);
+            let name = match with_same_id {
                 Some((name, _)) if !topic.topic_id.is_nil() => name.clone(),
                 _ => topic.topic.to_string(),
             };
+
             for data in topic.partitions {
+                let partition = TopicPartition::new(name.as_str(), data.partition_index);
                 let fetched = check(data.error_code, None).map(|()| ReplicaRecords {
                     log_start_offset: data.log_start_offset,
                     high_watermark: data.high_watermark,
                     batches: data.records.unwrap_or_default(),
                 });
-                records.insert(
-                    TopicPartition::new(name.as_str(), data.partition_index),
-                    fetched,
-                );
+                records.insert(partition, fetched);
             }
         }
         Ok(records)
     }
 }
 
+/// Fetch request with the replica id [`DEBUGGING`], outside of a fetch session.
 struct ReplicaFetch<'a> {
     topics: Vec<(TopicName, Vec<FetchPartition>)>,
     topic_ids: &'a BTreeMap<String, Uuid>,
@@ -138,16 +144,19 @@ impl PeerRequest for ReplicaFetch<'_> {
         let topics = self.topics.iter().map(|(name, partitions)| {
             let topic = FetchTopic::default().with_partitions(partitions.clone());
             if version >= TOPIC_IDS_SINCE {
-                topic.with_topic_id(self.topic_ids.get(&***name).copied().unwrap_or_default())
+                let id = self.topic_ids.get(name.as_str());
+                topic.with_topic_id(id.copied().unwrap_or_default())
             } else {
                 topic.with_topic(name.clone())
             }
         });
+
         let request = FetchRequest::default()
             .with_max_wait_ms(self.max_wait_ms)
             .with_min_bytes(1)
             .with_session_epoch(-1)
             .with_topics(topics.collect());
+
         let request = if version >= REPLICA_STATE_SINCE {
             request.with_replica_state(ReplicaState::default().with_replica_id(DEBUGGING))
         } else {

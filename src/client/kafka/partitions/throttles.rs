@@ -9,10 +9,12 @@ use super::topic_names;
 use crate::configs::{ConfigResource, ResourceKind};
 use crate::{Client, ClientError};
 
+/// Broker configs that limit the traffic of the throttled replicas.
 const REPLICATION_RATES: [&str; 2] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
 ];
+/// Broker config that limits the traffic between log directories.
 const LOG_DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 /// Topic configs that list the throttled replicas.
 const LEADERS: &str = "leader.replication.throttled.replicas";
@@ -38,23 +40,25 @@ impl Client {
         bytes_per_second: i64,
     ) -> Result<(), ClientError> {
         let moves = moves(in_progress, current, targets);
+
         for topic in topic_names(moves.keys()) {
             let leaders = replicas(&moves, topic, |change| &change.sources);
             let followers = replicas(&moves, topic, |change| &change.destinations);
-            let values = [(LEADERS, leaders), (FOLLOWERS, followers)];
-            let values = values.map(|(name, replicas)| (name.to_owned(), Some(replicas)));
+            let values = [
+                (LEADERS.to_owned(), Some(leaders)),
+                (FOLLOWERS.to_owned(), Some(followers)),
+            ];
             let resource = ConfigResource::new(ResourceKind::Topic, topic);
             self.alter_configs(&resource, &values, false).await?;
         }
+
         let brokers = moves
             .values()
-            .flat_map(|change| change.sources.union(&change.destinations));
-        self.set_rates(
-            brokers.copied().collect(),
-            &REPLICATION_RATES,
-            Some(bytes_per_second),
-        )
-        .await
+            .flat_map(|change| change.sources.union(&change.destinations))
+            .copied()
+            .collect();
+        self.set_rates(brokers, &REPLICATION_RATES, Some(bytes_per_second))
+            .await
     }
 
     /// Limits the traffic between the log directories of brokers.
@@ -81,6 +85,7 @@ impl Client {
         self.alter_configs(&resource, &values, false).await
     }
 
+    /// Sets the configs in `names` to `rate` on each broker, or removes them if it is `None`.
     async fn set_rates(
         &self,
         brokers: BTreeSet<i32>,
@@ -89,6 +94,7 @@ impl Client {
     ) -> Result<(), ClientError> {
         let value = |name: &&str| ((*name).to_owned(), rate.map(|rate| rate.to_string()));
         let values: Vec<_> = names.iter().map(value).collect();
+
         for broker in brokers {
             let resource = ConfigResource::new(ResourceKind::Broker, broker.to_string());
             self.alter_configs(&resource, &values, false).await?;
@@ -103,50 +109,55 @@ fn moves(
     current: &BTreeMap<TopicPartition, Vec<i32>>,
     targets: &BTreeMap<TopicPartition, Vec<i32>>,
 ) -> Moves {
-    let running = in_progress.iter().map(|(partition, change)| {
-        let destinations: BTreeSet<i32> = change.adding.iter().copied().collect();
-        let sources = change
+    let mut moves = Moves::new();
+    for (partition, running) in in_progress {
+        let destinations: BTreeSet<i32> = running.adding.iter().copied().collect();
+        let sources = running
             .replicas
             .iter()
             .copied()
-            .filter(|id| !destinations.contains(id));
-        let change = Move {
-            sources: sources.collect(),
-            destinations,
-        };
-        (partition.clone(), change)
-    });
-    let mut moves: Moves = running.collect();
-    for (partition, replicas) in targets {
-        let change = moves.entry(partition.clone()).or_insert_with(|| Move {
-            sources: current
-                .get(partition)
-                .into_iter()
-                .flatten()
-                .copied()
-                .collect(),
-            destinations: BTreeSet::new(),
+            .filter(|id| !destinations.contains(id))
+            .collect();
+        moves.insert(
+            partition.clone(),
+            Move {
+                sources,
+                destinations,
+            },
+        );
+    }
+
+    // A target replaces the destinations of a running reassignment, but keeps its sources.
+    for (partition, target) in targets {
+        let change = moves.entry(partition.clone()).or_insert_with(|| {
+            let replicas = current.get(partition).into_iter().flatten();
+            Move {
+                sources: replicas.copied().collect(),
+                destinations: BTreeSet::new(),
+            }
         });
-        let new = replicas
+        change.destinations = target
             .iter()
             .copied()
-            .filter(|id| !change.sources.contains(id));
-        change.destinations = new.collect();
+            .filter(|id| !change.sources.contains(id))
+            .collect();
     }
+
     moves
 }
 
 /// Formats replicas of a topic as `PARTITION:BROKER,...`.
 fn replicas(moves: &Moves, topic: &str, brokers: impl Fn(&Move) -> &BTreeSet<i32>) -> String {
-    let moves = moves
-        .iter()
-        .filter(|(partition, _)| &*partition.topic == topic);
-    let replicas = moves.flat_map(|(partition, change)| {
-        brokers(change)
-            .iter()
-            .map(|broker| format!("{}:{broker}", partition.partition))
-    });
-    replicas.collect::<Vec<_>>().join(",")
+    let mut replicas = Vec::new();
+    for (partition, change) in moves {
+        if &*partition.topic != topic {
+            continue;
+        }
+        for broker in brokers(change) {
+            replicas.push(format!("{}:{broker}", partition.partition));
+        }
+    }
+    replicas.join(",")
 }
 
 #[cfg(test)]
@@ -161,11 +172,13 @@ mod tests {
             adding: vec![3],
             removing: vec![1],
         };
+
         let moves = moves(
             &BTreeMap::from([(partition(0), running)]),
             &BTreeMap::from([(partition(1), vec![1, 2])]),
             &BTreeMap::from([(partition(1), vec![2, 4])]),
         );
+
         assert_eq!(
             replicas(&moves, "orders", |change| &change.sources),
             "0:1,0:2,1:1,1:2"

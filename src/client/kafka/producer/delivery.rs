@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_base::{ErrorCode, TopicPartition};
-use ottla_storage::batch::{self, Codec};
+use ottla_storage::batch::{self, BatchBuilder, Codec};
 use ottla_tasks::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
@@ -51,10 +51,9 @@ impl<T: Send + 'static> Delivery<T> {
     pub async fn run(self, mut progress: Progress) {
         loop {
             self.linger().await;
-            let Some((batch, state)) = self.partition.pop_or_idle(progress) else {
+            let Some(batch) = self.partition.pop_or_idle(progress) else {
                 return;
             };
-            progress = state;
             self.deliver(batch, &mut progress).await;
         }
     }
@@ -62,13 +61,24 @@ impl<T: Send + 'static> Delivery<T> {
     /// Waits until the first batch is full, has waited for `linger.ms`, or is flushed.
     async fn linger(&self) {
         let linger = self.core.settings.linger;
-        while !linger.is_zero() {
-            let mut woken = std::pin::pin!(self.core.woken.notified());
+        if linger.is_zero() {
+            return;
+        }
+
+        loop {
+            // Register before the checks, so that no notification after them is missed.
+            let mut woken = std::pin::pin!(self.core.linger_ended.notified());
             woken.as_mut().enable();
+
             let Some(since) = self.partition.open_since() else {
                 return;
             };
-            if self.core.is_flushing() || timeout_at(since + linger, woken).await.is_err() {
+            if self.core.is_flushing() {
+                return;
+            }
+
+            // A notification may be for another partition, so it only starts the next check.
+            if timeout_at(since + linger, woken).await.is_err() {
                 return;
             }
         }
@@ -85,14 +95,15 @@ impl<T: Send + 'static> Delivery<T> {
             let error = self.core.transactions.explain(error);
             return self.complete(batch.contexts, batch.memory_bytes, Err(&error));
         }
+
         let batch = self.build(batch, *progress).await;
         let result = self.write(&batch.records, batch.created, progress).await;
         match result {
             Ok(offset) => self.pipeline(batch, offset, progress).await,
             Err(error) => {
-                let mut repeated = Vec::new();
-                self.reject(batch, error, progress, &mut repeated);
-                self.partition.push_front(repeated);
+                let mut requeued = Vec::new();
+                self.reject(batch, error, progress, &mut requeued);
+                self.partition.push_front(requeued);
             }
         }
     }
@@ -103,17 +114,20 @@ impl<T: Send + 'static> Delivery<T> {
         let mut in_flight = InFlight::new();
         loop {
             progress.advance(acknowledged.contexts.len());
+
             // Send before completing: the transaction cannot end while this batch is incomplete, so
             // the next batches are sure to have the same producer epoch.
             self.send_ready(&mut in_flight, *progress).await;
             self.complete(acknowledged.contexts, acknowledged.memory_bytes, Ok(offset));
+
             let Some((batch, response)) = in_flight.pop_front() else {
                 return;
             };
-            let Ok(next) = response.offset().await else {
+            let Ok(next_offset) = response.offset().await else {
                 return self.recover(batch, in_flight, progress).await;
             };
-            (acknowledged, offset) = (batch, next);
+            acknowledged = batch;
+            offset = next_offset;
         }
     }
 
@@ -121,32 +135,42 @@ impl<T: Send + 'static> Delivery<T> {
     /// batch in flight.
     async fn send_ready(&self, in_flight: &mut InFlight<T>, mut next: Progress) {
         let settings = &self.core.settings;
-        let may_repeat = settings.is_idempotent && !settings.delivery_timeout.is_zero();
-        let Some(leader) = self.partition.leader().filter(|_| may_repeat) else {
+        // Pipelining is only safe if `recover` can send a failed batch again without a duplicate.
+        let may_retry = settings.is_idempotent && !settings.delivery_timeout.is_zero();
+        if !may_retry {
+            return;
+        }
+        let Some(leader) = self.partition.leader() else {
             return;
         };
-        next.advance(
-            in_flight
-                .iter()
-                .map(|(batch, _)| batch.contexts.len())
-                .sum(),
-        );
-        while in_flight.len() < settings.in_flight_max.min(BATCHES_IN_FLIGHT_MAX)
-            && (settings.linger.is_zero()
-                || self.core.is_flushing()
-                || self.partition.open_since().is_none())
-        {
+
+        let records_in_flight = in_flight
+            .iter()
+            .map(|(batch, _)| batch.contexts.len())
+            .sum();
+        next.advance(records_in_flight);
+
+        let in_flight_max = settings.in_flight_max.min(BATCHES_IN_FLIGHT_MAX);
+        while in_flight.len() < in_flight_max && !self.must_linger() {
             let Some(batch) = self.partition.pop() else {
                 return;
             };
             if self.check_sendable(batch.created).is_err() {
                 return self.partition.push_front(vec![batch]);
             }
+
             let batch = self.build(batch, next).await;
             next.advance(batch.contexts.len());
             let response = self.submit(leader, &batch.records).await;
             in_flight.push_back((batch, response));
         }
+    }
+
+    /// Returns whether the first batch in the queue should wait for more records.
+    fn must_linger(&self) -> bool {
+        !self.core.settings.linger.is_zero()
+            && !self.core.is_flushing()
+            && self.partition.open_since().is_some()
     }
 
     /// Retries a failed batch and the later in-flight batches with their original sequence numbers,
@@ -158,70 +182,77 @@ impl<T: Send + 'static> Delivery<T> {
     /// may therefore be written twice after OUT_OF_ORDER_SEQUENCE_NUMBER.
     async fn recover(&self, failed: Built<T>, in_flight: InFlight<T>, progress: &mut Progress) {
         self.partition.set_leader(None);
+
         let mut batches = vec![(failed, None)];
         for (batch, response) in in_flight {
             let offset = response.offset().await.ok();
             batches.push((batch, offset));
         }
-        let mut repeated = Vec::new();
-        for (batch, offset) in batches {
-            let result = match (offset, self.check_sendable(batch.created)) {
-                _ if !repeated.is_empty() => {
-                    Err(ApiError::new(ErrorCode::OutOfOrderSequenceNumber, None).into())
-                }
-                (Some(offset), _) => Ok(offset),
-                (None, Ok(())) => self.write(&batch.records, batch.created, progress).await,
-                (None, Err(error)) => Err(error),
+
+        let mut requeued = Vec::new();
+        for (batch, acknowledged_offset) in batches {
+            let sendable = self.check_sendable(batch.created);
+            let result = if !requeued.is_empty() {
+                // An earlier batch was rebuilt, so this one has to follow it.
+                Err(ApiError::new(ErrorCode::OutOfOrderSequenceNumber, None).into())
+            } else if let Some(offset) = acknowledged_offset {
+                Ok(offset)
+            } else if let Err(error) = sendable {
+                Err(error)
+            } else {
+                self.write(&batch.records, batch.created, progress).await
             };
+
             match result {
                 Ok(offset) => {
                     progress.advance(batch.contexts.len());
                     self.complete(batch.contexts, batch.memory_bytes, Ok(offset));
                 }
-                Err(error) => self.reject(batch, error, progress, &mut repeated),
+                Err(error) => self.reject(batch, error, progress, &mut requeued),
             }
         }
-        self.partition.push_front(repeated);
+
+        self.partition.push_front(requeued);
     }
 
-    /// Handles a failed batch: rebuilds it into `repeated` if a retry can succeed, and otherwise
+    /// Handles a failed batch: rebuilds it into `requeued` if a retry can succeed, and otherwise
     /// completes it with the error.
     fn reject(
         &self,
         batch: Built<T>,
         error: ClientError,
         progress: &mut Progress,
-        repeated: &mut Vec<Batch<T>>,
+        requeued: &mut Vec<Batch<T>>,
     ) {
         let core = &self.core;
         let error = core.transactions.explain(error);
         progress.fail(core.is_transactional());
+
         // In a transaction, a sequence gap is only safe to retry if it was caused by splitting an
         // earlier batch.
-        let may_repeat = (!core.is_transactional() || !repeated.is_empty())
-            && batch.created.elapsed() < core.settings.delivery_timeout;
-        let parts = recovery(error.code(), batch.contexts.len());
-        if let Some(parts) = parts.filter(|parts| *parts > 1 || may_repeat)
-            && let Some(decoded) = decode(&batch.records)
+        let is_gap_safe = !core.is_transactional() || !requeued.is_empty();
+        let may_retry_whole =
+            is_gap_safe && batch.created.elapsed() < core.settings.delivery_timeout;
+
+        if let Some(parts) = parts_for_retry(error.code(), batch.contexts.len())
+            && (parts > 1 || may_retry_whole)
+            && let Some(records) = decode(&batch.records)
         {
             if parts > 1 {
                 self.partition.limit_batches(batch.size_bytes / parts);
             }
-            repeated.extend(self.rebuild(
-                &decoded,
-                batch.contexts,
-                parts,
-                (batch.created, batch.memory_bytes),
-            ));
+            requeued.extend(self.rebuild(batch, &records, parts));
         } else {
             self.complete(batch.contexts, batch.memory_bytes, Err(&error));
         }
     }
 
+    /// Reports the outcome of a batch to the caller. An error also fails the transaction.
     fn complete(&self, contexts: Vec<T>, memory_bytes: usize, result: Result<i64, &ClientError>) {
         if let Err(error) = result {
             self.core.transactions.fail(error);
         }
+
         let completed = Completed {
             topic: &self.topic.name,
             partition: self.partition.index,
@@ -240,12 +271,14 @@ impl<T: Send + 'static> Delivery<T> {
             let why = "The records were not sent within delivery.timeout.ms.";
             return Err(ApiError::new(ErrorCode::RequestTimedOut, Some(why)).into());
         }
+
         if self.core.is_transactional() {
             self.core.transactions.identity_for_batch()?;
         }
         Ok(())
     }
 
+    /// Encodes and compresses a batch with the producer id and the sequence number in `progress`.
     async fn build(&self, batch: Batch<T>, progress: Progress) -> Built<T> {
         let Batch {
             mut builder,
@@ -254,12 +287,14 @@ impl<T: Send + 'static> Delivery<T> {
             memory_bytes,
         } = batch;
         let size_bytes = builder.size_bytes();
+
         let options = builder.options_mut();
         options.producer_id = progress.producer.id;
         options.producer_epoch = progress.producer.epoch;
         if self.core.settings.is_idempotent {
             options.base_sequence = progress.next_sequence;
         }
+
         let records = if options.codec == Codec::None {
             builder.build()
         } else {
@@ -269,6 +304,7 @@ impl<T: Send + 'static> Delivery<T> {
                 .await
                 .unwrap_or_default()
         };
+
         Built {
             records,
             size_bytes,
@@ -285,18 +321,21 @@ impl<T: Send + 'static> Delivery<T> {
         created: Instant,
         progress: &mut Progress,
     ) -> Result<i64, ClientError> {
-        let mut retries = Retries::new(
-            self.core
-                .settings
-                .delivery_timeout
-                .saturating_sub(created.elapsed()),
-        );
+        let time_left = self
+            .core
+            .settings
+            .delivery_timeout
+            .saturating_sub(created.elapsed());
+        let mut retries = Retries::new(time_left);
         loop {
             let result = self.attempt(records, progress).await;
-            *self.core.retry_reason.lock() = match &result {
+
+            let retry_reason = match &result {
                 Err(ClientError::Api(error)) => Some(error.clone()),
                 _ => None,
             };
+            *self.core.retry_reason.lock() = retry_reason;
+
             match result {
                 Ok(offset) => return Ok(offset),
                 Err(error) => retries.wait(error).await?,
@@ -310,6 +349,7 @@ impl<T: Send + 'static> Delivery<T> {
         if !core.settings.is_idempotent {
             return Ok(());
         }
+
         let current = if core.is_transactional() {
             core.transactions.identity_for_batch()?
         } else if progress.producer == ProducerIdentity::NONE {
@@ -319,6 +359,7 @@ impl<T: Send + 'static> Delivery<T> {
         } else {
             progress.producer
         };
+
         if current != progress.producer {
             progress.producer = current;
             progress.next_sequence = 0;
@@ -330,46 +371,45 @@ impl<T: Send + 'static> Delivery<T> {
     async fn attempt(&self, records: &Bytes, progress: &mut Progress) -> Result<i64, ClientError> {
         let core = &self.core;
         let transaction = core.transactions.number();
-        if core.is_transactional()
-            && !core.transactions.is_implicit()
-            && progress.transaction != transaction
-        {
+        if core.adds_partitions_explicitly() && progress.transaction != transaction {
             core.add_partition(&self.topic.name, self.partition.index)
                 .await?;
             progress.transaction = transaction;
         }
+
         let leader = match self.partition.leader() {
             Some(leader) => leader,
             None => self.find_leader().await?,
         };
-        let result = self.submit(leader, records).await.offset().await;
+
+        let response = self.submit(leader, records).await;
+        let result = response.offset().await;
         if result.is_err() {
             self.partition.set_leader(None);
         }
         result
     }
 
+    /// Refreshes the metadata of the cluster and of the topic, and returns the partition's leader.
     async fn find_leader(&self) -> Result<i32, ClientError> {
         let client = &self.core.client;
         client.refresh().await?;
-        let found = client.topic_or_create(&self.topic.name).await?;
-        self.topic.update(&self.core, &found);
-        let none = || {
-            ApiError::new(
-                ErrorCode::LeaderNotAvailable,
-                Some("the partition has no leader"),
-            )
-        };
-        Ok(self.partition.leader().ok_or_else(none)?)
+        let metadata = client.topic_or_create(&self.topic.name).await?;
+        self.topic.update(&self.core, &metadata);
+
+        self.partition.leader().ok_or_else(|| {
+            let why = "the partition has no leader";
+            ApiError::new(ErrorCode::LeaderNotAvailable, Some(why)).into()
+        })
     }
 
     /// Passes a batch to the sender of its leader.
     async fn submit(&self, leader: i32, records: &Bytes) -> Response {
         if records.is_empty() {
-            return Response::Failed(
-                ApiError::new(ErrorCode::UnknownServerError, Some("compression failed")).into(),
-            );
+            let error = ApiError::new(ErrorCode::UnknownServerError, Some("compression failed"));
+            return Response::Failed(error.into());
         }
+
         let partition = TopicPartition::new(self.topic.name.as_str(), self.partition.index);
         match self.core.client.broker_peer(leader).await {
             Ok(peer) => self.core.submit(leader, peer, partition, records.clone()),
@@ -380,43 +420,52 @@ impl<T: Send + 'static> Delivery<T> {
     /// Distributes the records of a rejected batch over `parts` new batches for a retry.
     fn rebuild(
         &self,
+        rejected: Built<T>,
         records: &[batch::Record],
-        contexts: Vec<T>,
         parts: usize,
-        (created, memory_bytes): (Instant, usize),
     ) -> Vec<Batch<T>> {
-        let mut contexts = contexts.into_iter();
-        let chunks = records.chunks(records.len().div_ceil(parts).max(1));
+        let records_per_part = records.len().div_ceil(parts).max(1);
         // Each part accounts for its share of the buffer memory, so that a flush waits for all
         // parts even if one fails early.
-        let record_bytes = memory_bytes / records.len().max(1);
-        let mut batches: Vec<Batch<T>> = chunks
-            .map(|chunk| {
-                let mut batch = Batch::new(self.core.batch_options(), created);
-                for record in chunk {
-                    let headers: Vec<_> = record.headers.iter().collect();
-                    let headers: Vec<_> = headers
-                        .iter()
-                        .map(|(key, value)| (&**key, value.as_deref()))
-                        .collect();
-                    let (key, value) = (record.key.as_deref(), record.value.as_deref());
-                    batch.builder.append(record.timestamp, key, value, &headers);
-                }
-                batch.contexts = contexts.by_ref().take(chunk.len()).collect();
-                batch.memory_bytes = record_bytes * chunk.len();
-                batch
-            })
-            .collect();
+        let record_bytes = rejected.memory_bytes / records.len().max(1);
+
+        let mut contexts = rejected.contexts.into_iter();
+        let mut batches = Vec::new();
+        for chunk in records.chunks(records_per_part) {
+            let mut batch = Batch::new(self.core.batch_options(), rejected.created);
+            for record in chunk {
+                append_decoded(&mut batch.builder, record);
+            }
+            batch.contexts = contexts.by_ref().take(chunk.len()).collect();
+            batch.memory_bytes = record_bytes * chunk.len();
+            batches.push(batch);
+        }
+
+        // The last part also takes the remainder of the division.
         if let Some(last) = batches.last_mut() {
-            last.memory_bytes += memory_bytes - record_bytes * records.len();
+            last.memory_bytes += rejected.memory_bytes - record_bytes * records.len();
         }
         batches
     }
 }
 
+fn append_decoded(builder: &mut BatchBuilder, record: &batch::Record) {
+    let owned_headers: Vec<_> = record.headers.iter().collect();
+    let headers: Vec<_> = owned_headers
+        .iter()
+        .map(|(key, value)| (&**key, value.as_deref()))
+        .collect();
+    builder.append(
+        record.timestamp,
+        record.key.as_deref(),
+        record.value.as_deref(),
+        &headers,
+    );
+}
+
 /// Returns the number of batches into which a rejected batch is split for a retry, or `None` if a
 /// retry cannot succeed.
-fn recovery(code: Option<ErrorCode>, records: usize) -> Option<usize> {
+fn parts_for_retry(code: Option<ErrorCode>, records: usize) -> Option<usize> {
     match code? {
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if records > 1 => Some(2),
         // The leader has lost the previous batches. The records are written with a new producer id.
@@ -425,11 +474,10 @@ fn recovery(code: Option<ErrorCode>, records: usize) -> Option<usize> {
     }
 }
 
-fn decode(records: &Bytes) -> Option<Vec<batch::Record>> {
-    batch::records(records, usize::MAX)
-        .ok()?
-        .collect::<Result<_, _>>()
-        .ok()
+/// Decodes the records of a batch that this producer has built.
+fn decode(encoded: &Bytes) -> Option<Vec<batch::Record>> {
+    let records = batch::records(encoded, usize::MAX).ok()?;
+    records.collect::<Result<_, _>>().ok()
 }
 
 #[cfg(test)]
@@ -455,6 +503,7 @@ mod tests {
             ..NewTopic::default()
         };
         client.create_topic(&topic, false).await.expect("created");
+
         let offsets = Offsets::default();
         let completed = offsets.clone();
         let on_completed = move |batch: Completed<'_, ()>| completed.lock().push(batch.result.ok());
@@ -462,6 +511,7 @@ mod tests {
         let producer = Producer::open(client, settings, on_completed)
             .await
             .expect("opened");
+
         let writer = producer.topic("t").await.expect("found");
         let delivery = Delivery {
             partition: writer.topic.partition(0).expect("a partition"),
@@ -486,6 +536,7 @@ mod tests {
     async fn a_later_acknowledgement_does_not_complete_a_batch_that_is_out_of_order() {
         let cluster = Cluster::start(1).expect("started");
         let (delivery, offsets) = delivery(&cluster).await;
+
         let mut progress = Progress::new(delivery.core.transactions.identity());
         let first = build(&delivery, 1, progress).await;
         let mut next = progress;
@@ -495,8 +546,10 @@ mod tests {
             .write(&second.records, second.created, &mut next)
             .await;
         written.expect("written");
+
         let in_flight = InFlight::from([(second, Response::Failed(ClientError::NoBroker(1)))]);
         delivery.recover(first, in_flight, &mut progress).await;
+
         assert_eq!(*offsets.lock(), []);
         let queued = std::iter::from_fn(|| delivery.partition.pop());
         assert_eq!(
@@ -512,9 +565,12 @@ mod tests {
     async fn each_part_of_a_divided_batch_occupies_memory() {
         let cluster = Cluster::start(1).expect("started");
         let (delivery, _) = delivery(&cluster).await;
-        let batch = build(&delivery, 3, Progress::new(ProducerIdentity::NONE)).await;
+        let mut batch = build(&delivery, 3, Progress::new(ProducerIdentity::NONE)).await;
+        batch.memory_bytes = 100;
         let records = decode(&batch.records).expect("valid");
-        let parts = delivery.rebuild(&records, batch.contexts, 2, (batch.created, 100));
+
+        let parts = delivery.rebuild(batch, &records, 2);
+
         let memory: Vec<_> = parts.iter().map(|part| part.memory_bytes).collect();
         assert_eq!(memory, [66, 34]);
     }
@@ -526,8 +582,10 @@ mod tests {
         let producer = ProducerIdentity { id: 7, epoch: 1 };
         let mut progress = Progress::new(producer);
         progress.advance(3);
+
         progress.fail(true);
         assert_eq!((progress.producer, progress.next_sequence), (producer, 3));
+
         progress.fail(false);
         assert_eq!(progress.producer, ProducerIdentity::NONE);
     }

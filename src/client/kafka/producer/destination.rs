@@ -17,6 +17,7 @@ const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Maximum time until a failed Metadata request is repeated.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
+/// A topic that the producer writes to, with one queue for each partition.
 pub(super) struct Destination<T> {
     pub name: String,
     state: RwLock<State<T>>,
@@ -49,11 +50,13 @@ impl<T> Destination<T> {
         self.state.read().count
     }
 
+    /// Returns the queue of a partition, or `None` if the topic has no such partition.
     pub fn partition(&self, index: i32) -> Option<Arc<Partition<T>>> {
         let state = self.state.read();
-        let index = usize::try_from(index)
-            .ok()
-            .filter(|index| *index < state.count)?;
+        let index = usize::try_from(index).ok()?;
+        if index >= state.count {
+            return None;
+        }
         state.queues.get(index).cloned()
     }
 
@@ -61,16 +64,21 @@ impl<T> Destination<T> {
     pub fn update(&self, core: &Core<T>, topic: &Topic) {
         let progress = Progress::new(core.transactions.identity());
         let mut state = self.state.write();
-        let count = topic.partitions.len();
+
         // Ignore a lower partition count for the same topic id: topics never shrink, so that
         // metadata is stale.
-        if count > state.count || (count > 0 && topic.id != state.topic_id) {
-            (state.topic_id, state.count) = (topic.id, count);
+        let count = topic.partitions.len();
+        let is_recreated = count > 0 && topic.id != state.topic_id;
+        if count > state.count || is_recreated {
+            state.topic_id = topic.id;
+            state.count = count;
         }
+
         for index in state.queues.len()..count {
             let queue = Partition::new(index as i32, core.settings.batch_bytes, progress);
             state.queues.push(Arc::new(queue));
         }
+
         for partition in &topic.partitions {
             if let Some(queue) = state.queues.get(partition.index as usize) {
                 queue.set_leader(partition.leader);
@@ -101,7 +109,9 @@ pub(super) async fn keep_current<T>(
         let (Some(core), Some(destination)) = (core.upgrade(), destination.upgrade()) else {
             return;
         };
-        pause = if destination.refresh(&core).await {
+
+        let is_refreshed = destination.refresh(&core).await;
+        pause = if is_refreshed {
             age
         } else {
             age.min(RETRY_BACKOFF)

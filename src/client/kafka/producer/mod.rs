@@ -1,8 +1,10 @@
 //! Producer: writes records to topics.
 //!
 //! ```text
-//! TopicWriter::send -> queue of a partition -> task per busy partition: builds and retries batches -> Completed
-//!                                              -> task per broker: Produce requests with batches of all partitions
+//! TopicWriter::send
+//!   -> queue of a partition
+//!   -> task per busy partition: builds and retries batches -> Completed
+//!   -> task per broker: Produce requests with batches of all partitions
 //! ```
 //!
 //! Records that arrive while a partition waits for a response form its next batches, so batches
@@ -43,9 +45,10 @@ use sender::Senders;
 pub use settings::ProducerSettings;
 use transactions::Transactions;
 
-/// Maximum encoding overhead of a record, and of each of its headers.
-const RECORD_BYTES: usize = 32;
-const HEADER_LENGTHS_BYTES: usize = 10;
+/// Maximum encoding overhead of a record.
+const RECORD_OVERHEAD_BYTES: usize = 32;
+/// Maximum encoding overhead of each record header.
+const HEADER_OVERHEAD_BYTES: usize = 10;
 
 /// A record to write.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,9 +66,12 @@ impl Record<'_> {
     /// Maximum size of the encoded record.
     fn size_bytes(&self) -> usize {
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-        let headers = self.headers.iter();
-        let headers = headers.map(|(key, value)| key.len() + length(*value) + HEADER_LENGTHS_BYTES);
-        RECORD_BYTES + length(self.key) + length(self.value) + headers.sum::<usize>()
+        let header_bytes: usize = self
+            .headers
+            .iter()
+            .map(|(key, value)| key.len() + length(*value) + HEADER_OVERHEAD_BYTES)
+            .sum();
+        RECORD_OVERHEAD_BYTES + length(self.key) + length(self.value) + header_bytes
     }
 }
 
@@ -89,21 +95,24 @@ pub struct Producer<T> {
     core: Arc<Core<T>>,
 }
 
-/// State that the tasks of all partitions share.
+/// State that the tasks of all partitions share. `sender` and `transactions` add their methods to
+/// it.
 struct Core<T> {
     client: Arc<Client>,
     settings: ProducerSettings,
     transactions: Transactions,
     senders: Senders,
     on_completed: Box<OnCompleted<T>>,
+
     /// Total size of the records that have been neither acknowledged nor failed.
     buffered_bytes: AtomicUsize,
     /// Notified when `buffered_bytes` decreases.
-    freed: Notify,
+    memory_freed: Notify,
     /// Notified when batches need not wait for `linger.ms`.
-    woken: Notify,
+    linger_ended: Notify,
     /// Number of callers that wait until batches are written.
     waiting: AtomicUsize,
+
     /// See [`Producer::retry_reason`].
     retry_reason: Mutex<Option<ApiError>>,
 }
@@ -139,11 +148,12 @@ impl<T: Send + 'static> Producer<T> {
             settings,
             on_completed: Box::new(on_completed),
             buffered_bytes: AtomicUsize::new(0),
-            freed: Notify::new(),
-            woken: Notify::new(),
+            memory_freed: Notify::new(),
+            linger_ended: Notify::new(),
             waiting: AtomicUsize::new(0),
             retry_reason: Mutex::new(None),
         });
+
         core.open().await?;
         Ok(Self { core })
     }
@@ -153,17 +163,18 @@ impl<T: Send + 'static> Producer<T> {
     pub async fn topic(&self, name: &str) -> Result<TopicWriter<T>, ClientError> {
         let core = &self.core;
         let find = || core.client.topic_or_create(name);
-        let found = core.client.retry_for(core.settings.max_block, find).await?;
-        let topic = Arc::new(Destination::new(core, &found));
-        let age = core.settings.metadata_age;
+        let metadata = core.client.retry_for(core.settings.max_block, find).await?;
+        let topic = Arc::new(Destination::new(core, &metadata));
+
         tokio::spawn(keep_current(
             Arc::downgrade(core),
             Arc::downgrade(&topic),
-            age,
+            core.settings.metadata_age,
         ));
+
         Ok(TopicWriter {
             core: core.clone(),
-            sticky: Mutex::new(StickyPartition::new(found.partitions.len())),
+            sticky: Mutex::new(StickyPartition::new(metadata.partitions.len())),
             topic,
         })
     }
@@ -189,6 +200,7 @@ impl<T: Send + 'static> Producer<T> {
         self.core.commit().await
     }
 
+    /// Aborts the transaction. Records that have not been sent yet fail.
     pub async fn abort(&self) -> Result<(), ClientError> {
         self.core.abort().await
     }
@@ -208,9 +220,11 @@ impl<T> Core<T> {
     /// without lingering.
     async fn until_buffered(&self, is_reached: impl Fn(usize) -> bool) {
         let _waiting = Waiting::new(&self.waiting);
-        self.woken.notify_waiters();
+        self.linger_ended.notify_waiters();
+
         while !is_reached(self.buffered_bytes.load(Ordering::SeqCst)) {
-            let mut freed = std::pin::pin!(self.freed.notified());
+            // Register first and then check again, so that no notification in between is missed.
+            let mut freed = std::pin::pin!(self.memory_freed.notified());
             freed.as_mut().enable();
             if !is_reached(self.buffered_bytes.load(Ordering::SeqCst)) {
                 freed.await;
@@ -218,11 +232,13 @@ impl<T> Core<T> {
         }
     }
 
+    /// Reports the outcome of records, and then frees their memory. In this order, a flush returns
+    /// only after the callback has run.
     fn complete(&self, completed: Completed<'_, T>, memory_bytes: usize) {
         (self.on_completed)(completed);
         self.buffered_bytes
             .fetch_sub(memory_bytes, Ordering::SeqCst);
-        self.freed.notify_waiters();
+        self.memory_freed.notify_waiters();
     }
 
     fn batch_options(&self) -> BatchOptions {
@@ -252,22 +268,14 @@ impl<T: Send + 'static> TopicWriter<T> {
         let bytes = record.size_bytes();
         let partition = match self.accept(&record, bytes).await {
             Ok(partition) => partition,
-            Err(error) => {
-                let error = ClientError::from(error);
-                // Fail the transaction, so that it cannot be committed without this record.
-                self.core.transactions.fail(&error);
-                let completed = Completed {
-                    topic: &self.topic.name,
-                    partition: record.partition.unwrap_or(-1),
-                    result: Err(&error),
-                    contexts: vec![context],
-                };
-                return self.core.complete(completed, 0);
-            }
+            Err(error) => return self.reject(&record, context, error.into()),
         };
+
         self.core.buffered_bytes.fetch_add(bytes, Ordering::SeqCst);
         let options = self.core.batch_options();
-        if let Some(progress) = partition.push(options, &record, bytes, context) {
+        let idle_progress = partition.push(options, &record, bytes, context);
+
+        if let Some(progress) = idle_progress {
             let delivery = Delivery {
                 core: self.core.clone(),
                 topic: self.topic.clone(),
@@ -275,8 +283,23 @@ impl<T: Send + 'static> TopicWriter<T> {
             };
             tokio::spawn(delivery.run(progress));
         } else if !self.core.settings.linger.is_zero() && partition.open_since().is_none() {
-            self.core.woken.notify_waiters();
+            // The first batch is full, so the running task can stop lingering.
+            self.core.linger_ended.notify_waiters();
         }
+    }
+
+    /// Reports a record as failed that was never added to a batch.
+    fn reject(&self, record: &Record<'_>, context: T, error: ClientError) {
+        // Fail the transaction, so that it cannot be committed without this record.
+        self.core.transactions.fail(&error);
+
+        let completed = Completed {
+            topic: &self.topic.name,
+            partition: record.partition.unwrap_or(-1),
+            result: Err(&error),
+            contexts: vec![context],
+        };
+        self.core.complete(completed, 0);
     }
 
     /// Checks the record, waits for memory and chooses the partition.
@@ -285,6 +308,19 @@ impl<T: Send + 'static> TopicWriter<T> {
         record: &Record<'_>,
         bytes: usize,
     ) -> Result<Arc<Partition<T>>, ApiError> {
+        self.validate(record, bytes)?;
+        self.wait_for_memory(bytes).await?;
+
+        // The partition may have been added since the last refresh.
+        if let Some(index) = record.partition
+            && self.topic.partition(index).is_none()
+        {
+            self.topic.refresh(&self.core).await;
+        }
+        self.choose_partition(record, bytes)
+    }
+
+    fn validate(&self, record: &Record<'_>, bytes: usize) -> Result<(), ApiError> {
         let settings = &self.core.settings;
         if bytes + HEADER_BYTES > settings.record_bytes_max {
             let problem = format!(
@@ -293,45 +329,55 @@ impl<T: Send + 'static> TopicWriter<T> {
             );
             return Err(ApiError::new(ErrorCode::MessageTooLarge, Some(&problem)));
         }
+
         if record.timestamp.is_some_and(|timestamp| timestamp < 0) {
             let problem = "The timestamp is negative.";
             return Err(ApiError::new(ErrorCode::InvalidTimestamp, Some(problem)));
         }
+        Ok(())
+    }
+
+    /// Waits until `bytes` fit into `buffer.memory`, for at most `max.block.ms`.
+    async fn wait_for_memory(&self, bytes: usize) -> Result<(), ApiError> {
+        let settings = &self.core.settings;
         // An empty buffer accepts any record, even one that is larger than `buffer.memory`.
         let has_capacity = |used: usize| used == 0 || used + bytes <= settings.memory_bytes;
-        if !has_capacity(self.core.buffered_bytes.load(Ordering::SeqCst)) {
-            let waiting = timeout(settings.max_block, self.core.until_buffered(has_capacity));
-            let full = |_| {
-                let problem = "buffer.memory is exhausted, and no batch was acknowledged within \
-                               max.block.ms.";
-                ApiError::new(ErrorCode::RequestTimedOut, Some(problem))
-            };
-            waiting.await.map_err(full)?;
+        if has_capacity(self.core.buffered_bytes.load(Ordering::SeqCst)) {
+            return Ok(());
         }
-        // The partition may have been added since the last refresh.
-        if record
-            .partition
-            .is_some_and(|index| self.topic.partition(index).is_none())
-        {
-            self.topic.refresh(&self.core).await;
-        }
+
+        let freed = self.core.until_buffered(has_capacity);
+        timeout(settings.max_block, freed).await.map_err(|_| {
+            let problem =
+                "buffer.memory is exhausted, and no batch was acknowledged within max.block.ms.";
+            ApiError::new(ErrorCode::RequestTimedOut, Some(problem))
+        })
+    }
+
+    /// Returns the partition that the record names, or else that of its key, or else the sticky
+    /// partition.
+    fn choose_partition(
+        &self,
+        record: &Record<'_>,
+        bytes: usize,
+    ) -> Result<Arc<Partition<T>>, ApiError> {
         let count = self.topic.partition_count();
         let chosen = match (record.partition, record.key) {
             (Some(partition), _) => partition,
             (None, Some(key)) => partition_of_key(key, count),
             (None, None) => {
                 let mut sticky = self.sticky.lock();
-                sticky.next(bytes, settings.batch_bytes, count) as i32
+                sticky.next(bytes, self.core.settings.batch_bytes, count) as i32
             }
         };
-        let unknown = || {
+
+        self.topic.partition(chosen).ok_or_else(|| {
             let topic = &self.topic.name;
             let problem = format!(
                 "Topic {topic} has no partition {chosen}, only 0 to {}.",
                 count.saturating_sub(1)
             );
             ApiError::new(ErrorCode::UnknownTopicOrPartition, Some(&problem))
-        };
-        self.topic.partition(chosen).ok_or_else(unknown)
+        })
     }
 }

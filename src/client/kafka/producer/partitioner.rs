@@ -8,6 +8,7 @@ pub use ottla_base::key_hash::partition_of_key;
 /// large.
 pub(super) struct StickyPartition {
     current: usize,
+    /// Size of the records that have gone to `current`.
     bytes: usize,
 }
 
@@ -27,6 +28,7 @@ impl StickyPartition {
             self.current = (self.current + 1) % partitions.max(1);
             self.bytes = 0;
         }
+
         self.bytes += bytes;
         self.current % partitions.max(1)
     }
@@ -36,7 +38,6 @@ impl StickyPartition {
 mod tests {
     use super::*;
 
-    /// Values from the tests of Kafka's clients.
     #[test]
     fn records_without_a_key_stay_with_a_partition_for_a_batch() {
         let mut sticky = StickyPartition {

@@ -1,4 +1,8 @@
 //! Queue of the batches for one partition.
+//!
+//! The queue also decides when a delivery task runs. [`Partition::push`] hands the saved
+//! [`Progress`] to a new task, and [`Partition::pop_or_idle`] takes it back. Both hold the lock of
+//! the queue, so a partition with queued batches has exactly one task.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -43,10 +47,10 @@ impl Progress {
         }
     }
 
+    /// Advances the sequence number by a number of records. It wraps around to 0 after `i32::MAX`.
     pub fn advance(&mut self, records: usize) {
-        // Sequence numbers wrap around to 0 after `i32::MAX`.
-        self.next_sequence =
-            ((i64::from(self.next_sequence) + records as i64) & 0x7fff_ffff) as i32;
+        let unwrapped = i64::from(self.next_sequence) + records as i64;
+        self.next_sequence = (unwrapped & i64::from(i32::MAX)) as i32;
     }
 }
 
@@ -71,6 +75,7 @@ impl<T> Batch<T> {
     }
 }
 
+/// A partition that the producer writes to: its leader and its queued batches.
 pub(super) struct Partition<T> {
     pub index: i32,
     leader: AtomicI32,
@@ -79,6 +84,7 @@ pub(super) struct Partition<T> {
 
 struct Queue<T> {
     batches: VecDeque<Batch<T>>,
+    /// `batch.size`, or less after the leader has rejected a batch as too large.
     batch_bytes_max: usize,
     /// Saved state of the delivery task. `None` while the task is running.
     idle: Option<Progress>,
@@ -98,7 +104,10 @@ impl<T> Partition<T> {
     }
 
     pub fn leader(&self) -> Option<i32> {
-        Some(self.leader.load(Ordering::Relaxed)).filter(|id| *id != NO_LEADER)
+        match self.leader.load(Ordering::Relaxed) {
+            NO_LEADER => None,
+            id => Some(id),
+        }
     }
 
     pub fn set_leader(&self, id: Option<i32>) {
@@ -116,11 +125,13 @@ impl<T> Partition<T> {
         context: T,
     ) -> Option<Progress> {
         let mut queue = self.queue.lock();
+
         let bytes_max = queue.batch_bytes_max;
         let has_capacity = |batch: &Batch<T>| batch.builder.size_bytes() + bytes <= bytes_max;
         if !queue.batches.back().is_some_and(has_capacity) {
             queue.batches.push_back(Batch::new(options, Instant::now()));
         }
+
         if let Some(batch) = queue.batches.back_mut() {
             let timestamp = record.timestamp.unwrap_or_else(now_ms);
             batch
@@ -129,18 +140,19 @@ impl<T> Partition<T> {
             batch.contexts.push(context);
             batch.memory_bytes += bytes;
         }
+
         queue.idle.take()
     }
 
     /// Removes the first batch. If the queue is empty, saves `progress` for the next delivery task;
     /// the current task must end.
-    pub fn pop_or_idle(&self, progress: Progress) -> Option<(Batch<T>, Progress)> {
+    pub fn pop_or_idle(&self, progress: Progress) -> Option<Batch<T>> {
         let mut queue = self.queue.lock();
         let batch = queue.batches.pop_front();
         if batch.is_none() {
             queue.idle = Some(progress);
         }
-        batch.map(|batch| (batch, progress))
+        batch
     }
 
     pub fn pop(&self) -> Option<Batch<T>> {

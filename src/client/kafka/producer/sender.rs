@@ -23,14 +23,15 @@ use super::{Core, ProducerSettings};
 use crate::partitions::{api_error, by_topic};
 use crate::{ApiError, ClientError, check, millis, text};
 
-/// Highest Produce version that identifies topics by name, and highest version with which the
-/// producer adds partitions to transactions explicitly (before KIP-890).
+/// Highest Produce version that identifies topics by name.
 const VERSION_MAX: i16 = 12;
+/// Highest Produce version with which the producer adds partitions to transactions explicitly
+/// (before KIP-890).
 const VERSION_MAX_EXPLICIT: i16 = 11;
-/// Bytes reserved for the encoding overhead of a Produce request, and of each partition in it.
-const REQUEST_BYTES: usize = 512;
 
-const PARTITION_BYTES: usize = 32;
+/// Bytes reserved for the encoding overhead of a Produce request, and of each partition in it.
+const REQUEST_OVERHEAD_BYTES: usize = 512;
+const PARTITION_OVERHEAD_BYTES: usize = 32;
 
 /// Channel to the sender task of each broker, by broker id. The tasks end when the channels are
 /// dropped.
@@ -48,7 +49,7 @@ pub(super) struct Submitted {
 
 impl Submitted {
     fn size_bytes(&self) -> usize {
-        self.records.len() + self.partition.topic.len() + PARTITION_BYTES
+        self.records.len() + self.partition.topic.len() + PARTITION_OVERHEAD_BYTES
     }
 }
 
@@ -82,22 +83,9 @@ impl<T> Core<T> {
         records: Bytes,
     ) -> Response {
         let (response_sender, receiver) = oneshot::channel();
+
         let mut senders = self.senders.lock();
-        let channel = senders.entry(broker).or_insert_with(|| {
-            let is_explicit = self.is_transactional() && !self.transactions.is_implicit();
-            let sender = Sender {
-                settings: self.settings.clone(),
-                timeout: self.client.settings().request_timeout,
-                version_max: if is_explicit {
-                    VERSION_MAX_EXPLICIT
-                } else {
-                    VERSION_MAX
-                },
-            };
-            let (channel, submitted) = mpsc::unbounded_channel();
-            tokio::spawn(sender.run(submitted));
-            channel
-        });
+        let channel = senders.entry(broker).or_insert_with(|| self.spawn_sender());
         let _ = channel.send(Submitted {
             peer,
             partition,
@@ -105,26 +93,52 @@ impl<T> Core<T> {
             since: Instant::now(),
             response_sender,
         });
+
         Response::Pending(receiver)
+    }
+
+    /// Starts the sender task for a broker, and returns the channel to it.
+    fn spawn_sender(&self) -> mpsc::UnboundedSender<Submitted> {
+        let version_max = if self.adds_partitions_explicitly() {
+            VERSION_MAX_EXPLICIT
+        } else {
+            VERSION_MAX
+        };
+        let sender = Sender {
+            settings: self.settings.clone(),
+            timeout: self.client.settings().request_timeout,
+            version_max,
+        };
+
+        let (channel, submitted) = mpsc::unbounded_channel();
+        tokio::spawn(sender.run(submitted));
+        channel
     }
 }
 
+/// Task that sends the Produce requests to one broker.
 struct Sender {
     settings: ProducerSettings,
+    /// `request.timeout.ms`
     timeout: Duration,
     version_max: i16,
 }
 
 impl Sender {
+    /// Sends the submitted batches until the producer is dropped.
     async fn run(self, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
-        let (mut queue, mut in_flight) = (Vec::new(), FuturesUnordered::new());
+        let mut queue = Vec::new();
+        let mut in_flight = FuturesUnordered::new();
         loop {
             while let Ok(batch) = submitted.try_recv() {
                 queue.push(batch);
             }
+
             while !queue.is_empty() && in_flight.len() < self.settings.in_flight_max {
-                in_flight.push(self.send(next_request(&mut queue, self.settings.record_bytes_max)));
+                let batches = next_request(&mut queue, self.settings.record_bytes_max);
+                in_flight.push(self.send(batches));
             }
+
             tokio::select! {
                 Some(()) = in_flight.next() => {}
                 batch = submitted.recv() => match batch {
@@ -132,49 +146,45 @@ impl Sender {
                     None => return,
                 },
             }
+
             // Yield, so that the tasks of other partitions can submit their batches in time for the
             // same request.
             yield_now().await;
         }
     }
 
+    /// Sends one request, and passes the result for each batch to its delivery task.
     async fn send(&self, batches: Vec<Submitted>) {
         let Some(oldest) = batches.first() else {
             return;
         };
-        let (peer, limit) = (
-            oldest.peer.clone(),
-            self.timeout.saturating_sub(oldest.since.elapsed()),
-        );
+        let peer = oldest.peer.clone();
+        let limit = self.timeout.saturating_sub(oldest.since.elapsed());
         let request = self.request(&batches);
-        let result = if self.settings.acks == 0 {
-            peer.send(self.version_max, &request, limit)
-                .await
-                .map(|()| None)
-        } else {
-            peer.call_up_to(self.version_max, &request, limit)
-                .await
-                .map(Some)
-        };
-        match result.map_err(ClientError::from) {
-            Ok(Some(response)) => complete_batches(&peer, batches, &response),
-            Ok(None) => {
-                for batch in batches {
-                    let _ = batch.response_sender.send(Ok(-1));
-                }
+
+        // The broker does not respond to a request with `acks=0`.
+        if self.settings.acks == 0 {
+            match peer.send(self.version_max, &request, limit).await {
+                Ok(()) => complete_without_offsets(batches),
+                Err(error) => fail(batches, error.into()),
             }
-            Err(error) => fail(batches, error),
+            return;
+        }
+
+        match peer.call_up_to(self.version_max, &request, limit).await {
+            Ok(response) => complete_batches(&peer, batches, &response),
+            Err(error) => fail(batches, error.into()),
         }
     }
 
     fn request(&self, batches: &[Submitted]) -> Produce {
-        let topics = by_topic(batches.iter().map(|batch| {
+        let entries = batches.iter().map(|batch| {
             let data = PartitionProduceData::default()
                 .with_index(batch.partition.partition)
                 .with_records(Some(batch.records.clone()));
             (&batch.partition, data)
-        }));
-        let topics = topics.map(|(name, data)| {
+        });
+        let topics = by_topic(entries).map(|(name, data)| {
             TopicProduceData::default()
                 .with_name(name)
                 .with_partition_data(data)
@@ -185,10 +195,11 @@ impl Sender {
             .with_acks(self.settings.acks)
             .with_timeout_ms(millis(self.timeout))
             .with_topic_data(topics.collect());
-        let size_bytes = REQUEST_BYTES + batches.iter().map(Submitted::size_bytes).sum::<usize>();
+
+        let batch_bytes: usize = batches.iter().map(Submitted::size_bytes).sum();
         Produce {
             request,
-            size_bytes,
+            size_bytes: REQUEST_OVERHEAD_BYTES + batch_bytes,
         }
     }
 }
@@ -196,10 +207,12 @@ impl Sender {
 /// Takes the batches for the next request from the queue: the oldest batch of each partition, up to
 /// `bytes_max` in total. The first batch is taken regardless of its size.
 fn next_request(queue: &mut Vec<Submitted>, bytes_max: usize) -> Vec<Submitted> {
-    let (mut partitions, mut bytes) = (BTreeSet::new(), 0);
+    let mut seen_partitions = BTreeSet::new();
+    let mut bytes = 0;
     let taken = queue.extract_if(.., |batch| {
-        let is_oldest = partitions.insert(batch.partition.clone());
-        let is_taken = is_oldest && (bytes == 0 || bytes + batch.size_bytes() <= bytes_max);
+        let is_oldest = seen_partitions.insert(batch.partition.clone());
+        let fits = bytes == 0 || bytes + batch.size_bytes() <= bytes_max;
+        let is_taken = is_oldest && fits;
         if is_taken {
             bytes += batch.size_bytes();
         }
@@ -208,6 +221,8 @@ fn next_request(queue: &mut Vec<Submitted>, bytes_max: usize) -> Vec<Submitted> 
     taken.collect()
 }
 
+/// Passes the result of each partition to its batch. A batch that the response omits is dropped,
+/// which [`Response::offset`] reports as an error.
 fn complete_batches(peer: &Peer, batches: Vec<Submitted>, response: &ProduceResponse) {
     let mut results: HashMap<(&str, i32), &PartitionProduceResponse> = HashMap::new();
     for topic in &response.responses {
@@ -215,40 +230,53 @@ fn complete_batches(peer: &Peer, batches: Vec<Submitted>, response: &ProduceResp
             results.insert((topic.name.as_str(), partition.index), partition);
         }
     }
-    peer.reconnect_if_misrouted(
-        results
-            .values()
-            .filter_map(|result| ErrorCode::from_code(result.error_code)),
-    );
+
+    let error_codes = results
+        .values()
+        .filter_map(|result| ErrorCode::from_code(result.error_code));
+    peer.reconnect_if_misrouted(error_codes);
+
     for batch in batches {
-        let result = results.get(&(&*batch.partition.topic, batch.partition.partition));
-        if let Some(result) = result.copied().map(base_offset) {
-            let _ = batch.response_sender.send(result);
+        let key = (&*batch.partition.topic, batch.partition.partition);
+        if let Some(result) = results.get(&key) {
+            let _ = batch.response_sender.send(base_offset(result));
         }
     }
 }
 
+/// Reports the batches of a request with `acks=0` as written, with the offset -1.
+fn complete_without_offsets(batches: Vec<Submitted>) {
+    for batch in batches {
+        let _ = batch.response_sender.send(Ok(-1));
+    }
+}
+
+/// Returns the offset at which a batch was written, or the error of its partition.
 fn base_offset(partition: &PartitionProduceResponse) -> Result<i64, ClientError> {
     // DUPLICATE_SEQUENCE_NUMBER counts as success: an earlier attempt has written the batch.
-    if partition.error_code != ErrorCode::DuplicateSequenceNumber.code() {
-        // Prefer the message of a record error. The partition's message only gives their number
-        // (KIP-467).
-        let mut record_errors = partition.record_errors.iter();
-        let reason = record_errors.find_map(|error| error.batch_index_error_message.as_ref());
-        check(
-            partition.error_code,
-            reason.or(partition.error_message.as_ref()),
-        )?;
+    if partition.error_code == ErrorCode::DuplicateSequenceNumber.code() {
+        return Ok(partition.base_offset);
     }
+
+    // Prefer the message of a record error. The partition's message only gives their number
+    // (KIP-467).
+    let record_message = partition
+        .record_errors
+        .iter()
+        .find_map(|error| error.batch_index_error_message.as_ref());
+    let message = record_message.or(partition.error_message.as_ref());
+    check(partition.error_code, message)?;
+
     Ok(partition.base_offset)
 }
 
 /// Reports the error of a request for all its batches.
 fn fail(batches: Vec<Submitted>, error: ClientError) {
+    // The first batch gets the original error, after the others have got their copies.
     let mut batches = batches.into_iter();
     let first = batches.next();
     for batch in batches {
-        let _ = batch.response_sender.send(Err(copy(&error)));
+        let _ = batch.response_sender.send(Err(clone_error(&error)));
     }
     if let Some(first) = first {
         let _ = first.response_sender.send(Err(error));
@@ -257,7 +285,7 @@ fn fail(batches: Vec<Submitted>, error: ClientError) {
 
 /// Clones the error of a request. TLS, SASL and encoding errors cannot be cloned, so only their
 /// message is kept.
-fn copy(error: &ClientError) -> ClientError {
+fn clone_error(error: &ClientError) -> ClientError {
     ClientError::Peer(match error {
         ClientError::Peer(PeerError::Connect { address, source }) => PeerError::Connect {
             address: address.clone(),

@@ -11,12 +11,14 @@ use crate::ClientError;
 /// requests. Batches do not wait until they are full, so only busy partitions have large ones.
 const BATCH_BYTES: usize = 256 << 10;
 
+/// Settings of a [`crate::Producer`].
 #[derive(Clone, Debug)]
 pub struct ProducerSettings {
     /// Required acknowledgements: 0 for none, 1 for the leader, or −1 for all in-sync replicas.
     /// `acks`
     pub acks: i16,
     pub compression: Compression,
+
     /// Maximum size of a batch before compression, unless a single record is larger. `batch.size`
     pub batch_bytes: usize,
     /// Time that a batch waits for more records. `linger.ms`; 0 by default
@@ -25,15 +27,19 @@ pub struct ProducerSettings {
     pub in_flight_max: usize,
     /// Maximum size of a record, and of a request with several batches. `max.request.size`
     pub record_bytes_max: usize,
+
     /// Maximum size of all records that are not acknowledged. `buffer.memory`
     pub memory_bytes: usize,
-    /// Time after which an unacknowledged record fails. `delivery.timeout.ms`
+
+    /// Time after which an unacknowledged record fails, or zero if batches are not retried.
+    /// `delivery.timeout.ms`
     pub delivery_timeout: Duration,
     /// Time to wait for metadata or memory. `max.block.ms`
     pub max_block: Duration,
     /// Maximum age of the metadata before a refresh, which discovers new partitions.
     /// `metadata.max.age.ms`
     pub metadata_age: Duration,
+
     /// Whether the broker removes duplicates caused by retries. `enable.idempotence`
     pub is_idempotent: bool,
     pub transactional_id: Option<String>,
@@ -53,36 +59,33 @@ impl ProducerSettings {
             Some("0") => 0,
             Some("1") => 1,
             Some(other) => {
-                return Err(SettingError::new(
-                    "acks",
-                    format!("{other} is not one of 0, 1, all"),
-                ));
+                let problem = format!("{other} is not one of 0, 1, all");
+                return Err(SettingError::new("acks", problem));
             }
         };
+
         let transactional_id = config.get("transactional.id").map(str::to_owned);
         // `retries=0` turns idempotence off by default. Any other count is ignored, because
         // `delivery.timeout.ms` limits the retries (KIP-91).
         let has_retries = config.number("retries", 1u32)? > 0;
-        let is_idempotent = config.flag(
-            "enable.idempotence",
-            (acks == -1 && has_retries) || transactional_id.is_some(),
-        )?;
+        let is_idempotent_by_default = (acks == -1 && has_retries) || transactional_id.is_some();
+        let is_idempotent = config.flag("enable.idempotence", is_idempotent_by_default)?;
         if is_idempotent && acks != -1 {
-            return Err(SettingError::new(
-                "acks",
-                "an idempotent producer requires acks=all",
-            ));
+            let problem = "an idempotent producer requires acks=all";
+            return Err(SettingError::new("acks", problem));
         }
         if transactional_id.is_some() && !is_idempotent {
             let problem = "a producer with a transactional.id must be idempotent";
             return Err(SettingError::new("enable.idempotence", problem));
         }
+
         let linger = duration("linger.ms", 0)?;
         let delivery_timeout = duration("delivery.timeout.ms", 120_000)?;
         if !linger.is_zero() && delivery_timeout <= linger {
             let problem = "the timeout must be longer than linger.ms";
             return Err(SettingError::new("delivery.timeout.ms", problem));
         }
+
         Ok(Self {
             acks,
             compression: compression(config)?,
@@ -107,6 +110,7 @@ impl ProducerSettings {
     }
 }
 
+/// Reads the codec, and the level of that codec if one is set.
 fn compression(config: &ClientConfig) -> Result<Compression, SettingError> {
     const KEY: &str = "compression.type";
     let codec = match config.get(KEY).map_or("none", str::trim) {
@@ -120,6 +124,7 @@ fn compression(config: &ClientConfig) -> Result<Compression, SettingError> {
             return Err(SettingError::new(KEY, problem));
         }
     };
+
     let level_key = format!("compression.{}.level", codec.name());
     let level = match config.get(&level_key) {
         Some(_) => Some(config.number(&level_key, 0)?),
@@ -133,8 +138,8 @@ mod tests {
     use super::*;
 
     fn read(given: &[(&str, &str)]) -> Result<ProducerSettings, String> {
-        let own = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-        let overrides: Vec<_> = given.iter().map(own).collect();
+        let to_owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        let overrides: Vec<_> = given.iter().map(to_owned).collect();
         let config = ClientConfig::load(None, &overrides, &|_| None).expect("loaded");
         ProducerSettings::new(&config).map_err(|error| error.to_string())
     }

@@ -1,4 +1,7 @@
 //! Producer ids and transactions.
+//!
+//! [`Transactions`] holds the state of the current transaction. The methods of [`Core`] in this
+//! file send the requests to the transaction coordinator.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,7 +25,12 @@ const FEATURE: &str = "transaction.version";
 const IMPLICIT_LEVEL: i16 = 2;
 /// Highest AddPartitionsToTxn version for clients. Later versions are only for brokers.
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
+/// Highest EndTxn versions with and without KIP-890. From version 5 on, the coordinator bumps the
+/// producer epoch and returns it.
+const END_TXN_VERSION_MAX_IMPLICIT: i16 = 5;
+const END_TXN_VERSION_MAX_EXPLICIT: i16 = 4;
 
+/// Producer id and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ProducerIdentity {
     pub id: i64,
@@ -71,6 +79,7 @@ impl Transactions {
         self.state.lock().producer
     }
 
+    /// Returns the number of the latest transaction. The first one has the number 1.
     pub fn number(&self) -> u64 {
         self.state.lock().number
     }
@@ -90,15 +99,18 @@ impl Transactions {
         if let Some(error) = &state.error {
             return Err(error.clone());
         }
+
         state.started.get_or_insert_with(Instant::now);
         Ok(state.producer)
     }
 
+    /// Marks the transaction as failed. Only the first error is kept.
     pub fn fail(&self, error: &ClientError) {
         let mut state = self.state.lock();
-        let code = error.code().unwrap_or(ErrorCode::TransactionAbortable);
-        let error = || ApiError::new(code, Some(&error.to_string()));
-        state.error.get_or_insert_with(error);
+        if state.error.is_none() {
+            let code = error.code().unwrap_or(ErrorCode::TransactionAbortable);
+            state.error = Some(ApiError::new(code, Some(&error.to_string())));
+        }
     }
 
     /// Returns whether the error means that the coordinator has aborted the transaction because of
@@ -112,6 +124,7 @@ impl Transactions {
                     | ErrorCode::InvalidTxnState
             )
         );
+
         let timeout = Duration::from_millis(self.timeout_ms.unsigned_abs().into());
         let started = self.state.lock().started;
         is_fenced && started.is_some_and(|started| started.elapsed() >= timeout)
@@ -120,9 +133,13 @@ impl Transactions {
     /// Rewrites the error message if the transaction has timed out, which brokers only report as an
     /// invalid epoch or state.
     pub fn explain(&self, error: ClientError) -> ClientError {
-        let Some(code) = error.code().filter(|_| self.has_timed_out(&error)) else {
+        let Some(code) = error.code() else {
             return error;
         };
+        if !self.has_timed_out(&error) {
+            return error;
+        }
+
         let reason = format!(
             "The broker has aborted the transaction, because it was open for longer than \
              transaction.timeout.ms={}. Increase this setting, or write fewer records in one \
@@ -137,6 +154,7 @@ impl Transactions {
         if state.is_open {
             return Err(invalid("the previous transaction has not ended"));
         }
+
         state.number += 1;
         state.is_open = true;
         state.started = None;
@@ -154,6 +172,11 @@ impl<T> Core<T> {
         self.settings.transactional_id.is_some()
     }
 
+    /// Returns whether the producer must send AddPartitionsToTxn before it writes to a partition.
+    pub fn adds_partitions_explicitly(&self) -> bool {
+        self.is_transactional() && !self.transactions.is_implicit()
+    }
+
     /// Obtains the producer id. With a transactional id, this fences the previous producer with the
     /// same id.
     pub async fn open(&self) -> Result<(), ClientError> {
@@ -166,6 +189,7 @@ impl<T> Core<T> {
                 .is_implicit
                 .store(is_implicit, Ordering::Relaxed);
         }
+
         if self.settings.is_idempotent {
             let producer = self.init_producer_id(ProducerIdentity::NONE).await?;
             self.transactions.state.lock().producer = producer;
@@ -184,6 +208,7 @@ impl<T> Core<T> {
             .with_transaction_timeout_ms(self.settings.transaction_timeout_ms)
             .with_producer_id(ProducerId(current.id))
             .with_producer_epoch(current.epoch);
+
         let response = self
             .call(i16::MAX, &request, |response| response.error_code)
             .await?;
@@ -202,25 +227,26 @@ impl<T> Core<T> {
 
     pub async fn commit(&self) -> Result<(), ClientError> {
         self.flush().await;
+
         let error = self.transactions.state.lock().error.clone();
-        match error {
-            Some(error) => Err(error.into()),
-            None => {
-                let ended = self.end(true).await;
-                ended.map_err(|error| self.transactions.explain(error))
-            }
+        if let Some(error) = error {
+            return Err(error.into());
         }
+
+        self.end(true)
+            .await
+            .map_err(|error| self.transactions.explain(error))
     }
 
     pub async fn abort(&self) -> Result<(), ClientError> {
-        let aborted = ApiError::new(
-            ErrorCode::TransactionAbortable,
-            Some("the transaction was aborted"),
-        );
+        let why = "the transaction was aborted";
+        let aborted = ApiError::new(ErrorCode::TransactionAbortable, Some(why));
+
         // Mark the transaction as failed, so that the flush fails the queued batches instead of
         // sending them.
         self.transactions.fail(&aborted.into());
         self.flush().await;
+
         match self.end(false).await {
             // The broker has already aborted the transaction.
             Err(error) if self.transactions.has_timed_out(&error) => Ok(()),
@@ -228,38 +254,59 @@ impl<T> Core<T> {
         }
     }
 
+    /// Commits or aborts the transaction. Sends no request if it has no batches.
     async fn end(&self, is_commit: bool) -> Result<(), ClientError> {
-        let (producer, has_data) = {
-            let state = self.transactions.state.lock();
+        let state = &self.transactions.state;
+        let (producer, has_batches) = {
+            let state = state.lock();
             (state.producer, state.started.is_some())
         };
-        let mut next = producer;
-        if has_data {
-            let request = EndTxnRequest::default()
-                .with_transactional_id(self.transactional_id())
-                .with_producer_id(ProducerId(producer.id))
-                .with_producer_epoch(producer.epoch)
-                .with_committed(is_commit);
-            let is_implicit = self.transactions.is_implicit();
-            let version_max = if is_implicit { 5 } else { 4 };
-            let response = self
-                .call(version_max, &request, |response| response.error_code)
-                .await?;
-            if is_implicit && response.producer_id.0 >= 0 {
-                next = ProducerIdentity {
-                    id: response.producer_id.0,
-                    epoch: response.producer_epoch,
-                };
-            } else if !is_commit {
-                // Bump the producer epoch, so that the leaders reject in-flight batches of the
-                // aborted transaction.
-                next = self.init_producer_id(producer).await?;
-            }
-        }
-        let mut state = self.transactions.state.lock();
-        state.producer = next;
+
+        let next_producer = if has_batches {
+            self.send_end_txn(producer, is_commit).await?
+        } else {
+            producer
+        };
+
+        let mut state = state.lock();
+        state.producer = next_producer;
         state.is_open = false;
         Ok(())
+    }
+
+    /// Sends EndTxn, and returns the producer id and epoch for the next transaction.
+    async fn send_end_txn(
+        &self,
+        producer: ProducerIdentity,
+        is_commit: bool,
+    ) -> Result<ProducerIdentity, ClientError> {
+        let request = EndTxnRequest::default()
+            .with_transactional_id(self.transactional_id())
+            .with_producer_id(ProducerId(producer.id))
+            .with_producer_epoch(producer.epoch)
+            .with_committed(is_commit);
+        let is_implicit = self.transactions.is_implicit();
+        let version_max = if is_implicit {
+            END_TXN_VERSION_MAX_IMPLICIT
+        } else {
+            END_TXN_VERSION_MAX_EXPLICIT
+        };
+        let response = self
+            .call(version_max, &request, |response| response.error_code)
+            .await?;
+
+        if is_implicit && response.producer_id.0 >= 0 {
+            Ok(ProducerIdentity {
+                id: response.producer_id.0,
+                epoch: response.producer_epoch,
+            })
+        } else if is_commit {
+            Ok(producer)
+        } else {
+            // Bump the producer epoch, so that the leaders reject in-flight batches of the
+            // aborted transaction.
+            self.init_producer_id(producer).await
+        }
     }
 
     /// Adds a partition to the transaction. Only needed before KIP-890.
@@ -268,16 +315,21 @@ impl<T> Core<T> {
         let topic = AddPartitionsToTxnTopic::default()
             .with_name(TopicName(text(topic)))
             .with_partitions(vec![partition]);
+
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(self.transactional_id())
             .with_v3_and_below_producer_id(ProducerId(producer.id))
             .with_v3_and_below_producer_epoch(producer.epoch)
             .with_v3_and_below_topics(vec![topic]);
+
         let error_code = |response: &AddPartitionsToTxnResponse| {
-            let topics = response.results_by_topic_v3_and_below.iter();
-            let partitions = topics.flat_map(|topic| &topic.results_by_partition);
-            let mut codes = partitions.map(|partition| partition.partition_error_code);
-            codes.find(|code| *code != 0).unwrap_or(0)
+            response
+                .results_by_topic_v3_and_below
+                .iter()
+                .flat_map(|topic| &topic.results_by_partition)
+                .map(|partition| partition.partition_error_code)
+                .find(|code| *code != 0)
+                .unwrap_or(0)
         };
         self.call(ADD_PARTITIONS_VERSION_MAX, &request, error_code)
             .await?;
@@ -285,12 +337,8 @@ impl<T> Core<T> {
     }
 
     fn transactional_id(&self) -> TransactionalId {
-        TransactionalId(text(
-            self.settings
-                .transactional_id
-                .as_deref()
-                .unwrap_or_default(),
-        ))
+        let id = self.settings.transactional_id.as_deref();
+        TransactionalId(text(id.unwrap_or_default()))
     }
 
     /// Sends a request to the transaction coordinator, or to any broker if the producer is not
@@ -301,26 +349,33 @@ impl<T> Core<T> {
         request: &R,
         error_code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, ClientError> {
-        let settings = self.client.settings();
         let attempt = || async {
             let response = match &self.settings.transactional_id {
-                Some(id) => {
-                    let coordinator = self
-                        .client
-                        .coordinator(CoordinatorKind::Transaction, id)
-                        .await?;
-                    let peer = self.client.broker_peer(coordinator).await?;
-                    let response = peer
-                        .call_up_to(version_max, request, settings.request_timeout)
-                        .await;
-                    response.map_err(|error| self.client.node_failed(error))?
-                }
+                Some(id) => self.call_coordinator(id, version_max, request).await?,
                 None => self.client.any(request).await?,
             };
             check(error_code(&response), None)?;
             Ok(response)
         };
         self.client.retry(attempt).await
+    }
+
+    /// Looks up the transaction coordinator, and sends a request to it once.
+    async fn call_coordinator<R: PeerRequest>(
+        &self,
+        transactional_id: &str,
+        version_max: i16,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let client = &self.client;
+        let coordinator = client
+            .coordinator(CoordinatorKind::Transaction, transactional_id)
+            .await?;
+        let peer = client.broker_peer(coordinator).await?;
+
+        peer.call_up_to(version_max, request, client.settings().request_timeout)
+            .await
+            .map_err(|error| client.node_failed(error))
     }
 }
 
@@ -339,6 +394,7 @@ mod tests {
             let error = ApiError::new(code, Some("refused"));
             transactions.explain(error.into()).to_string()
         };
+
         assert!(message(0, ErrorCode::InvalidProducerEpoch).contains("transaction.timeout.ms=0"));
         assert_eq!(message(60_000, ErrorCode::InvalidProducerEpoch), "refused");
         assert_eq!(message(0, ErrorCode::MessageTooLarge), "refused");

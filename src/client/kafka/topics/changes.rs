@@ -1,4 +1,7 @@
 //! Creates and deletes topics, and adds partitions.
+//!
+//! Brokers learn of a change after the controller has answered, so each operation then waits until
+//! the metadata shows the change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +14,8 @@ use kafka_protocol::messages::create_topics_request::{
 };
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, TopicName,
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
 };
 use ottla_base::ErrorCode;
 use ottla_wire::PeerRequest;
@@ -53,42 +57,16 @@ impl Client {
         topic: &NewTopic,
         validate_only: bool,
     ) -> Result<(), ClientError> {
-        let assignments = topic
-            .assignment
-            .iter()
-            .enumerate()
-            .map(|(index, replicas)| {
-                CreatableReplicaAssignment::default()
-                    .with_partition_index(index as i32)
-                    .with_broker_ids(broker_ids(replicas))
-            });
-        let configs = topic.configs.iter().map(|(name, value)| {
-            CreatableTopicConfig::default()
-                .with_name(text(name))
-                .with_value(Some(text(value)))
-        });
-        let created = CreatableTopic::default()
-            .with_name(TopicName(text(&topic.name)))
-            .with_num_partitions(topic.partitions.unwrap_or(-1))
-            .with_replication_factor(topic.replication_factor.unwrap_or(-1))
-            .with_assignments(assignments.collect())
-            .with_configs(configs.collect());
         let request = CreateTopicsRequest::default()
-            .with_topics(vec![created])
+            .with_topics(vec![creatable_topic(topic)])
             .with_validate_only(validate_only)
             .with_timeout_ms(self.request_timeout_ms());
-        let results = self.change_topics(&request, |response| {
-            let results = response.topics.into_iter().map(|result| {
-                let outcome = check(result.error_code, result.error_message.as_ref());
-                (result.name.to_string(), outcome)
-            });
-            results.collect()
-        });
-        for (_, result) in results.await? {
+        for (_, result) in self.change_topics(&request, creation_results).await? {
             result?;
         }
+
         if !validate_only {
-            self.await_metadata(&[&topic.name], |found| !is_unknown(found))
+            self.await_metadata(&[&topic.name], |metadata| !is_unknown(metadata))
                 .await;
         }
         Ok(())
@@ -100,64 +78,50 @@ impl Client {
         topics: &[NewPartitions],
         validate_only: bool,
     ) -> Result<TopicResults<()>, ClientError> {
-        let changes = topics.iter().map(|topic| {
-            let assignment = topic.assignment.iter().map(|replicas| {
-                CreatePartitionsAssignment::default().with_broker_ids(broker_ids(replicas))
-            });
-            CreatePartitionsTopic::default()
-                .with_name(TopicName(text(&topic.topic)))
-                .with_count(topic.total)
-                .with_assignments(
-                    Some(assignment.collect()).filter(|list: &Vec<_>| !list.is_empty()),
-                )
-        });
         let request = CreatePartitionsRequest::default()
-            .with_topics(changes.collect())
+            .with_topics(topics.iter().map(partitions_to_create).collect())
             .with_validate_only(validate_only)
             .with_timeout_ms(self.request_timeout_ms());
-        let results = self.change_topics(&request, |response| {
-            let results = response.results.into_iter().map(|result| {
-                let outcome = check(result.error_code, result.error_message.as_ref());
-                (result.name.to_string(), outcome)
-            });
-            results.collect()
-        });
-        let results = results.await?;
-        if !validate_only && results.iter().all(|(_, result)| result.is_ok()) {
+        let results = self.change_topics(&request, addition_results).await?;
+
+        let has_succeeded = results.iter().all(|(_, result)| result.is_ok());
+        if !validate_only && has_succeeded {
             for NewPartitions { topic, total, .. } in topics {
-                let has_all =
-                    |found: &Topic| found.partitions.len() >= usize::try_from(*total).unwrap_or(0);
-                self.await_metadata(&[topic], |found| found.as_ref().map_or(true, has_all))
-                    .await;
+                let total = usize::try_from(*total).unwrap_or(0);
+                // An error also ends the wait, because it hides the number of partitions.
+                let is_visible = |metadata: &Result<Topic, ApiError>| match metadata {
+                    Ok(topic) => topic.partitions.len() >= total,
+                    Err(_) => true,
+                };
+                self.await_metadata(&[topic], is_visible).await;
             }
         }
         Ok(results)
     }
 
+    /// Deletes topics. Returns the result for each topic.
     pub async fn delete_topics(&self, names: &[&str]) -> Result<TopicResults<()>, ClientError> {
         let topic =
             |name: &&str| DeleteTopicState::default().with_name(Some(TopicName(text(*name))));
         let request = DeleteTopicsRequest::default()
             .with_topics(names.iter().map(topic).collect())
             .with_timeout_ms(self.request_timeout_ms());
-        let results = self.change_topics(&request, |response| {
-            let results = response.responses.into_iter().map(|result| {
-                let outcome = check(result.error_code, result.error_message.as_ref());
-                let name = result.name.map(|name| name.to_string());
-                (name.unwrap_or_default(), outcome)
-            });
-            results.collect()
-        });
-        let results = results.await?;
-        let deleted = results.iter().filter(|(_, result)| result.is_ok());
-        let deleted: Vec<&str> = deleted.map(|(name, _)| name.as_str()).collect();
-        // A user without Describe gets an authorization error, whether or not the topic exists.
-        self.await_metadata(&deleted, |found| found.is_err()).await;
+        let results = self.change_topics(&request, deletion_results).await?;
+
+        let deleted: Vec<&str> = results
+            .iter()
+            .filter(|(_, result)| result.is_ok())
+            .map(|(name, _)| name.as_str())
+            .collect();
+        // Any error counts as deleted: a user without Describe gets an authorization error, whether
+        // or not the topic exists.
+        self.await_metadata(&deleted, |metadata| metadata.is_err())
+            .await;
         Ok(results)
     }
 
     /// Waits until the metadata of a broker contains a change, so that the next command of a script
-    /// finds it.
+    /// finds it. Stops waiting after the API timeout or a failed request.
     async fn await_metadata(
         &self,
         names: &[&str],
@@ -165,12 +129,13 @@ impl Client {
     ) {
         let start = Instant::now();
         while !names.is_empty() && start.elapsed() < self.settings().api_timeout {
-            match self.topics(names).await {
-                Ok(topics) if !topics.iter().all(|(_, topic)| is_visible(topic)) => {
-                    sleep(METADATA_INTERVAL).await
-                }
-                _ => return,
+            let Ok(topics) = self.topics(names).await else {
+                return;
+            };
+            if topics.iter().all(|(_, topic)| is_visible(topic)) {
+                return;
             }
+            sleep(METADATA_INTERVAL).await;
         }
     }
 
@@ -182,21 +147,87 @@ impl Client {
         results: impl Fn(R::Response) -> TopicResults<()>,
     ) -> Result<TopicResults<()>, ClientError> {
         self.retry(|| async {
-            let results = results(self.controller(request).await?);
-            let errors = results
-                .iter()
-                .filter_map(|(_, result)| result.as_ref().err());
-            let mut moved = errors.filter(|error| error.code == ErrorCode::NotController);
-            match moved.next() {
-                Some(error) => Err(error.clone().into()),
-                None => Ok(results),
+            let response = self.controller(request).await?;
+            let results = results(response);
+
+            for (_, result) in &results {
+                if let Err(error) = result
+                    && error.code == ErrorCode::NotController
+                {
+                    return Err(error.clone().into());
+                }
             }
+            Ok(results)
         })
         .await
     }
 }
 
+fn creatable_topic(topic: &NewTopic) -> CreatableTopic {
+    let assignments = topic
+        .assignment
+        .iter()
+        .enumerate()
+        .map(|(index, replicas)| {
+            CreatableReplicaAssignment::default()
+                .with_partition_index(index as i32)
+                .with_broker_ids(broker_ids(replicas))
+        });
+    let configs = topic.configs.iter().map(|(name, value)| {
+        CreatableTopicConfig::default()
+            .with_name(text(name))
+            .with_value(Some(text(value)))
+    });
+
+    CreatableTopic::default()
+        .with_name(TopicName(text(&topic.name)))
+        .with_num_partitions(topic.partitions.unwrap_or(-1))
+        .with_replication_factor(topic.replication_factor.unwrap_or(-1))
+        .with_assignments(assignments.collect())
+        .with_configs(configs.collect())
+}
+
+fn partitions_to_create(topic: &NewPartitions) -> CreatePartitionsTopic {
+    let assignment = |replicas: &Vec<i32>| {
+        CreatePartitionsAssignment::default().with_broker_ids(broker_ids(replicas))
+    };
+    let assignments = if topic.assignment.is_empty() {
+        None
+    } else {
+        Some(topic.assignment.iter().map(assignment).collect())
+    };
+
+    CreatePartitionsTopic::default()
+        .with_name(TopicName(text(&topic.topic)))
+        .with_count(topic.total)
+        .with_assignments(assignments)
+}
+
+fn creation_results(response: CreateTopicsResponse) -> TopicResults<()> {
+    let results = response.topics.into_iter().map(|result| {
+        let outcome = check(result.error_code, result.error_message.as_ref());
+        (result.name.to_string(), outcome)
+    });
+    results.collect()
+}
+
+fn addition_results(response: CreatePartitionsResponse) -> TopicResults<()> {
+    let results = response.results.into_iter().map(|result| {
+        let outcome = check(result.error_code, result.error_message.as_ref());
+        (result.name.to_string(), outcome)
+    });
+    results.collect()
+}
+
+fn deletion_results(response: DeleteTopicsResponse) -> TopicResults<()> {
+    let results = response.responses.into_iter().map(|result| {
+        let outcome = check(result.error_code, result.error_message.as_ref());
+        let name = result.name.map(|name| name.to_string());
+        (name.unwrap_or_default(), outcome)
+    });
+    results.collect()
+}
+
 fn is_unknown(topic: &Result<Topic, ApiError>) -> bool {
-    let code = topic.as_ref().err().map(|error| error.code);
-    code == Some(ErrorCode::UnknownTopicOrPartition)
+    matches!(topic, Err(error) if error.code == ErrorCode::UnknownTopicOrPartition)
 }

@@ -20,7 +20,7 @@ use kafka_protocol::messages::{
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_peers::PeerError;
 
-use crate::{ApiError, Client, ClientError, check, text};
+use crate::{ApiError, Client, ClientError, check, non_negative, text};
 
 /// Result for each topic of a request.
 pub type TopicResults<T> = Vec<(String, Result<T, ApiError>)>;
@@ -38,6 +38,7 @@ pub struct Topic {
     pub authorized_operations: i32,
 }
 
+/// Leader and replicas of a partition. The lists contain broker ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     pub index: i32,
@@ -55,21 +56,24 @@ pub struct Partition {
 
 impl Topic {
     pub fn partition(&self, index: i32) -> Option<&Partition> {
-        let at = self
+        let position = self
             .partitions
-            .binary_search_by_key(&index, |partition| partition.index);
-        self.partitions.get(at.ok()?)
+            .binary_search_by_key(&index, |partition| partition.index)
+            .ok()?;
+        self.partitions.get(position)
     }
 
     /// Returns the id of the broker that leads a partition.
     pub fn leader(&self, index: i32) -> Result<i32, ApiError> {
-        let partition = self
-            .partition(index)
-            .ok_or(ErrorCode::UnknownTopicOrPartition);
-        let leader = partition.and_then(|found| found.leader.ok_or(ErrorCode::LeaderNotAvailable));
-        leader.map_err(|code| ApiError::new(code, None))
+        let Some(partition) = self.partition(index) else {
+            return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, None));
+        };
+        partition
+            .leader
+            .ok_or_else(|| ApiError::new(ErrorCode::LeaderNotAvailable, None))
     }
 
+    /// Returns the number of replicas of the first partition.
     pub fn replication_factor(&self) -> usize {
         self.partitions
             .first()
@@ -79,12 +83,9 @@ impl Topic {
     /// Returns each partition together with its [`TopicPartition`].
     pub fn named_partitions(&self) -> impl Iterator<Item = (TopicPartition, &Partition)> {
         let name: Arc<str> = self.name.as_str().into();
-        let partitions = self.partitions.iter();
-        partitions.map(move |partition| {
-            (
-                TopicPartition::new(name.clone(), partition.index),
-                partition,
-            )
+        self.partitions.iter().map(move |partition| {
+            let topic_partition = TopicPartition::new(name.clone(), partition.index);
+            (topic_partition, partition)
         })
     }
 
@@ -97,6 +98,7 @@ impl Client {
     /// Returns all topics that the user may describe, in order of their names.
     pub async fn all_topics(&self) -> Result<Vec<Topic>, ClientError> {
         let topics = self.retry(|| self.metadata(None, false)).await?;
+
         // Skip topics with an error, such as topics that are being deleted.
         let mut topics: Vec<Topic> = topics
             .into_iter()
@@ -108,31 +110,29 @@ impl Client {
 
     /// Like [`Self::all_topics`], as known to one broker. Does not retry.
     pub async fn all_topics_at(&self, broker: i32) -> Result<Vec<Topic>, ClientError> {
-        let response = self
-            .broker(broker, &MetadataRequest::default().with_topics(None))
-            .await?;
+        let request = MetadataRequest::default().with_topics(None);
+        let response = self.broker(broker, &request).await?;
         check(response.error_code, None)?;
-        Ok(response
-            .topics
-            .into_iter()
-            .filter_map(|found| topic(found).1.ok())
-            .collect())
+
+        let topics = response.topics.into_iter().map(metadata_topic);
+        Ok(topics.filter_map(|(_, topic)| topic.ok()).collect())
     }
 
     /// Returns a topic. An unknown topic is an error.
     pub async fn topic(&self, name: &str) -> Result<Topic, ClientError> {
-        let unknown = || ApiError::new(ErrorCode::UnknownTopicOrPartition, None);
-        let result = self.retry(|| async {
+        // An unknown topic becomes the inner error, so that it is not retried.
+        let attempt = || async {
             match self.topics(&[name]).await?.pop() {
-                // Return an unknown topic as the inner error, so that it is not retried.
+                Some((_, Ok(topic))) => Ok(Ok(topic)),
                 Some((_, Err(error))) if error.code == ErrorCode::UnknownTopicOrPartition => {
                     Ok(Err(error))
                 }
-                Some((_, topic)) => Ok(Ok(topic?)),
-                None => Ok(Err(unknown())),
+                Some((_, Err(error))) => Err(error.into()),
+                None => Ok(Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, None))),
             }
-        });
-        Ok(result.await??)
+        };
+        let topic = self.retry(attempt).await?;
+        Ok(topic?)
     }
 
     /// Returns the given topics with their names, or an error for each one that cannot be
@@ -145,9 +145,10 @@ impl Client {
     /// `auto.create.topics.enable` is set.
     pub(crate) async fn topic_or_create(&self, name: &str) -> Result<Topic, ClientError> {
         let topics = self.metadata(Some(&[name]), true).await?;
-        let topic = topics.into_iter().next().map(|(_, topic)| topic);
-        let unknown = || Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, None));
-        Ok(topic.unwrap_or_else(unknown)?)
+        match topics.into_iter().next() {
+            Some((_, topic)) => Ok(topic?),
+            None => Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, None).into()),
+        }
     }
 
     /// Like [`Self::topics`], but includes the eligible leader replicas if the brokers support
@@ -157,11 +158,12 @@ impl Client {
         names: &[&str],
         partitions_max: i32,
     ) -> Result<TopicResults<Topic>, ClientError> {
-        let mut topics: TopicResults<Topic> = Vec::new();
-        let name = |name: &&str| TopicRequest::default().with_name(TopicName(text(*name)));
+        let topic = |name: &&str| TopicRequest::default().with_name(TopicName(text(*name)));
         let mut request = DescribeTopicPartitionsRequest::default()
-            .with_topics(names.iter().map(name).collect())
+            .with_topics(names.iter().map(topic).collect())
             .with_response_partition_limit(partitions_max);
+
+        let mut topics: TopicResults<Topic> = Vec::new();
         loop {
             let response = match self.any(&request).await {
                 Err(ClientError::Peer(PeerError::UnsupportedVersion { .. })) => {
@@ -169,23 +171,28 @@ impl Client {
                 }
                 response => response?,
             };
+
             for topic in response.topics {
                 match (topics.last_mut(), described_topic(topic)) {
                     // The partitions of a topic can continue in the next response.
-                    (Some((last, Ok(known))), (name, Ok(more))) if *last == name => {
-                        known.partitions.extend(more.partitions);
+                    (Some((last_name, Ok(last))), (name, Ok(continued))) if *last_name == name => {
+                        last.partitions.extend(continued.partitions);
                     }
                     (_, topic) => topics.push(topic),
                 }
             }
+
             let Some(next) = response.next_cursor else {
                 return Ok(topics);
             };
-            let cursor = Cursor::default().with_topic_name(next.topic_name);
-            request.cursor = Some(cursor.with_partition_index(next.partition_index));
+            let cursor = Cursor::default()
+                .with_topic_name(next.topic_name)
+                .with_partition_index(next.partition_index);
+            request.cursor = Some(cursor);
         }
     }
 
+    /// Sends one Metadata request for the topics in `names`, or for all topics if it is `None`.
     async fn metadata(
         &self,
         names: Option<&[&str]>,
@@ -196,9 +203,10 @@ impl Client {
         let request = MetadataRequest::default()
             .with_topics(names.map(|names| names.iter().map(topic).collect()))
             .with_allow_auto_topic_creation(create);
+
         let response = self.any(&request).await?;
         check(response.error_code, None)?;
-        Ok(response.topics.into_iter().map(self::topic).collect())
+        Ok(response.topics.into_iter().map(metadata_topic).collect())
     }
 }
 
@@ -212,7 +220,7 @@ macro_rules! topic {
                 let (elr, last_known_elr) = $elr(&partition);
                 Partition {
                     index: partition.partition_index,
-                    leader: Some(partition.leader_id.0).filter(|id| *id >= 0),
+                    leader: non_negative(partition.leader_id.0),
                     leader_epoch: partition.leader_epoch,
                     replicas: ids(partition.replica_nodes),
                     isr: ids(partition.isr_nodes),
@@ -223,6 +231,7 @@ macro_rules! topic {
             });
             let mut partitions: Vec<Partition> = partitions.collect();
             partitions.sort_by_key(|partition| partition.index);
+
             Topic {
                 name: name.clone(),
                 id: $topic.topic_id,
@@ -235,20 +244,19 @@ macro_rules! topic {
     }};
 }
 
-fn topic(topic: MetadataResponseTopic) -> (String, Result<Topic, ApiError>) {
+fn metadata_topic(topic: MetadataResponseTopic) -> (String, Result<Topic, ApiError>) {
     topic!(topic, |_: &MetadataResponsePartition| (None, None))
 }
 
 fn described_topic(
     topic: DescribeTopicPartitionsResponseTopic,
 ) -> (String, Result<Topic, ApiError>) {
-    topic!(
-        topic,
-        |partition: &DescribeTopicPartitionsResponsePartition| {
-            let elr = partition.eligible_leader_replicas.clone();
-            (elr.map(ids), partition.last_known_elr.clone().map(ids))
-        }
-    )
+    let elr = |partition: &DescribeTopicPartitionsResponsePartition| {
+        let elr = partition.eligible_leader_replicas.clone().map(ids);
+        let last_known_elr = partition.last_known_elr.clone().map(ids);
+        (elr, last_known_elr)
+    };
+    topic!(topic, elr)
 }
 
 pub(crate) fn ids(ids: Vec<BrokerId>) -> Vec<i32> {

@@ -14,6 +14,7 @@ pub(super) enum Assignor {
     CooperativeSticky,
 }
 
+/// Each assignor with its name in the protocol and its Java class.
 const ALL: [(Assignor, &str, &str); 4] = [
     (Assignor::Range, "range", "RangeAssignor"),
     (Assignor::RoundRobin, "roundrobin", "RoundRobinAssignor"),
@@ -35,16 +36,16 @@ pub(super) struct Subscriber {
     pub generation: i32,
 }
 
+/// Partitions by member id.
 pub(super) type Assignments = BTreeMap<String, BTreeSet<TopicPartition>>;
 
 impl Assignor {
     /// Finds an assignor by the Java class of `partition.assignment.strategy`, or by its name.
     pub fn parse(name: &str) -> Option<Self> {
-        let class = name.rsplit('.').next()?;
-        let found = ALL
-            .iter()
-            .find(|(_, name, java)| [*name, *java].contains(&class));
-        found.map(|(assignor, ..)| *assignor)
+        let without_package = name.rsplit('.').next()?;
+        ALL.iter()
+            .find(|(_, name, class)| [*name, *class].contains(&without_package))
+            .map(|(assignor, ..)| *assignor)
     }
 
     pub fn name(self) -> &'static str {
@@ -64,10 +65,12 @@ impl Assignor {
             .keys()
             .map(|id| (id.clone(), BTreeSet::new()))
             .collect();
+
         // Static members come first, in the order of their instance ids, which do not change when
         // they restart.
         let mut order: Vec<(&String, &Subscriber)> = members.iter().collect();
         order.sort_by_key(|(id, member)| (member.instance_id.is_none(), &member.instance_id, *id));
+
         match self {
             Self::Range => range(&order, topics, &mut assignments),
             Self::RoundRobin => round_robin(&order, topics, &mut assignments),
@@ -84,78 +87,106 @@ fn partitions(topic: &str, count: i32) -> impl Iterator<Item = TopicPartition> {
     (0..count).map(move |index| TopicPartition::new(topic, index))
 }
 
-fn range(order: &[(&String, &Subscriber)], topics: &BTreeMap<String, i32>, to: &mut Assignments) {
+/// Divides each topic into consecutive ranges, one for each subscriber. If the division leaves a
+/// remainder, the first subscribers get one more partition.
+fn range(
+    members: &[(&String, &Subscriber)],
+    topics: &BTreeMap<String, i32>,
+    assignments: &mut Assignments,
+) {
     for (topic, &count) in topics {
-        let subscribed: Vec<&String> = order
+        let subscribers: Vec<&String> = members
             .iter()
             .filter(|(_, member)| member.topics.contains(topic))
             .map(|(id, _)| *id)
             .collect();
-        let mut partitions = partitions(topic, count);
-        let members = subscribed.len();
-        for (index, id) in subscribed.into_iter().enumerate() {
-            let share = count as usize / members + usize::from(index < count as usize % members);
-            to.entry(id.clone())
-                .or_default()
-                .extend(partitions.by_ref().take(share));
+        if subscribers.is_empty() {
+            continue;
+        }
+
+        let share = count as usize / subscribers.len();
+        let remainder = count as usize % subscribers.len();
+        let mut unassigned = partitions(topic, count);
+        for (index, id) in subscribers.into_iter().enumerate() {
+            let size = if index < remainder { share + 1 } else { share };
+            let assigned = assignments.entry(id.clone()).or_default();
+            assigned.extend(unassigned.by_ref().take(size));
         }
     }
 }
 
+/// Assigns each partition to the next member that subscribes to its topic.
 fn round_robin(
-    order: &[(&String, &Subscriber)],
+    members: &[(&String, &Subscriber)],
     topics: &BTreeMap<String, i32>,
-    to: &mut Assignments,
+    assignments: &mut Assignments,
 ) {
-    let mut members = order.iter().cycle();
+    let mut cycle = members.iter().cycle();
     for (topic, &count) in topics {
-        if !order
+        // Without a subscriber, the search in the cycle would never end.
+        let has_subscriber = members
             .iter()
-            .any(|(_, member)| member.topics.contains(topic))
-        {
+            .any(|(_, member)| member.topics.contains(topic));
+        if !has_subscriber {
             continue;
         }
+
         for partition in partitions(topic, count) {
-            if let Some((id, _)) = members.find(|(_, member)| member.topics.contains(topic)) {
-                to.entry((*id).clone()).or_default().insert(partition);
+            if let Some((id, _)) = cycle.find(|(_, member)| member.topics.contains(topic)) {
+                assignments
+                    .entry((*id).clone())
+                    .or_default()
+                    .insert(partition);
             }
         }
     }
 }
 
-/// Sticky assignment: each member keeps the partitions that it owns, up to its even share.
-fn sticky(order: &[(&String, &Subscriber)], topics: &BTreeMap<String, i32>, to: &mut Assignments) {
+/// Sticky assignment: each member keeps the partitions that it owns, up to its even share. Each
+/// other partition goes to the subscriber with the fewest partitions.
+fn sticky(
+    members: &[(&String, &Subscriber)],
+    topics: &BTreeMap<String, i32>,
+    assignments: &mut Assignments,
+) {
     let total: usize = topics.values().map(|count| *count as usize).sum();
-    let share = total / order.len().max(1);
-    let mut larger_shares = total % order.len().max(1);
-    let newest = order.iter().map(|(_, member)| member.generation).max();
-    let mut free: BTreeSet<TopicPartition> = topics
+    let share = total / members.len().max(1);
+    // Number of members that may still keep one partition more than `share`.
+    let mut larger_shares = total % members.len().max(1);
+    let mut unassigned: BTreeSet<TopicPartition> = topics
         .iter()
         .flat_map(|(topic, &count)| partitions(topic, count))
         .collect();
-    for (id, member) in order
-        .iter()
-        .filter(|(_, member)| Some(member.generation) == newest)
-    {
-        let kept = to.entry((*id).clone()).or_default();
+
+    let newest_generation = members.iter().map(|(_, member)| member.generation).max();
+    for (id, member) in members {
+        // A member that has missed a rebalance may list partitions that have moved since.
+        if Some(member.generation) != newest_generation {
+            continue;
+        }
+
+        let assigned = assignments.entry((*id).clone()).or_default();
         for partition in &member.owned {
-            let is_larger = kept.len() == share && larger_shares > 0;
-            if (kept.len() < share || is_larger)
-                && member.topics.contains(&*partition.topic)
-                && free.remove(partition)
-            {
-                larger_shares -= usize::from(is_larger);
-                kept.insert(partition.clone());
+            let takes_larger_share = assigned.len() == share && larger_shares > 0;
+            let has_room = assigned.len() < share || takes_larger_share;
+            let may_keep = has_room && member.topics.contains(&*partition.topic);
+            if may_keep && unassigned.remove(partition) {
+                larger_shares -= usize::from(takes_larger_share);
+                assigned.insert(partition.clone());
             }
         }
     }
-    for partition in free {
-        let subscribed = order
+
+    for partition in unassigned {
+        let least_loaded = members
             .iter()
-            .filter(|(_, member)| member.topics.contains(&*partition.topic));
-        let smallest = subscribed.min_by_key(|(id, _)| to.get(*id).map_or(0, BTreeSet::len));
-        if let Some((id, _)) = smallest {
-            to.entry((*id).clone()).or_default().insert(partition);
+            .filter(|(_, member)| member.topics.contains(&*partition.topic))
+            .min_by_key(|(id, _)| assignments.get(*id).map_or(0, BTreeSet::len));
+        if let Some((id, _)) = least_loaded {
+            assignments
+                .entry((*id).clone())
+                .or_default()
+                .insert(partition);
         }
     }
 }
@@ -164,11 +195,11 @@ fn sticky(order: &[(&String, &Subscriber)], topics: &BTreeMap<String, i32>, to: 
 /// them and rejoins, and the following rebalance assigns them (KIP-429).
 fn withhold_owned(members: &BTreeMap<String, Subscriber>, assignments: &mut Assignments) {
     for (id, assigned) in assignments {
-        let is_owned = |partition: &TopicPartition| {
+        let is_owned_by_other = |partition: &TopicPartition| {
             let mut others = members.iter().filter(|(other, _)| *other != id);
             others.any(|(_, member)| member.owned.contains(partition))
         };
-        assigned.retain(|partition| !is_owned(partition));
+        assigned.retain(|partition| !is_owned_by_other(partition));
     }
 }
 
@@ -194,7 +225,9 @@ mod tests {
             .iter()
             .enumerate()
             .map(|(n, owned)| (n.to_string(), member(owned)));
+
         let assignments = assignor.assign(&members.collect(), &topics);
+
         let text = |assigned: BTreeSet<TopicPartition>| {
             let names: Vec<String> = assigned
                 .iter()
@@ -220,6 +253,7 @@ mod tests {
             assign(Assignor::Sticky, &[&[], &[2, 1]], &[("a", 4)]),
             ["a0 a3", "a1 a2"]
         );
+
         // The first member has to revoke two partitions before the second one gets them.
         let moved = assign(
             Assignor::CooperativeSticky,

@@ -11,6 +11,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition as AssignedTopic;
 use kafka_protocol::messages::consumer_protocol_subscription::TopicPartition as OwnedTopic;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
@@ -22,9 +23,9 @@ use ottla_base::{ErrorCode, TopicPartition};
 use tokio::time::sleep;
 
 use super::assignor::{Assignor, Subscriber};
-use super::{Changes, Identity, Member, Protocol, RETRY_BACKOFF, TopicWatch, may_continue};
+use super::{Change, Changes, Identity, Member, Protocol, RETRY_BACKOFF, TopicWatch, may_continue};
 use crate::partitions::{indexes_by_topic, topic_partitions};
-use crate::{ApiError, ClientError, millis, text};
+use crate::{ApiError, ClientError, Subscription, millis, text};
 
 const PROTOCOL_TYPE: &str = "consumer";
 /// Generation of a member that has not joined.
@@ -32,59 +33,70 @@ const NO_GENERATION: i32 = -1;
 /// Schema version of the encoded subscriptions and assignments.
 const METADATA_VERSION: i16 = 3;
 
+/// State of the background task with the classic protocol.
 struct ClassicMember<'a> {
     member: &'a Member,
     changes: &'a Changes,
     assignors: &'a [Assignor],
     session_timeout: Duration,
-    heartbeat: Duration,
+    heartbeat_interval: Duration,
+
+    /// Partitions that the consumer has been assigned and has not given up.
     owned: BTreeSet<TopicPartition>,
     watch: TopicWatch,
 }
 
+/// Takes part in one rebalance after another, until there is an error that is not retriable.
 pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), ClientError> {
     let Protocol::Classic {
         assignors,
         session_timeout,
-        heartbeat,
+        heartbeat_interval,
     } = &member.settings.protocol
     else {
         return Ok(());
     };
+
     member.identity.lock().epoch = NO_GENERATION;
     let mut classic = ClassicMember {
         member,
         changes,
         assignors,
         session_timeout: *session_timeout,
-        heartbeat: *heartbeat,
+        heartbeat_interval: *heartbeat_interval,
         owned: BTreeSet::new(),
-        watch: TopicWatch::new(member.settings.metadata_age, &[]),
+        watch: TopicWatch::new(member.settings.metadata_age),
     };
+
     loop {
-        match classic.rebalance().await {
-            Ok(()) => {}
-            Err(error) => match error.code() {
-                Some(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress) => {}
-                Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
-                    classic.drop_partitions(error.code()).await
-                }
-                _ if may_continue(&error) => sleep(RETRY_BACKOFF).await,
-                _ => return Err(error),
-            },
+        let Err(error) = classic.rebalance().await else {
+            continue;
+        };
+        match error.code() {
+            // Both errors mean that the member must send JoinGroup again.
+            Some(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress) => {}
+            Some(code @ (ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration)) => {
+                classic.drop_partitions(code).await
+            }
+            _ if may_continue(&error) => sleep(RETRY_BACKOFF).await,
+            _ => return Err(error),
         }
     }
 }
 
+/// Sends LeaveGroup, unless the member has not joined or is static. A static member keeps its
+/// partitions for a restart (KIP-345).
 pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
     let identity = member.identity();
     if member.settings.instance_id.is_some() || identity.member_id.is_empty() {
         return Ok(());
     }
+
     let leaving = MemberIdentity::default().with_member_id(text(identity.member_id));
     let request = LeaveGroupRequest::default()
         .with_group_id(GroupId(text(&*member.settings.id)))
         .with_members(vec![leaving]);
+
     let response = member.call(&request, Duration::ZERO).await?;
     member.check(response.error_code)
 }
@@ -100,16 +112,22 @@ impl ClassicMember<'_> {
     async fn rebalance(&mut self) -> Result<(), ClientError> {
         let joined = self.join().await?;
         let assigned = self.sync(joined).await?;
+
         let revoked: BTreeSet<_> = self.owned.difference(&assigned).cloned().collect();
         let added: BTreeSet<_> = assigned.difference(&self.owned).cloned().collect();
-        self.owned.retain(|partition| assigned.contains(partition));
         let has_revoked = !revoked.is_empty();
+
+        self.owned.retain(|partition| assigned.contains(partition));
         self.revoke(revoked).await;
         self.member.assign(added, self.changes).await?;
         self.owned = assigned;
+
+        // After a revocation, the member joins again at once, so that the next rebalance can assign
+        // the revoked partitions.
         if !has_revoked {
             self.send_heartbeats().await?;
         }
+
         if !self.is_cooperative() {
             let owned = std::mem::take(&mut self.owned);
             self.revoke(owned).await;
@@ -122,69 +140,54 @@ impl ClassicMember<'_> {
             let _ = self.send_heartbeat().await;
         };
         self.member
-            .revoke(partitions, self.changes, self.heartbeat, heartbeat)
+            .revoke(partitions, self.changes, self.heartbeat_interval, heartbeat)
             .await;
     }
 
     /// Drops the partitions after the broker has removed the member from the group.
-    async fn drop_partitions(&mut self, code: Option<ErrorCode>) {
+    async fn drop_partitions(&mut self, code: ErrorCode) {
         {
             let mut identity = self.member.identity.lock();
             identity.epoch = NO_GENERATION;
-            if code == Some(ErrorCode::UnknownMemberId) {
+            if code == ErrorCode::UnknownMemberId {
                 identity.member_id.clear();
             }
         }
+
         let lost = std::mem::take(&mut self.owned);
         if !lost.is_empty() {
-            let _ = self.changes.send(Ok(super::Change::Lost(lost))).await;
+            let _ = self.changes.send(Ok(Change::Lost(lost))).await;
         }
     }
 
+    /// Sends JoinGroup, and stores the member id and the generation of the response.
     async fn join(&mut self) -> Result<JoinGroupResponse, ClientError> {
         let topics = self.member.subscription.topics(&self.member.client).await?;
-        self.watch.has_changed(&topics);
+        self.watch.update(&topics);
         let names: Vec<&str> = match &self.member.subscription {
             // Subscribe to topics that do not exist yet as well, so that the group leader can
             // assign them once they do.
-            crate::Subscription::Topics { names, .. } => names.iter().map(String::as_str).collect(),
-            crate::Subscription::Pattern(_) => topics.iter().map(|topic| &*topic.name).collect(),
+            Subscription::Topics { names, .. } => names.iter().map(String::as_str).collect(),
+            Subscription::Pattern(_) => topics.iter().map(|topic| &*topic.name).collect(),
         };
+
         let Identity { member_id, epoch } = self.member.identity();
-        let owned = indexes_by_topic(&self.owned).map(|(topic, partitions)| {
-            OwnedTopic::default()
-                .with_topic(topic)
-                .with_partitions(partitions)
-        });
-        let subscription = ConsumerProtocolSubscription::default()
-            .with_topics(names.into_iter().map(text).collect())
-            .with_owned_partitions(owned.collect())
-            .with_generation_id(epoch);
-        let protocol = |assignor: &Assignor| {
-            let mut subscription = subscription.clone();
-            if *assignor == Assignor::CooperativeSticky {
-                subscription.user_data = Some(Bytes::copy_from_slice(&epoch.to_be_bytes()));
-            }
-            Ok(JoinGroupRequestProtocol::default()
-                .with_name(text(assignor.name()))
-                .with_metadata(encode(&subscription)?))
-        };
         let settings = &self.member.settings;
-        let rebalance_timeout = settings.rebalance_timeout;
         let request = JoinGroupRequest::default()
             .with_group_id(GroupId(text(&*settings.id)))
             .with_session_timeout_ms(millis(self.session_timeout))
-            .with_rebalance_timeout_ms(millis(rebalance_timeout))
+            .with_rebalance_timeout_ms(millis(settings.rebalance_timeout))
             .with_member_id(text(member_id))
             .with_group_instance_id(settings.instance_id.as_deref().map(text))
             .with_protocol_type(text(PROTOCOL_TYPE))
-            .with_protocols(
-                self.assignors
-                    .iter()
-                    .map(protocol)
-                    .collect::<Result<_, ClientError>>()?,
-            );
-        let response = self.member.call(&request, rebalance_timeout).await?;
+            .with_protocols(self.protocols(names, epoch)?);
+        let response = self
+            .member
+            .call(&request, settings.rebalance_timeout)
+            .await?;
+
+        // The id is stored before the error check, because MEMBER_ID_REQUIRED comes with the id
+        // that the next request must use (KIP-394).
         if !response.member_id.is_empty() {
             self.member.identity.lock().member_id = response.member_id.to_string();
         }
@@ -193,30 +196,66 @@ impl ClassicMember<'_> {
         Ok(response)
     }
 
+    /// Returns the protocols for JoinGroup: each assignor with the encoded subscription.
+    fn protocols(
+        &self,
+        topics: Vec<&str>,
+        generation: i32,
+    ) -> Result<Vec<JoinGroupRequestProtocol>, ClientError> {
+        let owned = indexes_by_topic(&self.owned).map(|(topic, partitions)| {
+            OwnedTopic::default()
+                .with_topic(topic)
+                .with_partitions(partitions)
+        });
+        let subscription = ConsumerProtocolSubscription::default()
+            .with_topics(topics.into_iter().map(text).collect())
+            .with_owned_partitions(owned.collect())
+            .with_generation_id(generation);
+
+        let mut protocols = Vec::new();
+        for assignor in self.assignors {
+            let mut subscription = subscription.clone();
+            // Java's CooperativeStickyAssignor also sends the generation as its user data.
+            if *assignor == Assignor::CooperativeSticky {
+                subscription.user_data = Some(Bytes::copy_from_slice(&generation.to_be_bytes()));
+            }
+
+            let protocol = JoinGroupRequestProtocol::default()
+                .with_name(text(assignor.name()))
+                .with_metadata(encode(&subscription)?);
+            protocols.push(protocol);
+        }
+        Ok(protocols)
+    }
+
     /// Sends SyncGroup and returns the assignment of this member. The group leader first computes
     /// all assignments.
     async fn sync(
         &mut self,
         joined: JoinGroupResponse,
     ) -> Result<BTreeSet<TopicPartition>, ClientError> {
-        let assignments = if joined.leader == joined.member_id && !joined.skip_assignment {
+        let is_leader = joined.leader == joined.member_id;
+        let assignments = if is_leader && !joined.skip_assignment {
             self.assign_all(&joined).await?
         } else {
             Vec::new()
         };
+
+        let settings = &self.member.settings;
         let request = SyncGroupRequest::default()
-            .with_group_id(GroupId(text(&*self.member.settings.id)))
+            .with_group_id(GroupId(text(&*settings.id)))
             .with_generation_id(joined.generation_id)
             .with_member_id(joined.member_id)
-            .with_group_instance_id(self.member.settings.instance_id.as_deref().map(text))
+            .with_group_instance_id(settings.instance_id.as_deref().map(text))
             .with_protocol_type(Some(text(PROTOCOL_TYPE)))
             .with_protocol_name(joined.protocol_name)
             .with_assignments(assignments);
         let response = self
             .member
-            .call(&request, self.member.settings.rebalance_timeout)
+            .call(&request, settings.rebalance_timeout)
             .await?;
         self.member.check(response.error_code)?;
+
         if response.assignment.is_empty() {
             return Ok(BTreeSet::new());
         }
@@ -226,79 +265,65 @@ impl ClassicMember<'_> {
         Ok(partitions.collect())
     }
 
+    /// Runs the assignor that the coordinator has selected, and returns the assignments of all
+    /// members.
     async fn assign_all(
         &mut self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
         let mut members = BTreeMap::new();
         for member in &joined.members {
-            let subscription: ConsumerProtocolSubscription = decode(&member.metadata)?;
-            let owned = subscription.owned_partitions.iter();
-            let owned = owned.flat_map(|topic| topic_partitions(&topic.topic, &topic.partitions));
-            let subscriber = Subscriber {
-                instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
-                topics: subscription
-                    .topics
-                    .iter()
-                    .map(ToString::to_string)
-                    .collect(),
-                owned: owned.collect(),
-                generation: subscription.generation_id,
-            };
-            members.insert(member.member_id.to_string(), subscriber);
+            members.insert(member.member_id.to_string(), subscriber(member)?);
         }
+
         let names: BTreeSet<String> = members
             .values()
             .flat_map(|member| member.topics.clone())
             .collect();
-        let all = crate::Subscription::Topics {
+        let group_subscription = Subscription::Topics {
             names: names.into_iter().collect(),
             create: false,
         };
-        let topics = all.topics(&self.member.client).await?;
-        let counts = topics
+        let topics = group_subscription.topics(&self.member.client).await?;
+        let partition_counts = topics
             .iter()
-            .map(|topic| (topic.name.clone(), topic.partitions.len() as i32));
-        let name = joined
-            .protocol_name
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default();
-        let assignor = Assignor::parse(&name)
+            .map(|topic| (topic.name.clone(), topic.partitions.len() as i32))
+            .collect();
+
+        let name = joined.protocol_name.as_deref().unwrap_or_default();
+        let assignor = Assignor::parse(name)
             .ok_or_else(|| ApiError::new(ErrorCode::InconsistentGroupProtocol, None))?;
-        let assignments = assignor.assign(&members, &counts.collect());
-        let encoded = assignments.into_iter().map(|(member_id, partitions)| {
-            let topics = indexes_by_topic(&partitions).map(|(topic, partitions)| {
-                AssignedTopic::default()
-                    .with_topic(topic)
-                    .with_partitions(partitions)
-            });
-            let assignment =
-                ConsumerProtocolAssignment::default().with_assigned_partitions(topics.collect());
-            Ok(SyncGroupRequestAssignment::default()
-                .with_member_id(text(member_id))
-                .with_assignment(encode(&assignment)?))
-        });
-        encoded.collect()
+        assignor
+            .assign(&members, &partition_counts)
+            .into_iter()
+            .map(|(member_id, partitions)| encode_assignment(member_id, &partitions))
+            .collect()
     }
 
     /// Sends heartbeats until the member has to join again.
     async fn send_heartbeats(&mut self) -> Result<(), ClientError> {
         loop {
-            sleep(self.heartbeat).await;
+            sleep(self.heartbeat_interval).await;
             match self.send_heartbeat().await {
                 Ok(()) => {}
                 Err(error) if error.code() == Some(ErrorCode::RebalanceInProgress) => return Ok(()),
                 Err(error) if error.is_temporary() => tracing::debug!(%error, "heartbeat failed"),
                 Err(error) => return Err(error),
             }
-            if self.watch.due <= tokio::time::Instant::now() {
-                match self.member.subscription.topics(&self.member.client).await {
-                    Ok(topics) if self.watch.has_changed(&topics) => return Ok(()),
-                    Err(error) if !may_continue(&error) => return Err(error),
-                    _ => {}
-                }
+
+            if self.watch.is_due() && self.have_topics_changed().await? {
+                return Ok(());
             }
+        }
+    }
+
+    /// Fetches the subscribed topics and compares them with the last check. An outage counts as no
+    /// change.
+    async fn have_topics_changed(&mut self) -> Result<bool, ClientError> {
+        match self.member.subscription.topics(&self.member.client).await {
+            Ok(topics) => Ok(self.watch.update(&topics)),
+            Err(error) if may_continue(&error) => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
@@ -309,9 +334,45 @@ impl ClassicMember<'_> {
             .with_generation_id(identity.epoch)
             .with_member_id(text(identity.member_id))
             .with_group_instance_id(self.member.settings.instance_id.as_deref().map(text));
+
         let response = self.member.call(&request, Duration::ZERO).await?;
         self.member.check(response.error_code)
     }
+}
+
+/// Decodes the subscription of a member in a JoinGroup response.
+fn subscriber(member: &JoinGroupResponseMember) -> Result<Subscriber, ClientError> {
+    let subscription: ConsumerProtocolSubscription = decode(&member.metadata)?;
+
+    let topics = subscription.topics.iter().map(ToString::to_string);
+    let owned = subscription
+        .owned_partitions
+        .iter()
+        .flat_map(|topic| topic_partitions(&topic.topic, &topic.partitions));
+    Ok(Subscriber {
+        instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
+        topics: topics.collect(),
+        owned: owned.collect(),
+        generation: subscription.generation_id,
+    })
+}
+
+/// Encodes the assignment of one member for SyncGroup.
+fn encode_assignment(
+    member_id: String,
+    partitions: &BTreeSet<TopicPartition>,
+) -> Result<SyncGroupRequestAssignment, ClientError> {
+    let topics = indexes_by_topic(partitions).map(|(topic, partitions)| {
+        AssignedTopic::default()
+            .with_topic(topic)
+            .with_partitions(partitions)
+    });
+    let assignment =
+        ConsumerProtocolAssignment::default().with_assigned_partitions(topics.collect());
+
+    Ok(SyncGroupRequestAssignment::default()
+        .with_member_id(text(member_id))
+        .with_assignment(encode(&assignment)?))
 }
 
 /// Encodes a subscription or an assignment, prefixed with its schema version.

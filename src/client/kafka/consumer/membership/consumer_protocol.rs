@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::consumer_group_heartbeat_response::Assignment;
-use kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId, TopicName,
-};
+use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId, TopicName};
 use ottla_base::ids::uuid_to_string;
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{Change, Changes, Member, Protocol, RETRY_BACKOFF, TopicWatch, may_continue};
 use crate::partitions::indexes_by_topic;
@@ -23,15 +21,18 @@ const LEAVE: i32 = -1;
 /// Member epoch with which a static member leaves the group but keeps its assignment for a restart.
 const LEAVE_TEMPORARILY: i32 = -2;
 /// Heartbeat interval until the first response.
-const HEARTBEAT: Duration = Duration::from_secs(5);
+const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Heartbeat interval until the first assignment, so that a new member does not wait longer than
 /// necessary.
-const FIRST_HEARTBEATS: Duration = Duration::from_millis(500);
+const UNASSIGNED_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
+/// State of the background task with the consumer protocol.
 struct ConsumerMember<'a> {
     member: &'a Member,
     changes: &'a Changes,
-    heartbeat: Duration,
+    heartbeat_interval: Duration,
+
+    /// Partitions that the consumer has been assigned and has not given up.
     owned: BTreeSet<TopicPartition>,
     /// Target assignment from the coordinator that the member has not fully applied yet.
     target: Option<Assignment>,
@@ -40,24 +41,30 @@ struct ConsumerMember<'a> {
     /// Whether the next heartbeat must contain all fields: after a change, and after a heartbeat
     /// whose response was not applied. The coordinator then sends the assignment again.
     needs_full_heartbeat: bool,
+
     watch: TopicWatch,
-    topics: BTreeMap<String, Uuid>,
+    /// Ids of the subscribed topics by name. Heartbeats identify partitions by topic id.
+    topic_ids: BTreeMap<String, Uuid>,
 }
 
+/// Sends heartbeats and applies the assignments, until there is an error that is not retriable.
 pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), ClientError> {
+    // The client generates its member id (KIP-1082).
     member.identity.lock().member_id = uuid_to_string(ottla_base::ids::random_id());
+
     let mut member_state = ConsumerMember {
         member,
         changes,
-        heartbeat: HEARTBEAT,
+        heartbeat_interval: DEFAULT_HEARTBEAT_INTERVAL,
         owned: BTreeSet::new(),
         target: None,
         has_assignment: false,
         needs_full_heartbeat: true,
-        watch: TopicWatch::new(member.settings.metadata_age, &[]),
-        topics: BTreeMap::new(),
+        watch: TopicWatch::new(member.settings.metadata_age),
+        topic_ids: BTreeMap::new(),
     };
     member_state.find_topics().await?;
+
     loop {
         let Err(error) = member_state.run_once().await else {
             continue;
@@ -67,7 +74,7 @@ pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), Client
                 member_state.drop_partitions().await
             }
             // The session of the previous instance of a static member has not ended.
-            Some(ErrorCode::UnreleasedInstanceId) => sleep(HEARTBEAT).await,
+            Some(ErrorCode::UnreleasedInstanceId) => sleep(DEFAULT_HEARTBEAT_INTERVAL).await,
             // The next heartbeat returns the current epoch.
             Some(ErrorCode::StaleMemberEpoch) => sleep(RETRY_BACKOFF).await,
             // Kafka 3.7 to 3.9 have the API, but usually reject it.
@@ -81,15 +88,19 @@ pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), Client
     }
 }
 
+/// Sends the heartbeat that leaves the group.
 pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
     let is_static = member.settings.instance_id.is_some();
     let epoch = if is_static { LEAVE_TEMPORARILY } else { LEAVE };
-    let request = request(member).with_member_epoch(epoch);
+    let request = minimal_heartbeat(member).with_member_epoch(epoch);
+
     let response = member.call(&request, Duration::ZERO).await?;
     member.check(response.error_code)
 }
 
-fn request(member: &Member) -> ConsumerGroupHeartbeatRequest {
+/// Returns a heartbeat that only identifies the member. The coordinator treats the omitted fields
+/// as unchanged.
+fn minimal_heartbeat(member: &Member) -> ConsumerGroupHeartbeatRequest {
     let identity = member.identity();
     ConsumerGroupHeartbeatRequest::default()
         .with_group_id(GroupId(text(&*member.settings.id)))
@@ -104,7 +115,11 @@ impl ConsumerMember<'_> {
     /// is due.
     async fn run_once(&mut self) -> Result<(), ClientError> {
         self.send_heartbeat().await?;
-        if !self.apply_assignment().await? {
+
+        // A change is acknowledged at once, because other members may be waiting for the
+        // partitions.
+        let has_changed = self.apply_assignment().await?;
+        if !has_changed {
             self.wait_for_heartbeat().await?;
         }
         Ok(())
@@ -114,57 +129,49 @@ impl ConsumerMember<'_> {
     /// after `metadata.max.age.ms`.
     async fn wait_for_heartbeat(&mut self) -> Result<(), ClientError> {
         let is_new = self.owned.is_empty() && !self.has_assignment;
-        sleep(if is_new {
-            FIRST_HEARTBEATS.min(self.heartbeat)
+        let interval = if is_new {
+            UNASSIGNED_HEARTBEAT_INTERVAL.min(self.heartbeat_interval)
         } else {
-            self.heartbeat
-        })
-        .await;
-        if matches!(self.member.subscription, Subscription::Pattern(_))
-            && self.watch.due <= Instant::now()
-        {
+            self.heartbeat_interval
+        };
+        sleep(interval).await;
+
+        let is_pattern = matches!(self.member.subscription, Subscription::Pattern(_));
+        if is_pattern && self.watch.is_due() {
             self.find_topics().await?;
         }
         Ok(())
     }
 
+    /// Looks up the subscribed topics and their ids.
     async fn find_topics(&mut self) -> Result<(), ClientError> {
         let topics = self.member.subscription.topics(&self.member.client).await?;
-        self.needs_full_heartbeat |= self.watch.has_changed(&topics);
-        self.topics = topics
+
+        let has_changed = self.watch.update(&topics);
+        self.needs_full_heartbeat |= has_changed;
+        self.topic_ids = topics
             .into_iter()
             .map(|topic| (topic.name, topic.id))
             .collect();
         Ok(())
     }
 
+    /// Sends a heartbeat, and stores the member epoch and the target assignment of the response.
     async fn send_heartbeat(&mut self) -> Result<(), ClientError> {
-        let mut request = request(self.member);
-        let is_full = std::mem::replace(&mut self.needs_full_heartbeat, true);
-        if is_full {
-            let timeout = self.member.settings.rebalance_timeout;
-            request.rebalance_timeout_ms = millis(timeout);
-            if let Protocol::Consumer { assignor } = &self.member.settings.protocol {
-                request.server_assignor = assignor.as_deref().map(text);
-            }
+        let is_full = self.needs_full_heartbeat;
+        let request = if is_full {
+            self.full_heartbeat()
+        } else {
+            minimal_heartbeat(self.member)
+        };
 
-            let names: Vec<&String> = match &self.member.subscription {
-                Subscription::Topics { names, .. } => names.iter().collect(),
-                Subscription::Pattern(_) => self.topics.keys().collect(),
-            };
-            let names = names.into_iter().map(|name| TopicName(text(name)));
-            request.subscribed_topic_names = Some(names.collect());
-
-            let owned = indexes_by_topic(&self.owned).filter_map(|(topic, partitions)| {
-                let owned = TopicPartitions::default().with_partitions(partitions);
-                Some(owned.with_topic_id(*self.topics.get(&**topic)?))
-            });
-            request.topic_partitions = Some(owned.collect());
-        }
-        let response: ConsumerGroupHeartbeatResponse =
-            self.member.call(&request, Duration::ZERO).await?;
+        // The flag stays set if the heartbeat fails, because a lost response may have had an
+        // assignment.
+        self.needs_full_heartbeat = true;
+        let response = self.member.call(&request, Duration::ZERO).await?;
         self.member.check(response.error_code)?;
         self.needs_full_heartbeat = !is_full && response.assignment.is_some();
+
         {
             let mut identity = self.member.identity.lock();
             identity.epoch = response.member_epoch;
@@ -172,11 +179,44 @@ impl ConsumerMember<'_> {
                 identity.member_id = id.to_string();
             }
         }
-        self.heartbeat =
+
+        self.heartbeat_interval =
             Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
-        self.has_assignment |= response.assignment.is_some();
-        self.target = response.assignment.or(self.target.take());
+        if let Some(assignment) = response.assignment {
+            self.has_assignment = true;
+            self.target = Some(assignment);
+        }
         Ok(())
+    }
+
+    /// Returns a heartbeat with the settings, the subscription and the owned partitions of the
+    /// member.
+    fn full_heartbeat(&self) -> ConsumerGroupHeartbeatRequest {
+        let settings = &self.member.settings;
+        let mut request = minimal_heartbeat(self.member);
+        request.rebalance_timeout_ms = millis(settings.rebalance_timeout);
+        if let Protocol::Consumer { assignor } = &settings.protocol {
+            request.server_assignor = assignor.as_deref().map(text);
+        }
+
+        let names: Vec<&String> = match &self.member.subscription {
+            Subscription::Topics { names, .. } => names.iter().collect(),
+            Subscription::Pattern(_) => self.topic_ids.keys().collect(),
+        };
+        let names = names.into_iter().map(|name| TopicName(text(name)));
+        request.subscribed_topic_names = Some(names.collect());
+
+        let owned = indexes_by_topic(&self.owned).filter_map(|(topic, partitions)| {
+            let topic_id = *self.topic_ids.get(&**topic)?;
+            Some(
+                TopicPartitions::default()
+                    .with_topic_id(topic_id)
+                    .with_partitions(partitions),
+            )
+        });
+        request.topic_partitions = Some(owned.collect());
+
+        request
     }
 
     /// Revokes and adds partitions to reach the target assignment. Returns whether a heartbeat must
@@ -186,55 +226,78 @@ impl ConsumerMember<'_> {
         let Some(target) = self.target.clone() else {
             return Ok(false);
         };
+
         if !self.knows_topics(&target) {
             self.find_topics().await?;
         }
         // The metadata may not contain a new topic yet.
         let is_complete = self.knows_topics(&target);
-        let names: HashMap<Uuid, Arc<str>> = self
-            .topics
-            .iter()
-            .map(|(name, id)| (*id, name.as_str().into()))
-            .collect();
-        let partitions = target.topic_partitions.iter().flat_map(|topic| {
-            let name = names.get(&topic.topic_id);
-            let indexes = topic.partitions.iter();
-            indexes.filter_map(move |index| Some(TopicPartition::new(name?.clone(), *index)))
-        });
-        let assigned: BTreeSet<TopicPartition> = partitions.collect();
+
+        let assigned = self.resolve(&target);
         let revoked: BTreeSet<_> = self.owned.difference(&assigned).cloned().collect();
         let added: BTreeSet<_> = assigned.difference(&self.owned).cloned().collect();
         let has_changed = !revoked.is_empty() || !added.is_empty();
+
         let member = self.member;
         let heartbeat = || async {
             // This heartbeat omits the owned partitions, so it keeps the session alive without
             // acknowledging the revocation.
-            let _ = member.call(&request(member), Duration::ZERO).await;
+            let _ = member
+                .call(&minimal_heartbeat(member), Duration::ZERO)
+                .await;
         };
         member
-            .revoke(revoked, self.changes, self.heartbeat, heartbeat)
+            .revoke(revoked, self.changes, self.heartbeat_interval, heartbeat)
             .await;
         self.owned.retain(|partition| assigned.contains(partition));
         self.needs_full_heartbeat |= has_changed;
+
         if !added.is_empty() {
             member.assign(added, self.changes).await?;
         }
         self.owned = assigned;
+
         if is_complete {
             self.target = None;
         }
         Ok(has_changed)
     }
 
+    /// Returns whether the names of all topics in an assignment are known.
     fn knows_topics(&self, target: &Assignment) -> bool {
-        let mut topics = target.topic_partitions.iter();
-        topics.all(|topic| self.topics.values().any(|id| *id == topic.topic_id))
+        target
+            .topic_partitions
+            .iter()
+            .all(|topic| self.topic_ids.values().any(|id| *id == topic.topic_id))
+    }
+
+    /// Returns the partitions of an assignment, except for those whose topic name is unknown.
+    fn resolve(&self, target: &Assignment) -> BTreeSet<TopicPartition> {
+        let names: HashMap<Uuid, Arc<str>> = self
+            .topic_ids
+            .iter()
+            .map(|(name, id)| (*id, name.as_str().into()))
+            .collect();
+
+        let mut partitions = BTreeSet::new();
+        for topic in &target.topic_partitions {
+            let Some(name) = names.get(&topic.topic_id) else {
+                continue;
+            };
+            for index in &topic.partitions {
+                partitions.insert(TopicPartition::new(name.clone(), *index));
+            }
+        }
+        partitions
     }
 
     /// Drops the partitions after the broker has fenced the member, which joins again.
     async fn drop_partitions(&mut self) {
         self.member.identity.lock().epoch = JOIN;
-        (self.target, self.has_assignment, self.needs_full_heartbeat) = (None, false, true);
+        self.target = None;
+        self.has_assignment = false;
+        self.needs_full_heartbeat = true;
+
         let lost = std::mem::take(&mut self.owned);
         if !lost.is_empty() {
             let _ = self.changes.send(Ok(Change::Lost(lost))).await;

@@ -1,9 +1,8 @@
 //! Membership in a consumer group: a background task that joins the group, sends heartbeats and
 //! reports which partitions to read.
 //!
-//! - [`classic_protocol`]: The leader of the group assigns the partitions with an [`assignor`].
-//! - [`consumer_protocol`]: the consumer protocol (KIP-848, `group.protocol=consumer`). The broker
-//!   assigns the partitions.
+//! - [`classic_protocol`]: the leader of the group assigns the partitions with an [`assignor`].
+//! - [`consumer_protocol`]: the broker assigns the partitions (KIP-848, `group.protocol=consumer`).
 //! - [`standalone`]: without a group, the consumer reads all partitions.
 
 mod assignor;
@@ -15,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::OffsetFetchResponse;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_config::{ClientConfig, SettingError, StartError};
 use ottla_peers::brokers::BrokerPeers;
@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::groups::{FetchOffsets, commit_request, fetched_offsets};
 use crate::{
-    ApiError, Client, ClientError, CommittedOffsets, CoordinatorKind, GroupState, Node,
+    Client, ClientError, CommittedOffsets, CoordinatorKind, GroupState, Node, OffsetAndEpoch,
     Subscription, Topic, check, text,
 };
 use assignor::Assignor;
@@ -34,6 +34,9 @@ use assignor::Assignor;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Interval at which [`Membership::unassigned`] describes the group.
 const DESCRIBE_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval of the metadata refreshes while none of the subscribed topics exists. It is short
+/// because they may be created soon.
+const MISSING_TOPICS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Group settings, with the keys and defaults of Kafka's Java consumer.
 #[derive(Clone, Debug)]
@@ -50,12 +53,13 @@ pub struct GroupSettings {
     metadata_age: Duration,
 }
 
+/// A rebalance protocol with the settings that only it has.
 #[derive(Clone, Debug)]
 enum Protocol {
     Classic {
         assignors: Vec<Assignor>,
         session_timeout: Duration,
-        heartbeat: Duration,
+        heartbeat_interval: Duration,
     },
     /// The consumer protocol (KIP-848).
     Consumer { assignor: Option<String> },
@@ -71,6 +75,7 @@ impl GroupSettings {
             let error = SettingError::new(key, message);
             ClientError::from(StartError::from(config.locate(error)))
         };
+
         let protocol = match config.get("group.protocol").unwrap_or("classic") {
             name if name.eq_ignore_ascii_case("classic") => {
                 let key = "partition.assignment.strategy";
@@ -82,19 +87,18 @@ impl GroupSettings {
                 Protocol::Classic {
                     assignors: names.split(',').map(parse).collect::<Result<_, _>>()?,
                     session_timeout: duration("session.timeout.ms", 45_000)?,
-                    heartbeat: duration("heartbeat.interval.ms", 3_000)?,
+                    heartbeat_interval: duration("heartbeat.interval.ms", 3_000)?,
                 }
             }
             name if name.eq_ignore_ascii_case("consumer") => Protocol::Consumer {
                 assignor: config.get("group.remote.assignor").map(str::to_owned),
             },
             _ => {
-                return Err(invalid(
-                    "group.protocol",
-                    "expected classic or consumer".to_owned(),
-                ));
+                let expected = "expected classic or consumer";
+                return Err(invalid("group.protocol", expected.to_owned()));
             }
         };
+
         Ok(Self {
             id: id.to_owned(),
             instance_id: config.get("group.instance.id").map(str::to_owned),
@@ -135,6 +139,7 @@ struct Member {
     client: Arc<Client>,
     settings: GroupSettings,
     subscription: Subscription,
+
     /// Dedicated connections, because JoinGroup blocks its connection until the other members have
     /// joined.
     peers: BrokerPeers,
@@ -144,12 +149,15 @@ struct Member {
     identity: Mutex<Identity>,
 }
 
+/// Handle of the background task. Dropping it also makes the task leave the group.
 pub struct Membership {
+    /// `None` without a group.
     member: Option<Arc<Member>>,
     changes: mpsc::Receiver<Result<Change, ClientError>>,
     stop: oneshot::Sender<()>,
 }
 
+/// Channel on which the background task reports assignment changes, and the error that ends it.
 type Changes = mpsc::Sender<Result<Change, ClientError>>;
 
 impl Membership {
@@ -163,8 +171,8 @@ impl Membership {
             coordinator: Mutex::default(),
             identity: Mutex::default(),
         });
-        let shared = member.clone();
-        Self::start(Some(shared), move |changes, stop| async move {
+
+        Self::start(Some(member.clone()), move |changes, stop| async move {
             let result = tokio::select! {
                 result = member.run(&changes) => result,
                 _ = stop => return member.leave().await,
@@ -195,8 +203,9 @@ impl Membership {
         work: impl FnOnce(Changes, oneshot::Receiver<()>) -> F,
     ) -> Self {
         let (sender, changes) = mpsc::channel(1);
-        let (stop, is_stopped) = oneshot::channel();
-        tokio::spawn(work(sender, is_stopped));
+        let (stop, stop_receiver) = oneshot::channel();
+        tokio::spawn(work(sender, stop_receiver));
+
         Self {
             member,
             changes,
@@ -256,6 +265,8 @@ impl Membership {
     /// the classic protocol stay until their session expires.
     pub async fn leave(mut self) {
         let _ = self.stop.send(());
+
+        // The channel closes when the task has ended.
         while self.changes.recv().await.is_some() {}
     }
 }
@@ -266,6 +277,7 @@ fn may_continue(error: &ClientError) -> bool {
     error.is_temporary() || matches!(error, ClientError::TimedOut { .. })
 }
 
+/// Passes the error that has ended the background task to the consumer.
 async fn report(result: Result<(), ClientError>, changes: &Changes) {
     if let Err(error) = result {
         let _ = changes.send(Err(error)).await;
@@ -273,6 +285,7 @@ async fn report(result: Result<(), ClientError>, changes: &Changes) {
 }
 
 impl Member {
+    /// Takes part in the group until there is an error that the member cannot recover from.
     async fn run(&self, changes: &Changes) -> Result<(), ClientError> {
         match &self.settings.protocol {
             Protocol::Classic { .. } => classic_protocol::run(self, changes).await,
@@ -283,10 +296,10 @@ impl Member {
     async fn leave(&self) {
         // Disconnect first, because an in-flight JoinGroup request would block the request to
         // leave.
-        let coordinator = self.coordinator.lock().clone();
-        if let Some(node) = coordinator {
+        if let Some(node) = self.cached_coordinator() {
             self.peers.at(node.id, node.address).disconnect();
         }
+
         let result = match self.settings.protocol {
             Protocol::Classic { .. } => classic_protocol::leave(self).await,
             Protocol::Consumer { .. } => consumer_protocol::leave(self).await,
@@ -296,17 +309,22 @@ impl Member {
         }
     }
 
+    /// Returns whether the coordinator describes the group as stable and this member as having no
+    /// partitions.
     async fn is_unassigned(&self) -> bool {
-        let groups = self.client.describe_groups(&[&self.settings.id]).await;
-        let Some(Ok(group)) = groups
-            .ok()
-            .and_then(|mut groups| groups.remove(&self.settings.id))
-        else {
+        let group_id = &self.settings.id;
+        let Ok(mut groups) = self.client.describe_groups(&[group_id]).await else {
             return false;
         };
-        let id = self.identity().member_id;
-        let own = group.members.iter().find(|member| member.id == id);
-        group.state == GroupState::Stable && own.is_some_and(|member| member.assignment.is_empty())
+        let Some(Ok(group)) = groups.remove(group_id) else {
+            return false;
+        };
+
+        let member_id = self.identity().member_id;
+        let Some(member) = group.members.iter().find(|member| member.id == member_id) else {
+            return false;
+        };
+        group.state == GroupState::Stable && member.assignment.is_empty()
     }
 
     fn identity(&self) -> Identity {
@@ -320,46 +338,56 @@ impl Member {
         request: &R,
         wait: Duration,
     ) -> Result<R::Response, ClientError> {
-        let known = self.coordinator.lock().clone();
-        let node = match known {
-            Some(node) => node,
-            None => {
-                let id = self
-                    .client
-                    .coordinator(CoordinatorKind::Group, &self.settings.id)
-                    .await?;
-                let node = self.client.node(id).await?;
-                *self.coordinator.lock() = Some(node.clone());
-                node
-            }
-        };
+        let node = self.find_coordinator().await?;
+        let peer = self.peers.at(node.id, node.address);
         let limit = self.client.settings().request_timeout + wait;
-        let response = self
-            .peers
-            .at(node.id, node.address)
-            .call(request, limit)
-            .await;
-        if response.is_err() {
-            *self.coordinator.lock() = None;
+
+        match peer.call(request, limit).await {
+            Ok(response) => Ok(response),
+            Err(error) => {
+                self.forget_coordinator();
+                Err(self.client.node_failed(error))
+            }
         }
-        response.map_err(|error| self.client.node_failed(error))
+    }
+
+    /// Returns the cached coordinator, or looks it up.
+    async fn find_coordinator(&self) -> Result<Node, ClientError> {
+        if let Some(node) = self.cached_coordinator() {
+            return Ok(node);
+        }
+
+        let id = self
+            .client
+            .coordinator(CoordinatorKind::Group, &self.settings.id)
+            .await?;
+        let node = self.client.node(id).await?;
+        *self.coordinator.lock() = Some(node.clone());
+        Ok(node)
+    }
+
+    fn cached_coordinator(&self) -> Option<Node> {
+        self.coordinator.lock().clone()
+    }
+
+    /// Makes the next request look up the coordinator again.
+    fn forget_coordinator(&self) {
+        *self.coordinator.lock() = None;
     }
 
     /// Checks an error code from the coordinator. If the coordinator has moved, the next request
     /// looks it up again.
     fn check(&self, code: i16) -> Result<(), ClientError> {
-        let coordinator = self.coordinator.lock().clone();
-        if let Some(node) = coordinator {
+        let error_code = ErrorCode::from_code(code);
+        if let Some(node) = self.cached_coordinator() {
             let peer = self.peers.at(node.id, node.address);
-            peer.reconnect_if_misrouted(ErrorCode::from_code(code));
+            peer.reconnect_if_misrouted(error_code);
         }
-        let has_moved = [
-            ErrorCode::NotCoordinator,
-            ErrorCode::CoordinatorNotAvailable,
-        ];
-        if has_moved.iter().any(|moved| moved.code() == code) {
-            *self.coordinator.lock() = None;
+
+        if let Some(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) = error_code {
+            self.forget_coordinator();
         }
+
         Ok(check(code, None)?)
     }
 
@@ -367,6 +395,7 @@ impl Member {
         if offsets.is_empty() {
             return Ok(());
         }
+
         let commit = || async {
             let Identity { member_id, epoch } = self.identity();
             let offsets = offsets
@@ -376,9 +405,12 @@ impl Member {
                 .with_generation_id_or_member_epoch(epoch)
                 .with_member_id(text(member_id))
                 .with_group_instance_id(self.settings.instance_id.as_deref().map(text));
+
             let response = self.call(&request, Duration::ZERO).await?;
-            let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions.try_for_each(|partition| self.check(partition.error_code))
+            for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+                self.check(partition.error_code)?;
+            }
+            Ok(())
         };
         self.client.retry_for(limit, commit).await
     }
@@ -391,31 +423,30 @@ impl Member {
         changes: &Changes,
     ) -> Result<(), ClientError> {
         let has_consumer_protocol = matches!(self.settings.protocol, Protocol::Consumer { .. });
-        let fetched: Vec<TopicPartition> = partitions.iter().cloned().collect();
+        let requested: Vec<TopicPartition> = partitions.iter().cloned().collect();
         let groups = std::slice::from_ref(&self.settings.id);
         let fetch = || async {
             let Identity { member_id, epoch } = self.identity();
             let request = FetchOffsets {
                 groups,
-                partitions: Some(&fetched),
+                partitions: Some(&requested),
                 member: has_consumer_protocol.then_some((member_id, epoch)),
             };
             let response = self.call(&request, Duration::ZERO).await?;
-            let committed = fetched_offsets(response, groups).and_then(|groups| {
-                let offsets = groups.into_iter().flat_map(|(_, offsets)| offsets);
-                let offsets = offsets.map(|(partition, offset)| Ok((partition, offset?)));
-                Ok(offsets.collect::<Result<BTreeMap<_, _>, ApiError>>()?)
-            });
+
+            let committed = committed_offsets(response, groups);
             if committed.is_err() {
-                *self.coordinator.lock() = None;
+                self.forget_coordinator();
             }
             committed
         };
+
         let committed = if partitions.is_empty() {
             BTreeMap::new()
         } else {
             self.client.retry(fetch).await?
         };
+
         let assigned = partitions.into_iter().map(|partition| {
             let offset = committed.get(&partition).copied().flatten();
             (partition, offset.map(|committed| committed.offset))
@@ -430,69 +461,89 @@ impl Member {
         &self,
         partitions: BTreeSet<TopicPartition>,
         changes: &Changes,
-        heartbeat: Duration,
+        heartbeat_interval: Duration,
         send_heartbeat: impl Fn() -> F,
     ) {
         if partitions.is_empty() {
             return;
         }
+
         let (release, mut released) = oneshot::channel();
-        let _ = changes
-            .send(Ok(Change::Revoked {
-                partitions,
-                release,
-            }))
-            .await;
+        let revoked = Change::Revoked {
+            partitions,
+            release,
+        };
+        let _ = changes.send(Ok(revoked)).await;
+
         let offsets = loop {
             tokio::select! {
                 offsets = &mut released => break offsets.unwrap_or_default(),
-                () = sleep(heartbeat) => send_heartbeat().await,
+                () = sleep(heartbeat_interval) => send_heartbeat().await,
             }
         };
-        if let Err(error) = self
-            .commit(&offsets, self.client.settings().api_timeout)
-            .await
-        {
+
+        let limit = self.client.settings().api_timeout;
+        if let Err(error) = self.commit(&offsets, limit).await {
             tracing::debug!(%error, "failed to commit the offsets of revoked partitions");
         }
     }
 }
 
+/// Returns the offsets in the OffsetFetch response for one group. Fails if any partition has an
+/// error.
+fn committed_offsets(
+    response: OffsetFetchResponse,
+    groups: &[String],
+) -> Result<BTreeMap<TopicPartition, Option<OffsetAndEpoch>>, ClientError> {
+    let mut committed = BTreeMap::new();
+    for (_, offsets) in fetched_offsets(response, groups)? {
+        for (partition, offset) in offsets {
+            committed.insert(partition, offset?);
+        }
+    }
+    Ok(committed)
+}
+
 /// Detects changes in the subscribed topics and their partition counts.
 struct TopicWatch {
-    age: Duration,
+    /// `metadata.max.age.ms`
+    metadata_age: Duration,
+    /// Time of the next check.
     due: Instant,
     /// Partition count of each topic at the last check.
-    seen: BTreeMap<String, usize>,
+    partition_counts: BTreeMap<String, usize>,
 }
 
 impl TopicWatch {
-    fn new(age: Duration, topics: &[Topic]) -> Self {
-        let mut watch = Self {
-            age,
-            due: Instant::now(),
-            seen: BTreeMap::new(),
-        };
-        watch.has_changed(topics);
-        watch
+    /// Creates a watch that has seen no topics.
+    fn new(metadata_age: Duration) -> Self {
+        Self {
+            metadata_age,
+            due: Instant::now() + MISSING_TOPICS_INTERVAL,
+            partition_counts: BTreeMap::new(),
+        }
     }
 
-    /// Returns whether the topics or their partition counts have changed since the last call, and
-    /// schedules the next check.
-    fn has_changed(&mut self, topics: &[Topic]) -> bool {
-        // While none of the topics exists, check every second, because they may be created soon.
-        let age = if topics.is_empty() {
-            Duration::from_secs(1)
+    fn is_due(&self) -> bool {
+        self.due <= Instant::now()
+    }
+
+    /// Records the current topics and schedules the next check. Returns whether the topics or their
+    /// partition counts have changed since the last call.
+    fn update(&mut self, topics: &[Topic]) -> bool {
+        let interval = if topics.is_empty() {
+            MISSING_TOPICS_INTERVAL
         } else {
-            self.age
+            self.metadata_age
         };
-        self.due = Instant::now() + age;
-        let seen = topics
+        self.due = Instant::now() + interval;
+
+        let partition_counts = topics
             .iter()
-            .map(|topic| (topic.name.clone(), topic.partitions.len()));
-        let seen = seen.collect();
-        let has_changed = self.seen != seen;
-        self.seen = seen;
+            .map(|topic| (topic.name.clone(), topic.partitions.len()))
+            .collect();
+        let has_changed = self.partition_counts != partition_counts;
+        self.partition_counts = partition_counts;
         has_changed
     }
 }

@@ -9,6 +9,8 @@ use tokio::time::{sleep, sleep_until};
 use super::{Change, Changes, RETRY_BACKOFF, TopicWatch, may_continue};
 use crate::{Client, ClientError, Subscription, Topic};
 
+/// Assigns each partition of the subscription when it first appears in the metadata. Never revokes
+/// a partition.
 pub(super) async fn run(
     client: &Client,
     metadata_age: Duration,
@@ -16,25 +18,33 @@ pub(super) async fn run(
     changes: &Changes,
 ) -> Result<(), ClientError> {
     let mut assigned = BTreeSet::new();
-    let mut watch = TopicWatch::new(metadata_age, &[]);
+    let mut watch = TopicWatch::new(metadata_age);
     loop {
         let topics = match subscription.topics(client).await {
+            Ok(topics) => topics,
             Err(error) if may_continue(&error) => {
                 sleep(RETRY_BACKOFF).await;
                 continue;
             }
-            topics => topics?,
+            Err(error) => return Err(error),
         };
-        watch.has_changed(&topics);
-        let partitions = topics.iter().flat_map(Topic::topic_partitions);
-        let new: Vec<TopicPartition> = partitions
+        watch.update(&topics);
+
+        let added: Vec<TopicPartition> = topics
+            .iter()
+            .flat_map(Topic::topic_partitions)
             .filter(|partition| !assigned.contains(partition))
             .collect();
-        if !new.is_empty() {
-            assigned.extend(new.iter().cloned());
-            let new = new.into_iter().map(|partition| (partition, None)).collect();
-            let _ = changes.send(Ok(Change::Assigned(new))).await;
+        if !added.is_empty() {
+            assigned.extend(added.iter().cloned());
+            // There are no committed offsets without a group.
+            let offsets = added
+                .into_iter()
+                .map(|partition| (partition, None))
+                .collect();
+            let _ = changes.send(Ok(Change::Assigned(offsets))).await;
         }
+
         sleep_until(watch.due).await;
     }
 }
