@@ -25,13 +25,14 @@ pub struct AlterPartitionManager {
 }
 
 impl AlterPartitionManager {
-    pub fn of(link: &ControllerLink, broker_id: i32) -> Self {
+    pub fn new(link: &ControllerLink, broker_id: i32) -> Self {
         let remote = match link {
             ControllerLink::Local(_) => None,
             ControllerLink::InQuorum(_, controllers) | ControllerLink::Remote(_, controllers) => {
                 Some(controllers.another_connection())
             }
         };
+
         Self {
             broker_id,
             controller: link.clone(),
@@ -45,22 +46,27 @@ impl AlterPartitionManager {
         changes: Vec<AlterPartition>,
     ) -> Result<Vec<AlterPartitionResult>, ErrorCode> {
         let broker_id = self.broker_id;
+
+        // A combined node also has the connection, but does not use it while it is the only voter.
         if let Some(controller) = &self.remote
             && self.controller.remote_controllers().is_some()
         {
-            let response =
-                controller.alter_partitions(broker_id, broker_epoch, &changes, RESPONSE_WAIT_MAX);
-            return response.await;
+            return controller
+                .alter_partitions(broker_id, broker_epoch, &changes, RESPONSE_WAIT_MAX)
+                .await;
         }
-        let alter = move |c: &mut Controller, image: &Image, _| {
-            c.alter_partition(image, broker_id, broker_epoch, &changes)
-        };
-        let controller = self
+
+        let local = self
             .controller
             .local_handle()
             .map_err(|problem| problem.code)?;
-        let altered = controller.try_commit(alter).await;
-        altered.map_err(|problem| problem.code)
+        let alter = move |controller: &mut Controller, image: &Image, _| {
+            controller.alter_partition(image, broker_id, broker_epoch, &changes)
+        };
+        local
+            .try_commit(alter)
+            .await
+            .map_err(|problem| problem.code)
     }
 }
 

@@ -1,5 +1,8 @@
 //! Assembles the components that handle requests, including the connections to other nodes if there
 //! are any.
+//!
+//! In this file, `brokers` holds the settings for connections to other brokers. If it is an error,
+//! this node is the only broker, and each component works only with the local replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,23 +63,21 @@ pub(super) fn assemble(
     brokers: &PeerSettingsResult,
     listener_security: ListenerSecurity,
 ) -> Arc<Node> {
-    let cluster_id = log_dirs
-        .data
-        .dirs()
-        .first()
-        .map(|dir| dir.identity().cluster_id.clone());
+    let first_dir = log_dirs.data.dirs().first();
+    let cluster_id = first_dir.map(|dir| dir.identity().cluster_id.clone());
+
     let groups = GroupCoordinator::new(
         GroupOptions::new(config.node_id, &**config),
         clock.clone(),
         tokio::runtime::Handle::current(),
     );
-    let markers = MarkerWriter::new(
+
+    let markers = Arc::new(MarkerWriter::new(
         replicas.clone(),
         groups.clone(),
         clock.clone(),
         request_timeout(config),
-    );
-    let markers = Arc::new(markers);
+    ));
     let producer_ids = Arc::new(ProducerIds::new(config.node_id, controller.clone()));
     let transactions = TransactionCoordinator::new(
         TransactionOptions::new(config.node_id, &**config),
@@ -85,9 +86,11 @@ pub(super) fn assemble(
         producer_ids.clone(),
         marker_sender(config, brokers, controller, markers.clone()),
     );
+
     let share_persister = share_persister(config, clock, controller, brokers, &replicas);
     let dead_letters = dead_letter_writer(config, clock, controller, brokers, &replicas);
     let shares = SharePartitions::new(share_persister.clone(), dead_letters.clone(), clock.clone());
+
     Arc::new(Node {
         cluster_id: cluster_id.unwrap_or_default(),
         config: config.clone(),
@@ -123,27 +126,28 @@ pub(super) fn assemble(
 }
 
 fn client_quotas(config: &BrokerConfig) -> ClientQuotas {
-    ClientQuotas::new(
-        Windows::new(
-            config.get(keys::QUOTA_WINDOW_NUM),
-            config.get(keys::QUOTA_WINDOW_SIZE_SECONDS),
-        ),
-        Windows::new(
-            config.get(keys::CONTROLLER_QUOTA_WINDOW_NUM),
-            config.get(keys::CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS),
-        ),
-    )
+    let client_windows = Windows::new(
+        config.get(keys::QUOTA_WINDOW_NUM),
+        config.get(keys::QUOTA_WINDOW_SIZE_SECONDS),
+    );
+    let controller_windows = Windows::new(
+        config.get(keys::CONTROLLER_QUOTA_WINDOW_NUM),
+        config.get(keys::CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS),
+    );
+    ClientQuotas::new(client_windows, controller_windows)
 }
 
-/// Starts to fetch from other leaders and to report ISR changes to the controller.
+/// Starts to fetch from other leaders and to report ISR changes to the controller. Returns `None`
+/// if this node cannot connect to other brokers.
 pub(super) fn replicate(
     node: &Arc<Node>,
     config: &BrokerConfig,
     controller: &ControllerLink,
     brokers: &PeerSettingsResult,
 ) -> Option<Replication> {
-    let isr = AlterPartitionManager::of(controller, config.node_id);
+    let isr_controller = AlterPartitionManager::new(controller, config.node_id);
     let settings = brokers.clone().ok()?;
+
     let connect = move |endpoint: &Endpoint| -> Arc<dyn Leader> {
         let address = Address {
             host: endpoint.host.clone(),
@@ -151,15 +155,17 @@ pub(super) fn replicate(
         };
         Arc::new(FollowedPeer::new(Peer::new(address, settings.clone())))
     };
-    let links = replication::PeerClients {
+    let clients = replication::PeerClients {
         connect: Arc::new(connect),
-        controller: Arc::new(isr),
+        controller: Arc::new(isr_controller),
     };
-    Some(Replication::start(&node.replicas, links))
+
+    Some(Replication::start(&node.replicas, clients))
 }
 
 fn request_timeout(config: &BrokerConfig) -> Duration {
-    Duration::from_millis(u64::try_from(config.get(keys::REQUEST_TIMEOUT_MS)).unwrap_or(0))
+    let timeout_ms = u64::try_from(config.get(keys::REQUEST_TIMEOUT_MS)).unwrap_or(0);
+    Duration::from_millis(timeout_ms)
 }
 
 /// Creates the persister for the state of share partitions, on this node and on others.
@@ -176,29 +182,31 @@ fn share_persister(
         tokio::runtime::Handle::current(),
         replicas.clone(),
     );
-    let others = brokers.as_ref().ok();
+    let peer_settings = brokers.as_ref().ok();
+    let others = peer_settings.map(|settings| other_brokers(config, settings, controller));
+
     Arc::new(SharePersister {
         local,
-        others: others.map(|settings| Arc::new(other_brokers(config, settings, controller))),
+        others: others.map(Arc::new),
         batcher: Arc::default(),
         config: config.clone(),
         controller: controller.clone(),
     })
 }
 
+/// Creates the reader of the end offsets of partitions, on this node and on others.
 fn end_offsets(
     config: &BrokerConfig,
     controller: &ControllerLink,
     brokers: &PeerSettingsResult,
     replicas: &Arc<ReplicaManager>,
 ) -> EndOffsets {
-    let others = brokers.as_ref().ok();
-    EndOffsets::new(
-        replicas.clone(),
-        others.map(|settings| other_brokers(config, settings, controller)),
-    )
+    let peer_settings = brokers.as_ref().ok();
+    let others = peer_settings.map(|settings| other_brokers(config, settings, controller));
+    EndOffsets::new(replicas.clone(), others)
 }
 
+/// Creates the writer for the dead-letter topics of share groups.
 fn dead_letter_writer(
     config: &BrokerConfig,
     clock: &Arc<dyn Clock>,
@@ -206,17 +214,20 @@ fn dead_letter_writer(
     brokers: &PeerSettingsResult,
     replicas: &Arc<ReplicaManager>,
 ) -> Arc<DeadLetterWriter> {
-    let others = brokers.as_ref().ok();
+    let peer_settings = brokers.as_ref().ok();
+    let others = peer_settings.map(|settings| other_brokers(config, settings, controller));
+
     Arc::new(DeadLetterWriter::new(
         config.node_id,
         replicas.clone(),
-        others.map(|settings| other_brokers(config, settings, controller)),
+        others,
         controller.clone(),
         clock.clone(),
         request_timeout(config),
     ))
 }
 
+/// Creates the sender that delivers transaction markers to the leaders of the partitions.
 fn marker_sender(
     config: &BrokerConfig,
     brokers: &PeerSettingsResult,

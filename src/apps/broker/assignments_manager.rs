@@ -25,7 +25,7 @@ use tracing::warn;
 
 /// Delay before a rejected assignment is sent again. During startup, the controller rejects it
 /// until this broker is registered.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// Controllers limit the number of records that one request may cause.
 const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2000;
 /// Interval between checks of whether unwritable replicas can write again, of the free space, and
@@ -62,26 +62,28 @@ impl AssignmentsManager {
     /// Reports replicas that become unwritable, and those that can write again, until the future is
     /// dropped.
     pub async fn report_unwritable(self) {
-        // The check runs in its own task, so that a disk that hangs does not delay the reports for
-        // other disks.
-        let mut checks = JoinSet::new();
+        // Each check runs in its own task, so that a disk that hangs does not delay the reports for
+        // other disks. Dropping a set aborts its tasks.
+        let mut write_checks = JoinSet::new();
         let mut space_checks = JoinSet::new();
         for dir in self.replicas.log_dirs().dirs() {
-            space_checks.spawn(critical(
-                "disk space checks",
-                watch_space(self.replicas.clone(), dir.clone()),
-            ));
+            let watch = watch_space(self.replicas.clone(), dir.clone());
+            space_checks.spawn(critical("disk space checks", watch));
         }
-        let mut descriptors = pin!(watch_descriptors(&self.replicas));
+        let mut descriptor_checks = pin!(watch_descriptors(&self.replicas));
+
         loop {
             tokio::select! {
-                () = &mut descriptors => {}
-                () = self.replicas.writability_changed() => self.send(self.replicas.pending_assignments()),
-                Some(_) = checks.join_next() => {}
+                () = &mut descriptor_checks => {}
+                () = self.replicas.writability_changed() => {
+                    self.send(self.replicas.pending_assignments());
+                }
+                Some(_) = write_checks.join_next() => {}
             }
-            if checks.is_empty() && self.replicas.find_unwritable() {
+
+            if write_checks.is_empty() && self.replicas.find_unwritable() {
                 let replicas = self.replicas.clone();
-                checks.spawn(async move {
+                write_checks.spawn(async move {
                     sleep(WRITE_CHECK_INTERVAL).await;
                     spawn_blocking(move || replicas.check_unwritable()).await
                 });
@@ -96,22 +98,28 @@ impl AssignmentsManager {
         if assignments.is_empty() {
             return;
         }
-        let (broker_id, controller) = (self.replicas.node_id(), self.controller.clone());
-        self.runtime
-            .spawn(critical("directory assignments", async move {
-                let send_all = async {
-                    for chunk in assignments.chunks(ASSIGNMENTS_PER_REQUEST_MAX) {
-                        retry_until_accepted(|| {
-                            controller.assign_replicas_to_dirs(broker_id, chunk.to_vec())
-                        })
-                        .await;
-                    }
-                };
-                tokio::select! {
-                    () = send_all => {}
-                    () = controller.stopped() => {}
-                }
-            }));
+
+        let broker_id = self.replicas.node_id();
+        let controller = self.controller.clone();
+        let task = async move {
+            tokio::select! {
+                        () = send_in_chunks(&controller, broker_id, &assignments) => {}
+                        () = controller.stopped() => {}
+            }
+        };
+        self.runtime.spawn(critical("directory assignments", task));
+    }
+}
+
+/// Sends the assignments in as many requests as necessary, and retries each until it is accepted.
+async fn send_in_chunks(
+    controller: &ControllerLink,
+    broker_id: i32,
+    assignments: &[(TopicIdPartition, Uuid)],
+) {
+    for chunk in assignments.chunks(ASSIGNMENTS_PER_REQUEST_MAX) {
+        let send = || controller.assign_replicas_to_dirs(broker_id, chunk.to_vec());
+        retry_until_accepted(send).await;
     }
 }
 
@@ -120,9 +128,11 @@ impl AssignmentsManager {
 async fn watch_space(replicas: Arc<ReplicaManager>, dir: Arc<LogDir>) {
     loop {
         sleep(WRITE_CHECK_INTERVAL).await;
+
         // The controller has no choice in a cluster with one broker.
         if replicas.image().has_several_brokers() {
-            let (replicas, dir) = (replicas.clone(), dir.clone());
+            let replicas = replicas.clone();
+            let dir = dir.clone();
             let _ = spawn_blocking(move || replicas.check_space(&dir)).await;
         }
     }
@@ -135,6 +145,7 @@ async fn watch_descriptors(replicas: &ReplicaManager) {
     let mut failed_checks = 0_u32;
     loop {
         sleep(WRITE_CHECK_INTERVAL).await;
+
         let dirs = replicas.log_dirs().clone();
         let close_and_check = move || {
             dirs.close_idle_files();
@@ -144,6 +155,7 @@ async fn watch_descriptors(replicas: &ReplicaManager) {
             failed_checks = 0;
             continue;
         }
+
         failed_checks = failed_checks.saturating_add(1);
         if failed_checks == FAILED_CHECKS_MAX {
             warn!("too many open files; leaving all ISRs that have another member");
@@ -163,8 +175,9 @@ async fn retry_until_accepted<F: Future<Output = Result<(), ErrorCode>>>(
             // The metadata version of the cluster does not support directory assignments yet.
             return;
         }
+
         warn!(error = error.name(), "AssignReplicasToDirs request failed");
-        sleep(PAUSE).await;
+        sleep(RETRY_BACKOFF).await;
     }
 }
 
@@ -181,6 +194,7 @@ mod tests {
                 Err(ErrorCode::NotController),
             ];
             let response = || std::future::ready(responses.pop().unwrap_or(Ok(())));
+
             retry_until_accepted(response).await;
             assert!(responses.is_empty());
         }

@@ -1,8 +1,10 @@
 //! Broker role of a node: the components that a node with `process.roles=controller` does not have.
 //!
 //! ```text
-//! begin: replicate -> register -> (the metadata is published) -> heartbeats, log maintenance -> unfenced -> (clients are served)
-//! end:   controlled shutdown -> stop replication -> (connections are drained) -> stop log maintenance
+//! begin: replicate -> register -> (the metadata is published) -> heartbeats, log maintenance
+//!        -> unfenced -> (clients are served)
+//! end:   controlled shutdown -> stop replication -> (connections are drained)
+//!        -> stop log maintenance
 //! ```
 
 use std::io;
@@ -49,7 +51,7 @@ pub(super) struct Joining {
     pub identity: Identity,
     pub replication: Option<Replication>,
     /// Signalled when this node has applied the metadata record of its own registration.
-    pub is_known: oneshot::Receiver<()>,
+    pub metadata_applied: oneshot::Receiver<()>,
 }
 
 impl Joining {
@@ -69,20 +71,22 @@ impl Joining {
         spawn_blocking(move || dirs.record_run(epoch)).await?;
 
         tokio::select! {
-            known = &mut self.is_known => known.map_err(io::Error::other)?,
-            // If one metadata update contains this registration and its replacement, `is_known` is
-            // never signalled.
+            applied = &mut self.metadata_applied => applied.map_err(io::Error::other)?,
+            // If one metadata update contains this registration and its replacement,
+            // `metadata_applied` is never signalled.
             () = lifecycle.replaced() => return Err(BrokerError::Replaced(self.identity.broker_id)),
         }
         warn_about_lower_min_isr(node);
+
         let membership = Membership {
             broker_id: self.identity.broker_id,
             incarnation_id: self.identity.incarnation_id,
         };
+        let replication = self.replication.take();
         Ok(BrokerRole::start_serving(
             lifecycle,
             membership,
-            self.replication.take(),
+            replication,
             node,
             log_dirs,
         ))
@@ -97,6 +101,7 @@ impl Joining {
     }
 }
 
+/// The background tasks of a registered broker.
 pub(super) struct BrokerRole {
     membership: Membership,
     pub(super) lifecycle: Arc<BrokerLifecycle>,
@@ -122,47 +127,52 @@ impl BrokerRole {
         node: &Arc<Node>,
         log_dirs: &LogDirSet,
     ) -> Self {
-        let (config, clock) = (&node.config, node.clock.clone());
-        let unacknowledged_max_ms = config.get(keys::LOG_DIR_FAILURE_TIMEOUT_MS).unsigned_abs();
-        let dir_failures = FailedDirs::watch(
+        let config = &node.config;
+        let clock = node.clock.clone();
+        let lifecycle = Arc::new(lifecycle);
+
+        let dir_failure_timeout =
+            Duration::from_millis(config.get(keys::LOG_DIR_FAILURE_TIMEOUT_MS).unsigned_abs());
+        let dir_failures = Arc::new(FailedDirs::watch(
             log_dirs.data.clone(),
-            Duration::from_millis(unacknowledged_max_ms),
+            dir_failure_timeout,
+        ));
+
+        let replicas_max = replicas_max(config);
+        info!(
+            limit = replicas_max,
+            "ottla.broker.max.replicas limits new partitions"
         );
-        let (lifecycle, dir_failures) = (Arc::new(lifecycle), Arc::new(dir_failures));
-        let heartbeats = tokio::spawn(critical("broker heartbeats", {
-            let (lifecycle, dir_failures) = (lifecycle.clone(), dir_failures.clone());
-            let (replicas, replicas_max) = (node.replicas.clone(), replicas_max(config));
-            info!(
-                limit = replicas_max,
-                "ottla.broker.max.replicas limits new partitions"
-            );
-            replicas.set_replicas_max(replicas_max);
-            async move {
-                lifecycle
-                    .send_heartbeats(&dir_failures, || replicas.report())
-                    .await
-            }
-        }));
+        node.replicas.set_replicas_max(replicas_max);
+
+        let heartbeats = spawn_heartbeats(node, lifecycle.clone(), dir_failures.clone());
+
         let log_manager =
             LogManager::spawn(log_dirs.data.clone(), clock.clone(), intervals(config));
-        let log_cleaner = config
-            .get(keys::LOG_CLEANER_ENABLE)
-            .then(|| start_cleaner(node, log_dirs, clock));
+        let log_cleaner = if config.get(keys::LOG_CLEANER_ENABLE) {
+            Some(start_cleaner(node, log_dirs, clock))
+        } else {
+            None
+        };
+
+        let report_unwritable = AssignmentsManager::new(node).report_unwritable();
+        let unwritable_reports =
+            tokio::spawn(critical("unwritable replica reports", report_unwritable));
+
         let initial_delay =
             Duration::from_millis(config.get(keys::LOG_INITIAL_TASK_DELAY_MS).unsigned_abs());
+        let scrubber = node.scrubber.spawn(initial_delay);
+
         Self {
             membership,
             lifecycle,
             dir_failures,
             heartbeats,
-            unwritable_reports: tokio::spawn(critical(
-                "unwritable replica reports",
-                AssignmentsManager::new(node).report_unwritable(),
-            )),
+            unwritable_reports,
             replication,
             log_manager,
             log_cleaner,
-            scrubber: node.scrubber.spawn(initial_delay),
+            scrubber,
             balancer: None,
         }
     }
@@ -176,15 +186,19 @@ impl BrokerRole {
     pub async fn unfenced(&self, controller: &ControllerLink) -> Result<(), BrokerError> {
         let membership = self.membership;
         let mut published = controller.published();
+
         let mut is_unfenced = pin!(async {
             tokio::select! {
                 // An error means that the metadata log is closed.
-                unfenced = published.wait_for(|image| membership.is_unfenced_in(image)) => unfenced.is_ok(),
+                unfenced = published.wait_for(|image| membership.is_unfenced_in(image)) => {
+                    unfenced.is_ok()
+                }
                 () = controller.stopped() => false,
                 () = self.failed() => false,
                 () = ottla_tasks::failed() => false,
             }
         });
+
         loop {
             match timeout(UNFENCED_REPORT_INTERVAL, &mut is_unfenced).await {
                 Ok(true) => return Ok(()),
@@ -197,8 +211,10 @@ impl BrokerRole {
     /// Starts the built-in driver of the balancer. It connects to the inter-broker listener of this
     /// node, which must be open.
     pub fn start_balancer(&mut self, node: &Arc<Node>, brokers: &PeerSettingsResult) {
-        let start = || tokio::spawn(crate::balancing::run(node.clone(), brokers.clone()));
-        self.balancer.get_or_insert_with(start);
+        if self.balancer.is_none() {
+            let balancer = crate::balancing::run(node.clone(), brokers.clone());
+            self.balancer = Some(tokio::spawn(balancer));
+        }
     }
 
     /// Returns a function that reads the metrics of the log cleaner, if there is one.
@@ -211,25 +227,28 @@ impl BrokerRole {
     pub async fn failed(&self) {
         tokio::select! {
             why = self.dir_failures.must_stop() => error!("{why}"),
-            () = self.lifecycle.replaced() => error!("{}", BrokerError::Replaced(self.membership.broker_id)),
+            () = self.lifecycle.replaced() => {
+                error!("{}", BrokerError::Replaced(self.membership.broker_id));
+            }
         }
     }
 
     /// Performs the controlled shutdown, if it is enabled: serves requests until other brokers have
     /// taken over the partitions and the clients have moved to them. Then stops replication.
     pub async fn leave(&mut self, node: &Node) {
-        self.balancer.iter().for_each(JoinHandle::abort);
+        if let Some(balancer) = &self.balancer {
+            balancer.abort();
+        }
         if !node.config.get(keys::CONTROLLED_SHUTDOWN_ENABLE) {
             return self.abort().await;
         }
+
+        // Decide this first, because the controlled shutdown takes the leaderships away.
         let redirects_clients = client_redirection::is_needed(node);
         self.end_heartbeats().await;
-        match timeout(
-            CONTROLLED_SHUTDOWN_MAX,
-            self.lifecycle.controlled_shutdown(),
-        )
-        .await
-        {
+
+        let shutdown = self.lifecycle.controlled_shutdown();
+        match timeout(CONTROLLED_SHUTDOWN_MAX, shutdown).await {
             Ok(Ok(())) if redirects_clients => {
                 client_redirection::wait_until_quiet(|| node.meters.client_data_requests()).await;
             }
@@ -237,6 +256,7 @@ impl BrokerRole {
             Ok(Err(problem)) => error!(%problem, "controlled shutdown failed"),
             Err(_) => error!("controlled shutdown timed out: no response from the controller"),
         }
+
         if let Some(replication) = &self.replication {
             replication.stop();
         }
@@ -267,8 +287,23 @@ impl BrokerRole {
             log_cleaner.stop().await;
         }
         self.log_manager.stop().await;
+
         self.lifecycle.epoch()
     }
+}
+
+fn spawn_heartbeats(
+    node: &Node,
+    lifecycle: Arc<BrokerLifecycle>,
+    dir_failures: Arc<FailedDirs>,
+) -> JoinHandle<()> {
+    let replicas = node.replicas.clone();
+    let heartbeats = async move {
+        lifecycle
+            .send_heartbeats(&dir_failures, || replicas.report())
+            .await
+    };
+    tokio::spawn(critical("broker heartbeats", heartbeats))
 }
 
 /// Warns if a dynamic config overrides `min.insync.replicas` with a lower value. With eligible
@@ -287,6 +322,7 @@ fn warn_about_lower_min_isr(node: &Node) {
     }
 }
 
+/// Returns `ottla.broker.max.replicas`, whose default depends on the available memory.
 fn replicas_max(config: &BrokerConfig) -> i32 {
     let by_memory = || i32::try_from(crate::machine::memory_bytes()? / REPLICA_BYTES).ok();
     config
@@ -299,6 +335,7 @@ fn replicas_max(config: &BrokerConfig) -> i32 {
 /// current values.
 fn start_cleaner(node: &Arc<Node>, log_dirs: &LogDirSet, clock: Arc<dyn Clock>) -> LogCleaner {
     let replicas = node.replicas.clone();
+
     // Kafka's default for the buffer would exceed the memory limit of a small container.
     let buffer_bytes_max = crate::machine::memory_bytes().map_or(usize::MAX, |bytes| bytes / 4);
     let settings = Arc::new(move || {
@@ -308,6 +345,7 @@ fn start_cleaner(node: &Arc<Node>, log_dirs: &LogDirSet, clock: Arc<dyn Clock>) 
             ..settings
         }
     });
+
     LogCleaner::spawn(log_dirs.data.clone(), clock, settings)
 }
 

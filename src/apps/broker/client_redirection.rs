@@ -24,6 +24,7 @@ pub(super) fn is_needed(node: &Node) -> bool {
     node.meters.client_data_requests() > 0 && has_successor(&node.image.load(), node.config.node_id)
 }
 
+/// Returns whether the broker leads a partition that has another in-sync replica.
 fn has_successor(image: &Image, broker_id: i32) -> bool {
     let mut partitions = image
         .topics
@@ -43,6 +44,7 @@ pub(super) async fn wait_until_quiet(requests: impl Fn() -> u64) {
             }
         }
     };
+
     // Ignore a timeout: the remaining clients reconnect to another broker when their connections
     // close.
     let _ = timeout(REDIRECTION_MAX, quiet).await;
@@ -60,7 +62,8 @@ mod tests {
     #[test]
     fn only_leaders_with_another_in_sync_replica_wait() {
         let waits = |leader: i32, isr: &[i32]| {
-            let (name, topic_id) = ("t".to_owned(), Uuid::from_u128(1001));
+            let name = "t".to_owned();
+            let topic_id = Uuid::from_u128(1001);
             let partition = PartitionRecord {
                 topic_id,
                 leader,
@@ -68,6 +71,7 @@ mod tests {
                 isr: isr.to_vec(),
                 ..PartitionRecord::default()
             };
+
             let mut image = Image::empty();
             for record in [
                 Record::Topic(TopicRecord { name, topic_id }),
@@ -77,8 +81,10 @@ mod tests {
                     .apply(&record, image.offset + 1, &mut Delta::default())
                     .unwrap();
             }
+
             has_successor(&image, 1)
         };
+
         assert_eq!(
             [waits(1, &[1, 2]), waits(1, &[1]), waits(2, &[1, 2])],
             [true, false, false]

@@ -2,6 +2,7 @@
 //! Directories that were configured by mistake stay unchanged.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use ottla_api::Node;
 use ottla_base::ids::METADATA_TOPIC;
@@ -18,16 +19,23 @@ use tracing::{info, warn};
 
 use super::BrokerError;
 
+/// Broker epoch that tells the controller that this broker may have lost records.
+const NO_BROKER_EPOCH: i64 = -1;
+
+/// Fails if a directory belongs to another node, or to a ZooKeeper-based broker whose import is not
+/// complete. Blocks.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     let metadata_log = config
         .metadata_log_dir
         .join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
+
     for dir in config.log_dirs.iter().chain([&config.metadata_log_dir]) {
         // Skip directories without a readable `meta.properties`. Problems with them are reported
         // when they are opened.
         let Ok(Some(owner)) = Owner::read(dir) else {
             continue;
         };
+
         if owner.node_id != config.node_id {
             let why = format!(
                 "this node is {}, but {} belongs to node {} (its meta.properties)",
@@ -35,10 +43,9 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
                 dir.display(),
                 owner.node_id
             );
-            return Err(BrokerError::Setting(
-                config.locate(SettingError::new("node.id", why)),
-            ));
+            return Err(config.locate(SettingError::new("node.id", why)).into());
         }
+
         // Reject directories of a ZooKeeper-based broker. Without a metadata log, all their
         // partitions would be unknown and be treated as stray replicas.
         if owner.is_of_zookeeper && (!metadata_log.exists() || dir.join(IMPORT_JOURNAL).exists()) {
@@ -49,25 +56,31 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
             ))));
         }
     }
+
     Ok(())
 }
 
 /// Loads the partitions of a broker, if [`check_known_to_cluster`] passes. Returns the broker epoch
 /// of the previous process, or -1 if records may have been lost since. Blocks.
 pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerError> {
-    let (replicas, config) = (&node.replicas, &node.config);
+    let config = &node.config;
     if !config.is_broker {
-        return Ok(-1);
+        return Ok(NO_BROKER_EPOCH);
     }
+
     commit_import(config, image)?;
     check_known_to_cluster(config, image, |ids| node.controller.has_deleted_any(ids))?;
-    replicas.load(image)?;
-    let dirs = replicas.log_dirs();
+
+    node.replicas.load(image)?;
+    let dirs = node.replicas.log_dirs();
     super::transaction_recovery::schedule(node, image);
 
     if let Some(partition) = incomplete_eligible_replica(dirs, image, config.node_id) {
-        warn!(%partition, "log of an eligible replica is missing or too short; reporting an unclean shutdown");
-        return Ok(-1);
+        warn!(
+            %partition,
+            "log of an eligible replica is missing or too short; reporting an unclean shutdown"
+        );
+        return Ok(NO_BROKER_EPOCH);
     }
 
     let epoch = previous_broker_epoch(dirs.dirs());
@@ -77,6 +90,7 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
              eligible leader"
         );
     }
+
     Ok(epoch)
 }
 
@@ -88,6 +102,7 @@ fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageErro
         let Ok(journal) = std::fs::read(&path) else {
             continue;
         };
+
         let journal: serde_json::Value = serde_json::from_slice(&journal).unwrap_or_default();
         if journal["metadata_offset"].as_i64() > Some(image.offset + 1) {
             return Err(StorageError::Directory(format!(
@@ -97,6 +112,7 @@ fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageErro
                 path.display()
             )));
         }
+
         let disk = Disk::new(dir);
         disk.remove(&path)?;
         disk.sync_dir(dir)?;
@@ -113,34 +129,47 @@ pub(super) fn check_known_to_cluster(
     image: &Image,
     has_deleted_any: impl FnOnce(&BTreeSet<Uuid>) -> bool,
 ) -> Result<(), BrokerError> {
-    if !image.brokers.contains_key(&config.node_id) {
-        // Unreadable directories and files are reported when they are loaded.
-        let dirs = config.log_dirs.iter().filter_map(|dir| dir.read_dir().ok());
-        let paths = dirs.flatten().flatten().map(|entry| entry.path());
-        let partitions: Vec<_> = paths
-            .filter(|path| match PartitionDirName::parse(file_name(path)) {
-                Some(PartitionDirName::Current(partition)) => &*partition.topic != METADATA_TOPIC,
-                _ => false,
-            })
-            .filter_map(|path| Some((read_topic_id(&path).ok()??, path)))
-            .collect();
-        if let Some((_, example)) = partitions.first()
-            && partitions
-                .iter()
-                .all(|(id, _)| image.topics.by_id(*id).is_none())
-            && !has_deleted_any(&partitions.iter().map(|(id, _)| *id).collect())
-        {
-            return Err(BrokerError::Storage(StorageError::Directory(format!(
-                "the cluster metadata contains neither broker {} nor any of its partitions, such \
-                 as {}. The controllers have probably lost their metadata log: see \"Several \
-                 controllers have lost their disks\" in docs/operating/replace-disk.md. If the \
-                 partitions are no longer needed, delete their directories",
-                config.node_id,
-                example.display()
-            ))));
+    if image.brokers.contains_key(&config.node_id) {
+        return Ok(());
+    }
+
+    let partitions = partitions_on_disk(config);
+    let Some((_, example)) = partitions.first() else {
+        return Ok(());
+    };
+
+    let topic_ids: BTreeSet<Uuid> = partitions.iter().map(|(id, _)| *id).collect();
+    let has_known_topic = topic_ids.iter().any(|id| image.topics.by_id(*id).is_some());
+    if has_known_topic || has_deleted_any(&topic_ids) {
+        return Ok(());
+    }
+
+    Err(BrokerError::Storage(StorageError::Directory(format!(
+        "the cluster metadata contains neither broker {} nor any of its partitions, such as {}. \
+         The controllers have probably lost their metadata log: see \"Several controllers have \
+         lost their disks\" in docs/operating/replace-disk.md. If the partitions are no longer \
+         needed, delete their directories",
+        config.node_id,
+        example.display()
+    ))))
+}
+
+/// Returns the topic id and the path of each partition directory, except for the metadata log.
+/// Skips unreadable directories and files, which are reported when they are loaded. Blocks.
+fn partitions_on_disk(config: &BrokerConfig) -> Vec<(Uuid, PathBuf)> {
+    let mut partitions = Vec::new();
+    for entries in config.log_dirs.iter().filter_map(|dir| dir.read_dir().ok()) {
+        for path in entries.flatten().map(|entry| entry.path()) {
+            if let Some(PartitionDirName::Current(partition)) =
+                PartitionDirName::parse(file_name(&path))
+                && &*partition.topic != METADATA_TOPIC
+                && let Ok(Some(topic_id)) = read_topic_id(&path)
+            {
+                partitions.push((topic_id, path));
+            }
         }
     }
-    Ok(())
+    partitions
 }
 
 #[cfg(test)]
@@ -162,6 +191,7 @@ mod tests {
         });
         let config = config.expect("a configuration");
         check(&config).expect("there is nothing yet");
+
         for (text, why) in [
             ("version=1\nnode.id=7\ncluster.id=c\n", "belongs to node 7"),
             (
@@ -175,6 +205,7 @@ mod tests {
             assert!(refusal.contains(why), "{refusal}");
             assert_eq!(fs::read_to_string(&file).expect("there"), text);
         }
+
         // A cluster that was migrated from ZooKeeper to KRaft keeps its old `meta.properties`
         // files, so they are valid if there is a metadata log.
         fs::create_dir(dir.path().join("__cluster_metadata-0")).expect("created");

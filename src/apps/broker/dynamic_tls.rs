@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_config::{BrokerConfig, EffectiveConfig, PeerConnectionSettings, SettingError};
 use ottla_kraft::metadata_publisher::Subscriber;
-use ottla_metadata::image::ConfigKind;
+use ottla_metadata::image::{ConfigKind, ConfigResource};
 use ottla_metadata::{Delta, Image};
 use ottla_peers::Security;
 use ottla_replica::log_config::effective;
@@ -15,32 +15,34 @@ use super::peer_settings::{self, PeerSettingsResult};
 /// Updates the TLS settings for connections through one listener when the settings of this node
 /// change.
 pub(super) struct DynamicTls {
-    file: EffectiveConfig,
+    static_config: EffectiveConfig,
     /// The settings other than the stores, which do not change while the node runs.
-    started: OnceLock<Arc<BrokerConfig>>,
+    startup_config: OnceLock<Arc<BrokerConfig>>,
+    /// Selects the connection settings for the controllers, or those for the brokers.
     link: fn(&BrokerConfig) -> Result<PeerConnectionSettings, SettingError>,
     /// `None` if this node cannot connect to other nodes.
     security: Option<Arc<Security>>,
-    has_applied: bool,
+    has_applied_image: bool,
 }
 
 impl DynamicTls {
     pub fn to_controllers(config: &Arc<BrokerConfig>, settings: &PeerSettingsResult) -> Self {
         Self {
-            file: EffectiveConfig::of_file(config.clone()),
-            started: OnceLock::from(config.clone()),
+            static_config: EffectiveConfig::of_file(config.clone()),
+            startup_config: OnceLock::from(config.clone()),
             link: BrokerConfig::controller_link,
             security: settings
                 .as_ref()
                 .ok()
                 .map(|settings| settings.security.clone()),
-            has_applied: false,
+            has_applied_image: false,
         }
     }
 
     pub fn to_brokers(config: &Arc<BrokerConfig>, settings: &PeerSettingsResult) -> Self {
         Self {
-            started: OnceLock::new(),
+            // The first update sets it, including the dynamic login settings of that image.
+            startup_config: OnceLock::new(),
             link: BrokerConfig::broker_link,
             ..Self::to_controllers(config, settings)
         }
@@ -51,22 +53,23 @@ impl DynamicTls {
         let Some(security) = self.security.as_ref().filter(|security| security.has_tls()) else {
             return;
         };
-        let dynamic = effective(&self.file, image);
-        let at_start = || {
+
+        let dynamic = effective(&self.static_config, image);
+        let startup_config = self.startup_config.get_or_init(|| {
             dynamic
                 .of_logins()
-                .unwrap_or_else(|_| self.file.node().clone())
-        };
-        match self
-            .started
-            .get_or_init(at_start)
+                .unwrap_or_else(|_| self.static_config.node().clone())
+        });
+        let link = startup_config
             .with_dynamic_tls(&dynamic)
-            .and_then(|config| (self.link)(&config))
-        {
-            Ok(link) => link
-                .tls
-                .into_iter()
-                .for_each(|tls| security.update_tls(tls)),
+            .and_then(|config| (self.link)(&config));
+
+        match link {
+            Ok(link) => {
+                if let Some(tls) = link.tls {
+                    security.update_tls(tls);
+                }
+            }
             Err(why) => error!(
                 listener = security.listener,
                 "keeping the previous key and trust stores for connections to other nodes: {why}"
@@ -77,15 +80,13 @@ impl DynamicTls {
 
 impl Subscriber for DynamicTls {
     fn apply(&mut self, image: &Arc<Image>, delta: &Delta) {
+        let is_first = !self.has_applied_image;
+        self.has_applied_image = true;
+
         // Always apply the first image, because the settings used at startup may come from an
         // uncommitted record.
-        let is_first = !std::mem::replace(&mut self.has_applied, true);
-        if is_first
-            || delta
-                .configs
-                .iter()
-                .any(|resource| resource.kind == ConfigKind::Broker)
-        {
+        let is_broker_config = |resource: &ConfigResource| resource.kind == ConfigKind::Broker;
+        if is_first || delta.configs.iter().any(is_broker_config) {
             self.update(image);
         }
     }
@@ -97,13 +98,16 @@ pub(super) fn open_to_brokers(
     config: &Arc<BrokerConfig>,
     dynamic: &EffectiveConfig,
 ) -> Result<PeerSettingsResult, SettingError> {
-    let with_dynamic = config.with_dynamic_tls(dynamic);
-    let opened = with_dynamic.and_then(|config| peer_settings::to_brokers(&Arc::new(config)));
-    if matches!(opened, Ok(Ok(_))) {
-        return opened;
+    let with_dynamic_stores = config
+        .with_dynamic_tls(dynamic)
+        .and_then(|config| peer_settings::to_brokers(&Arc::new(config)));
+    if matches!(with_dynamic_stores, Ok(Ok(_))) {
+        return with_dynamic_stores;
     }
+
+    // If both attempts fail, report the error of the dynamic stores.
     match peer_settings::to_brokers(config) {
-        of_file @ Ok(Ok(_)) => of_file,
-        _ => opened,
+        Ok(Ok(settings)) => Ok(Ok(settings)),
+        _ => with_dynamic_stores,
     }
 }

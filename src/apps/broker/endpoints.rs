@@ -26,18 +26,19 @@ pub(super) fn registered(config: &BrokerConfig, bound: &[(String, SocketAddr)]) 
             .listeners
             .broker()
             .all(|listener| listener.advertised.is_none());
-    let of_role = |is_controller: bool| {
-        let listeners = config.listeners.all.iter();
-        let listeners = listeners.filter(|listener| listener.is_controller == is_controller);
-        listeners
-            .filter(|listener| is_controller || advertises_all || listener.advertised.is_some())
-            .map(|listener| endpoint(config, listener, bound))
-            .collect()
+
+    let mut endpoints = Endpoints {
+        controller: Vec::new(),
+        broker: Vec::new(),
     };
-    Endpoints {
-        controller: of_role(true),
-        broker: of_role(false),
+    for listener in &config.listeners.all {
+        if listener.is_controller {
+            endpoints.controller.push(endpoint(config, listener, bound));
+        } else if advertises_all || listener.advertised.is_some() {
+            endpoints.broker.push(endpoint(config, listener, bound));
+        }
     }
+    endpoints
 }
 
 fn endpoint(
@@ -45,32 +46,40 @@ fn endpoint(
     listener: &Listener,
     bound: &[(String, SocketAddr)],
 ) -> Endpoint {
-    let at = bound.iter().find(|(name, _)| *name == listener.name);
     // With port 0, the actual port is known only after binding.
-    let bound_port = at.map_or(listener.port, |(_, address)| address.port());
+    let bound_port = match bound.iter().find(|(name, _)| *name == listener.name) {
+        Some((_, address)) => address.port(),
+        None => listener.port,
+    };
+
     let (host, port) = match config.advertised_address(listener) {
         Some(advertised) if advertised.port == 0 => (advertised.host, bound_port),
         Some(advertised) => (advertised.host, advertised.port),
         None => (listener.host.clone(), bound_port),
     };
-    let is_everywhere = matches!(host.as_str(), "" | "0.0.0.0" | "::");
+    let is_wildcard = matches!(host.as_str(), "" | "0.0.0.0" | "::");
+    let host = if is_wildcard {
+        MACHINE_NAME.clone()
+    } else {
+        host
+    };
+
     Endpoint {
         name: listener.name.clone(),
-        host: if is_everywhere {
-            MACHINE_NAME.clone()
-        } else {
-            host
-        },
+        host,
         port,
         security_protocol: listener.protocol.id(),
     }
 }
 
+/// Returns the canonical host name of the machine, or its plain host name if that does not resolve.
+/// Blocks on DNS.
 fn machine_name() -> String {
     let name = nix::unistd::gethostname()
         .ok()
-        .and_then(|name| name.into_string().ok());
-    let name = name.unwrap_or_else(|| "localhost".to_owned());
+        .and_then(|name| name.into_string().ok())
+        .unwrap_or_else(|| "localhost".to_owned());
+
     let addresses_of = |name: &str| lookup_host(name).into_iter().flatten().collect();
     canonical_name(&name, addresses_of, |address| lookup_addr(&address).ok()).unwrap_or(name)
 }
@@ -102,6 +111,7 @@ mod tests {
         let canonical = |name, reverse: Option<&str>| {
             canonical_name(name, addresses_of, |_| reverse.map(str::to_owned))
         };
+
         assert_eq!(
             canonical("ip-10-0-0-5", Some("kafka-1.example")).unwrap(),
             "kafka-1.example"

@@ -44,6 +44,7 @@ pub struct ConsoleSources {
     pub metrics: axum::Router,
 }
 
+/// The running HTTP servers of a node.
 pub(super) struct HttpSites {
     metrics: metrics::Endpoint,
     /// `None` if the environment of the node has no console.
@@ -66,21 +67,17 @@ impl HttpSites {
     }
 }
 
-/// Returns `None` if neither site has a listener.
+/// Starts the metrics endpoint and the console. Returns `None` if neither has a listener.
 pub(super) async fn open(broker: &Broker) -> Option<HttpSites> {
     let settings = ConsoleSettings::of(&broker.node.config);
     if settings.listeners.is_empty() && settings.metrics_listeners.is_empty() {
         return None;
     }
 
-    let cleaner = broker
-        .broker_role
-        .as_ref()
-        .and_then(BrokerRole::cleaner_stats);
-    let lifecycle = broker
-        .broker_role
-        .as_ref()
-        .map(|role| Arc::downgrade(&role.lifecycle));
+    let role = broker.broker_role.as_ref();
+    let cleaner = role.and_then(BrokerRole::cleaner_stats);
+    let lifecycle = role.map(|role| Arc::downgrade(&role.lifecycle));
+
     let sources = metrics::Sources {
         node: broker.node.clone(),
         connections: broker.server.admission(),
@@ -88,11 +85,15 @@ pub(super) async fn open(broker: &Broker) -> Option<HttpSites> {
     };
     let metrics = metrics::Endpoint::open(&settings, sources).await;
 
+    let heartbeat_age = move || {
+        let lifecycle = lifecycle.as_ref()?.upgrade()?;
+        Some(lifecycle.heartbeat_age())
+    };
     let sources = ConsoleSources {
         node: broker.node.clone(),
         service: broker.service.clone(),
         brokers: broker.brokers.clone(),
-        heartbeat_age: Arc::new(move || Some(lifecycle.as_ref()?.upgrade()?.heartbeat_age())),
+        heartbeat_age: Arc::new(heartbeat_age),
         metrics: metrics.router(),
     };
     let console = match broker.open_console {

@@ -12,15 +12,14 @@ impl Broker {
         if topics.is_empty() {
             return;
         }
-        let results = match self
-            .node
-            .controller
-            .create_topics(topics.to_vec(), None, |_| Ok(()))
-            .await
-        {
+
+        let controller = &self.node.controller;
+        let created = controller.create_topics(topics.to_vec(), None, |_| Ok(()));
+        let results = match created.await {
             Ok(results) => results,
             Err(error) => return warn!(?error, "failed to create the initial topics"),
         };
+
         for (topic, result) in results {
             if let Err(problem) = result
                 && problem.code != ErrorCode::TopicAlreadyExists

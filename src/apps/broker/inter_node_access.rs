@@ -30,33 +30,19 @@ pub(super) fn check(
     tls: &TlsListeners,
     preflight: &mut Preflight,
 ) {
-    let now_s = u64::try_from(SystemClock.now_ms() / 1000).unwrap_or(0);
-    for listener in &config.listeners.all {
-        let Some(identity) = tls
-            .identity(&listener.name)
-            .map(|identity| identity.load_full())
-        else {
-            continue;
-        };
-        for warning in [identity.warnings(), identity.revocation_warnings(now_s)].concat() {
-            preflight
-                .warnings
-                .push(format!("listener {}: {warning}", listener.name));
-        }
-    }
+    add_certificate_warnings(config, tls, preflight);
 
     let image = stored.map(|stored| &stored.image);
-    let voters = image.map_or(0, |image| image.voters.len());
-    let has_other_voters = voters
-        .max(config.voters.len())
-        .max(config.bootstrap_controllers.len())
-        > 1;
+    let stored_voters = image.map_or(0, |image| image.voters.len());
+    let has_other_voters =
+        stored_voters > 1 || config.voters.len() > 1 || config.bootstrap_controllers.len() > 1;
     let has_other_brokers = has_other_voters
         || !config.is_controller
         || image.is_some_and(ottla_metadata::Image::has_several_brokers);
+
     // A new node has none of the ACLs and credentials of the cluster, unless it is one of the
     // initial voters.
-    let is_voter = config.is_controller && (voters > 0 || !config.voters.is_empty());
+    let is_voter = config.is_controller && (stored_voters > 0 || !config.voters.is_empty());
     let stored = stored.filter(|stored| is_voter || !stored.is_new);
 
     let mut links = Vec::new();
@@ -75,13 +61,13 @@ pub(super) fn check(
 
     for (link, mechanism_key) in links {
         match link {
-            Ok(link) => {
-                preflight.warnings.extend(missing_identity(&link));
+            Ok(settings) => {
+                preflight.warnings.extend(missing_identity(&settings));
                 let link = Link {
                     config,
                     stored,
                     tls,
-                    link: &link,
+                    settings: &settings,
                 };
                 link.report_unverified(preflight);
                 preflight.problems.extend(link.problems());
@@ -91,6 +77,24 @@ pub(super) fn check(
                 let cause = mechanism.map_or(ProblemCause::Other, login_cause);
                 preflight.problems.push(problem(config, error, cause));
             }
+        }
+    }
+}
+
+/// Adds the warnings about the certificates and revocation lists of all TLS listeners.
+fn add_certificate_warnings(config: &BrokerConfig, tls: &TlsListeners, preflight: &mut Preflight) {
+    let now_s = u64::try_from(SystemClock.now_ms() / 1000).unwrap_or(0);
+
+    for listener in &config.listeners.all {
+        let Some(identity) = tls.identity(&listener.name) else {
+            continue;
+        };
+        let identity = identity.load_full();
+
+        for warning in [identity.warnings(), identity.revocation_warnings(now_s)].concat() {
+            preflight
+                .warnings
+                .push(format!("listener {}: {warning}", listener.name));
         }
     }
 }
@@ -114,13 +118,16 @@ struct Link<'a> {
     config: &'a BrokerConfig,
     stored: Option<&'a StoredMetadata>,
     tls: &'a TlsListeners,
-    link: &'a PeerConnectionSettings,
+    settings: &'a PeerConnectionSettings,
 }
 
 impl Link<'_> {
+    /// Returns the reasons why a node that is configured like this one would reject the connection.
     fn problems(&self) -> Vec<PreflightProblem> {
         let mut problems = Vec::new();
-        let Some(listener) = self.config.listeners.by_name(&self.link.listener.name) else {
+
+        // A broker-only node connects to the controller listener, but does not have it itself.
+        let Some(listener) = self.config.listeners.by_name(&self.settings.listener.name) else {
             if let Err(error) = self.check_controller_password() {
                 problems.push(problem(self.config, error, ProblemCause::Other));
             }
@@ -130,7 +137,7 @@ impl Link<'_> {
         if let Err(error) = self.check_certificate(listener) {
             problems.push(problem(self.config, error, ProblemCause::Other));
         }
-        if let Some(login) = &self.link.login
+        if let Some(login) = &self.settings.login
             && let Err(error) = self.check_login(listener, login)
         {
             problems.push(problem(self.config, error, login_cause(login.mechanism)));
@@ -143,14 +150,15 @@ impl Link<'_> {
     /// Reports the password and ACL checks that are skipped because this node has no cluster
     /// metadata yet.
     fn report_unverified(&self, preflight: &mut Preflight) {
-        let listener = &self.link.listener;
+        let listener = &self.settings.listener;
         if self.stored.is_some() || listener.is_controller {
             return;
         }
+
         if let Some(LoginSettings {
             mechanism,
             credentials: Credentials::Password { user, .. },
-        }) = &self.link.login
+        }) = &self.settings.login
             && *mechanism != SaslMechanism::Plain
         {
             preflight.notes.push(format!(
@@ -159,10 +167,10 @@ impl Link<'_> {
                 mechanism.name()
             ));
         }
-        if let (Ok(Some(principal)), Some(authorizer)) = (
-            self.principal(listener),
-            AuthorizerSettings::of(self.config),
-        ) && !authorizer.super_users.contains(&principal)
+
+        if let Ok(Some(principal)) = self.principal(listener)
+            && let Some(authorizer) = AuthorizerSettings::of(self.config)
+            && !authorizer.super_users.contains(&principal)
             && !authorizer.allows_without_acls
         {
             preflight.warnings.push(format!(
@@ -180,148 +188,182 @@ impl Link<'_> {
         let Some(LoginSettings {
             mechanism: SaslMechanism::Plain,
             credentials: Credentials::Password { user, password },
-        }) = &self.link.login
+        }) = &self.settings.login
         else {
             return Ok(());
         };
-        let name = &self.link.listener.name;
-        let users = self.config.sasl(&self.link.listener).plain_users;
-        if users
+
+        let listener = &self.settings.listener;
+        let users = self.config.sasl(listener).plain_users;
+        let has_other_password = users
             .iter()
-            .any(|(other, expected)| other == user && expected != password)
-        {
-            let key = format!(
-                "listener.name.{}.plain.sasl.jaas.config",
-                name.to_lowercase()
-            );
-            let why = format!(
-                "this node logs in to listener {name} as {user}, but its password differs from \
-                 user_{user}"
-            );
-            return Err(SettingError::new(key, why));
+            .any(|(name, expected)| name == user && expected != password);
+        if !has_other_password {
+            return Ok(());
         }
-        Ok(())
+
+        let name = &listener.name;
+        let key = format!(
+            "listener.name.{}.plain.sasl.jaas.config",
+            name.to_lowercase()
+        );
+        let why = format!(
+            "this node logs in to listener {name} as {user}, but its password differs from \
+             user_{user}"
+        );
+        Err(SettingError::new(key, why))
     }
 
+    /// Checks that a TLS connection from this node to its own listener would succeed.
     fn check_certificate(&self, listener: &Listener) -> Result<(), SettingError> {
-        let host = listener
-            .advertised
+        let host = match &listener.advertised {
+            Some(address) => address.host.as_str(),
+            None => listener.host.as_str(),
+        };
+        let is_wildcard = matches!(host, "" | "0.0.0.0" | "::");
+        let checks_names = self
+            .settings
+            .tls
             .as_ref()
-            .map_or(&listener.host, |address| &address.host);
-        let checks_names = self.link.tls.as_ref().is_some_and(|tls| tls.checks_names);
-        let host = Some(host.as_str())
-            .filter(|host| checks_names && !["", "0.0.0.0", "::"].contains(host));
-        let checked = self.tls.check_connection(&listener.name, host);
+            .is_some_and(|tls| tls.checks_names);
+        let expected_host = (checks_names && !is_wildcard).then_some(host);
+
+        let checked = self.tls.check_connection(&listener.name, expected_host);
         checked.map_err(|error| {
-            SettingError::new(
-                "ssl.keystore.location",
-                format!("listener {}: {error}", listener.name),
-            )
+            let why = format!("listener {}: {error}", listener.name);
+            SettingError::new("ssl.keystore.location", why)
         })
     }
 
+    /// Checks that the listener enables the SASL mechanism of the login, and accepts its password.
     fn check_login(&self, listener: &Listener, login: &LoginSettings) -> Result<(), SettingError> {
-        let (name, mechanism) = (&listener.name, login.mechanism.name());
+        let name = &listener.name;
+        let mechanism = login.mechanism.name();
         let prefix = format!("listener.name.{}", name.to_lowercase());
-        let offered = self.config.sasl(listener);
-        if !offered
+        let sasl = self.config.sasl(listener);
+
+        let is_enabled = sasl
             .mechanisms
             .iter()
-            .any(|offer| offer.mechanism == login.mechanism)
-        {
+            .any(|enabled| enabled.mechanism == login.mechanism);
+        if !is_enabled {
+            let key = format!("{prefix}.sasl.enabled.mechanisms");
             let why = format!(
                 "the nodes log in to listener {name} with {mechanism}, which it does not enable; \
                  add {mechanism} here"
             );
-            return Err(SettingError::new(
-                format!("{prefix}.sasl.enabled.mechanisms"),
-                why,
-            ));
+            return Err(SettingError::new(key, why));
         }
+
         let Credentials::Password { user, password } = &login.credentials else {
             return Ok(());
         };
-        let why = match login.mechanism {
-            SaslMechanism::Plain
-                if offered
-                    .plain_users
-                    .contains(&(user.clone(), password.clone())) =>
-            {
-                return Ok(());
-            }
-            SaslMechanism::Plain => format!(
+        let checked = if login.mechanism != SaslMechanism::Plain {
+            self.check_scram_password(listener, login.mechanism, user, password)
+        } else if sasl.plain_users.contains(&(user.clone(), password.clone())) {
+            Ok(())
+        } else {
+            Err(format!(
                 "the nodes log in to listener {name} as {user}, but it has no such user with this \
                  password; add user_{user}=\"...\" here"
-            ),
-            _ if listener.is_controller => format!(
-                "the controllers cannot log in to each other with {mechanism}, because its \
-                 credentials are known only after a leader is elected; use PLAIN or certificates"
-            ),
-            _ => match self
-                .stored
-                .map(|stored| matches_credential(stored, login.mechanism, user, password))
-            {
-                None | Some(Some(true)) => return Ok(()),
-                Some(Some(false)) => format!(
-                    "the brokers log in to listener {name} as {user}, but the password does not \
-                     match the {mechanism} credential in the metadata on this node"
-                ),
-                Some(None) => format!(
-                    "the brokers log in to listener {name} as {user}, which has no {mechanism} \
-                     credential. Format the controllers of a new cluster with --add-scram \
-                     '{mechanism}=[name={user},password=...]', or run ottla user create"
-                ),
-            },
+            ))
         };
-        let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
-        Err(SettingError::new(key, why))
+
+        checked.map_err(|why| {
+            let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
+            SettingError::new(key, why)
+        })
     }
 
+    /// Compares a SCRAM password with the credential in the metadata. Passes if this node has no
+    /// cluster metadata yet.
+    fn check_scram_password(
+        &self,
+        listener: &Listener,
+        scram: SaslMechanism,
+        user: &str,
+        password: &str,
+    ) -> Result<(), String> {
+        let name = &listener.name;
+        let mechanism = scram.name();
+
+        if listener.is_controller {
+            return Err(format!(
+                "the controllers cannot log in to each other with {mechanism}, because its \
+                 credentials are known only after a leader is elected; use PLAIN or certificates"
+            ));
+        }
+        let Some(stored) = self.stored else {
+            return Ok(());
+        };
+
+        match matches_credential(stored, scram, user, password) {
+            Some(true) => Ok(()),
+            Some(false) => Err(format!(
+                "the brokers log in to listener {name} as {user}, but the password does not match \
+                 the {mechanism} credential in the metadata on this node"
+            )),
+            None => Err(format!(
+                "the brokers log in to listener {name} as {user}, which has no {mechanism} \
+                 credential. Format the controllers of a new cluster with --add-scram \
+                 '{mechanism}=[name={user},password=...]', or run ottla user create"
+            )),
+        }
+    }
+
+    /// Checks that the principal of this node has the permission ClusterAction.
     fn check_permission(&self, listener: &Listener) -> Result<(), PreflightProblem> {
         let principal = self
             .principal(listener)
             .map_err(|error| problem(self.config, error, ProblemCause::Other))?;
-        let (Some(principal), Some(authorizer)) = (principal, AuthorizerSettings::of(self.config))
-        else {
+        let Some(principal) = principal else {
             return Ok(());
         };
-        // Controller listeners require a super user, because ACLs are not loaded until the quorum
-        // has elected a leader.
-        if authorizer.super_users.contains(&principal)
-            || !listener.is_controller && self.acls_may_allow(&authorizer, &principal)
-        {
+        let Some(authorizer) = AuthorizerSettings::of(self.config) else {
+            return Ok(());
+        };
+
+        if authorizer.super_users.contains(&principal) {
             return Ok(());
         }
+        // Controller listeners require a super user, because ACLs are not loaded until the quorum
+        // has elected a leader.
+        if !listener.is_controller && self.acls_may_allow(&authorizer, &principal) {
+            return Ok(());
+        }
+
         let why = format!(
             "the nodes connect to listener {} as {principal}, which lacks the permission \
              ClusterAction; add {principal} here",
             listener.name
         );
         let error = SettingError::new("super.users", why);
-        Err(problem(
-            self.config,
-            error,
-            ProblemCause::NotSuperUser { principal },
-        ))
+        let cause = ProblemCause::NotSuperUser { principal };
+        Err(problem(self.config, error, cause))
     }
 
     /// Returns the principal of this node; `None` if it depends on a token or a ticket.
     fn principal(&self, listener: &Listener) -> Result<Option<String>, SettingError> {
-        let user = match self.link.login.as_ref().map(|login| &login.credentials) {
+        let user = match self.settings.login.as_ref().map(|login| &login.credentials) {
             Some(Credentials::Password { user, .. }) => Some(user.clone()),
             Some(_) => return Ok(None),
-            None => {
-                let user = self
-                    .tls
-                    .identity(&listener.name)
-                    .and_then(|identity| identity.load().own_user());
-                user.transpose()
-                    .map_err(|error| SettingError::new("ssl.principal.mapping.rules", error))?
-            }
+            None => self.certificate_user(listener)?,
         };
-        Ok(Some(user.map_or(ANONYMOUS.to_owned(), |user| {
-            format!("User:{user}")
-        })))
+
+        let principal = match user {
+            Some(user) => format!("User:{user}"),
+            None => ANONYMOUS.to_owned(),
+        };
+        Ok(Some(principal))
+    }
+
+    /// Returns the user that the listener derives from the certificate of this node, if any.
+    fn certificate_user(&self, listener: &Listener) -> Result<Option<String>, SettingError> {
+        let Some(identity) = self.tls.identity(&listener.name) else {
+            return Ok(None);
+        };
+        let user = identity.load().own_user().transpose();
+        user.map_err(|error| SettingError::new("ssl.principal.mapping.rules", error))
     }
 
     /// Returns whether the ACLs allow ClusterAction from some host, or are not known.
@@ -329,16 +371,23 @@ impl Link<'_> {
         let Some(stored) = self.stored else {
             return true;
         };
-        let acls = stored.image.acls.values().map(|acl| &**acl);
-        let acls: Vec<&Acl> = acls
+
+        let cluster_acls: Vec<&Acl> = stored
+            .image
+            .acls
+            .values()
+            .map(|acl| &**acl)
             .filter(|acl| acl.resource_type == Resource::Cluster as i8)
             .collect();
-        let allows = |acl: &&Acl| {
+        if cluster_acls.is_empty() {
+            return authorizer.allows_without_acls;
+        }
+
+        cluster_acls.iter().any(|acl| {
             acl.permission_type == ALLOW
                 && [principal, "User:*"].contains(&acl.principal.as_str())
                 && [Operation::ClusterAction as i8, ALL_OPERATIONS].contains(&acl.operation)
-        };
-        acls.iter().any(allows) || acls.is_empty() && authorizer.allows_without_acls
+        })
     }
 }
 
@@ -355,11 +404,11 @@ fn matches_credential(
         _ => (ScramMechanism::Sha256, Mechanism::Sha256),
     };
     let credential = stored.image.scram.get(stored_mechanism, user)?;
-    let (salt, iterations) = (
-        credential.salt.to_vec(),
-        u32::try_from(credential.iterations).ok()?,
-    );
+
+    let salt = credential.salt.to_vec();
+    let iterations = u32::try_from(credential.iterations).ok()?;
     let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
     let derived = Credential::derive(user.to_owned(), mechanism, &salted, salt, iterations);
+
     Some(derived.stored_key == credential.stored_key)
 }

@@ -11,6 +11,7 @@ use tokio::net::lookup_host;
 use tokio::runtime::Handle;
 use tracing::warn;
 
+/// Metadata subscriber that limits the rate of new connections for each IP address.
 pub(super) struct IpQuotas {
     pub connections: ConnectionCounts,
     pub runtime: Handle,
@@ -21,45 +22,72 @@ impl Subscriber for IpQuotas {
         if !delta.client_quotas {
             return;
         }
-        let (rates, names) = rates(&image.client_quotas);
+
+        let (rates, host_rates) = rates(&image.client_quotas);
         let rates = Arc::new(rates);
         self.connections.set_ip_rates(&rates);
-        if !names.is_empty() {
+
+        // A DNS lookup can be slow, and must not delay the other subscribers.
+        if !host_rates.is_empty() {
             let connections = self.connections.clone();
-            self.runtime.spawn(async move {
-                let mut refined = IpRates::clone(&rates);
-                for (name, rate) in names {
-                    match first_address(&name).await {
-                        Some(ip) => _ = refined.by_ip.insert(ip, rate),
-                        None => warn!(
-                            name,
-                            "ignored connection_creation_rate quota: host name cannot be resolved"
-                        ),
-                    }
-                }
-                connections.refine_ip_rates(&rates, &Arc::new(refined));
-            });
+            self.runtime
+                .spawn(add_host_rates(connections, rates, host_rates));
         }
     }
+}
+
+/// Resolves the host names and adds their quotas to `rates`, unless a later metadata change has
+/// replaced `rates` in the meantime.
+async fn add_host_rates(
+    connections: ConnectionCounts,
+    rates: Arc<IpRates>,
+    host_rates: Vec<(String, f64)>,
+) {
+    let mut refined = IpRates::clone(&rates);
+    for (name, rate) in host_rates {
+        let Some(ip) = first_address(&name).await else {
+            warn!(
+                name,
+                "ignored connection_creation_rate quota: host name cannot be resolved"
+            );
+            continue;
+        };
+        refined.by_ip.insert(ip, rate);
+    }
+
+    connections.refine_ip_rates(&rates, &Arc::new(refined));
 }
 
 /// Returns the connection rate quotas for IP addresses, and separately those for host names, which
 /// the caller must resolve.
 fn rates(quotas: &ClientQuotas) -> (IpRates, Vec<(String, f64)>) {
-    let (mut rates, mut names) = (IpRates::default(), Vec::new());
+    let mut rates = IpRates::default();
+    let mut host_rates = Vec::new();
+
     for (entity, values) in quotas.iter() {
-        let ([(kind, host)], Some(rate)) = (entity.parts(), values.get("connection_creation_rate"))
-        else {
+        let [(kind, host)] = entity.parts() else {
             continue;
         };
-        match host.as_deref().map(|host| (host, host.parse::<IpAddr>())) {
-            _ if kind != "ip" => {}
-            None => rates.others = Some(*rate),
-            Some((_, Ok(ip))) => _ = rates.by_ip.insert(ip.to_canonical(), *rate),
-            Some((name, Err(_))) => names.push((name.to_owned(), *rate)),
+        if kind != "ip" {
+            continue;
+        }
+        let Some(&rate) = values.get("connection_creation_rate") else {
+            continue;
+        };
+
+        // An entity without a name is the default for all other addresses.
+        let Some(host) = host.as_deref() else {
+            rates.others = Some(rate);
+            continue;
+        };
+        if let Ok(ip) = host.parse::<IpAddr>() {
+            rates.by_ip.insert(ip.to_canonical(), rate);
+        } else {
+            host_rates.push((host.to_owned(), rate));
         }
     }
-    (rates, names)
+
+    (rates, host_rates)
 }
 
 async fn first_address(name: &str) -> Option<IpAddr> {
@@ -83,16 +111,13 @@ mod tests {
             ("user", Some("10.0.0.2"), "producer_byte_rate"),
         ] {
             let entity = QuotaEntity::new(vec![(kind.to_owned(), host.map(str::to_owned))]);
+            let record = entity.to_record(key, Some(5.0)).into();
             let offset = image.offset + 1;
-            image
-                .apply(
-                    &entity.to_record(key, Some(5.0)).into(),
-                    offset,
-                    &mut Delta::default(),
-                )
-                .unwrap();
+            image.apply(&record, offset, &mut Delta::default()).unwrap();
         }
+
         let (rates, names) = rates(&image.client_quotas);
+
         assert_eq!(rates.others, Some(5.0));
         assert_eq!(
             rates.by_ip.into_iter().collect::<Vec<_>>(),

@@ -2,10 +2,10 @@
 //! order.
 //!
 //! ```text
-//! open:   ports -> log dirs (lock) -> metadata log -> keys of TLS -> coordinators -> logs (recovered) -> register -> publish
-//!         -> serve controllers -> unfenced -> serve clients
-//! close:  controlled shutdown -> clients redirected -> connections drained -> coordinators -> controller
-//!         -> logs flushed, markers, locks
+//! open:   bind ports -> lock log dirs -> metadata log -> TLS keys -> coordinators -> recover logs
+//!         -> register -> publish metadata -> serve controllers -> unfenced -> serve clients
+//! close:  controlled shutdown -> redirect clients -> drain connections -> coordinators
+//!         -> controller -> flush logs, write clean-shutdown files, unlock log dirs
 //! ```
 //! A controller in a quorum opens its listener before it has loaded the metadata, because loading
 //! it requires the other controllers. A node without the broker role has only the metadata log and
@@ -54,6 +54,7 @@ use ottla_base::{Clock, Uuid};
 use ottla_config::{BrokerConfig, EffectiveConfig, Key, Listener, SettingError, Settings, keys};
 use ottla_credentials::TlsListeners;
 use ottla_kraft::controller_loop;
+use ottla_kraft::format::meta_copy;
 use ottla_kraft::lifecycle::Identity;
 use ottla_kraft::metadata_publisher::membership::{Membership, subscribe_after_registration};
 use ottla_kraft::metadata_publisher::{Publisher, Subscriber};
@@ -114,19 +115,25 @@ pub enum BrokerError {
 }
 
 /// A running node.
+///
+/// The fields are dropped in the order of their declaration. `initial_topics`, `readiness` and
+/// `test_controls` define further methods.
 pub struct Broker {
     node: Arc<Node>,
     service: Arc<dyn Service>,
     /// Settings for connections to other brokers, for the console and the balancer.
     brokers: PeerSettingsResult,
     server: Server,
+    /// The bound addresses, by listener name.
     bound: Vec<(String, SocketAddr)>,
+
     log_dirs: LogDirSet,
     /// Reloads key stores whose files have changed.
     key_watch: JoinHandle<()>,
     metadata_thread: std::thread::JoinHandle<()>,
     /// Deletes old segments of the metadata log; `None` if the log manager of the broker role does.
     metadata_log_manager: Option<LogManager>,
+
     /// Set until the broker has registered and applied the metadata; `None` on a controller-only
     /// node.
     joining: Option<Joining>,
@@ -134,6 +141,7 @@ pub struct Broker {
     broker_role: Option<BrokerRole>,
     /// `None` without tiered storage.
     tier: Option<Arc<TierTasks>>,
+
     /// The metrics endpoint and the web console. They start last, because no other component
     /// depends on them.
     http_sites: Option<HttpSites>,
@@ -146,8 +154,8 @@ pub fn threads() -> io::Result<tokio::runtime::Runtime> {
     let cores = cores();
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(cores + 1)
-        // tokio's default, and a thread for each permit for CPU work: three for each core in
-        // requests, one in TLS, and tiered storage.
+        // Tokio's default of 512, plus one thread for each permit for CPU work. Per core, requests
+        // have three permits and TLS has one; the rest is for tiered storage.
         .max_blocking_threads(512 + 5 * cores)
         .enable_all()
         .build()
@@ -173,6 +181,7 @@ impl Broker {
     ) -> Result<Self, BrokerError> {
         let listening = Listening::bind(&config).await?;
         let mut broker = Self::open_on(listening, config, environment).await?;
+
         match broker.serve_clients().await {
             Ok(()) => Ok(broker),
             Err(error) => {
@@ -191,14 +200,16 @@ impl Broker {
     ) -> Result<Self, BrokerError> {
         let clock = environment.clock.clone();
         let Listening { mut server, bound } = listening;
-        let (settings, disks) = (config.clone(), environment.clone());
-        let log_dirs = spawn_blocking(move || LogDirSet::open(&settings, &disks)).await??;
+
+        let log_dirs = open_log_dirs(&config, &environment).await?;
         let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
-        let (source, controller, endpoints) =
-            (opened.source, opened.controller, opened.broker_endpoints);
+        let source = opened.source;
+        let controller = opened.controller;
+        let endpoints = opened.broker_endpoints;
         let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
-        let of_file = EffectiveConfig::of_file(config.clone());
-        let replicas = ReplicaManager::new(of_file, log_dirs.data.clone(), clock.clone());
+
+        let static_config = EffectiveConfig::of_file(config.clone());
+        let replicas = ReplicaManager::new(static_config, log_dirs.data.clone(), clock.clone());
         let node = assemble(
             &config,
             &clock,
@@ -209,18 +220,22 @@ impl Broker {
             security,
         );
         let service = environment.service(Arc::new(Dispatch::new(node.clone())));
+
+        // A controller joins its quorum before log recovery, because the other nodes need it.
         let runtime = tokio::runtime::Handle::current();
-        let serve_controllers = || serve(&mut server, &node, &service, |l| l.is_controller);
+        let serve_controllers = || serve(&mut server, &node, &service, is_controller_listener);
         let source = source.join(runtime.clone(), serve_controllers).await?;
-        let (loading, image) = (node.clone(), source.image());
+
+        let image = source.image();
         let tier = tiering::start(&node, &image, &brokers).await?;
-        let load = move || dir_identity::load_partitions(&loading, &image);
-        let previous_epoch = environment
-            .status
-            .during_recovery(spawn_blocking(load))
-            .await??;
+        let recovery = spawn_blocking({
+            let node = node.clone();
+            move || dir_identity::load_partitions(&node, &image)
+        });
+        let previous_epoch = environment.status.during_recovery(recovery).await??;
         let replication = replicate(&node, &config, &controller, &brokers);
-        let (known, is_known) = oneshot::channel();
+
+        let (applied_sender, metadata_applied) = oneshot::channel();
         let membership = config.is_broker.then(|| Membership {
             broker_id: config.node_id,
             incarnation_id: Uuid::new_v4(),
@@ -229,30 +244,36 @@ impl Broker {
             opened.controller_tls,
             DynamicTls::to_brokers(&config, &brokers),
         ];
-        let publisher = publisher(&node, membership, server.admission(), tls, known);
-        let publisher = publisher.then(tiering::subscriber(&tier, membership));
+        let publisher = publisher(&node, membership, server.admission(), tls, applied_sender)
+            .then(tiering::subscriber(&tier, membership));
         let metadata_thread = source.start(publisher, runtime).await?;
+
+        // A broker applies the metadata only after its registration, so it waits in
+        // `serve_clients`.
         let joining = match membership {
-            Some(own) => Some(Joining {
-                identity: identify(&config, endpoints, &log_dirs, own, previous_epoch),
+            Some(membership) => Some(Joining {
+                identity: identify(&config, endpoints, &log_dirs, membership, previous_epoch),
                 replication,
-                is_known,
+                metadata_applied,
             }),
             None => {
-                is_known.await.map_err(io::Error::other)?;
+                metadata_applied.await.map_err(io::Error::other)?;
                 None
             }
         };
+
+        let key_watch = watch_keys(&node);
+        let metadata_log_manager = log_dirs.manage_metadata(&config, clock);
         Ok(Self {
-            key_watch: watch_keys(&node),
-            metadata_log_manager: log_dirs.manage_metadata(&config, clock),
             node,
             service,
             brokers,
             server,
             bound,
             log_dirs,
+            key_watch,
             metadata_thread,
+            metadata_log_manager,
             joining,
             broker_role: None,
             tier,
@@ -271,25 +292,30 @@ impl Broker {
             let role = joining.register(&self.node, &self.log_dirs).await?;
             self.joining = None;
             let role = self.broker_role.insert(role);
+
             // Open the controller listener only when the metadata is known. Before that, no
             // principal has any permissions, and other nodes would stop because their requests are
             // denied.
-            serve(&mut self.server, &self.node, &self.service, |l| {
-                l.is_controller
-            })?;
+            serve(
+                &mut self.server,
+                &self.node,
+                &self.service,
+                is_controller_listener,
+            )?;
             role.unfenced(&self.node.controller).await?;
+
             transaction_recovery::run(&self.node).await;
             tokio::spawn(resume_moves(self.node.clone()));
-            tokio::spawn(critical(
-                "sampler",
-                sample_regularly(Arc::downgrade(&self.node)),
-            ));
+            let sampler = sample_regularly(Arc::downgrade(&self.node));
+            tokio::spawn(critical("sampler", sampler));
         }
+
         serve(&mut self.server, &self.node, &self.service, |_| true)?;
         if let Some(role) = &mut self.broker_role {
             role.start_balancer(&self.node, &self.brokers);
         }
         self.http_sites = http_sites::open(self).await;
+
         Ok(())
     }
 
@@ -300,9 +326,10 @@ impl Broker {
 
     /// Returns the addresses of the console; empty if it is disabled.
     pub fn console(&self) -> &[SocketAddr] {
-        self.http_sites
-            .as_ref()
-            .map_or(&[], HttpSites::console_addresses)
+        match &self.http_sites {
+            Some(sites) => sites.console_addresses(),
+            None => &[],
+        }
     }
 
     pub fn cluster_id(&self) -> &str {
@@ -327,6 +354,7 @@ impl Broker {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             () = self.node.controller.stopped() => {}
             () = role_failed => {}
@@ -341,6 +369,8 @@ impl Broker {
         if let Some(tier) = &self.tier {
             tier.stop().await;
         }
+
+        // Hand over the partitions and the quorum leadership while the listeners are still open.
         self.node.controller.stop_waiting_for_resources();
         if let Some(role) = &mut self.broker_role {
             role.leave(&self.node).await;
@@ -348,11 +378,13 @@ impl Broker {
         if let Ok(controller) = self.node.controller.local_handle() {
             controller.resign().await;
         }
+
         self.server.shutdown().await;
         if let Some(sites) = self.http_sites {
             sites.close().await;
         }
-        let epoch = match self.broker_role {
+
+        let broker_epoch = match self.broker_role {
             Some(role) => Some(role.end().await),
             None => self.joining.map(Joining::end),
         };
@@ -363,13 +395,16 @@ impl Broker {
         if let Some(manager) = self.metadata_log_manager {
             manager.stop().await;
         }
-        let (log_dirs, metadata_thread) = (self.log_dirs, self.metadata_thread);
+
+        let log_dirs = self.log_dirs;
+        let metadata_thread = self.metadata_thread;
         let closed = spawn_blocking(move || {
             if metadata_thread.join().is_err() {
                 error!("metadata log thread panicked");
             }
-            log_dirs.close(epoch)
+            log_dirs.close(broker_epoch)
         });
+
         match closed.await.map_err(BrokerError::from).flatten() {
             Ok(()) => info!("logs flushed and closed"),
             Err(problem) => {
@@ -380,45 +415,58 @@ impl Broker {
 }
 
 impl LogDirSet {
+    /// Checks, locks and opens the directories, without loading their logs. Blocks.
     fn open(config: &BrokerConfig, environment: &Environment) -> Result<Self, BrokerError> {
         preflight::check_before_writing(config)?;
+
         let disk = |path: &PathBuf| environment.disk(path);
-        let own_dir = &config.metadata_log_dir;
+        let metadata_dir = &config.metadata_log_dir;
+
         // Sort the metadata log directory first, because the metadata log is opened in the first
         // directory of a `LogDirs`.
-        let (mut first, others): (Vec<PathBuf>, Vec<PathBuf>) = config
+        let (mut paths, other_paths): (Vec<PathBuf>, Vec<PathBuf>) = config
             .log_dirs
             .iter()
             .cloned()
-            .partition(|dir| dir == own_dir);
-        let has_own = first.is_empty();
-        first.extend(others);
-        let needed = (!has_own).then_some(own_dir.as_path());
-        let data = LogDirs::open_available(&first, needed, disk)?;
-        data.check_metadata_location(own_dir)?;
-        let identity = identity(&data, config)?;
-        let metadata = if has_own {
+            .partition(|dir| dir == metadata_dir);
+        let is_metadata_separate = paths.is_empty();
+        paths.extend(other_paths);
+
+        // A node can run with failed data directories, but not without its metadata log.
+        let required_dir = (!is_metadata_separate).then_some(metadata_dir.as_path());
+        let data = LogDirs::open_available(&paths, required_dir, disk)?;
+        data.check_metadata_location(metadata_dir)?;
+        let identity = cluster_identity(&data, config)?;
+
+        let metadata = if is_metadata_separate {
+            let paths = std::slice::from_ref(metadata_dir);
+            let shared_disk = |path: &PathBuf| data.share_descriptors_with(disk(path));
             Some(Arc::new(LogDirs::open_on(
-                std::slice::from_ref(own_dir),
+                paths,
                 Some(&identity),
-                |path| data.share_descriptors_with(disk(path)),
+                shared_disk,
             )?))
         } else {
             None
         };
-        let online = (data.dirs().iter()).filter(|dir| !dir.is_offline());
-        let online = online.map(|dir| dir.path()).chain([own_dir.as_path()]);
-        online.for_each(ottla_kraft::format::meta_copy::save);
+
+        for dir in data.dirs().iter().filter(|dir| !dir.is_offline()) {
+            meta_copy::save(dir.path());
+        }
+        meta_copy::save(metadata_dir);
+
         Ok(Self {
             data: Arc::new(data),
             metadata,
         })
     }
 
+    /// Returns the directories whose first one contains the metadata log.
     fn metadata(&self) -> &Arc<LogDirs> {
         self.metadata.as_ref().unwrap_or(&self.data)
     }
 
+    /// Starts a log manager for the metadata log, unless that of the broker role covers it.
     fn manage_metadata(&self, config: &BrokerConfig, clock: Arc<dyn Clock>) -> Option<LogManager> {
         let is_separate = self.metadata.is_some() || !config.is_broker;
         is_separate.then(|| LogManager::spawn_deferred_io(self.metadata().clone(), clock))
@@ -427,10 +475,7 @@ impl LogDirSet {
     /// Closes the log directories cleanly. If `broker_epoch` is `None`, the logs were never loaded,
     /// so the directories are left unchanged.
     fn close(&self, broker_epoch: Option<i64>) -> Result<(), BrokerError> {
-        for dirs in [Some(&self.data), self.metadata.as_ref()]
-            .into_iter()
-            .flatten()
-        {
+        for dirs in std::iter::once(&self.data).chain(&self.metadata) {
             match broker_epoch {
                 Some(epoch) => dirs.close_cleanly(epoch)?,
                 None => dirs.leave(),
@@ -441,10 +486,13 @@ impl LogDirSet {
 }
 
 /// Returns the cluster and node identity of the log directories, which must match this node.
-fn identity(dirs: &LogDirs, config: &BrokerConfig) -> Result<ClusterIdentity, BrokerError> {
-    let first = dirs.dirs().first();
-    let first = first
-        .ok_or_else(|| BrokerError::Unsupported("log.dirs must contain a directory".to_owned()))?;
+fn cluster_identity(dirs: &LogDirs, config: &BrokerConfig) -> Result<ClusterIdentity, BrokerError> {
+    let Some(first) = dirs.dirs().first() else {
+        return Err(BrokerError::Unsupported(
+            "log.dirs must contain a directory".to_owned(),
+        ));
+    };
+
     let identity = first.identity().clone();
     if identity.node_id != config.node_id {
         return Err(BrokerError::Unsupported(format!(
@@ -454,6 +502,7 @@ fn identity(dirs: &LogDirs, config: &BrokerConfig) -> Result<ClusterIdentity, Br
             identity.node_id
         )));
     }
+
     Ok(identity)
 }
 
@@ -468,6 +517,19 @@ fn serve(
     served.map_err(|error| not_listening(&node.config, &error))
 }
 
+fn is_controller_listener(listener: &Listener) -> bool {
+    listener.is_controller
+}
+
+async fn open_log_dirs(
+    config: &Arc<BrokerConfig>,
+    environment: &Environment,
+) -> Result<LogDirSet, BrokerError> {
+    let config = config.clone();
+    let environment = environment.clone();
+    spawn_blocking(move || LogDirSet::open(&config, &environment)).await?
+}
+
 /// Opens the metadata log and the connection to the active controller.
 async fn open_metadata(
     config: &Arc<BrokerConfig>,
@@ -475,9 +537,12 @@ async fn open_metadata(
     log_dirs: &LogDirSet,
     clock: &Arc<dyn Clock>,
 ) -> Result<metadata::Opened, BrokerError> {
-    let (config, bound, clock) = (config.clone(), bound.to_vec(), clock.clone());
+    let config = config.clone();
+    let bound = bound.to_vec();
+    let clock = clock.clone();
     let dirs = log_dirs.metadata().clone();
     let runtime = tokio::runtime::Handle::current();
+
     spawn_blocking(move || {
         let controllers = to_controllers(&config)?;
         let endpoints = endpoints::registered(&config, &bound);
@@ -493,116 +558,149 @@ async fn open_listener_security(
     image: Arc<Image>,
     clock: &Arc<dyn Clock>,
 ) -> Result<(ListenerSecurity, PeerSettingsResult), BrokerError> {
-    let (config, clock) = (config.clone(), clock.clone());
+    let config = config.clone();
+    let clock = clock.clone();
+
     spawn_blocking(move || {
-        let in_force = effective(&EffectiveConfig::of_file(config.clone()), &image);
-        let of_logins = in_force.of_logins().map_err(|mut error| {
+        let effective_config = effective(&EffectiveConfig::of_file(config.clone()), &image);
+        let login_config = effective_config.of_logins().map_err(|mut error| {
             error.problem += ". Delete the dynamic value with kafka-configs.sh, or override it in \
-                              the file with the prefix of each listener";
+                          the file with the prefix of each listener";
             error
         })?;
-        if let Some(why) = in_force.ignored_inter_broker_mechanism() {
+        if let Some(why) = effective_config.ignored_inter_broker_mechanism() {
             error!(
                 "ignored the dynamic sasl.mechanism.inter.broker.protocol, using that of the \
                  configuration file: {why}"
             );
         }
-        let logins = Logins::open(&of_logins)?;
-        let tls = TlsListeners::open_or_from_file(&in_force, clock)?;
-        let brokers = open_to_brokers(&of_logins, &in_force)?;
+
+        let logins = Logins::open(&login_config)?;
+        let tls = TlsListeners::open_or_from_file(&effective_config, clock)?;
+        let brokers = open_to_brokers(&login_config, &effective_config)?;
+
         Ok((ListenerSecurity { tls, logins }, brokers))
     })
     .await?
 }
 
 /// Returns the subscribers to metadata changes, in order: TLS clients, replicas, request handlers,
-/// coordinators. A controller-only node subscribes only its settings. `known` is signalled when
-/// requests can be authorized and, on a broker, the replicas have applied the leaders from the
-/// metadata.
+/// coordinators. A controller-only node subscribes only its settings. `metadata_applied` is
+/// signalled when requests can be authorized and, on a broker, the replicas have applied the
+/// leaders from the metadata.
 fn publisher(
     node: &Arc<Node>,
     membership: Option<Membership>,
     connections: ConnectionCounts,
     [controller_tls, broker_tls]: [DynamicTls; 2],
-    known: oneshot::Sender<()>,
+    metadata_applied: oneshot::Sender<()>,
 ) -> Publisher {
-    let mut known = Some(known);
-    let (replicas, requests, limits) = (node.clone(), node.clone(), node.clone());
     let ip_quotas = IpQuotas {
         connections: connections.clone(),
         runtime: tokio::runtime::Handle::current(),
     };
-    let partitions = move |image: &Arc<Image>, delta: &Delta| {
-        if replicas.config.is_broker {
-            replicas.replicas.apply(image, delta)
-        } else {
-            replicas.replicas.apply_configs(image, delta)
-        }
+    let listeners = listener_settings(node, connections);
+    let request_handlers = {
+        let node = node.clone();
+        move |image: &Arc<Image>, delta: &Delta| node.apply(image, delta)
     };
-    let mut admissions = net_limits::ConnectionLimits::default();
-    let settings = move |_: &Arc<Image>, delta: &Delta| {
-        let is_brokers = |resource: &ConfigResource| resource.kind == ConfigKind::Broker;
-        if delta.configs.iter().any(is_brokers) {
-            let config = limits.replicas.config();
-            for key in config.ignored_keys() {
-                error!(
-                    key,
-                    "ignored an invalid dynamic setting; change or delete it"
-                );
-            }
-            for key in config.keys_without_effect() {
-                warn!(
-                    key,
-                    "dynamic setting has no effect; set it in the configuration file"
-                );
-            }
-            connections.set_admission(&admissions.of(config.as_ref()));
-            limits.tls.apply(&config);
-        }
-    };
-    let manager = node.replicas.clone();
+    let replicas = node.replicas.clone();
+
     let publisher = Publisher::default()
-        .retrying(move || manager.partitions_to_retry())
+        .retrying(move || replicas.partitions_to_retry())
         .then(controller_tls)
         .then(broker_tls)
-        .then(subscribe_after_registration(membership, partitions))
-        .then(subscribe_after_registration(membership, settings))
+        .then(subscribe_after_registration(membership, partitions(node)))
+        .then(subscribe_after_registration(membership, listeners))
         .then(ip_quotas)
-        .then(move |image: &Arc<Image>, delta: &Delta| requests.apply(image, delta))
+        .then(request_handlers)
         .then(subscribe_after_registration(
             membership,
-            move |_: &Arc<Image>, _: &Delta| {
-                // The receiver may be gone if the startup was aborted.
-                let _ = known.take().map(|known| known.send(()));
-            },
+            signal_once(metadata_applied),
         ));
+
     match membership {
         Some(_) => publisher.then(subscribe_after_registration(membership, coordinators(node))),
         None => publisher,
     }
 }
 
+/// Returns the subscriber that updates the replica manager. A controller-only node has no replicas
+/// and applies only the dynamic configs.
+fn partitions(node: &Arc<Node>) -> impl Subscriber + use<> {
+    let node = node.clone();
+    move |image: &Arc<Image>, delta: &Delta| {
+        if node.config.is_broker {
+            node.replicas.apply(image, delta)
+        } else {
+            node.replicas.apply_configs(image, delta)
+        }
+    }
+}
+
+/// Returns the subscriber that applies dynamic broker configs to the connection limits and the TLS
+/// settings of the listeners. It reads the configs from the replica manager, so it must run after
+/// [`partitions`].
+fn listener_settings(node: &Arc<Node>, connections: ConnectionCounts) -> impl Subscriber + use<> {
+    let node = node.clone();
+    let mut limits = net_limits::ConnectionLimits::default();
+
+    move |_: &Arc<Image>, delta: &Delta| {
+        let is_broker_config = |resource: &ConfigResource| resource.kind == ConfigKind::Broker;
+        if !delta.configs.iter().any(is_broker_config) {
+            return;
+        }
+
+        let config = node.replicas.config();
+        for key in config.ignored_keys() {
+            error!(
+                key,
+                "ignored an invalid dynamic setting; change or delete it"
+            );
+        }
+        for key in config.keys_without_effect() {
+            warn!(
+                key,
+                "dynamic setting has no effect; set it in the configuration file"
+            );
+        }
+
+        connections.set_admission(&limits.admission(config.as_ref()));
+        node.tls.apply(&config);
+    }
+}
+
+/// Returns a subscriber that signals `sender` at its first metadata change.
+fn signal_once(sender: oneshot::Sender<()>) -> impl Subscriber {
+    let mut sender = Some(sender);
+    move |_: &Arc<Image>, _: &Delta| {
+        if let Some(sender) = sender.take() {
+            // The receiver may be gone if the startup was aborted.
+            let _ = sender.send(());
+        }
+    }
+}
+
 /// Returns the subscriber that loads the coordinator state of the partitions that this broker
 /// leads.
 fn coordinators(node: &Arc<Node>) -> impl Subscriber + use<> {
-    let mut dirs = AssignmentsManager::new(node);
+    let mut dir_assignments = AssignmentsManager::new(node);
     let node = node.clone();
+
     move |image: &Arc<Image>, delta: &Delta| {
         let replicas = &node.replicas;
         node.groups.apply(image, delta, replicas);
         node.transactions.apply(image, delta, replicas);
         node.share_persister.local.apply(image, delta, replicas);
-        dirs.apply(image, delta);
+        dir_assignments.apply(image, delta);
     }
 }
 
 /// Reloads TLS keys whose files or settings change.
 fn watch_keys(node: &Node) -> JoinHandle<()> {
     let replicas = node.replicas.clone();
-    tokio::spawn(critical(
-        "key store reload",
-        node.tls.clone().watch(move || replicas.config()),
-    ))
+    let reload = node.tls.clone().watch(move || replicas.config());
+    tokio::spawn(critical("key store reload", reload))
 }
 
 /// Builds the identity that this process registers with.
@@ -613,15 +711,16 @@ fn identify(
     membership: Membership,
     previous_broker_epoch: i64,
 ) -> Identity {
-    let dirs = log_dirs.data.dirs().iter().filter(|dir| !dir.is_offline());
+    let online_dirs = log_dirs.data.dirs().iter().filter(|dir| !dir.is_offline());
     let duration_ms = |key: Key<i32>| config.get(key).max(1).unsigned_abs().into();
+
     Identity {
         broker_id: membership.broker_id,
         incarnation_id: membership.incarnation_id,
         endpoints,
         rack: config.rack.clone(),
-        log_dirs: dirs.clone().map(|dir| dir.id()).collect(),
-        dirs: dirs.cloned().collect(),
+        log_dirs: online_dirs.clone().map(|dir| dir.id()).collect(),
+        dirs: online_dirs.cloned().collect(),
         previous_broker_epoch,
         heartbeat_interval_ms: duration_ms(keys::BROKER_HEARTBEAT_INTERVAL_MS),
         registration_timeout_ms: duration_ms(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS),

@@ -22,17 +22,23 @@ impl Listening {
     pub async fn bind(config: &Arc<BrokerConfig>) -> Result<Self, BrokerError> {
         let mut server = Server::new(net_limits::of(config));
         let mut bound = Vec::new();
+
         for listener in &config.listeners.all {
-            let addresses = server.bind(Arc::new(listener.clone())).await;
-            let addresses = addresses.map_err(|error| not_listening(config, &error))?;
-            let named = |address| (listener.name.clone(), address);
-            bound.extend(addresses.into_iter().map(named));
+            let addresses = server
+                .bind(Arc::new(listener.clone()))
+                .await
+                .map_err(|error| not_listening(config, &error))?;
+            for address in addresses {
+                bound.push((listener.name.clone(), address));
+            }
         }
+
         Ok(Self { server, bound })
     }
 }
 
-/// Returns advice for the operator if an address cannot be bound.
+/// Returns advice for the operator if an address cannot be bound. The text is appended to the error
+/// message, so it starts with a full stop.
 fn bind_advice(error: &io::Error, port: u16) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => match process::listening_on(port) {

@@ -33,21 +33,31 @@ pub(super) fn open_files_max() -> usize {
     usize::try_from(soft).unwrap_or(usize::MAX)
 }
 
+/// Like [`memory_bytes`], with `/proc` and `/sys` below `root`.
 fn memory_bytes_under(root: &Path) -> Option<usize> {
-    let text = read_to_string(root.join("proc/meminfo")).unwrap_or_default();
-    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let total_kib = total.and_then(|total| total.trim().strip_suffix(" kB")?.parse::<usize>().ok());
+    let machine_bytes = total_memory_bytes(root);
+
     let groups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    let limits = groups.lines().filter_map(|line| group_limit(root, line));
-    limits
-        .chain(total_kib.map(|kib| kib.saturating_mul(1024)))
-        .min()
+    let group_limits = groups.lines().filter_map(|line| group_limit(root, line));
+
+    group_limits.chain(machine_bytes).min()
+}
+
+/// Returns the physical memory of the machine.
+fn total_memory_bytes(root: &Path) -> Option<usize> {
+    let text = read_to_string(root.join("proc/meminfo")).ok()?;
+    let total = text
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let total_kib: usize = total.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(total_kib.saturating_mul(1024))
 }
 
 /// Returns the lowest memory limit of a control group and its ancestors. `line` is
 /// `<number>:<controllers>:<path>`; in version 2, `<controllers>` is empty.
 fn group_limit(root: &Path, line: &str) -> Option<usize> {
-    let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+    let (_number, rest) = line.split_once(':')?;
+    let (controllers, path) = rest.split_once(':')?;
     let (mount, file) = match controllers {
         "" => ("sys/fs/cgroup", "memory.max"),
         _ if controllers.split(',').any(|name| name == "memory") => {
@@ -55,6 +65,7 @@ fn group_limit(root: &Path, line: &str) -> Option<usize> {
         }
         _ => return None,
     };
+
     let groups = Path::new(path.trim_start_matches('/')).ancestors();
     // The value "max" means unlimited. It does not parse as a number and yields `None`.
     let limit = |group: &Path| {
@@ -79,20 +90,25 @@ mod tests {
             write(path, text).unwrap();
         };
         let memory = || memory_bytes_under(root.path());
+
         assert_eq!(memory(), None);
+
         put(
             "proc/meminfo",
             "MemTotal:        2000 kB\nMemFree:         1000 kB\n",
         );
         assert_eq!(memory(), Some(2_048_000));
+
         put("proc/self/cgroup", "0::/system.slice/ottla.service\n");
         put(
             "sys/fs/cgroup/system.slice/ottla.service/memory.max",
             "max\n",
         );
         assert_eq!(memory(), Some(2_048_000));
+
         put("sys/fs/cgroup/system.slice/memory.max", "1000000\n");
         assert_eq!(memory(), Some(1_000_000));
+
         put(
             "proc/self/cgroup",
             "5:cpu,memory:/docker/1\n4:pids:/docker/1\n",

@@ -34,6 +34,7 @@ pub(super) enum Source {
     Voter(Box<ControllerLoop>, ControllerHandle),
     /// Running controller that has caught up with the metadata log.
     Joined(JoinHandle<()>, ControllerHandle, Arc<Image>),
+    /// Broker without the controller role, which fetches the metadata log from the quorum.
     Observer(Box<Observer>),
 }
 
@@ -58,11 +59,13 @@ impl Source {
         let Self::Voter(controller, handle) = self else {
             return Ok(self);
         };
+
         admit()?;
         let thread = controller.run(runtime)?;
         if !handle.is_only_voter() {
             info!("connecting to the controller quorum");
         }
+
         match handle.caught_up().await {
             Some(image) => Ok(Self::Joined(thread, handle, image)),
             None => Err(BrokerError::Unsupported(
@@ -71,6 +74,8 @@ impl Source {
         }
     }
 
+    /// Starts to deliver metadata changes to `publisher`. Returns the thread that follows the
+    /// metadata log.
     pub async fn start(
         self,
         publisher: Publisher,
@@ -111,22 +116,26 @@ pub(super) fn open(
     clock: &Arc<dyn Clock>,
     runtime: &Handle,
 ) -> Result<Opened, BrokerError> {
-    let first = dirs.dirs().first();
-    let first = first
-        .ok_or_else(|| BrokerError::Unsupported("metadata.log.dir does not exist".to_owned()))?;
+    let Some(metadata_dir) = dirs.dirs().first() else {
+        return Err(BrokerError::Unsupported(
+            "metadata.log.dir does not exist".to_owned(),
+        ));
+    };
+
     let (mut source, controller) = if config.is_controller {
         open_controller(
             config,
             dirs,
-            first,
+            metadata_dir,
             endpoints.controller,
             controllers,
             clock,
             runtime,
         )?
     } else {
-        open_observer(config, dirs, first, controllers, clock)?
+        open_observer(config, dirs, metadata_dir, controllers, clock)?
     };
+
     // Replaying the log after the snapshot delays startup, so it is skipped if no dynamic security
     // setting can apply.
     let is_secured =
@@ -139,12 +148,15 @@ pub(super) fn open(
         Source::Observer(observer) if needs_tls => observer.stored_image(),
         _ => source.image(),
     };
+
+    // The observer needs the dynamic key stores to connect, so apply them before it catches up.
     let controller_tls = DynamicTls::to_controllers(config, controllers);
     controller_tls.update(&newest);
     if let Source::Observer(observer) = &mut source {
         observer.catch_up(runtime)?;
         newest = observer.image();
     }
+
     Ok(Opened {
         source,
         controller,
@@ -155,26 +167,28 @@ pub(super) fn open(
 }
 
 fn socket_timeout(config: &BrokerConfig) -> Duration {
-    Duration::from_millis(
-        u64::try_from(config.get(keys::CONTROLLER_SOCKET_TIMEOUT_MS)).unwrap_or(0),
-    )
+    let timeout_ms = u64::try_from(config.get(keys::CONTROLLER_SOCKET_TIMEOUT_MS)).unwrap_or(0);
+    Duration::from_millis(timeout_ms)
 }
 
+/// Opens the metadata log of a node with the controller role. The controller does not run yet.
 fn open_controller(
     config: &Arc<BrokerConfig>,
     dirs: &LogDirs,
-    first: &LogDir,
+    metadata_dir: &LogDir,
     endpoints: Vec<Endpoint>,
     controllers: &PeerSettingsResult,
     clock: &Arc<dyn Clock>,
     runtime: &Handle,
 ) -> Result<(Source, ControllerLink), BrokerError> {
-    let cluster_id = first.identity().cluster_id.clone();
+    let cluster_id = metadata_dir.identity().cluster_id.clone();
+    let log = repair::open(config, dirs, clock.now_ms()).map_err(OpenError::from)?;
+
     let options = controller_loop::Options {
-        log: repair::open(config, dirs, clock.now_ms()).map_err(OpenError::from)?,
+        log,
         cluster_id: cluster_id.clone(),
-        directory_id: first.id(),
-        bootstrap: first.path().join(BOOTSTRAP_FILE),
+        directory_id: metadata_dir.id(),
+        bootstrap: metadata_dir.path().join(BOOTSTRAP_FILE),
         endpoints,
         clock: clock.clone(),
         seed: Uuid::new_v4().as_u64_pair().0,
@@ -184,12 +198,13 @@ fn open_controller(
     };
     let (controller, handle) = ControllerLoop::open(options)?;
     let controller = Box::new(controller);
+
+    // The broker of a combined node must reach the active controller, which may be another node.
     let link = match controllers {
         Ok(settings) if config.is_broker => {
-            let (leader, published) = (handle.leader(), handle.published());
             let controllers = Controllers::new(
-                leader,
-                published,
+                handle.leader(),
+                handle.published(),
                 settings.clone(),
                 cluster_id,
                 socket_timeout(config),
@@ -198,41 +213,47 @@ fn open_controller(
         }
         _ => ControllerLink::Local(handle.clone()),
     };
+
     let has_other_brokers = controller.image().has_several_brokers();
     let source = if handle.is_only_voter() && !has_other_brokers {
         Source::Controller(controller)
     } else {
         Source::Voter(controller, handle)
     };
+
     Ok((source, link))
 }
 
+/// Opens the metadata log of a node without the controller role. The observer does not fetch yet.
 fn open_observer(
     config: &Arc<BrokerConfig>,
     dirs: &LogDirs,
-    first: &LogDir,
+    metadata_dir: &LogDir,
     controllers: &PeerSettingsResult,
     clock: &Arc<dyn Clock>,
 ) -> Result<(Source, ControllerLink), BrokerError> {
-    let cluster_id = first.identity().cluster_id.clone();
+    let cluster_id = metadata_dir.identity().cluster_id.clone();
     let settings = controllers.clone()?;
+    let log = repair::open(config, dirs, clock.now_ms()).map_err(OpenError::from)?;
+
     let options = observer::Options {
         config: config.clone(),
         cluster_id: cluster_id.clone(),
-        log: repair::open(config, dirs, clock.now_ms()).map_err(OpenError::from)?,
-        directory_id: first.id(),
+        log,
+        directory_id: metadata_dir.id(),
         clock: clock.clone(),
         controllers: settings.clone(),
     };
     let (observer, handle) = Observer::open(options)?;
-    let (leader, published) = (handle.leader.clone(), handle.published.clone());
+
     let controllers = Controllers::new(
-        leader,
-        published,
+        handle.leader.clone(),
+        handle.published.clone(),
         settings,
         cluster_id,
         socket_timeout(config),
     );
     let link = ControllerLink::Remote(handle, Arc::new(controllers));
+
     Ok((Source::Observer(Box::new(observer)), link))
 }

@@ -1,7 +1,7 @@
 //! Converts Kafka's connection settings to the limits of `net`.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,38 +14,47 @@ use super::machine;
 
 /// Without `queued.max.request.bytes`, the limit for large requests is the available memory divided
 /// by this number.
-const REQUESTS_PART: usize = 4;
+const REQUESTS_MEMORY_DIVISOR: usize = 4;
 /// The limit for unread responses is the available memory divided by this number.
-const UNSENT_PART: usize = 8;
+const UNSENT_MEMORY_DIVISOR: usize = 8;
 /// The limit for the unauthenticated connections of a listener is the available memory divided by
 /// this number.
-const LOGINS_PART: usize = 16;
+const LOGINS_MEMORY_DIVISOR: usize = 16;
 
 const SEND_BUFFER: Key<i32> = keys::SOCKET_SEND_BUFFER_BYTES;
 
+/// Returns the limits at startup, which come only from the configuration file.
 pub(super) fn of(config: &Arc<BrokerConfig>) -> NetLimits {
-    let count = |key: Key<i32>| usize::try_from(config.get(key)).unwrap_or(usize::MAX);
     let defaults = NetLimits::default();
     let memory_bytes = machine::memory_bytes();
+    let part_of_memory = |divisor: usize| memory_bytes.map(|bytes| bytes / divisor);
+
+    let request_bytes_max =
+        usize::try_from(config.get(keys::SOCKET_REQUEST_MAX_BYTES)).unwrap_or(usize::MAX);
+    let all_request_bytes_max = match usize::try_from(config.get(keys::QUEUED_MAX_REQUEST_BYTES)) {
+        Ok(bytes) if bytes > 0 => Some(bytes),
+        // Zero and negative values select the default.
+        _ => part_of_memory(REQUESTS_MEMORY_DIVISOR),
+    };
+    let local_send_buffer_bytes = match config.raw_value(SEND_BUFFER.name()) {
+        None => defaults.local_send_buffer_bytes,
+        // Any explicit value, including -1 for the system default, also applies to connections
+        // from the same machine.
+        Some(_) => None,
+    };
+    let admission =
+        ConnectionLimits::default().admission(&EffectiveConfig::of_file(config.clone()));
+
     NetLimits {
-        request_bytes_max: count(keys::SOCKET_REQUEST_MAX_BYTES),
-        // Zero and negative values select the default, which is derived from the available memory.
-        all_request_bytes_max: usize::try_from(config.get(keys::QUEUED_MAX_REQUEST_BYTES))
-            .ok()
-            .filter(|bytes| *bytes > 0)
-            .or(memory_bytes.map(|bytes| bytes / REQUESTS_PART)),
-        all_unsent_bytes_max: memory_bytes.map_or(usize::MAX, |bytes| bytes / UNSENT_PART),
-        all_login_bytes_max: memory_bytes
-            .map_or(defaults.all_login_bytes_max, |bytes| bytes / LOGINS_PART),
-        admission: ConnectionLimits::default().of(&EffectiveConfig::of_file(config.clone())),
+        request_bytes_max,
+        all_request_bytes_max,
+        all_unsent_bytes_max: part_of_memory(UNSENT_MEMORY_DIVISOR).unwrap_or(usize::MAX),
+        all_login_bytes_max: part_of_memory(LOGINS_MEMORY_DIVISOR)
+            .unwrap_or(defaults.all_login_bytes_max),
+        admission,
         idle_max: idle_max(config.get(keys::CONNECTIONS_MAX_IDLE_MS)),
         send_buffer_bytes: buffer_bytes(config, SEND_BUFFER),
-        local_send_buffer_bytes: match config.raw_value(SEND_BUFFER.name()) {
-            None => defaults.local_send_buffer_bytes,
-            // Any explicit value, including -1 for the system default, also applies to connections
-            // from the same machine.
-            Some(_) => None,
-        },
+        local_send_buffer_bytes,
         receive_buffer_bytes: buffer_bytes(config, keys::SOCKET_RECEIVE_BUFFER_BYTES),
         listen_backlog: listen_backlog(config).unwrap_or(defaults.listen_backlog),
         is_dual_stack: !config.prefers_ipv4_stack(),
@@ -62,12 +71,15 @@ pub(super) struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    pub fn of(&mut self, config: &EffectiveConfig) -> Admission {
+    /// Returns the limits for new connections. Blocks on DNS if the per-host overrides have
+    /// changed.
+    pub fn admission(&mut self, config: &EffectiveConfig) -> Admission {
         let text = config.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES);
         if text != self.overrides_text {
-            self.overrides = overrides(&text);
+            self.overrides = parse_overrides(&text);
             self.overrides_text = text;
         }
+
         admission(config, self.overrides.clone())
     }
 }
@@ -78,26 +90,32 @@ fn admission(
 ) -> Admission {
     let listeners = &config.node().listeners;
     let of_listener = |listener: &Listener| {
-        let own = |key: Key<i32>| config.of_listener(&listener.name, key);
         let limits = listener_admission(
-            own(keys::MAX_CONNECTIONS),
-            own(keys::MAX_CONNECTION_CREATION_RATE),
+            config.of_listener(&listener.name, keys::MAX_CONNECTIONS),
+            config.of_listener(&listener.name, keys::MAX_CONNECTION_CREATION_RATE),
         );
         (listener.name.clone(), limits)
     };
+
     // As in Kafka, the inter-broker listener is exempt from the broker-wide limits only if there
     // are other broker listeners.
-    let protects = listeners.broker().count() > 1;
+    let protected_listener = if listeners.broker().count() > 1 {
+        Some(listeners.inter_broker.clone())
+    } else {
+        None
+    };
+
     let is_combined = config.node().is_broker && config.node().is_controller;
     let (open_connections_max, open_controller_connections_max) =
         connections_max(machine::open_files_max(), is_combined);
+
     Admission {
         all: listener_admission(
             config.get(keys::MAX_CONNECTIONS),
             config.get(keys::MAX_CONNECTION_CREATION_RATE),
         ),
         listeners: listeners.all.iter().map(of_listener).collect(),
-        protected_listener: protects.then(|| listeners.inter_broker.clone()),
+        protected_listener,
         connections_per_ip_max: usize::try_from(config.get(keys::MAX_CONNECTIONS_PER_IP))
             .unwrap_or(usize::MAX),
         connections_per_ip_overrides,
@@ -115,6 +133,7 @@ fn admission(
 fn connections_max(open_files_max: usize, is_combined: bool) -> (usize, usize) {
     let reserve = (open_files_max / 10).max(1024).min(open_files_max / 3);
     let rest = open_files_max - reserve;
+
     if is_combined {
         (rest - reserve, reserve)
     } else {
@@ -122,10 +141,10 @@ fn connections_max(open_files_max: usize, is_combined: bool) -> (usize, usize) {
     }
 }
 
-fn listener_admission(connections_max: i32, new_a_second_max: i32) -> ListenerAdmission {
+fn listener_admission(connections_max: i32, creation_rate_max: i32) -> ListenerAdmission {
     ListenerAdmission {
         connections_max: usize::try_from(connections_max).unwrap_or(usize::MAX),
-        new_a_second_max: f64::from(new_a_second_max),
+        new_a_second_max: f64::from(creation_rate_max),
     }
 }
 
@@ -142,7 +161,8 @@ fn buffer_bytes(config: &BrokerConfig, key: Key<i32>) -> Option<usize> {
 /// a second before it retries.
 fn listen_backlog(config: &BrokerConfig) -> Option<i32> {
     const KEY: Key<i32> = keys::SOCKET_LISTEN_BACKLOG_SIZE;
-    config.raw_value(KEY.name()).map(|_| config.get(KEY))
+    config.raw_value(KEY.name())?;
+    Some(config.get(KEY))
 }
 
 fn idle_max(ms: i64) -> Duration {
@@ -154,26 +174,31 @@ fn idle_max(ms: i64) -> Duration {
 
 /// Parses `host:count,host:count`. Host names are resolved once, when the setting is read, as in
 /// Kafka.
-fn overrides(text: &str) -> HashMap<IpAddr, usize> {
-    let entries = text.split(',').filter_map(|entry| {
+fn parse_overrides(text: &str) -> HashMap<IpAddr, usize> {
+    let parse_entry = |entry: &str| {
         let (host, count) = entry.trim().rsplit_once(':')?;
-        Some((address(host.trim_matches(['[', ']']))?, count.parse().ok()?))
-    });
-    entries.collect()
+        let address = resolve(host.trim_matches(['[', ']']))?;
+        Some((address, count.parse().ok()?))
+    };
+    text.split(',').filter_map(parse_entry).collect()
 }
 
-fn address(host: &str) -> Option<IpAddr> {
+fn resolve(host: &str) -> Option<IpAddr> {
     if let Ok(address) = host.parse() {
         return Some(address);
     }
-    // As in Java, IPv4 is preferred.
-    match (host, 0)
-        .to_socket_addrs()
-        .map(|found| found.min_by_key(SocketAddr::is_ipv6))
-    {
-        Ok(found) => found.map(|found| found.ip()),
+
+    match (host, 0).to_socket_addrs() {
+        // As in Java, IPv4 is preferred.
+        Ok(addresses) => addresses
+            .map(|address| address.ip())
+            .min_by_key(IpAddr::is_ipv6),
         Err(error) => {
-            warn!(host, %error, "ignored entry of max.connections.per.ip.overrides: host name cannot be resolved");
+            warn!(
+                host,
+                %error,
+                "ignored entry of max.connections.per.ip.overrides: host name cannot be resolved"
+            );
             None
         }
     }
@@ -193,8 +218,8 @@ mod tests {
 
     #[test]
     fn host_names_are_resolved() {
-        assert!(address("localhost").is_some_and(|found| found.is_loopback()));
-        assert_eq!(address("::1"), Some(IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1])));
-        assert_eq!(address("10.0.0.1"), Some(IpAddr::from([10, 0, 0, 1])));
+        assert!(resolve("localhost").is_some_and(|address| address.is_loopback()));
+        assert_eq!(resolve("::1"), Some(IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1])));
+        assert_eq!(resolve("10.0.0.1"), Some(IpAddr::from([10, 0, 0, 1])));
     }
 }

@@ -1,5 +1,8 @@
 //! Connection settings for requests to the controllers and the other brokers, with their key stores
 //! and trust stores loaded.
+//!
+//! The functions return nested results. The outer error prevents the start. With the inner error,
+//! the node starts but cannot connect to other nodes.
 
 use std::sync::Arc;
 
@@ -22,46 +25,48 @@ pub(super) type PeerSettingsResult = Result<PeerSettings, SettingError>;
 pub(super) fn to_controllers(
     config: &Arc<BrokerConfig>,
 ) -> Result<PeerSettingsResult, SettingError> {
-    needed_by_others(config, open(config, config.controller_link()))
+    let settings = open(config, config.controller_link());
+    require_unless_controller(config, settings)
 }
 
 /// Returns the connection settings for brokers, or the reason why there are none. Without them,
 /// other brokers cannot join the cluster. Blocks on disk I/O.
 pub(super) fn to_brokers(config: &Arc<BrokerConfig>) -> Result<PeerSettingsResult, SettingError> {
-    if config.is_broker {
-        needed_by_others(config, open(config, config.broker_link()))
-    } else {
-        Ok(Err(SettingError::new(
-            "process.roles",
-            "this node is not a broker",
-        )))
+    if !config.is_broker {
+        let reason = SettingError::new("process.roles", "this node is not a broker");
+        return Ok(Err(reason));
     }
+
+    let settings = open(config, config.broker_link());
+    require_unless_controller(config, settings)
 }
 
 /// Turns unusable connection settings into a startup error, unless this node is a controller. A
 /// controller may be the only node, and then needs neither a trust store nor credentials.
-fn needed_by_others(
+fn require_unless_controller(
     config: &BrokerConfig,
-    link: PeerSettingsResult,
+    settings: PeerSettingsResult,
 ) -> Result<PeerSettingsResult, SettingError> {
-    if config.is_controller {
-        Ok(link)
-    } else {
-        link.map(Ok)
+    match settings {
+        Err(error) if !config.is_controller => Err(error),
+        settings => Ok(settings),
     }
 }
 
+/// Loads the key store and the trust store of a connection. Blocks on disk I/O.
 fn open(
     config: &Arc<BrokerConfig>,
     link: Result<PeerConnectionSettings, SettingError>,
 ) -> PeerSettingsResult {
     let link = link.map_err(|error| config.locate(error))?;
-    let listener = link.listener.clone();
     if let Some(warning) = missing_identity(&link) {
         tracing::warn!("{warning}");
     }
+
+    let listener = link.listener.clone();
     let security = Security::open(link)
         .map_err(|error| EffectiveConfig::of_file(config.clone()).locate_tls(&listener, error))?;
+
     Ok(PeerSettings {
         client_id: format!("ottla-{}", config.node_id),
         security: Arc::new(security),
@@ -74,12 +79,14 @@ pub(super) fn missing_identity(link: &PeerConnectionSettings) -> Option<String> 
     let Credentials::Token(tokens) = &link.login.as_ref()?.credentials else {
         return None;
     };
-    tokens.lacks_identity().then(|| {
-        format!(
-            "this broker cannot connect to other brokers, because the login module of listener {} \
-             has no options; set unsecuredLoginStringClaim_sub, or a token provider with \
-             sasl.login.callback.handler.class",
-            link.listener.name
-        )
-    })
+    if !tokens.lacks_identity() {
+        return None;
+    }
+
+    Some(format!(
+        "this broker cannot connect to other brokers, because the login module of listener {} has \
+         no options; set unsecuredLoginStringClaim_sub, or a token provider with \
+         sasl.login.callback.handler.class",
+        link.listener.name
+    ))
 }

@@ -78,33 +78,39 @@ impl PreflightProblem {
 /// Runs the checks that must pass before startup writes to disk. Blocks.
 pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerError> {
     for error in meta_copy::data_dir_errors(config) {
-        error!(%error, "log directory stays offline until meta.properties is repaired and the node restarts");
+        error!(
+            %error,
+            "log directory stays offline until meta.properties is repaired and the node restarts"
+        );
     }
     check_directories(config)?;
-    // Check for tiered topics early only if this node is the only voter; otherwise the stored
-    // metadata may be stale. Recovery handles an unreadable metadata log. The replicas are checked
-    // again before they are loaded.
-    if config.is_controller
-        && let Ok(stored) = StoredMetadata::read(config)
-    {
-        stored
-            .image
-            .check_for_controller()
-            .map_err(OpenError::from)?;
-        if config.is_broker && voters(config, &stored.image).all(|id| id == config.node_id) {
-            tiered::check_directories(config, &stored.image)?;
-        }
+
+    if !config.is_controller {
+        return Ok(());
     }
+    // Recovery handles an unreadable metadata log.
+    let Ok(stored) = StoredMetadata::read(config) else {
+        return Ok(());
+    };
+    let image = &stored.image;
+    image.check_for_controller().map_err(OpenError::from)?;
+
+    // Check for tiered topics early only if this node is the only voter; otherwise the stored
+    // metadata may be stale. The replicas are checked again before they are loaded.
+    if config.is_broker && voters(config, image).all(|id| id == config.node_id) {
+        tiered::check_directories(config, image)?;
+    }
+
     Ok(())
 }
 
+/// Checks the `meta.properties` files, and opens the directories for read-only inspection. Blocks.
 fn check_directories(config: &BrokerConfig) -> Result<Inspection, BrokerError> {
     meta_copy::check(config, &config.metadata_log_dir)?;
     dir_identity::check(config)?;
-    Ok(Inspection::open(
-        &config.log_dirs,
-        &config.metadata_log_dir,
-    )?)
+
+    let inspection = Inspection::open(&config.log_dirs, &config.metadata_log_dir)?;
+    Ok(inspection)
 }
 
 /// Returns the ids of the voters in the metadata log and in the settings.
@@ -113,6 +119,7 @@ fn voters<'a>(config: &'a BrokerConfig, image: &'a Image) -> impl Iterator<Item 
     stored.chain(config.voters.iter().map(|voter| voter.id))
 }
 
+/// Returns a warning for each dynamic config that never takes effect.
 fn dynamic_keys_without_effect(config: &Arc<BrokerConfig>, image: &Image) -> Vec<String> {
     let config = effective(&EffectiveConfig::of_file(config.clone()), image);
     let describe = |key| {
@@ -121,6 +128,7 @@ fn dynamic_keys_without_effect(config: &Arc<BrokerConfig>, image: &Image) -> Vec
              it with kafka-configs.sh"
         )
     };
+
     config
         .keys_without_effect()
         .into_iter()
@@ -132,80 +140,82 @@ impl Preflight {
     /// Checks the directories, key stores and credentials of a node, which may be running.
     /// Directories that are not formatted are skipped.
     pub async fn run(config: &Arc<BrokerConfig>) -> Self {
-        let on_disk = config.clone();
-        let checked = spawn_blocking(move || {
-            let mut preflight = Self::default();
-            let stored = preflight.check_disk(&on_disk);
-            (preflight, stored)
+        let checked = spawn_blocking({
+            let config = config.clone();
+            move || {
+                let mut preflight = Self::default();
+                let stored = preflight.check_disk(&config);
+                (preflight, stored)
+            }
         });
-        let (mut preflight, stored) = match checked.await.map_err(BrokerError::from) {
+        let (mut preflight, stored) = match checked.await {
             Ok(checked) => checked,
             Err(error) => {
                 return Self {
-                    refusals: vec![error],
+                    refusals: vec![error.into()],
                     ..Self::default()
                 };
             }
         };
-        if let Some(stored) = stored
-            .as_ref()
-            .filter(|stored| !stored.is_new && preflight.refusals.is_empty())
-        {
-            preflight
-                .confirmations
-                .push(releases::compatible_releases(&stored.image));
-        }
+
         if let Some(stored) = &stored {
-            preflight
-                .warnings
-                .extend(dynamic_keys_without_effect(config, &stored.image));
+            if !stored.is_new && preflight.refusals.is_empty() {
+                let confirmation = releases::compatible_releases(&stored.image);
+                preflight.confirmations.push(confirmation);
+            }
+            let warnings = dynamic_keys_without_effect(config, &stored.image);
+            preflight.warnings.extend(warnings);
         }
-        preflight.check_with(config, stored).await
+
+        preflight.check_with_metadata(config, stored).await
     }
 
     /// Like [`Self::run`], for a node that will get this metadata from an import. Its directories
     /// are not checked.
     pub async fn run_for_import(config: &Arc<BrokerConfig>, image: Image) -> Self {
         let mut preflight = Self::default();
-        preflight.passed(to_controllers(config));
-        preflight
-            .check_with(
-                config,
-                Some(StoredMetadata {
-                    image,
-                    is_new: false,
-                }),
-            )
-            .await
+        preflight.record(to_controllers(config));
+
+        let stored = StoredMetadata {
+            image,
+            is_new: false,
+        };
+        preflight.check_with_metadata(config, Some(stored)).await
     }
 
-    async fn check_with(
+    /// Runs the checks that need only the configuration and the metadata: changes between releases,
+    /// remote storage, and security.
+    async fn check_with_metadata(
         mut self,
         config: &Arc<BrokerConfig>,
         stored: Option<StoredMetadata>,
     ) -> Self {
-        if let Some(stored) = stored
-            .as_ref()
-            .filter(|stored| !stored.is_new && config.is_broker)
+        if let Some(stored) = &stored
+            && !stored.is_new
+            && config.is_broker
         {
             self.notes.extend(releases::changes(config, &stored.image));
         }
-        let image = Arc::new(
-            stored
-                .as_ref()
-                .map_or_else(Image::empty, |stored| stored.image.clone()),
-        );
+
+        let image = match &stored {
+            Some(stored) => Arc::new(stored.image.clone()),
+            None => Arc::new(Image::empty()),
+        };
         self.check_remote_storage(config, &image).await;
+
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let opened = open_listener_security(config, image, &clock).await;
-        if let Some((security, _)) = self.passed(opened) {
+        if let Some((security, _)) = self.record(opened) {
             inter_node_access::check(config, stored.as_ref(), &security.tls, &mut self);
         }
+
         self
     }
 
+    /// Checks that objects can be written, read and deleted, if tiered storage is enabled.
     async fn check_remote_storage(&mut self, config: &Arc<BrokerConfig>, image: &Image) {
-        self.passed(check_metadata_topic(config, image));
+        self.record(check_metadata_topic(config, image));
+
         if let Ok(Some(settings)) = TieredSettings::of(config)
             && let Backend::FileSystem {
                 root,
@@ -213,50 +223,65 @@ impl Preflight {
             } = settings.backend
             && !root.exists()
         {
-            return self.warnings.push(format!(
+            self.warnings.push(format!(
                 "{} does not exist, and the broker creates it empty. If the cluster has remote \
                  segments, mount their file system first",
                 root.display()
             ));
+            return;
         }
+
         let config = config.clone();
-        let store = spawn_blocking(move || Ok(RemoteStore::open_for_tool(&config)?)).await;
-        let store = store.map_err(BrokerError::from).flatten();
-        if let Some(Some(store)) = self.passed(store) {
-            match store.check_access().await {
-                Ok(()) => self.confirmations.push(format!(
-                    "objects in {store} can be written, read and deleted"
-                )),
-                Err(error) => {
-                    let message =
-                        without_secrets(&format!("remote storage cannot be used: {error}"));
-                    self.problems.push(PreflightProblem::other(message));
-                }
+        let opened = spawn_blocking(move || Ok(RemoteStore::open_for_tool(&config)?)).await;
+        let opened = opened.map_err(BrokerError::from).flatten();
+        let Some(Some(store)) = self.record(opened) else {
+            return;
+        };
+
+        match store.check_access().await {
+            Ok(()) => {
+                let confirmation = format!("objects in {store} can be written, read and deleted");
+                self.confirmations.push(confirmation);
+            }
+            Err(error) => {
+                let message = without_secrets(&format!("remote storage cannot be used: {error}"));
+                self.problems.push(PreflightProblem::other(message));
             }
         }
     }
 
-    /// Returns the metadata on disk, if the node is formatted and it can be read. Blocks.
+    /// Checks the directories and the metadata log. Returns the metadata on disk, if the node is
+    /// formatted and it can be read. Blocks.
     fn check_disk(&mut self, config: &Arc<BrokerConfig>) -> Option<StoredMetadata> {
-        let controllers = self.passed(to_controllers(config));
+        let controllers = self.record(to_controllers(config));
+
         for error in meta_copy::data_dir_errors(config) {
             self.problems
                 .push(PreflightProblem::other(error.to_string()));
         }
-        let dirs = self.passed(check_directories(config))?;
-        let meta = self.passed(MetaProperties::read(&config.metadata_log_dir))??;
-        if let Some(plan) = self.passed(RepairPlan::make(config).map_err(OpenError::from))? {
-            self.passed(plan.check(config).map_err(OpenError::from))?;
+        let dirs = self.record(check_directories(config))?;
+        let Some(meta) = self.record(MetaProperties::read(&config.metadata_log_dir))? else {
+            // The node is not formatted.
+            return None;
+        };
+
+        let repair = self.record(RepairPlan::make(config).map_err(OpenError::from))?;
+        if let Some(plan) = repair {
+            self.record(plan.check(config).map_err(OpenError::from))?;
             if let Some(path) = plan.lost_records() {
-                return self.skip_until_repaired(path);
+                self.warn_about_damage(path);
+                return None;
             }
         }
-        let stored = self.passed(StoredMetadata::read(config).map_err(OpenError::from))?;
+        let stored = self.record(StoredMetadata::read(config).map_err(OpenError::from))?;
         let image = &stored.image;
-        if let Some(controllers) = controllers.filter(|_| config.is_controller) {
-            self.passed(image.check_for_controller().map_err(OpenError::from));
+
+        if config.is_controller
+            && let Some(controllers) = controllers
+        {
+            self.record(image.check_for_controller().map_err(OpenError::from));
             let endpoints = endpoints::registered(config, &[]).controller;
-            self.passed(check_stored_voters(
+            self.record(check_stored_voters(
                 config,
                 meta.directory_id,
                 image,
@@ -265,33 +290,45 @@ impl Preflight {
             ));
         }
         if config.is_broker {
-            // With other voters, the stored metadata may be stale, and startup checks the quorum
-            // leader's metadata instead.
-            if voters(config, image).collect::<BTreeSet<_>>() == [config.node_id].into() {
-                self.passed(dir_identity::check_known_to_cluster(config, image, |_| {
-                    false
-                }));
-            }
-            let config = effective(&EffectiveConfig::of_file(config.clone()), image);
-            self.passed(startup::with_load_options(&config, image, 0, |options| {
-                dirs.check_partitions(options)
-            }));
+            self.check_partitions(config, image, &dirs);
         }
+
         Some(stored)
     }
 
-    fn skip_until_repaired(&mut self, damaged: &Path) -> Option<StoredMetadata> {
+    /// Checks the partitions of a broker against the metadata on disk. Blocks.
+    fn check_partitions(&mut self, config: &Arc<BrokerConfig>, image: &Image, dirs: &Inspection) {
+        // With other voters, the stored metadata may be stale, and startup checks the quorum
+        // leader's metadata instead.
+        let voters: BTreeSet<i32> = voters(config, image).collect();
+        if voters == BTreeSet::from([config.node_id]) {
+            let checked = dir_identity::check_known_to_cluster(config, image, |_| false);
+            self.record(checked);
+        }
+
+        let config = effective(&EffectiveConfig::of_file(config.clone()), image);
+        let checked =
+            startup::with_load_options(&config, image, 0, |options| dirs.check_partitions(options));
+        self.record(checked);
+    }
+
+    fn warn_about_damage(&mut self, damaged: &Path) {
         let path = damaged.display();
         self.warnings.push(format!(
             "{path} is damaged, and the next start repairs it. The checks that need the metadata \
              were skipped"
         ));
-        None
     }
 
-    fn passed<T>(&mut self, result: Result<T, impl Into<BrokerError>>) -> Option<T> {
-        result
-            .map_err(|error| self.refusals.push(error.into()))
-            .ok()
+    /// Returns the value of a check that has passed. Adds the error of a failed one to the
+    /// refusals.
+    fn record<T>(&mut self, result: Result<T, impl Into<BrokerError>>) -> Option<T> {
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.refusals.push(error.into());
+                None
+            }
+        }
     }
 }

@@ -27,21 +27,26 @@ pub async fn open_probes(
     let mut probes = Probes::default();
     let served = probes.serve(&config.probe_listeners()).await;
     served.map_err(|error| config.locate(SettingError::new(keys::OTTLA_PROBE_LISTENERS, error)))?;
+
     let listeners = &config.listeners;
-    let internal = listeners.all.iter().find(|listener| {
-        listener.protocol.has_tls()
-            && (listener.is_controller || listener.name == listeners.inter_broker)
+    let inter_node_listener = listeners.all.iter().find(|listener| {
+        let is_for_nodes = listener.is_controller || listener.name == listeners.inter_broker;
+        is_for_nodes && listener.protocol.has_tls()
     });
-    if let Some((address, listener)) = agent.zip(internal) {
+    if let Some(address) = agent
+        && let Some(listener) = inter_node_listener
+    {
         let mut settings = EffectiveConfig::of_file(config.clone()).tls(listener)?;
         settings.client_auth = ClientAuth::Required;
         let identity = spawn_blocking(move || -> Result<_, BrokerError> {
             Ok(Identity::load(&settings, &|path| std::fs::read(path))?)
         })
         .await??;
+
         let served = probes.serve_agent(address, identity.server().clone()).await;
         served.map_err(|error| BrokerError::Unsupported(error.to_string()))?;
     }
+
     Ok(probes)
 }
 
@@ -50,14 +55,20 @@ impl Broker {
     /// be called after [`Self::serve_clients`], by which a controller has also caught up with a
     /// leader.
     pub async fn report_readiness(&self, status: &NodeStatus) {
-        let (node_id, mut lagging) = (self.node.config.node_id, None);
+        let node_id = self.node.config.node_id;
+        let mut lagging = None;
+
         loop {
-            let (image, previous) = (Arc::clone(&self.node.image.load()), lagging.take());
-            let current = spawn_blocking(move || lagging_partitions(&image, node_id, previous));
-            let Ok(current) = current.await else { return };
+            // After the first pass, only the partitions that were still lagging are checked.
+            let image = self.node.image.load_full();
+            let previous = lagging.take();
+            let check = spawn_blocking(move || lagging_partitions(&image, node_id, previous));
+            let Ok(current) = check.await else { return };
+
             if current.is_empty() {
                 return status.set(NodeState::Ready);
             }
+
             status.set(NodeState::Lagging(current.len()));
             lagging = Some(current);
             sleep(CHECK_INTERVAL).await;
@@ -71,28 +82,32 @@ fn lagging_partitions(
     node_id: i32,
     previous: Option<Vec<TopicIdPartition>>,
 ) -> Vec<TopicIdPartition> {
-    let mut ids = previous.unwrap_or_else(|| {
-        let of_topics = image.topics.iter().flat_map(|topic| {
-            let id = |partition: &i32| TopicIdPartition {
-                topic_id: topic.id,
-                partition: *partition,
-            };
-            topic.partitions.keys().map(id)
-        });
-        of_topics.collect()
-    });
+    let mut ids = previous.unwrap_or_else(|| all_partitions(image));
     ids.retain(|id| {
-        let state = image
-            .topics
-            .by_id(id.topic_id)
-            .and_then(|topic| topic.partitions.get(&id.partition));
+        let topic = image.topics.by_id(id.topic_id);
+        let state = topic.and_then(|topic| topic.partitions.get(&id.partition));
         state.is_some_and(|state| is_lagging(state, node_id))
     });
     ids
 }
 
-/// A partition without a leader may need the restart of another broker, and a reassignment can take
-/// hours.
+fn all_partitions(image: &Image) -> Vec<TopicIdPartition> {
+    let mut ids = Vec::new();
+    for topic in image.topics.iter() {
+        for &partition in topic.partitions.keys() {
+            ids.push(TopicIdPartition {
+                topic_id: topic.id,
+                partition,
+            });
+        }
+    }
+    ids
+}
+
+/// Returns whether the readiness of the broker waits for this partition to add it to the ISR.
+///
+/// It does not wait for a partition without a leader, which may need the restart of another broker,
+/// or for a reassignment, which can take hours.
 fn is_lagging(state: &Partition, node_id: i32) -> bool {
     state.has_leader()
         && state.replicas.contains(&node_id)

@@ -16,7 +16,9 @@ const TOPICS_SHOWN_MAX: usize = 10;
 /// written them.
 pub(super) fn compatible_releases(image: &Image) -> String {
     let version = image.features.metadata_version();
-    let (release, oldest) = (version.release(), image.features.oldest_release());
+    let release = version.release();
+    let oldest = image.features.oldest_release();
+
     format!(
         "metadata.version is {version}, from Apache Kafka {release}. Ottla and Apache Kafka \
          {oldest} or later can start on these directories"
@@ -26,40 +28,8 @@ pub(super) fn compatible_releases(image: &Image) -> String {
 /// Returns what changes for a cluster whose nodes still run the release of its `metadata.version`.
 pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
     let version = image.features.metadata_version();
-    let dynamic = [
-        ConfigResource::broker(config.node_id),
-        ConfigResource::cluster_default(),
-    ]
-    .map(|resource| image.configs.get(&resource));
-    let is_set =
-        |key: &str| config.is_set(key) || dynamic.iter().any(|values| values.contains_key(key));
-    let is_replacement = |new: &str| {
-        let mut keys = config.raw_values().map(|(key, _)| key).chain(
-            dynamic
-                .iter()
-                .flat_map(|values| values.keys().map(String::as_str)),
-        );
-        keys.any(
-            |key| matches!(Replacement::of(key, ""), Some(Replacement::Keys(keys)) if keys.contains(&new)),
-        )
-    };
-    let mut notes = Vec::new();
-    for old in OLD_DEFAULTS.iter().filter(|old| {
-        Some(version) <= MetadataVersion::parse(old.until)
-            && !is_set(old.key)
-            && !is_replacement(old.key)
-    }) {
-        notes.push(format!(
-            "a default has changed after Apache Kafka {}: {}. To keep the old one, set {}={}",
-            old.until, old.effect, old.key, old.value
-        ));
-    }
-    for (key, value) in dynamic.iter().copied().flatten() {
-        notes.extend(
-            removal_warning(key, value, is_set)
-                .map(|warning| format!("dynamic setting of the brokers: {warning}")),
-        );
-    }
+    let mut notes = setting_changes(config, image);
+
     if version.is_of_release_3() {
         notes.push(
             "clients older than Apache Kafka 2.1 stop working (KIP-896). On brokers of 3.7 to \
@@ -68,83 +38,140 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
         );
     }
     if Some(version) <= MetadataVersion::parse("3.6") {
-        if config
-            .log_dirs
+        notes.extend(steps_before_return_to_3_6(config));
+    }
+    notes.extend(topic_changes(image));
+
+    notes
+}
+
+/// Returns notes about the broker settings whose default has changed, and about dynamic settings
+/// that were removed.
+fn setting_changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
+    let version = image.features.metadata_version();
+    let dynamic = [
+        image.configs.get(&ConfigResource::broker(config.node_id)),
+        image.configs.get(&ConfigResource::cluster_default()),
+    ];
+
+    let is_set =
+        |key: &str| config.is_set(key) || dynamic.iter().any(|values| values.contains_key(key));
+    let is_set_by_old_key = |new_key: &str| {
+        let static_keys = config.raw_values().map(|(key, _)| key);
+        let dynamic_keys = dynamic
             .iter()
-            .any(|dir| *dir != config.metadata_log_dir)
-        {
-            notes.push(
-                "before a return to a release older than 3.6.2, remove directory.id from each \
-                 meta.properties"
-                    .to_owned(),
-            );
+            .flat_map(|values| values.keys().map(String::as_str));
+        static_keys
+            .chain(dynamic_keys)
+            .any(|key| is_replaced_by(key, new_key))
+    };
+
+    let mut notes = Vec::new();
+    for old in OLD_DEFAULTS.iter() {
+        let had_old_default = Some(version) <= MetadataVersion::parse(old.until);
+        if had_old_default && !is_set(old.key) && !is_set_by_old_key(old.key) {
+            notes.push(format!(
+                "a default has changed after Apache Kafka {}: {}. To keep the old one, set {}={}",
+                old.until, old.effect, old.key, old.value
+            ));
         }
-        let entries = config
-            .log_dirs
-            .iter()
-            .filter_map(|dir| dir.read_dir().ok())
-            .flatten()
-            .flatten();
-        for entry in entries.filter(|entry| entry.file_name().to_string_lossy().ends_with("-stray"))
-        {
+    }
+
+    for (key, value) in dynamic.iter().copied().flatten() {
+        if let Some(warning) = removal_warning(key, value, is_set) {
+            notes.push(format!("dynamic setting of the brokers: {warning}"));
+        }
+    }
+
+    notes
+}
+
+fn is_replaced_by(old_key: &str, new_key: &str) -> bool {
+    match Replacement::of(old_key, "") {
+        Some(Replacement::Keys(keys)) => keys.contains(&new_key),
+        _ => false,
+    }
+}
+
+/// Returns the changes to the log directories that a release older than 3.6.2 needs. Blocks.
+fn steps_before_return_to_3_6(config: &BrokerConfig) -> Vec<String> {
+    let mut notes = Vec::new();
+
+    let has_other_dirs = config
+        .log_dirs
+        .iter()
+        .any(|dir| *dir != config.metadata_log_dir);
+    if has_other_dirs {
+        notes.push(
+            "before a return to a release older than 3.6.2, remove directory.id from each \
+             meta.properties"
+                .to_owned(),
+        );
+    }
+
+    let readable_dirs = config.log_dirs.iter().filter_map(|dir| dir.read_dir().ok());
+    for entry in readable_dirs.flatten().flatten() {
+        if entry.file_name().to_string_lossy().ends_with("-stray") {
             notes.push(format!(
                 "before a return to a release older than 3.6.2, move {} out of the log directory",
                 entry.path().display()
             ));
         }
     }
-    notes.extend(topic_changes(image));
+
     notes
 }
 
+/// Returns notes about topic configs that were removed, that the release of the cluster does not
+/// know yet, or that are invalid. Topics with the same warning share one note.
 fn topic_changes(image: &Image) -> impl Iterator<Item = String> {
-    let mut topics: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let version = image.features.metadata_version();
+    let mut topics_by_warning: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let mut add = |warning, topic| topics_by_warning.entry(warning).or_default().push(topic);
+
     for (topic, values) in image.configs.removed() {
+        let is_set = |key: &str| image.configs.value(topic, key).is_some();
         for (key, value) in values {
-            if let Some(warning) =
-                removal_warning(key, value, |key| image.configs.value(topic, key).is_some())
-            {
-                topics.entry(warning).or_default().push(&topic.name);
+            if let Some(warning) = removal_warning(key, value, is_set) {
+                add(warning, topic.name.as_str());
             }
         }
     }
+
     for (topic, values) in image.configs.of_kind(ConfigKind::Topic) {
-        for key in values.keys() {
-            let is_later = |release: &&str| {
-                MetadataVersion::parse(&format!("{release}-IV0"))
-                    > Some(image.features.metadata_version())
-            };
-            if let Some(release) = first_release_of_topic_key(key).filter(is_later) {
-                topics
-                    .entry(format!(
-                        "delete {key} before a return to a release older than {release}"
-                    ))
-                    .or_default()
-                    .push(topic);
+        for (key, value) in values {
+            if let Some(release) = first_release_of_topic_key(key)
+                && MetadataVersion::parse(&format!("{release}-IV0")) > Some(version)
+            {
+                let warning =
+                    format!("delete {key} before a return to a release older than {release}");
+                add(warning, topic);
             }
-        }
-        for error in values
-            .iter()
-            .filter_map(|(key, value)| parse_value(find(Scope::Topic, key)?, value).err())
-        {
-            topics
-                .entry(format!(
-                    "{error}. Ottla ignores this value, and Apache Kafka 4 may not start"
-                ))
-                .or_default()
-                .push(topic);
+
+            if let Some(definition) = find(Scope::Topic, key)
+                && let Err(error) = parse_value(definition, value)
+            {
+                let warning =
+                    format!("{error}. Ottla ignores this value, and Apache Kafka 4 may not start");
+                add(warning, topic);
+            }
         }
     }
-    topics.into_iter().map(
-        |(warning, names)| match names.split_at_checked(TOPICS_SHOWN_MAX) {
-            Some((shown, more @ [_, ..])) => {
-                format!(
-                    "topics {} and {} more: {warning}",
-                    shown.join(", "),
-                    more.len()
-                )
-            }
-            _ => format!("topic {}: {warning}", names.join(", ")),
-        },
+
+    topics_by_warning
+        .into_iter()
+        .map(|(warning, topics)| topic_note(&topics, &warning))
+}
+
+fn topic_note(topics: &[&str], warning: &str) -> String {
+    if topics.len() <= TOPICS_SHOWN_MAX {
+        return format!("topic {}: {warning}", topics.join(", "));
+    }
+
+    let (shown, hidden) = topics.split_at(TOPICS_SHOWN_MAX);
+    format!(
+        "topics {} and {} more: {warning}",
+        shown.join(", "),
+        hidden.len()
     )
 }

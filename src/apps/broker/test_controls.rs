@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use ottla_metadata::{Outcome, Problem};
+use ottla_metadata::controller::Controller;
+use ottla_metadata::{Image, Outcome, Problem};
 use ottla_tasks::spawn_blocking;
 use tracing::error;
 
@@ -17,6 +18,7 @@ impl Broker {
             role.abort().await;
             role.end().await;
         }
+
         self.node.transactions.close();
         self.node.share_persister.local.close();
         self.node.groups.close();
@@ -24,8 +26,10 @@ impl Broker {
         if let Some(manager) = self.metadata_log_manager {
             manager.stop().await;
         }
+
         let thread = self.metadata_thread;
-        if !matches!(spawn_blocking(|| thread.join()).await, Ok(Ok(()))) {
+        let joined = spawn_blocking(|| thread.join()).await;
+        if !matches!(joined, Ok(Ok(()))) {
             error!("metadata log thread panicked");
         }
     }
@@ -33,16 +37,14 @@ impl Broker {
     /// Fences a broker that was aborted, without waiting for its session timeout. This node must be
     /// the active controller.
     pub async fn fence(&self, broker_id: i32) -> Result<(), Problem> {
-        let fenced = self
-            .node
-            .controller
-            .try_write(
-                move |controller, image, _now_ms| match image.brokers.get(&broker_id) {
-                    Some(broker) if !broker.fenced => controller.fence(image, broker),
-                    _ => Ok(Outcome::nothing(())),
-                },
-            );
-        fenced.await
+        let fence = move |controller: &mut Controller, image: &Image, _now_ms| match image
+            .brokers
+            .get(&broker_id)
+        {
+            Some(broker) if !broker.fenced => controller.fence(image, broker),
+            _ => Ok(Outcome::nothing(())),
+        };
+        self.node.controller.try_write(fence).await
     }
 
     /// Waits until the metadata of this node shows the broker as active or, if `is_active` is
@@ -57,8 +59,13 @@ impl Broker {
             let broker = image.brokers.get(&broker_id);
             broker.is_some_and(|broker| broker.is_active()) == is_active
         });
-        let stopped = |_| BrokerError::Unsupported("the metadata log has failed".to_owned());
-        shown.await.map(drop).map_err(stopped)
+
+        match shown.await {
+            Ok(_) => Ok(()),
+            Err(_) => Err(BrokerError::Unsupported(
+                "the metadata log has failed".to_owned(),
+            )),
+        }
     }
 
     /// Advances the timers of the group and transaction coordinators, and applies retention. The
@@ -66,11 +73,13 @@ impl Broker {
     pub fn advance_timers(&self, by: Duration) -> Result<(), BrokerError> {
         self.node.groups.advance_timers(by);
         self.node.transactions.advance_timers(by);
+
         // The cleaner applies retention to the logs that it is cleaning.
         let logs = self.log_dirs.data.logs();
         for log in logs.iter().filter(|log| !log.is_being_cleaned()) {
             log.apply_retention(self.node.clock.now_ms())?;
         }
+
         Ok(())
     }
 }

@@ -12,35 +12,40 @@ use ottla_tier::{RemoteStore, Tier, TierTasks, check_metadata_topic};
 use super::BrokerError;
 use super::peer_settings::PeerSettingsResult;
 
-/// Returns `None` if tiered storage is disabled.
+/// Opens the remote storage and starts the tasks of tiered storage. Returns `None` if tiered
+/// storage is disabled.
 pub(super) async fn start(
     node: &Node,
     image: &Image,
     brokers: &PeerSettingsResult,
 ) -> Result<Option<Arc<TierTasks>>, BrokerError> {
     check_metadata_topic(&node.config, image)?;
+
     let config = node.config.clone();
-    let store =
-        spawn_blocking(move || -> Result<_, BrokerError> { Ok(RemoteStore::open(&config)?) })
-            .await??;
-    Ok(store.map(|store| {
-        let (replicas, controller) = (node.replicas.clone(), node.controller.clone());
-        TierTasks::start(Tier::new(
-            store,
-            replicas,
-            controller,
-            brokers.clone().ok(),
-            node.clock.clone(),
-        ))
-    }))
+    let open_store = move || RemoteStore::open(&config).map_err(BrokerError::from);
+    let Some(store) = spawn_blocking(open_store).await?? else {
+        return Ok(None);
+    };
+
+    let tier = Tier::new(
+        store,
+        node.replicas.clone(),
+        node.controller.clone(),
+        brokers.clone().ok(),
+        node.clock.clone(),
+    );
+    Ok(Some(TierTasks::start(tier)))
 }
 
+/// Returns the subscriber that passes metadata changes to tiered storage, if it is enabled.
 pub(super) fn subscriber(
     tier: &Option<Arc<TierTasks>>,
     membership: Option<Membership>,
 ) -> impl Subscriber + use<> {
     let tier = tier.clone();
     subscribe_after_registration(membership, move |image: &Arc<Image>, delta: &Delta| {
-        tier.iter().for_each(|tier| tier.apply(image, delta))
+        if let Some(tier) = &tier {
+            tier.apply(image, delta);
+        }
     })
 }

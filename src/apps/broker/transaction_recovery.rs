@@ -36,18 +36,25 @@ const BACKGROUND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// clean shutdown.
 const PENDING_FILE: &str = ".ottla_unreconciled";
 
+/// Transactional producers, each with the partition that has its state.
 type Producers = Vec<(TopicPartition, ProducerSummary)>;
 
 /// Records that a reconciliation is due, if the shutdown was unclean and this node has all
 /// coordinators. Blocks.
 pub(super) fn schedule(node: &Node, image: &Image) {
     let dirs = node.replicas.log_dirs().dirs();
-    if has_all_coordinators(node, image)
-        && dirs.iter().any(|dir| !dir.was_clean_shutdown())
-        && let Some(dir) = dirs.iter().find(|dir| !dir.is_offline())
+    let was_unclean = dirs.iter().any(|dir| !dir.was_clean_shutdown());
+    if !was_unclean || !has_all_coordinators(node, image) {
+        return;
+    }
+
+    if let Some(dir) = dirs.iter().find(|dir| !dir.is_offline())
         && let Err(error) = dir.disk().create(&dir.path().join(PENDING_FILE))
     {
-        warn!(%error, "failed to record that transactions must be compared with their coordinators");
+        warn!(
+            %error,
+            "failed to record that transactions must be compared with their coordinators"
+        );
     }
 }
 
@@ -58,17 +65,18 @@ pub(super) async fn run(node: &Arc<Node>) {
     if !has_all_coordinators(node, &image) {
         return;
     }
-    let checked = node.clone();
-    if !spawn_blocking(move || is_due(&checked))
-        .await
-        .unwrap_or(true)
-    {
+
+    let check = spawn_blocking({
+        let node = node.clone();
+        move || is_due(&node)
+    });
+    if !check.await.unwrap_or(true) {
         return;
     }
 
-    let found = transactional_producers(node).await;
+    let recovered = transactional_producers(node).await;
     let reconciled = async {
-        while reconcile(node, &found).await.is_err() {
+        while reconcile(node, &recovered).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
     };
@@ -77,19 +85,22 @@ pub(super) async fn run(node: &Arc<Node>) {
     }
 
     warn!("failed to compare the transactions with their coordinators; retrying in the background");
-    tokio::spawn(retry(Arc::downgrade(node), found));
+    tokio::spawn(retry(Arc::downgrade(node), recovered));
 }
 
-async fn retry(node: Weak<Node>, found: Producers) {
+/// Repeats the reconciliation until it succeeds or the node is dropped.
+async fn retry(node: Weak<Node>, recovered: Producers) {
     loop {
         sleep(BACKGROUND_RETRY_INTERVAL).await;
+
         let Some(node) = node.upgrade() else { return };
-        if reconcile(&node, &found).await.is_ok() {
+        if reconcile(&node, &recovered).await.is_ok() {
             return complete(node).await;
         }
     }
 }
 
+/// Returns whether the last shutdown was unclean, or an earlier reconciliation is incomplete.
 /// Blocks.
 fn is_due(node: &Node) -> bool {
     let dirs = node.replicas.log_dirs().dirs();
@@ -110,22 +121,27 @@ async fn complete(node: Arc<Node>) {
     drop(removed.await);
 }
 
+/// Returns whether this node has the only replica of each partition of `__transaction_state`.
 fn has_all_coordinators(node: &Node, image: &Image) -> bool {
     let Some(topic) = image.topics.by_name(TRANSACTION_STATE) else {
         return false;
     };
-    let mut partitions = topic.partitions.iter();
-    partitions.all(|(_, state)| state.replicas == [node.config.node_id])
+    topic
+        .partitions
+        .values()
+        .all(|state| state.replicas == [node.config.node_id])
 }
 
-/// Reconciles the producers that were `found` before the client ports were opened. Ignores later
-/// transactions, which may be newer than the response of their coordinator.
+/// Reconciles the producers that were `recovered` before the client ports were opened. Ignores
+/// later transactions, which may be newer than the response of their coordinator.
+///
+/// The three steps correct the effects in the module documentation, from the last to the first.
 async fn reconcile(
     node: &Node,
-    found: &[(TopicPartition, ProducerSummary)],
+    recovered: &[(TopicPartition, ProducerSummary)],
 ) -> Result<(), ErrorCode> {
     let mut latest_epochs = BTreeMap::new();
-    for (_, producer) in found {
+    for (_, producer) in recovered {
         let latest = latest_epochs.entry(producer.producer_id).or_insert(0);
         *latest = producer.producer_epoch.max(*latest);
     }
@@ -136,54 +152,73 @@ async fn reconcile(
     // This also ends the outdated transactions of these producers, so the remaining ones are those
     // of the partitions.
     node.transactions.skip_epochs(&latest_epochs).await?;
-    let known = node
-        .transactions
-        .describe_producers(latest_epochs.into_keys().collect())
-        .await?;
-    let known: HashMap<_, _> = known
+
+    let producer_ids = latest_epochs.into_keys().collect();
+    let descriptions = node.transactions.describe_producers(producer_ids).await?;
+    let transactions: HashMap<i64, Description> = descriptions
         .into_iter()
         .map(|txn| (txn.producer_id, txn))
         .collect();
 
-    for (partition, producer) in found {
-        if let Some(txn) = known.get(&producer.producer_id)
+    for (partition, producer) in recovered {
+        if let Some(txn) = transactions.get(&producer.producer_id)
             && is_aborted_by_recovery(node, txn, partition, producer).await
         {
             node.transactions.fence(&txn.transactional_id).await?;
         }
     }
 
+    abort_hanging_transactions(node, recovered, &transactions).await
+}
+
+/// Aborts the `recovered` transactions that are open in a partition, but not for their coordinator.
+/// `transactions` has the state of the coordinators by producer id.
+///
+/// Fails with CONCURRENT_TRANSACTIONS while a coordinator is still completing one of them, so that
+/// the caller checks again.
+async fn abort_hanging_transactions(
+    node: &Node,
+    recovered: &[(TopicPartition, ProducerSummary)],
+    transactions: &HashMap<i64, Description>,
+) -> Result<(), ErrorCode> {
+    let was_recovered = |partition: &TopicPartition, producer: &ProducerSummary| {
+        recovered.iter().any(|(old_partition, old_producer)| {
+            is_same_transaction(old_producer, producer) && old_partition == partition
+        })
+    };
+
     // Search again, because a coordinator may have written markers since the first search.
     let mut open = transactional_producers(node).await;
     open.retain(|(partition, producer)| {
-        producer.current_txn_start_offset >= 0
-            && found.iter().any(|(name, old)| {
-                transaction_of(old) == transaction_of(producer) && name == partition
-            })
+        producer.current_txn_start_offset >= 0 && was_recovered(partition, producer)
     });
 
     let mut result = Ok(());
     for (partition, producer) in open {
-        let stored = known.get(&producer.producer_id);
-        let txn = stored.filter(|txn| includes(txn, &partition));
-        match txn.map(|txn| txn.state) {
+        let txn = transactions.get(&producer.producer_id);
+        let state = txn
+            .filter(|txn| includes(txn, &partition))
+            .map(|txn| txn.state);
+
+        match state {
             Some("Ongoing") => {}
             // The partition rejects the marker if it belongs to an earlier transaction.
             Some("PrepareCommit" | "PrepareAbort") => {
                 result = Err(ErrorCode::ConcurrentTransactions)
             }
             _ => {
-                // Otherwise, the producer could commit the rest of its transaction without these
-                // records.
-                if let Some(stored) = stored
-                    && stored.producer_epoch == producer.producer_epoch
+                // Without the fencing, the producer could commit the rest of its transaction
+                // without these records.
+                if let Some(txn) = txn
+                    && txn.producer_epoch == producer.producer_epoch
                 {
-                    node.transactions.fence(&stored.transactional_id).await?;
+                    node.transactions.fence(&txn.transactional_id).await?;
                 }
                 abort(node, partition, producer).await?;
             }
         }
     }
+
     result
 }
 
@@ -202,25 +237,24 @@ async fn is_aborted_by_recovery(
 
     // After a commit marker, the coordinator has only lost its decision, and the producer can
     // continue.
-    let marker = node.markers.last_marker_after_loss(
-        partition,
-        txn.producer_id,
-        txn.start_ms.saturating_add(1),
-    );
-    marker.await == Some(EndTxn::Abort)
+    let since_ms = txn.start_ms.saturating_add(1);
+    let marker = node
+        .markers
+        .last_marker_after_loss(partition, txn.producer_id, since_ms)
+        .await;
+    marker == Some(EndTxn::Abort)
 }
 
+/// Returns whether the coordinator has added the partition to the transaction.
 fn includes(txn: &Description, partition: &TopicPartition) -> bool {
     let indexes = txn.partitions.get(&*partition.topic);
     indexes.is_some_and(|indexes| indexes.contains(&partition.partition))
 }
 
-fn transaction_of(producer: &ProducerSummary) -> (i64, i16, i64) {
-    (
-        producer.producer_id,
-        producer.producer_epoch,
-        producer.current_txn_start_offset,
-    )
+fn is_same_transaction(a: &ProducerSummary, b: &ProducerSummary) -> bool {
+    a.producer_id == b.producer_id
+        && a.producer_epoch == b.producer_epoch
+        && a.current_txn_start_offset == b.current_txn_start_offset
 }
 
 /// Returns the transactional producers in the partitions of which this node has the only replica.
@@ -233,21 +267,19 @@ async fn transactional_producers(node: &Node) -> Producers {
                 .is_some_and(|state| state.replicas.len() == 1)
     });
 
-    let mut found = Vec::new();
+    let mut transactional = Vec::new();
     for partition in partitions {
-        let producers = partition
-            .active_producers()
-            .done()
-            .await
-            .unwrap_or_default();
-        let transactional = producers
-            .into_iter()
-            .filter(ProducerSummary::is_transactional);
-        found.extend(transactional.map(|producer| (partition.name().clone(), producer)));
+        let producers = partition.active_producers().done().await;
+        for producer in producers.unwrap_or_default() {
+            if producer.is_transactional() {
+                transactional.push((partition.name().clone(), producer));
+            }
+        }
     }
-    found
+    transactional
 }
 
+/// Writes an abort marker for the open transaction of `producer` to the partition.
 async fn abort(
     node: &Node,
     partition: TopicPartition,
@@ -260,15 +292,18 @@ async fn abort(
         coordinator_epoch: producer.coordinator_epoch.max(0),
         transaction_version: 0,
     };
-    let errors = node
-        .markers
-        .write(marker, std::slice::from_ref(&partition))
-        .await;
+
+    let partitions = std::slice::from_ref(&partition);
+    let errors = node.markers.write(marker, partitions).await;
     if let Some(error) = errors.into_iter().find(|error| *error != ErrorCode::None) {
         return Err(error);
     }
 
-    warn!(%partition, producer_id = producer.producer_id, first_offset = producer.current_txn_start_offset,
-        "aborted a transaction that its coordinator does not know after an unclean shutdown");
+    warn!(
+        %partition,
+        producer_id = producer.producer_id,
+        first_offset = producer.current_txn_start_offset,
+        "aborted a transaction that its coordinator does not know after an unclean shutdown"
+    );
     Ok(())
 }

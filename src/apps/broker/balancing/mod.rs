@@ -33,19 +33,28 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
-/// The id and the epoch of a broker. Its software can only change with its epoch.
-type Registration = (i32, i64);
+/// One process of a broker. The software of a broker can only change with its epoch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Registration {
+    broker_id: i32,
+    epoch: i64,
+}
 
 /// Runs until the metadata log is closed. `peers` are the settings for connections to brokers, or
 /// the reason why there are none.
 pub async fn run(node: Arc<Node>, peers: Result<PeerSettings, SettingError>) {
     let mut images = node.controller.published();
     let node_id = node.config.node_id;
-    while images
-        .wait_for(|image| is_needed(image, node_id))
-        .await
-        .is_ok()
-    {
+
+    loop {
+        let is_closed = images
+            .wait_for(|image| is_needed(image, node_id))
+            .await
+            .is_err();
+        if is_closed {
+            return;
+        }
+
         let mut task = Task {
             node: &node,
             peers: &peers,
@@ -54,38 +63,48 @@ pub async fn run(node: Arc<Node>, peers: Result<PeerSettings, SettingError>) {
             is_ottla: BTreeMap::new(),
             last_error: None,
         };
+
         // The node does not depend on the balancer, so a panic only discards its state.
         let result = AssertUnwindSafe(task.run(&mut images)).catch_unwind().await;
         node.activity.set_balancer(None);
+
         match result {
             Ok(Ok(())) => {}
-            Ok(Err(_)) => return,
-            Err(_) => sleep(INTERVAL_MAX).await,
+            Ok(Err(_log_closed)) => return,
+            Err(_panic) => sleep(INTERVAL_MAX).await,
         }
     }
 }
 
+/// Returns whether the balancer has work, and this broker is able to do it.
 fn is_needed(image: &Image, node_id: i32) -> bool {
     has_work(image) && image.active_broker(node_id).is_some()
 }
 
 /// Returns the unfenced brokers that take precedence over this node if they are Ottla brokers.
 fn lower_brokers(image: &Image, node_id: i32) -> BTreeSet<Registration> {
-    let lower = image
+    image
         .brokers
         .range(..node_id)
-        .filter(|(_, broker)| !broker.fenced);
-    lower.map(|(id, broker)| (*id, broker.epoch)).collect()
+        .filter(|(_, broker)| !broker.fenced)
+        .map(|(&broker_id, broker)| Registration {
+            broker_id,
+            epoch: broker.epoch,
+        })
+        .collect()
 }
 
 /// The state of the task while there is work.
 struct Task<'a> {
     node: &'a Node,
     peers: &'a Result<PeerSettings, SettingError>,
+    /// Connects at the first round.
     client: Option<Arc<Client>>,
     /// `None` while another broker is the driver.
     driver: Option<Driver>,
+    /// Caches for each broker with a lower id whether it runs Ottla.
     is_ottla: BTreeMap<Registration, bool>,
+    /// The error of the previous round, so that a repeated error is logged only once.
     last_error: Option<String>,
 }
 
@@ -103,16 +122,17 @@ impl Task<'_> {
         images: &mut watch::Receiver<Arc<Image>>,
     ) -> Result<(), watch::error::RecvError> {
         let node_id = self.node.config.node_id;
+
         loop {
             let image = images.borrow_and_update().clone();
             if !is_needed(&image, node_id) {
                 return Ok(());
             }
-            let (start, triggers, lower) = (
-                Instant::now(),
-                Triggers::of(&image),
-                lower_brokers(&image, node_id),
-            );
+
+            let start = Instant::now();
+            let triggers = Triggers::of(&image);
+            let lower = lower_brokers(&image, node_id);
+
             // A broker that is unfenced meanwhile may start its own round, and one that is fenced
             // may never respond.
             let is_deposed = |image: &Arc<Image>| {
@@ -126,17 +146,26 @@ impl Task<'_> {
                     continue;
                 }
             };
+
             let is_urgent = self.publish(result);
+
             // In a large cluster, the rounds take at most half of the time.
-            let earliest = start + (start.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX);
-            let earliest =
-                (self.driver.as_ref()).map_or(earliest, |driver| earliest.max(driver.next_round()));
-            if !is_urgent {
-                let changed = images.wait_for(|image| Triggers::of(image) != triggers);
-                timeout_at(start + INTERVAL_MAX, changed.map(|image| image.map(drop)))
-                    .await
-                    .unwrap_or(Ok(()))?;
+            let mut earliest = start + (start.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX);
+            if let Some(driver) = &self.driver {
+                earliest = earliest.max(driver.next_round());
             }
+
+            // Without urgent work, the next round waits for a relevant change, or for the maximum
+            // interval.
+            if !is_urgent {
+                let changed = images
+                    .wait_for(|image| Triggers::of(image) != triggers)
+                    .map(|image| image.map(drop));
+                if let Ok(result) = timeout_at(start + INTERVAL_MAX, changed).await {
+                    result?;
+                }
+            }
+
             let is_done = images
                 .wait_for(|image| !is_needed(image, node_id))
                 .map(drop);
@@ -154,6 +183,7 @@ impl Task<'_> {
         lower: &BTreeSet<Registration>,
     ) -> Result<Option<Progress>, Failure> {
         let client = self.client(image).await?;
+
         self.is_ottla.retain(|broker, _| lower.contains(broker));
         for broker in lower {
             if self.is_ottla(&client, *broker).await? {
@@ -161,16 +191,19 @@ impl Task<'_> {
                 return Ok(None);
             }
         }
+
         let driver = self.driver.get_or_insert_with(|| {
             info!("balancer runs on this broker");
-            self.node
-                .activity
-                .set_balancer(Some(BalancerState::default()));
+            let state = BalancerState::default();
+            self.node.activity.set_balancer(Some(state));
             Driver::new(Role::Broker(self.node.config.node_id))
         });
-        Ok(Some(driver.step(&client).await?))
+
+        let progress = driver.step(&client).await?;
+        Ok(Some(progress))
     }
 
+    /// Returns whether a broker runs Ottla. Only Ottla answers the request for an activity report.
     async fn is_ottla(
         &mut self,
         client: &Client,
@@ -179,28 +212,31 @@ impl Task<'_> {
         if let Some(is_ottla) = self.is_ottla.get(&broker) {
             return Ok(*is_ottla);
         }
+
         // The request fails on a connection to a previous process, whose API versions the client
         // would otherwise use.
-        client.api_versions(Some(broker.0)).await?;
-        let is_ottla = match client
-            .activity(broker.0, &Query::default(), REQUEST_TIMEOUT)
-            .await
-        {
+        client.api_versions(Some(broker.broker_id)).await?;
+
+        let report = client
+            .activity(broker.broker_id, &Query::default(), REQUEST_TIMEOUT)
+            .await;
+        let is_ottla = match report {
             Err(ClientError::Api(_)) => true,
             report => report?.is_some(),
         };
+
         self.is_ottla.insert(broker, is_ottla);
         Ok(is_ottla)
     }
 
+    /// Returns the client, and connects it to the inter-broker listener of this node if necessary.
     async fn client(&mut self, image: &Image) -> Result<Arc<Client>, Failure> {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }
-        let (node_id, listener) = (
-            self.node.config.node_id,
-            &self.node.config.listeners.inter_broker,
-        );
+
+        let node_id = self.node.config.node_id;
+        let listener = &self.node.config.listeners.inter_broker;
         let failure = |why: &dyn ToString| Failure {
             message: format!(
                 "the broker cannot connect to listener {listener}: {}",
@@ -208,19 +244,23 @@ impl Task<'_> {
             ),
             is_temporary: false,
         };
+
+        let peers = self.peers.clone().map_err(|error| failure(&error))?;
         let peers = PeerSettings {
             client_id: CLIENT_ID.to_owned(),
-            ..self.peers.clone().map_err(|error| failure(&error))?
+            ..peers
         };
+
         let endpoint = image
             .brokers
             .get(&node_id)
-            .and_then(|broker| broker.endpoint(listener));
-        let endpoint = endpoint.ok_or_else(|| failure(&"it is not advertised"))?;
+            .and_then(|broker| broker.endpoint(listener))
+            .ok_or_else(|| failure(&"it is not advertised"))?;
         let address = Address {
             host: endpoint.host.clone(),
             port: endpoint.port,
         };
+
         let connector = Connector::Network(peers);
         let settings = ClientSettings::inside_broker(
             node_id,
@@ -229,31 +269,33 @@ impl Task<'_> {
             REQUEST_TIMEOUT,
             Duration::ZERO,
         );
-        Ok(self
-            .client
-            .insert(Arc::new(Client::connect(settings).await?))
-            .clone())
+        let client = Arc::new(Client::connect(settings).await?);
+
+        self.client = Some(client.clone());
+        Ok(client)
     }
 
     /// Stores the result of a step for the commands and the metrics. Returns whether the next step
     /// should follow soon.
     fn publish(&mut self, result: Result<Option<Progress>, Failure>) -> bool {
         let previous_error = self.last_error.take();
+
         match result {
             Ok(progress) => {
-                self.node
-                    .activity
-                    .set_balancer(progress.as_ref().map(state));
+                let state = progress.as_ref().map(balancer_state);
+                self.node.activity.set_balancer(state);
                 progress.is_some_and(|progress| !progress.is_settled || !progress.is_driving)
             }
             Err(failure) => {
                 if previous_error.as_ref() != Some(&failure.message) {
                     warn!(error = failure.message, "round of the balancer failed");
                 }
+
                 let mut state = self.node.activity.balancer().unwrap_or_default();
                 state.activity.error = Some(failure.message.clone());
                 self.node.activity.set_balancer(Some(state));
                 self.last_error = Some(failure.message);
+
                 failure.is_temporary
             }
         }
@@ -268,6 +310,7 @@ impl From<ClientError> for Failure {
             message =
                 format!("{why}. Grant the principal of the inter-broker listener: {PERMISSIONS}");
         }
+
         Self {
             message,
             is_temporary: error.is_temporary(),
@@ -275,20 +318,20 @@ impl From<ClientError> for Failure {
     }
 }
 
-fn state(progress: &Progress) -> BalancerState {
-    let (status, mut blocked_partitions) = (&progress.status, BTreeMap::new());
+/// Converts the result of a round to the state that the commands and the metrics show.
+fn balancer_state(progress: &Progress) -> BalancerState {
+    let status = &progress.status;
+    let own_moves = status.running.iter().filter(|running| running.is_own);
+
+    let mut blocked_partitions = BTreeMap::new();
     for blocked in &status.plan.blocked {
-        *blocked_partitions
-            .entry(blocked.reason.to_string())
-            .or_default() += blocked.partitions;
+        let reason = blocked.reason.to_string();
+        *blocked_partitions.entry(reason).or_default() += blocked.partitions;
     }
+
     BalancerState {
         activity: progress.activity(),
-        running_moves: status
-            .running
-            .iter()
-            .filter(|running| running.is_own)
-            .count(),
+        running_moves: own_moves.count(),
         planned_moves: status.plan.moves.len(),
         remaining_bytes: progress.remaining_bytes(),
         blocked_partitions,

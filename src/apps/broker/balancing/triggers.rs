@@ -2,16 +2,19 @@
 
 use std::sync::Arc;
 
+use ottla_base::TopicIdPartition;
 use ottla_config::balancer::{BalancerSettings, Directive, PREFIX, needs_confirmation};
 use ottla_metadata::Image;
 use ottla_metadata::image::{Broker, ConfigKind, ConfigResource, Partition};
 
+/// The cordon and the throttles that the balancer may set on a broker.
 const BROKER_KEYS: [&str; 4] = [
     "cordoned.log.dirs",
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
     "replica.alter.log.dirs.io.max.bytes.per.second",
 ];
+/// The throttles that the balancer may set on a topic.
 const TOPIC_KEYS: [&str; 2] = [
     "leader.replication.throttled.replicas",
     "follower.replication.throttled.replicas",
@@ -20,48 +23,70 @@ const TOPIC_KEYS: [&str; 2] = [
 /// Returns whether a config of the balancer needs rounds: a request, automation, or a change that
 /// it has to revert.
 pub fn has_work(image: &Image) -> bool {
-    let mut resources = image.configs.of_kind(ConfigKind::Broker);
-    resources.any(|(resource, configs)| {
-        let own = configs.range(PREFIX.to_owned()..);
-        let mut own = own.take_while(|(name, _)| name.starts_with(PREFIX));
-        own.any(
-            |(name, value)| match (Directive::parse(name), resource.parse()) {
-                // Only a running broker accepts changes of its configs.
-                (Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_)), id) => {
-                    id.is_ok_and(|id| image.active_broker(id).is_some())
-                }
-                (_, Ok(_))
-                | (
-                    Some(
-                        Directive::Paused
-                        | Directive::Maintenance(_)
-                        | Directive::Decommissioned(_),
-                    ),
-                    _,
-                ) => false,
-                // The driver deletes this directive once no key needs a confirmation.
-                (Some(Directive::Unconfirmed), _) => {
-                    !configs.keys().any(|name| needs_confirmation(name))
-                }
-                // The directive stays until the broker returns or loses the replica.
-                (Some(Directive::DirMove(moved, id)), _) => {
-                    let topic = image.topics.by_id(moved.topic_id);
-                    let partition = topic.and_then(|topic| topic.partitions.get(&moved.partition));
-                    image.active_broker(id).is_some()
-                        || partition.is_none_or(|one| !one.replicas.contains(&id))
-                }
-                (Some(_), _) => true,
-                (None, _) => !BalancerSettings::from_configs([(name.as_str(), value.as_str())])
-                    .auto
-                    .is_empty(),
-            },
-        )
-    })
+    for (resource, configs) in image.configs.of_kind(ConfigKind::Broker) {
+        // The cluster-wide defaults are the resource with an empty name.
+        let broker_id = resource.parse().ok();
+        let has_key_to_confirm = || configs.keys().any(|name| needs_confirmation(name));
+
+        let mut balancer_configs = configs
+            .range(PREFIX.to_owned()..)
+            .take_while(|(name, _)| name.starts_with(PREFIX));
+        if balancer_configs
+            .any(|(name, value)| is_work(image, broker_id, name, value, has_key_to_confirm))
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns whether one config of the balancer needs rounds. `broker_id` is the broker that has the
+/// config, or `None` if it is cluster-wide.
+fn is_work(
+    image: &Image,
+    broker_id: Option<i32>,
+    name: &str,
+    value: &str,
+    has_key_to_confirm: impl Fn() -> bool,
+) -> bool {
+    let is_active = |id: i32| image.active_broker(id).is_some();
+
+    match Directive::parse(name) {
+        // Only a running broker accepts changes of its configs.
+        Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_)) => {
+            broker_id.is_some_and(is_active)
+        }
+
+        // All other configs count only if they are cluster-wide.
+        _ if broker_id.is_some() => false,
+
+        Some(Directive::Paused | Directive::Maintenance(_) | Directive::Decommissioned(_)) => false,
+
+        // The driver deletes this directive once no key needs a confirmation.
+        Some(Directive::Unconfirmed) => !has_key_to_confirm(),
+
+        // The directive stays until the broker returns or loses the replica.
+        Some(Directive::DirMove(moved, id)) => {
+            let topic = image.topics.by_id(moved.topic_id);
+            let partition = topic.and_then(|topic| topic.partitions.get(&moved.partition));
+            let has_replica = partition.is_some_and(|state| state.replicas.contains(&id));
+            is_active(id) || !has_replica
+        }
+
+        Some(_) => true,
+
+        // The config is a setting. Only one that enables automation is work.
+        None => {
+            let settings = BalancerSettings::from_configs([(name, value)]);
+            !settings.auto.is_empty()
+        }
+    }
 }
 
 /// The metadata whose change starts a round before its time.
 #[derive(PartialEq)]
 pub struct Triggers {
+    /// The cluster-wide configs of the balancer.
     configs: Vec<(String, String)>,
     brokers: Vec<Arc<Broker>>,
     /// The partitions that the balancer moves.
@@ -73,42 +98,54 @@ pub struct Triggers {
 
 impl Triggers {
     pub fn of(image: &Image) -> Self {
-        let configs = image.configs.get(&ConfigResource::cluster_default()).iter();
-        let configs = configs.filter(|(name, _)| name.starts_with(PREFIX));
-        let configs: Vec<_> = configs
+        let configs: Vec<_> = image
+            .configs
+            .get(&ConfigResource::cluster_default())
+            .iter()
+            .filter(|(name, _)| name.starts_with(PREFIX))
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
-        let (mut moving, mut throttles) = (Vec::new(), Vec::new());
+
+        let mut throttles = Vec::new();
         let mut watch = |resource: ConfigResource, keys: &[&str]| {
-            let value = |key: &&str| image.configs.value(&resource, key).map(str::to_owned);
-            throttles.extend(keys.iter().map(value));
+            for key in keys {
+                throttles.push(image.configs.value(&resource, key).map(str::to_owned));
+            }
         };
-        image
-            .brokers
-            .keys()
-            .for_each(|id| watch(ConfigResource::broker(*id), &BROKER_KEYS));
-        let moved = configs.iter().filter_map(|(name, _)| {
-            let moved = match Directive::parse(name)? {
-                Directive::Move(directive) => directive.partition,
-                Directive::DirMove(partition, _) => partition,
-                _ => return None,
+        for id in image.brokers.keys() {
+            watch(ConfigResource::broker(*id), &BROKER_KEYS);
+        }
+
+        let mut moving = Vec::new();
+        let mut previous_topic_id = None;
+        for moved in configs.iter().filter_map(|(name, _)| moved_partition(name)) {
+            let Some(topic) = image.topics.by_id(moved.topic_id) else {
+                continue;
             };
-            Some((image.topics.by_id(moved.topic_id)?, moved.partition))
-        });
-        let mut previous = None;
-        for (topic, index) in moved {
-            moving.extend(topic.partitions.get(&index).cloned());
-            // The directives are sorted by topic.
-            if previous.replace(topic.id) != Some(topic.id) {
+            moving.extend(topic.partitions.get(&moved.partition).cloned());
+
+            // The directives are sorted by topic, so this watches each topic once.
+            if previous_topic_id != Some(topic.id) {
                 watch(ConfigResource::topic(&*topic.name), &TOPIC_KEYS);
+                previous_topic_id = Some(topic.id);
             }
         }
+
         Self {
+            configs,
+            brokers: image.brokers.values().cloned().collect(),
             moving,
             throttles,
-            brokers: image.brokers.values().cloned().collect(),
-            configs,
         }
+    }
+}
+
+/// Returns the partition that a config moves to other brokers or to another log directory.
+fn moved_partition(config_name: &str) -> Option<TopicIdPartition> {
+    match Directive::parse(config_name)? {
+        Directive::Move(directive) => Some(directive.partition),
+        Directive::DirMove(partition, _) => Some(partition),
+        _ => None,
     }
 }
 
@@ -122,13 +159,11 @@ mod tests {
     #[test]
     fn the_deletion_of_a_throttle_starts_a_round() {
         let mut image = Image::empty();
+        let registration = RegisterBrokerRecord::default().into();
         image
-            .apply(
-                &RegisterBrokerRecord::default().into(),
-                0,
-                &mut Delta::default(),
-            )
+            .apply(&registration, 0, &mut Delta::default())
             .unwrap();
+
         let mut set_rate = |value: Option<&str>| {
             let record = ConfigRecord {
                 resource_type: ConfigKind::Broker.code(),
@@ -141,6 +176,7 @@ mod tests {
                 .unwrap();
             Triggers::of(&image)
         };
+
         assert!(set_rate(Some("5")) != set_rate(None));
     }
 
@@ -159,8 +195,10 @@ mod tests {
                 .unwrap();
             has_work(&image)
         };
+
         assert!(!has_work(&Image::empty()));
         assert!(has_work_with("", "drain.4", "true") && has_work_with("", "auto", "disks"));
+
         for (name, value) in [
             ("auto", ""),
             ("paused", "true"),
@@ -170,6 +208,7 @@ mod tests {
         ] {
             assert!(!has_work_with("", name, value), "{name}");
         }
+
         assert!(
             !has_work_with("4", "owns.cordon.2a", "true"),
             "broker 4 is not registered"
