@@ -33,14 +33,12 @@ impl Banner<'_> {
             self.config.node_id,
             self.cluster_id
         )];
-        lines.extend(
-            self.config
-                .listeners
-                .all
-                .iter()
-                .filter_map(|at| self.listener(at)),
-        );
-        lines.extend(self.console());
+
+        for listener in &self.config.listeners.all {
+            lines.extend(self.listener_line(listener));
+        }
+        lines.extend(self.console_line());
+
         let dirs: Vec<String> = self
             .config
             .log_dirs
@@ -51,6 +49,7 @@ impl Banner<'_> {
         if let Ok(Some(tiered)) = TieredSettings::of(self.config) {
             lines.push(line("tiered in", &tiered.to_string()));
         }
+
         if cfg!(debug_assertions) {
             lines.push(line(
                 "note",
@@ -64,39 +63,46 @@ impl Banner<'_> {
                 "Ctrl-C, or SIGTERM: everything is flushed first",
             ));
         }
+
         lines.join("\n")
     }
 
-    fn listener(&self, listener: &Listener) -> Option<String> {
+    /// Returns `None` if the listener has no bound address.
+    fn listener_line(&self, listener: &Listener) -> Option<String> {
+        let addresses: Vec<String> = self
+            .bound
+            .iter()
+            .filter(|(name, _)| *name == listener.name)
+            .map(|(_, address)| address.to_string())
+            .collect();
+        if addresses.is_empty() {
+            return None;
+        }
+
         let role = if listener.is_controller {
             "controller"
         } else {
             "clients"
         };
-        let own = self.bound.iter().filter(|(name, _)| *name == listener.name);
-        let addresses: Vec<String> = own.map(|(_, at)| at.to_string()).collect();
-        let advertised = listener.advertised.as_ref();
-        let advertised = advertised.map_or(String::new(), |at| format!(", known as {at}"));
+        let advertised = match &listener.advertised {
+            Some(address) => format!(", known as {address}"),
+            None => String::new(),
+        };
         let text = format!(
             "{} on {} ({}{advertised})",
             listener.name,
             addresses.join(" and "),
             listener.protocol.name()
         );
-        (!addresses.is_empty()).then(|| line(role, &text))
+
+        Some(line(role, &text))
     }
 
-    fn console(&self) -> Option<String> {
-        let Some(at) = self.console.first() else {
-            let is_left_off =
-                !self.config.is_set(CONSOLE.name()) && self.config.get(CONSOLE).is_empty();
-            return is_left_off.then(|| {
-                line(
-                    "console",
-                    &format!("off; {CONSOLE}=localhost:9644 turns it on"),
-                )
-            });
+    fn console_line(&self) -> Option<String> {
+        let Some(address) = self.console.first() else {
+            return self.console_off_line();
         };
+
         let settings = ConsoleSettings::of(self.config);
         let scheme = if settings.tls_listener.is_some() {
             "https"
@@ -104,14 +110,27 @@ impl Banner<'_> {
             "http"
         };
         if !self.has_hints {
-            return Some(line("console", &format!("{scheme} on {at}")));
+            return Some(line("console", &format!("{scheme} on {address}")));
         }
-        let url = format!("{scheme}://{}", local_name(at));
+
+        let url = format!("{scheme}://{}", local_name(address));
         let text = if settings.principal.is_some() && !settings.is_principal_configured {
             format!("{url} for browsers, {url}/metrics for Prometheus")
         } else {
             url
         };
+        Some(line("console", &text))
+    }
+
+    /// Explains how to enable the console, if it is off only by default.
+    fn console_off_line(&self) -> Option<String> {
+        let is_off_by_default =
+            !self.config.is_set(CONSOLE.name()) && self.config.get(CONSOLE).is_empty();
+        if !is_off_by_default {
+            return None;
+        }
+
+        let text = format!("off; {CONSOLE}=localhost:9644 turns it on");
         Some(line("console", &text))
     }
 
@@ -122,23 +141,25 @@ impl Banner<'_> {
             .config
             .raw_value("authorizer.class.name")
             .is_some_and(|class| !class.is_empty());
-        let Some(server) = self
-            .plain_server()
-            .filter(|_| !self.has_topics && !has_authorizer)
-        else {
+        if self.has_topics || has_authorizer {
+            return Vec::new();
+        }
+        let Some(server) = self.plain_server() else {
             return Vec::new();
         };
+
         let option = if server == DEFAULT_SERVER {
             String::new()
         } else {
             format!(" -b {server}")
         };
-        let commands = ["topic create hello", "produce hello world", "consume hello"];
-        let command = |(index, command)| {
-            let label = if index == 0 { "try" } else { "" };
-            line(label, &format!("ottla {command}{option}"))
-        };
-        commands.into_iter().enumerate().map(command).collect()
+        let command = |label: &str, command: &str| line(label, &format!("ottla {command}{option}"));
+
+        vec![
+            command("try", "topic create hello"),
+            command("", "produce hello world"),
+            command("", "consume hello"),
+        ]
     }
 
     /// The address at which a client on this machine reaches a listener without TLS and login.
@@ -149,8 +170,9 @@ impl Banner<'_> {
         if let Some(advertised) = &listener.advertised {
             return Some(advertised.to_string());
         }
-        let (_, at) = self.bound.iter().find(|(name, _)| *name == listener.name)?;
-        Some(local_name(at))
+
+        let (_, address) = self.bound.iter().find(|(name, _)| *name == listener.name)?;
+        Some(local_name(address))
     }
 }
 
@@ -158,11 +180,12 @@ fn line(label: &str, text: &str) -> String {
     format!("  {label:<11}{text}")
 }
 
-fn local_name(at: &SocketAddr) -> String {
-    if at.ip().is_loopback() || at.ip().is_unspecified() {
-        format!("localhost:{}", at.port())
+/// Formats a bound address for a client on this machine.
+fn local_name(address: &SocketAddr) -> String {
+    if address.ip().is_loopback() || address.ip().is_unspecified() {
+        format!("localhost:{}", address.port())
     } else {
-        at.to_string()
+        address.to_string()
     }
 }
 
@@ -182,6 +205,7 @@ mod tests {
         let own = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let overrides: Vec<_> = settings.iter().map(own).collect();
         let config = config::load(None, &overrides).expect("a configuration");
+
         let at = |text: &str| text.parse().expect("an address");
         let banner = Banner {
             config: &config,
@@ -202,6 +226,7 @@ mod tests {
     fn a_new_node_names_addresses_and_first_commands() {
         let console = "127.0.0.1:9644".parse().expect("an address");
         let text = text(&[("log.dirs", "/var/lib/ottla")], &[console], false);
+
         for line in [
             "console    http://localhost:9644 for browsers",
             "clients    PLAINTEXT on 127.0.0.1:9092 and [::1]:9092 (PLAINTEXT)",
@@ -218,6 +243,7 @@ mod tests {
             !text(&[], &[], true).contains("topic create"),
             "there are topics"
         );
+
         let secured = [
             (
                 "listeners",

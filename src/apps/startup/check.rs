@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use nix::unistd::{AccessFlags, access};
 use ottla_broker::{Listening, Preflight};
-use ottla_config::{Address, BrokerConfig, ClientConfig, Listener, Settings as _, keys};
+use ottla_config::{
+    Address, BrokerConfig, ClientConfig, Listener, Settings as _, StartError, keys,
+};
 use ottla_kraft::format::meta_copy;
 use ottla_monitoring::metrics::Catalog;
 use ottla_offline::config;
@@ -50,16 +52,21 @@ pub fn run(Check { node, queries }: &Check) -> ExitCode {
         Findings::of_queries(node, queries)
     };
     println!("{}", findings.lines.join("\n"));
-    match (findings.problems, findings.warnings) {
-        (1.., _) if !queries.is_empty() => return ExitCode::FAILURE,
-        (0, 0) => println!("no problems found"),
-        (0, _) => println!("the node can start, but check the warnings about its security"),
-        (problems, _) => {
+
+    let problems = findings.problems;
+    if problems > 0 {
+        if queries.is_empty() {
             println!(
                 "{problems} of these prevent a start or make the node or its metrics unreachable"
             );
-            return ExitCode::FAILURE;
         }
+        return ExitCode::FAILURE;
+    }
+
+    if findings.warnings > 0 {
+        println!("the node can start, but check the warnings about its security");
+    } else {
+        println!("no problems found");
     }
     ExitCode::SUCCESS
 }
@@ -72,56 +79,67 @@ pub fn runtime() -> std::io::Result<Runtime> {
 }
 
 impl Findings {
+    /// Checks the node that `arguments` describe.
     fn of(arguments: &Serve) -> Self {
         let mut findings = Self::default();
         let container = arguments.container();
+
         match (arguments.load(&container), runtime()) {
             (Ok(config), Ok(runtime)) => {
                 let source = arguments.source(&config, &container);
                 findings.add_node(&Arc::new(config), source, &runtime);
             }
-            (Err(error), _) => error
-                .problems
-                .iter()
-                .for_each(|problem| findings.problem(problem)),
+            (Err(error), _) => findings.add_start_error(&error),
             (_, Err(error)) => findings.problem(format!("failed to start threads: {error}")),
         }
+
         findings
     }
 
+    /// Checks the queries in `files` against the metrics that the node would have.
     fn of_queries(arguments: &Serve, files: &[PathBuf]) -> Self {
         let mut findings = Self::default();
         let loaded = match metrics_of_zookeeper_broker(arguments) {
             Some(settings) => config::load(None, &settings),
             None => arguments.load(&arguments.container()),
         };
+
         match loaded {
             Ok(config) => findings.add_metrics(&config, files),
-            Err(error) => error
-                .problems
-                .iter()
-                .for_each(|problem| findings.problem(problem)),
+            Err(error) => findings.add_start_error(&error),
         }
+
         findings
+    }
+
+    fn add_start_error(&mut self, error: &StartError) {
+        for problem in &error.problems {
+            self.problem(problem);
+        }
     }
 
     /// Checks the rules of the JMX exporter, and the queries in `files`.
     fn add_metrics(&mut self, config: &BrokerConfig, files: &[PathBuf]) {
-        let rules = match config.get(keys::OTTLA_METRICS_EXPORTER_FILE) {
-            path if !path.is_empty() => format!(
-                "{path} with version {}.x of the JMX exporter",
-                config.get(keys::OTTLA_METRICS_EXPORTER_VERSION)
-            ),
-            _ if files.is_empty() => return,
-            _ => format!(
-                "ottla.metrics.names={}, because no file of the JMX exporter is configured",
-                config.get(keys::OTTLA_METRICS_NAMES)
-            ),
+        let exporter_file = config.get(keys::OTTLA_METRICS_EXPORTER_FILE);
+        if exporter_file.is_empty() && files.is_empty() {
+            return;
+        }
+
+        let rules = if exporter_file.is_empty() {
+            let names = config.get(keys::OTTLA_METRICS_NAMES);
+            format!(
+                "ottla.metrics.names={names}, because no file of the JMX exporter is configured"
+            )
+        } else {
+            let version = config.get(keys::OTTLA_METRICS_EXPORTER_VERSION);
+            format!("{exporter_file} with version {version}.x of the JMX exporter")
         };
+
         let catalog = match Catalog::of(config) {
             Ok(catalog) => catalog,
             Err(error) => return self.problem(error.to_string()),
         };
+
         self.good(format!("the metrics have the names of {rules}"));
         for file in files {
             self.add_queries(&catalog, file);
@@ -134,10 +152,13 @@ impl Findings {
             Ok(report) => report,
             Err(error) => return self.problem(format!("{shown}: {error}")),
         };
-        let (checked, with_data) = (report.checked, report.checked - report.without_data.len());
+
+        let checked = report.checked;
+        let with_data = checked - report.without_data.len();
         self.note(format!(
             "{shown}: {with_data} of {checked} queries for Kafka nodes have all of their metrics"
         ));
+
         for (title, selectors) in report.without_data {
             self.problem(format!(
                 "{title}: no data for {} ({shown})",
@@ -174,12 +195,57 @@ impl Findings {
         }
     }
 
+    /// Runs all checks that need a valid configuration.
     fn add_node(
         &mut self,
         config: &Arc<BrokerConfig>,
         source: ConfigSource<'_>,
         runtime: &Runtime,
     ) {
+        self.add_configuration(config);
+        self.add_metrics(config, &[]);
+
+        let preflight = runtime.block_on(Preflight::run(config));
+        let directories = config::directories(config);
+        match plan_format(config, source) {
+            Ok(Some(_)) => {
+                self.note("the log directories are not formatted; the first start formats them")
+            }
+            Ok(None) if preflight.refusals.is_empty() => {
+                for directory in &directories {
+                    // The preflight reports the others, with the command that repairs them.
+                    if meta_copy::check(config, directory).is_ok() {
+                        self.add_directory(directory);
+                    }
+                }
+            }
+            Ok(None) => {}
+            Err(error) => self.problem(error.to_string()),
+        }
+        for directory in &directories {
+            self.add_access(directory);
+        }
+        self.add_preflight(preflight);
+
+        if let Some(process) = directories
+            .iter()
+            .find_map(|directory| lock_holder(directory))
+        {
+            self.good(format!("the node is running: {process}"));
+            for listener in &config.listeners.all {
+                self.add_listener(listener);
+            }
+        } else {
+            self.good("the node is not running");
+            match runtime.block_on(Listening::bind(config)) {
+                Ok(_) => self.good("the ports of all listeners are free"),
+                Err(error) => self.problem(explain(error).to_string()),
+            }
+        }
+    }
+
+    /// Reports the roles of the node, and the notices that its start would log.
+    fn add_configuration(&mut self, config: &BrokerConfig) {
         let roles = match (config.is_broker, config.is_controller) {
             (true, true) => "broker and controller",
             (true, false) => "broker",
@@ -189,6 +255,7 @@ impl Findings {
             "the configuration is valid: node {}, {roles}",
             config.node_id
         ));
+
         for notice in config.notices() {
             if config.security_warnings().contains(notice) {
                 self.warning(notice);
@@ -196,59 +263,26 @@ impl Findings {
                 self.note(notice);
             }
         }
-        config
-            .ignored_settings_note()
-            .into_iter()
-            .for_each(|note| self.note(note));
-        self.add_metrics(config, &[]);
-        let preflight = runtime.block_on(Preflight::run(config));
-        let directories = config::directories(config);
-        match plan_format(config, source) {
-            Ok(Some(_)) => {
-                self.note("the log directories are not formatted; the first start formats them")
-            }
-            Ok(None) if preflight.refusals.is_empty() => {
-                // The preflight reports the others, with the command that repairs them.
-                let intact = directories
-                    .iter()
-                    .filter(|dir| meta_copy::check(config, dir).is_ok());
-                intact.for_each(|dir| self.add_directory(dir));
-            }
-            Ok(None) => {}
-            Err(error) => self.problem(error.to_string()),
+        if let Some(note) = config.ignored_settings_note() {
+            self.note(note);
         }
-        directories.iter().for_each(|dir| self.add_access(dir));
+    }
+
+    fn add_preflight(&mut self, preflight: Preflight) {
         for refusal in preflight.refusals {
             self.problem(explain(refusal).to_string());
         }
-        preflight
-            .problems
-            .iter()
-            .for_each(|problem| self.problem(&problem.message));
-        preflight
-            .warnings
-            .iter()
-            .for_each(|warning| self.warning(warning));
-        preflight.notes.iter().for_each(|note| self.note(note));
-        preflight
-            .confirmations
-            .iter()
-            .for_each(|text| self.good(text));
-        if let Some(process) = directories
-            .iter()
-            .find_map(|directory| lock_holder(directory))
-        {
-            self.good(format!("the node is running: {process}"));
-            return config
-                .listeners
-                .all
-                .iter()
-                .for_each(|listener| self.add_listener(listener));
+        for problem in preflight.problems {
+            self.problem(problem.message);
         }
-        self.good("the node is not running");
-        match runtime.block_on(Listening::bind(config)) {
-            Ok(_) => self.good("the ports of all listeners are free"),
-            Err(error) => self.problem(explain(error).to_string()),
+        for warning in preflight.warnings {
+            self.warning(warning);
+        }
+        for note in preflight.notes {
+            self.note(note);
+        }
+        for confirmation in preflight.confirmations {
+            self.good(confirmation);
         }
     }
 
@@ -259,17 +293,17 @@ impl Findings {
             .ancestors()
             .find(|path| path.exists())
             .unwrap_or(Path::new("."));
+        let needed = AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK;
+
         if existing.is_dir()
-            && let Err(errno) = access(
-                existing,
-                AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK,
-            )
+            && let Err(errno) = access(existing, needed)
         {
             let why = explain(std::io::Error::from(errno));
             self.problem(format!("cannot write to {}: {why}", existing.display()));
         }
     }
 
+    /// Reports the owner of a formatted directory, and how the node has left it.
     fn add_directory(&mut self, directory: &Path) {
         let shown = directory.display();
         let identity = match MetaProperties::read(directory) {
@@ -277,6 +311,7 @@ impl Findings {
             Ok(None) => return self.problem(format!("{shown} is not formatted")),
             Err(error) => return self.problem(error.to_string()),
         };
+
         let state = if lock_holder(directory).is_some() {
             "in use"
         } else if was_closed_cleanly(directory) {
@@ -286,6 +321,7 @@ impl Findings {
         } else {
             "not closed cleanly, the next start checks the newest segments"
         };
+
         self.good(format!(
             "{shown}: node {} of cluster {}, {state}",
             identity.node_id, identity.cluster_id
@@ -294,21 +330,23 @@ impl Findings {
 
     /// Checks that a listener of a running node is reachable at its advertised address.
     fn add_listener(&mut self, listener: &Listener) {
-        let own = Address {
+        let name = &listener.name;
+        let local = Address {
             host: config::local_host(&listener.host).to_owned(),
             port: listener.port,
         };
-        let name = &listener.name;
-        match accepts(&own) {
-            Err(error) => return self.problem(format!("{name}: {own} does not respond: {error}")),
-            Ok(()) => self.good(format!("{name}: {own} accepts connections")),
+
+        match try_connect(&local) {
+            Ok(()) => self.good(format!("{name}: {local} accepts connections")),
+            Err(error) => {
+                return self.problem(format!("{name}: {local} does not respond: {error}"));
+            }
         }
-        if let Some(advertised) = listener
-            .advertised
-            .as_ref()
-            .filter(|advertised| **advertised != own)
+
+        if let Some(advertised) = &listener.advertised
+            && *advertised != local
         {
-            match accepts(advertised) {
+            match try_connect(advertised) {
                 Ok(()) => self.good(format!(
                     "{name}: the advertised address {advertised} accepts connections"
                 )),
@@ -327,6 +365,7 @@ fn metrics_of_zookeeper_broker(arguments: &Serve) -> Option<Vec<(String, String)
     let environment = |name: &str| std::env::var(name).ok();
     let old =
         ClientConfig::load(Some(arguments.file()?), arguments.overrides(), &environment).ok()?;
+
     if old.get("zookeeper.connect").is_none() || old.get("process.roles").is_some() {
         return None;
     }
@@ -354,15 +393,16 @@ fn has_no_segments(directory: &Path) -> bool {
     !files.any(|file| file.extension().is_some_and(|extension| extension == "log"))
 }
 
-fn accepts(address: &Address) -> std::io::Result<()> {
-    let mut last = std::io::Error::from(std::io::ErrorKind::AddrNotAvailable);
+/// Succeeds if one of the IP addresses of the host accepts a connection.
+fn try_connect(address: &Address) -> std::io::Result<()> {
+    let mut last_error = std::io::Error::from(std::io::ErrorKind::AddrNotAvailable);
     for address in (address.host.as_str(), address.port).to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, CONNECT_WAIT_MAX) {
             Ok(_) => return Ok(()),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 #[cfg(test)]
@@ -376,6 +416,7 @@ mod tests {
         std::fs::create_dir(&partition).expect("created");
         let text = "version=1\nnode.id=7\ncluster.id=abc\n";
         std::fs::write(root.path().join("meta.properties"), text).expect("written");
+
         for (file, state) in [
             ("00000000000000000000-0000000000.checkpoint", "not used yet"),
             ("00000000000000000000.log", "not closed cleanly"),

@@ -21,6 +21,8 @@ const HOST: &str = "KUBERNETES_SERVICE_HOST";
 /// The network of a new pod may not work at once.
 const ATTEMPTS: u32 = 10;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The only client error of HTTP that is retried.
+const TOO_MANY_REQUESTS: u16 = 429;
 
 pub fn is_pod() -> bool {
     std::env::var_os(HOST).is_some()
@@ -28,10 +30,10 @@ pub fn is_pod() -> bool {
 
 /// Makes `kubectl describe` show why the container has ended. Does nothing outside of a pod.
 pub fn write_termination_message(message: &str) {
-    if let Ok(mut file) = std::fs::File::options()
+    let opened = std::fs::File::options()
         .write(true)
-        .open("/dev/termination-log")
-    {
+        .open("/dev/termination-log");
+    if let Ok(mut file) = opened {
         let _ = file.write_all(message.as_bytes());
     }
 }
@@ -39,52 +41,87 @@ pub fn write_termination_message(message: &str) {
 /// Returns the entries of a Secret or a ConfigMap, or the labels of a node. `path` is
 /// `[NAMESPACE/]NAME`. Blocks.
 pub fn read(kind: KubernetesObject, path: &str) -> Result<BTreeMap<String, String>, String> {
-    // The caller may be a thread of a runtime.
-    let entries = std::thread::scope(|scope| scope.spawn(|| entries(kind, path)).join());
-    let entries = entries.unwrap_or_else(|_| Err(anyhow!("the request panicked")));
-    entries.map_err(|error| format!("{error:#}"))
+    // The caller may be a thread of a runtime, on which `block_on` would panic.
+    let joined = std::thread::scope(|scope| scope.spawn(|| entries(kind, path)).join());
+    match joined {
+        Ok(entries) => entries.map_err(|error| format!("{error:#}")),
+        Err(_) => Err("the request panicked".to_owned()),
+    }
 }
 
 fn entries(kind: KubernetesObject, path: &str) -> Result<BTreeMap<String, String>> {
-    let namespaced = |resource| -> Result<_> {
-        Ok(match path.split_once('/') {
-            Some((namespace, name)) => format!("namespaces/{namespace}/{resource}/{name}"),
-            None => format!(
-                "namespaces/{}/{resource}/{path}",
-                account_file("namespace")?
-            ),
-        })
-    };
     let (url, field) = match kind {
-        KubernetesObject::Secret => (namespaced("secrets")?, "/data"),
-        KubernetesObject::ConfigMap => (namespaced("configmaps")?, "/data"),
+        KubernetesObject::Secret => (namespaced_url("secrets", path)?, "/data"),
+        KubernetesObject::ConfigMap => (namespaced_url("configmaps", path)?, "/data"),
         KubernetesObject::Node => (format!("nodes/{path}"), "/metadata/labels"),
     };
     let object = get(&url)?;
-    let entries = object
-        .pointer(field)
-        .and_then(Value::as_object)
-        .into_iter()
-        .flatten();
-    // A Secret may also have binary entries, which cannot be the value of a setting.
-    let text = |value: &Value| match kind {
-        KubernetesObject::Secret => String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok(),
-        _ => value.as_str().map(str::to_owned),
+
+    let Some(fields) = object.pointer(field).and_then(Value::as_object) else {
+        return Ok(BTreeMap::new());
     };
-    Ok(entries
-        .filter_map(|(key, value)| Some((key.clone(), text(value)?)))
-        .collect())
+    let entries = fields
+        .iter()
+        .filter_map(|(key, value)| Some((key.clone(), entry_text(kind, value)?)));
+    Ok(entries.collect())
 }
 
+/// Returns the relative URL of the object `[NAMESPACE/]NAME`. The default is the namespace of the
+/// pod.
+fn namespaced_url(resource: &str, path: &str) -> Result<String> {
+    if let Some((namespace, name)) = path.split_once('/') {
+        return Ok(format!("namespaces/{namespace}/{resource}/{name}"));
+    }
+
+    let namespace = account_file("namespace")?;
+    Ok(format!("namespaces/{namespace}/{resource}/{path}"))
+}
+
+/// Returns `None` for the binary entries of a Secret, which cannot be the value of a setting.
+fn entry_text(kind: KubernetesObject, value: &Value) -> Option<String> {
+    let text = value.as_str()?;
+    match kind {
+        KubernetesObject::Secret => String::from_utf8(STANDARD.decode(text).ok()?).ok(),
+        _ => Some(text.to_owned()),
+    }
+}
+
+/// Requests an object from the Kubernetes API, and retries while the API is unavailable. Blocks.
 fn get(path: &str) -> Result<Value> {
-    let host = std::env::var(HOST).context("this process does not run in a pod")?;
-    let host = if host.contains(':') {
-        format!("[{host}]")
-    } else {
-        host
-    };
-    let port = std::env::var("KUBERNETES_SERVICE_PORT").unwrap_or_else(|_| "443".to_owned());
+    let location = api_location()?;
     let authorization = format!("Bearer {}", account_file("token")?);
+    let client = HttpClient::open(HOST, location)?;
+    let runtime = super::check::runtime()?;
+
+    let mut attempt = 1;
+    loop {
+        match runtime.block_on(client.get_below(path, Some(&authorization))) {
+            Ok(body) => return Ok(serde_json::from_slice(&body)?),
+            Err(HttpError::Status(status))
+                if status.is_client_error() && status != TOO_MANY_REQUESTS =>
+            {
+                return Err(anyhow!(
+                    "the Kubernetes API answers {status} for {path}. The service account of the \
+                     pod needs the verb get on it"
+                ));
+            }
+            Err(error) if attempt == ATTEMPTS => {
+                return Err(error).context("the Kubernetes API is not available");
+            }
+            Err(_) => attempt += 1,
+        }
+
+        std::thread::sleep(RETRY_BACKOFF);
+    }
+}
+
+/// Returns the URL of the Kubernetes API, and the TLS settings that trust its certificate.
+fn api_location() -> Result<WebLocation> {
+    let host = std::env::var(HOST).context("this process does not run in a pod")?;
+    let is_ipv6 = host.contains(':');
+    let host = if is_ipv6 { format!("[{host}]") } else { host };
+    let port = std::env::var("KUBERNETES_SERVICE_PORT").unwrap_or_else(|_| "443".to_owned());
+
     let tls = TlsClientSettings {
         keystore: None,
         key_password: None,
@@ -96,32 +133,16 @@ fn get(path: &str) -> Result<Value> {
         cipher_suites: Vec::new(),
         checks_names: true,
     };
-    let location = WebLocation {
+
+    Ok(WebLocation {
         url: format!("https://{host}:{port}/api/v1"),
         tls: Some(Box::new(tls)),
         connect_ms_max: None,
         read_ms_max: None,
-    };
-    let (client, runtime) = (HttpClient::open(HOST, location)?, super::check::runtime()?);
-    let mut attempt = 1;
-    loop {
-        match runtime.block_on(client.get_below(path, Some(&authorization))) {
-            Ok(body) => return Ok(serde_json::from_slice(&body)?),
-            Err(HttpError::Status(status)) if status.is_client_error() && status != 429 => {
-                return Err(anyhow!(
-                    "the Kubernetes API answers {status} for {path}. The service account of the \
-                     pod needs the verb get on it"
-                ));
-            }
-            Err(error) if attempt == ATTEMPTS => {
-                return Err(error).context("the Kubernetes API is not available");
-            }
-            Err(_) => attempt += 1,
-        }
-        std::thread::sleep(RETRY_BACKOFF);
-    }
+    })
 }
 
+/// Reads a file of the pod's service account.
 fn account_file(name: &str) -> Result<String> {
     let path = Path::new(SERVICE_ACCOUNT).join(name);
     let text = std::fs::read_to_string(&path)

@@ -2,7 +2,7 @@
 //! and layouts are ignored.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs, thread};
 
@@ -14,67 +14,89 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Applies the levels of the file now and after each change, unless a variable sets the log filter.
 pub(super) fn follow(path: PathBuf) {
-    if env::var_os("OTTLA_LOG")
-        .or(env::var_os("RUST_LOG"))
-        .is_some()
-    {
+    if env::var_os("OTTLA_LOG").is_some() || env::var_os("RUST_LOG").is_some() {
         return;
     }
-    let mut applied = String::new();
-    let mut apply = move || {
-        let Some(text) = fs::read_to_string(&path)
-            .ok()
-            .filter(|text| *text != applied)
-        else {
-            return;
-        };
-        match properties::parse(&text) {
-            Ok(entries) => {
-                let entries = entries.into_iter().map(|entry| (entry.key, entry.value));
-                let ignored = loggers::replace(&levels(&entries.collect()));
-                info!(path = %path.display(), ?ignored, "applied the log levels");
-            }
-            Err(error) => warn!(path = %path.display(), %error, "ignored the log levels"),
-        }
-        applied = text;
-    };
-    apply();
+
+    let mut applied_text = String::new();
+    apply_if_changed(&path, &mut applied_text);
+
     let watch = move || {
         loop {
             thread::sleep(CHECK_INTERVAL);
-            apply();
+            apply_if_changed(&path, &mut applied_text);
         }
     };
-    if let Err(error) = thread::Builder::new()
+    let spawned = thread::Builder::new()
         .name("log-levels".to_owned())
-        .spawn(watch)
-    {
+        .spawn(watch);
+    if let Err(error) = spawned {
         warn!(%error, "failed to watch the log levels");
     }
 }
 
+/// Applies the levels of the file, unless it is unreadable or still contains `applied_text`.
+fn apply_if_changed(path: &Path, applied_text: &mut String) {
+    let Ok(text) = fs::read_to_string(path) else {
+        return;
+    };
+    if text == *applied_text {
+        return;
+    }
+
+    match properties::parse(&text) {
+        Ok(entries) => {
+            let entries = entries
+                .into_iter()
+                .map(|entry| (entry.key, entry.value))
+                .collect();
+            let ignored = loggers::replace(&levels(&entries));
+            info!(path = %path.display(), ?ignored, "applied the log levels");
+        }
+        Err(error) => warn!(path = %path.display(), %error, "ignored the log levels"),
+    }
+
+    // An invalid file is also remembered, so that it causes only one warning.
+    *applied_text = text;
+}
+
 /// Returns the names of the loggers with their levels.
 fn levels(entries: &BTreeMap<String, String>) -> Vec<(&str, &str)> {
-    let level = |logger: &str| {
-        // The short form is `rootLogger = LEVEL, APPENDER`.
-        let text = entries
-            .get(&format!("{logger}.level"))
-            .or(entries.get(logger))?;
-        let text = text.split(',').next()?.trim();
-        let property = text
-            .strip_prefix("${")
-            .and_then(|rest| rest.strip_suffix('}'));
-        let value = property.and_then(|name| entries.get(&format!("property.{name}")));
-        Some(value.map_or(text, |value| value.trim()))
-    };
-    let named = entries.iter().filter_map(|(key, name)| {
-        let logger = key
-            .strip_suffix(".name")
-            .filter(|key| key.starts_with("logger."))?;
-        Some((name.trim(), level(logger)?))
-    });
-    let root = level("rootLogger").map(|level| (loggers::ROOT, level));
-    named.chain(root).collect()
+    let mut levels = Vec::new();
+
+    // A logger has the entries `logger.ID.name` and `logger.ID.level`.
+    for (key, name) in entries {
+        if let Some(logger) = key.strip_suffix(".name")
+            && logger.starts_with("logger.")
+            && let Some(level) = level_of(entries, logger)
+        {
+            levels.push((name.trim(), level));
+        }
+    }
+    if let Some(level) = level_of(entries, "rootLogger") {
+        levels.push((loggers::ROOT, level));
+    }
+
+    levels
+}
+
+/// Returns the level of `logger`, which is `logger.ID` or `rootLogger`.
+fn level_of<'a>(entries: &'a BTreeMap<String, String>, logger: &str) -> Option<&'a str> {
+    // The short form is `rootLogger = LEVEL, APPENDER`.
+    let text = entries
+        .get(&format!("{logger}.level"))
+        .or(entries.get(logger))?;
+    let level = text.split(',').next()?.trim();
+
+    // `${NAME}` refers to the entry `property.NAME`.
+    if let Some(name) = level
+        .strip_prefix("${")
+        .and_then(|rest| rest.strip_suffix('}'))
+        && let Some(value) = entries.get(&format!("property.{name}"))
+    {
+        return Some(value.trim());
+    }
+    Some(level)
 }
 
 #[cfg(test)]
@@ -92,6 +114,7 @@ mod tests {
             ("rootLogger", "WARN, STDOUT"),
         ];
         let entries = entries.map(|(key, value)| (key.to_owned(), value.to_owned()));
+
         assert_eq!(
             levels(&entries.into()),
             [("kafka", "debug"), ("root", "WARN")]

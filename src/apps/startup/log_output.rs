@@ -23,21 +23,28 @@ const WAIT_BUDGET: Duration = Duration::from_millis(100);
 const BUDGET_PERIOD: Duration = Duration::from_secs(10);
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 
+/// Queue of log lines, shared by the threads that log and the thread that writes.
 pub struct LogOutput {
     queue: Mutex<Queue>,
+    /// Wakes the writing thread.
     has_lines: Condvar,
+    /// Wakes the callers that wait for their lines.
     has_written: Condvar,
 }
 
 struct Queue {
     lines: Vec<Vec<u8>>,
+    /// Total size of `lines`.
     bytes: usize,
+
     /// Number of lines that were ever queued.
     queued: u64,
     /// Number of lines whose write has ended.
     written: u64,
     /// Whether lines were dropped since the last warning about that.
     has_dropped: bool,
+
+    /// The part of [`WAIT_BUDGET`] that is left in this period.
     wait_left: Duration,
     /// The first write that ends after this time renews the budget. An output that hangs never
     /// renews it.
@@ -82,12 +89,12 @@ impl LogOutput {
         queue.queued += 1;
         self.has_lines.notify_one();
 
-        let number = queue.queued;
+        let line_number = queue.queued;
         let wait_max = queue.wait_left;
-        let began = Instant::now();
+        let wait_start = Instant::now();
         self.has_written
-            .wait_while_for(&mut queue, |queue| queue.written < number, wait_max);
-        queue.wait_left = queue.wait_left.saturating_sub(began.elapsed());
+            .wait_while_for(&mut queue, |queue| queue.written < line_number, wait_max);
+        queue.wait_left = queue.wait_left.saturating_sub(wait_start.elapsed());
     }
 
     /// Waits a limited time until the queued lines are written. Call this before the process exits.
@@ -100,6 +107,7 @@ impl LogOutput {
         );
     }
 
+    /// Main loop of the writing thread.
     fn run(&self, mut sink: impl Write) {
         loop {
             let lines = self.take_lines();
@@ -124,10 +132,12 @@ impl LogOutput {
         }
     }
 
+    /// Waits until the queue has lines, and removes all of them.
     fn take_lines(&self) -> Vec<Vec<u8>> {
         let mut queue = self.queue.lock();
         self.has_lines
             .wait_while(&mut queue, |queue| queue.lines.is_empty());
+
         queue.bytes = 0;
         mem::take(&mut queue.lines)
     }

@@ -54,8 +54,9 @@ where
         let held_back = if is_detail || event.metadata().target() == AUTHORIZER {
             Some(0)
         } else {
-            self.recent.lock().admit(text_of(event), Instant::now())
+            self.recent.lock().admit(event_hash(event), Instant::now())
         };
+
         match held_back {
             // Nothing is written for a suppressed line, not even a line break.
             None => Ok(()),
@@ -72,72 +73,91 @@ where
 
 /// Adds the number of previously suppressed lines to a line.
 fn with_count(line: &str, count: u32) -> String {
-    match line.strip_suffix('}').filter(|_| line.starts_with('{')) {
-        Some(json) => format!("{json},\"held_back\":{count}}}"),
-        None => format!("{line} held_back={count}"),
+    if line.starts_with('{')
+        && let Some(json) = line.strip_suffix('}')
+    {
+        format!("{json},\"held_back\":{count}}}")
+    } else {
+        format!("{line} held_back={count}")
     }
 }
 
 #[derive(Default)]
-struct RecentLines(HashMap<u64, Window>);
+struct RecentLines {
+    /// The current window of each line, by [`event_hash`].
+    windows: HashMap<u64, Window>,
+}
 
+/// The occurrences of one line since `start`, including the suppressed ones.
 struct Window {
     start: Instant,
     lines: u32,
 }
 
+impl Window {
+    /// Starts a window with its first line.
+    fn new(start: Instant) -> Self {
+        Self { start, lines: 1 }
+    }
+
+    fn is_over(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.start) >= WINDOW
+    }
+}
+
 impl RecentLines {
     /// Returns `None` if the line must be suppressed, otherwise the number of equal lines
     /// suppressed since the last written one.
-    fn admit(&mut self, text: u64, now: Instant) -> Option<u32> {
-        let is_over = |window: &Window| now.saturating_duration_since(window.start) >= WINDOW;
-        if let Some(window) = self.0.get_mut(&text) {
-            if is_over(window) {
-                let held_back = window.lines.saturating_sub(EQUAL_LINES_MAX);
-                *window = Window {
-                    start: now,
-                    lines: 1,
-                };
-                return Some(held_back);
-            }
-            window.lines = window.lines.saturating_add(1);
-            return (window.lines <= EQUAL_LINES_MAX).then_some(0);
+    fn admit(&mut self, hash: u64, now: Instant) -> Option<u32> {
+        let Some(window) = self.windows.get_mut(&hash) else {
+            self.track(hash, now);
+            return Some(0);
+        };
+
+        if window.is_over(now) {
+            let held_back = window.lines.saturating_sub(EQUAL_LINES_MAX);
+            *window = Window::new(now);
+            return Some(held_back);
         }
-        if self.0.len() >= REMEMBERED_MAX {
-            self.0.retain(|_, window| !is_over(window));
+
+        window.lines = window.lines.saturating_add(1);
+        (window.lines <= EQUAL_LINES_MAX).then_some(0)
+    }
+
+    /// Starts the window of a new line, unless too many lines have a current window.
+    fn track(&mut self, hash: u64, now: Instant) {
+        if self.windows.len() >= REMEMBERED_MAX {
+            self.windows.retain(|_, window| !window.is_over(now));
         }
-        if self.0.len() < REMEMBERED_MAX {
-            self.0.insert(
-                text,
-                Window {
-                    start: now,
-                    lines: 1,
-                },
-            );
+        if self.windows.len() < REMEMBERED_MAX {
+            self.windows.insert(hash, Window::new(now));
         }
-        Some(0)
     }
 }
 
 /// Hash of the contents of an event, without its timestamp.
-fn text_of(event: &Event<'_>) -> u64 {
-    struct Text(DefaultHasher);
-    impl fmt::Write for Text {
-        fn write_str(&mut self, text: &str) -> fmt::Result {
-            self.0.write(text.as_bytes());
-            Ok(())
-        }
+fn event_hash(event: &Event<'_>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    event.metadata().callsite().hash(&mut hasher);
+    event.record(&mut FieldHasher(&mut hasher));
+    hasher.finish()
+}
+
+/// Feeds the formatted fields of an event to a hasher, without allocating their text.
+struct FieldHasher<'a>(&'a mut DefaultHasher);
+
+impl fmt::Write for FieldHasher<'_> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        self.0.write(text.as_bytes());
+        Ok(())
     }
-    impl Visit for Text {
-        fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-            // Writing to a hasher cannot fail.
-            let _ = write!(self, "{}={value:?};", field.name());
-        }
+}
+
+impl Visit for FieldHasher<'_> {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        // Writing to a hasher cannot fail.
+        let _ = write!(self, "{}={value:?};", field.name());
     }
-    let mut text = Text(DefaultHasher::new());
-    event.metadata().callsite().hash(&mut text.0);
-    event.record(&mut text);
-    text.0.finish()
 }
 
 #[cfg(test)]
@@ -173,6 +193,7 @@ mod tests {
             .with_ansi(false)
             .map_event_format(RateLimited::new)
             .boxed();
+
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
             for round in 0..10 {
                 tracing::warn!(topic = "a", "it cannot be created");
@@ -180,6 +201,7 @@ mod tests {
                 tracing::info!(target: AUTHORIZER, "authorization");
             }
         });
+
         let text = String::from_utf8(lines.0.lock().clone()).expect("text");
         let count = |word: &str| text.lines().filter(|line| line.contains(word)).count();
         assert_eq!(
@@ -193,14 +215,18 @@ mod tests {
 
     #[test]
     fn the_number_of_suppressed_lines_is_logged() {
-        let (mut recent, started) = (RecentLines::default(), Instant::now());
+        let mut recent = RecentLines::default();
+        let started = Instant::now();
+
         let written = (0..100)
             .filter(|_| recent.admit(1, started).is_some())
             .count();
         assert_eq!(written, 3);
+
         assert_eq!(recent.admit(2, started), Some(0));
         assert_eq!(recent.admit(1, started + WINDOW), Some(97));
         assert_eq!(recent.admit(1, started + WINDOW), Some(0));
+
         assert_eq!(
             with_count("WARN it fails", 97),
             "WARN it fails held_back=97"
@@ -210,10 +236,13 @@ mod tests {
 
     #[test]
     fn different_lines_are_all_written() {
-        let (mut recent, started) = (RecentLines::default(), Instant::now());
+        let mut recent = RecentLines::default();
+        let started = Instant::now();
+
         let many = (0..10_000).all(|text| recent.admit(text, started) == Some(0));
-        assert!(many && recent.0.len() == REMEMBERED_MAX);
+        assert!(many && recent.windows.len() == REMEMBERED_MAX);
+
         recent.admit(20_000, started + WINDOW);
-        assert_eq!(recent.0.len(), 1, "those of before are forgotten");
+        assert_eq!(recent.windows.len(), 1, "those of before are forgotten");
     }
 }

@@ -6,7 +6,7 @@
 //! because clients choose many of the logged names.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::panic::{self, PanicHookInfo};
 use std::sync::{Arc, LazyLock};
 use std::{fmt, thread};
@@ -47,23 +47,23 @@ pub fn init(format: LogFormat) {
 
 /// Initializes logging. `level` is the default if no environment variable sets a filter.
 pub fn init_at_level(format: LogFormat, level: &str) {
-    let directives = std::env::var("OTTLA_LOG").or_else(|_| std::env::var("RUST_LOG"));
-    let directives = directives.unwrap_or_else(|_| level.to_owned());
+    let directives = std::env::var("OTTLA_LOG")
+        .or_else(|_| std::env::var("RUST_LOG"))
+        .unwrap_or_else(|_| level.to_owned());
     let filter = parse_filter(&loggers::with_request_logger(&directives));
     let (filter, handle) = reload::Layer::new(filter);
-    let lines = match OUTPUT.clone() {
-        Some(output) => lines(format, is_terminal(), move || {
-            EventWriter::new(output.clone())
-        }),
-        None => lines(format, is_terminal(), io::stderr),
+
+    let layer = match OUTPUT.clone() {
+        Some(output) => {
+            let open = move || EventWriter::new(output.clone());
+            format_layer(format, uses_colors(), open)
+        }
+        None => format_layer(format, uses_colors(), io::stderr),
     };
 
     // A second call, for example in tests, keeps the first configuration.
-    if tracing_subscriber::registry()
-        .with(lines.with_filter(filter))
-        .try_init()
-        .is_ok()
-    {
+    let subscriber = tracing_subscriber::registry().with(layer.with_filter(filter));
+    if subscriber.try_init().is_ok() {
         loggers::install(&directives, move |directives| {
             handle.reload(parse_filter(directives)).is_ok()
         });
@@ -101,20 +101,20 @@ fn print_panic(info: &PanicHookInfo<'_>) {
 }
 
 /// Returns the layer that formats events and writes them to the writers that `open` returns.
-fn lines<W: io::Write + 'static>(
+fn format_layer<W: io::Write + 'static>(
     format: LogFormat,
     has_colors: bool,
     open: impl Fn() -> W + Send + Sync + 'static,
 ) -> Box<dyn Layer<Registry> + Send + Sync> {
-    let lines = tracing_subscriber::fmt::layer().with_timer(SystemTime);
+    let layer = tracing_subscriber::fmt::layer().with_timer(SystemTime);
     match format {
-        LogFormat::Text => lines
+        LogFormat::Text => layer
             .with_writer(open)
             .with_ansi(has_colors)
             .fmt_fields(EscapedFields)
             .map_event_format(RateLimited::new)
             .boxed(),
-        LogFormat::Json => lines
+        LogFormat::Json => layer
             // Escape the output, because JSON encoding leaves some control characters unescaped.
             .with_writer(move || Escaping::new(open()))
             .json()
@@ -143,18 +143,17 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
 /// Parses directives such as `info,ottla_net=debug`. Invalid ones have no effect, and none turns
 /// the audit log off.
 fn parse_filter(directives: &str) -> Targets {
-    let directives = directives.split(',').map(str::trim);
-    let valid = directives.filter(|one| !one.is_empty() && one.parse::<Targets>().is_ok());
-    let filter: Targets = valid
-        .collect::<Vec<_>>()
-        .join(",")
-        .parse()
-        .unwrap_or_default();
+    let valid: Vec<&str> = directives
+        .split(',')
+        .map(str::trim)
+        .filter(|directive| !directive.is_empty() && directive.parse::<Targets>().is_ok())
+        .collect();
+
+    let filter: Targets = valid.join(",").parse().unwrap_or_default();
     filter.with_target(loggers::AUDIT_TARGET, tracing::Level::INFO)
 }
 
-fn is_terminal() -> bool {
-    use std::io::IsTerminal;
+fn uses_colors() -> bool {
     io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none()
 }
 
@@ -167,11 +166,13 @@ mod tests {
         for format in [LogFormat::Text, LogFormat::Json] {
             let log = tempfile::NamedTempFile::new().expect("a file");
             let file = log.reopen().expect("a file");
-            let lines = lines(format, false, move || file.try_clone().expect("a file"));
+            let layer = format_layer(format, false, move || file.try_clone().expect("a file"));
+
             let name = "a\x1b[2J\u{9b}\r\nforged";
-            tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
+            tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
                 tracing::warn!(user = %name, client_id = name, "login of {name} failed");
             });
+
             let text = std::fs::read_to_string(log.path()).expect("text");
             let line = text.strip_suffix('\n').expect("a line");
             assert!(!line.contains(char::is_control), "{line:?}");

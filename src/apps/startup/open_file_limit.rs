@@ -10,11 +10,13 @@ use tracing::{debug, warn};
 /// With a lower limit, a broker with a few thousand partitions runs out of file descriptors.
 const OPEN_FILES_WANTED: u64 = 16_384;
 
+/// Raises the soft limit to the hard limit, and warns if that is low for a broker.
 pub fn raise_open_files() {
     let hard = match raise_open_file_limit() {
         Ok(hard) => hard,
         Err(error) => return warn!(%error, "failed to raise the open file limit"),
     };
+
     if hard < OPEN_FILES_WANTED {
         warn!(
             hard,

@@ -20,7 +20,8 @@ use super::EXIT_INVALID_ARGUMENTS;
 use super::container::Container;
 
 const HELP: &str = "\
-This is the health check of one node, for scripts and containers. It needs no credentials, and does not use the profiles
+This is the health check of one node, for scripts and containers. It needs no credentials, and \
+does not use the profiles
 and variables that select a cluster for other commands, such as 'ottla cluster health'.";
 
 /// Exit code of all commands if no broker can be reached.
@@ -48,42 +49,30 @@ pub struct Ready {
 
 /// Timeout for connecting, and for reading the response.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+const PROBE_RESPONSE_BYTES_MAX: u64 = 4096;
 /// Encoded request: size, ApiVersions key, version 0, correlation id 1, null client id.
 const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
 
 pub fn run(arguments: &Ready) -> ExitCode {
-    let endpoint = match (&arguments.config, arguments.container) {
-        (Some(file), _) => select_listener(Some(file), &ContainerSettings::default()),
-        (None, true) => {
-            let container = Container::of_process();
-            select_listener(container.file.as_deref(), &container.settings)
-        }
-        (None, false) => Ok(Endpoint {
-            server: ottla_commands::with_default_port(&arguments.bootstrap_server),
-            protocol: Protocol::Kafka,
-        }),
-    };
-    let endpoint = match endpoint {
+    let endpoint = match select_endpoint(arguments) {
         Ok(endpoint) => endpoint,
         Err(error) => {
             eprintln!("{error}");
             return ExitCode::from(EXIT_INVALID_ARGUMENTS);
         }
     };
-    match check(&endpoint) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            match endpoint.protocol {
-                Protocol::Probe => {
-                    eprintln!("the node at {} is not ready: {error}", endpoint.server)
-                }
-                _ => eprintln!("no broker responds at {}: {error}", endpoint.server),
-            }
-            ExitCode::from(EXIT_UNREACHABLE)
-        }
+
+    let Err(error) = check(&endpoint) else {
+        return ExitCode::SUCCESS;
+    };
+    match endpoint.protocol {
+        Protocol::Probe => eprintln!("the node at {} is not ready: {error}", endpoint.server),
+        _ => eprintln!("no broker responds at {}: {error}", endpoint.server),
     }
+    ExitCode::from(EXIT_UNREACHABLE)
 }
 
+/// The address to check, and how to check it.
 struct Endpoint {
     server: String,
     protocol: Protocol,
@@ -91,9 +80,27 @@ struct Endpoint {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Protocol {
+    /// A listener without TLS, which must answer an ApiVersions request.
     Kafka,
+    /// A listener with TLS; see [`check_tls`].
     Tls,
+    /// The HTTP probe `/ready`.
     Probe,
+}
+
+fn select_endpoint(arguments: &Ready) -> Result<Endpoint> {
+    if let Some(file) = &arguments.config {
+        return select_listener(Some(file), &ContainerSettings::default());
+    }
+    if arguments.container {
+        let container = Container::of_process();
+        return select_listener(container.file.as_deref(), &container.settings);
+    }
+
+    Ok(Endpoint {
+        server: ottla_commands::with_default_port(&arguments.bootstrap_server),
+        protocol: Protocol::Kafka,
+    })
 }
 
 /// Selects the listener to check, preferably one for clients and without TLS.
@@ -105,23 +112,29 @@ fn select_listener(file: Option<&Path>, settings: &ContainerSettings) -> Result<
             protocol: Protocol::Probe,
         });
     }
-    let listeners = &config.listeners.all;
-    let listener = listeners
+
+    let listener = config
+        .listeners
+        .all
         .iter()
-        .min_by_key(|listener| (listener.is_controller, listener.protocol.has_tls()));
-    let listener = listener.context("the node has no listeners")?;
+        .min_by_key(|listener| (listener.is_controller, listener.protocol.has_tls()))
+        .context("the node has no listeners")?;
+    let protocol = if listener.protocol.has_tls() {
+        Protocol::Tls
+    } else {
+        Protocol::Kafka
+    };
+
     Ok(Endpoint {
         server: format!("{}:{}", config::local_host(&listener.host), listener.port),
-        protocol: if listener.protocol.has_tls() {
-            Protocol::Tls
-        } else {
-            Protocol::Kafka
-        },
+        protocol,
     })
 }
 
+/// Succeeds if the check passes at one of the IP addresses of the host.
 fn check(endpoint: &Endpoint) -> io::Result<()> {
-    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    let mut last_error = io::Error::from(io::ErrorKind::AddrNotAvailable);
+
     for address in endpoint.server.to_socket_addrs()? {
         let stream = TcpStream::connect_timeout(&address, WAIT_MAX);
         let result = stream.and_then(|stream| match endpoint.protocol {
@@ -131,10 +144,11 @@ fn check(endpoint: &Endpoint) -> io::Result<()> {
         });
         match result {
             Ok(()) => return Ok(()),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+
+    Err(last_error)
 }
 
 /// Checks a listener with TLS without a handshake: shuts down the write side, and waits for the
@@ -142,6 +156,7 @@ fn check(endpoint: &Endpoint) -> io::Result<()> {
 fn check_tls(mut stream: TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(WAIT_MAX))?;
     stream.shutdown(Shutdown::Write)?;
+
     match stream.read(&mut [0]) {
         Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
         _ => Ok(()),
@@ -156,23 +171,30 @@ pub fn get(server: &str, path: &str) -> io::Result<()> {
 fn check_probe(mut stream: TcpStream, path: &str) -> io::Result<()> {
     stream.set_read_timeout(Some(WAIT_MAX))?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
+
     let mut response = String::new();
-    stream.take(4096).read_to_string(&mut response)?;
-    match response.split(' ').nth(1) {
-        Some("200") => Ok(()),
-        _ => Err(io::Error::other(
-            response.lines().last().unwrap_or("no response"),
-        )),
+    stream
+        .take(PROBE_RESPONSE_BYTES_MAX)
+        .read_to_string(&mut response)?;
+
+    // The status line is `HTTP/1.0 200 OK`. After a failure, the body names the reason.
+    if response.split(' ').nth(1) == Some("200") {
+        return Ok(());
     }
+    let reason = response.lines().last().unwrap_or("no response");
+    Err(io::Error::other(reason))
 }
 
 fn check_api_versions(mut stream: TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(WAIT_MAX))?;
     stream.write_all(&REQUEST)?;
+
     // Read only the start of the response: size, correlation id and error code.
     let mut response = [0; 10];
     stream.read_exact(&mut response)?;
+
     match response {
+        // Any size, the correlation id 1 of the request, and the error code NONE.
         [_, _, _, _, 0, 0, 0, 1, 0, 0] => Ok(()),
         _ => Err(io::Error::other("not a Kafka broker")),
     }
@@ -187,12 +209,14 @@ mod tests {
     fn server(response: &'static [u8]) -> Endpoint {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
+
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().expect("a client");
             let mut request = [0; REQUEST.len()];
             stream.read_exact(&mut request).expect("a request");
             stream.write_all(response).expect("sent");
         });
+
         Endpoint {
             server: address,
             protocol: Protocol::Kafka,
@@ -213,10 +237,12 @@ mod tests {
             server: served.local_addr().expect("an address").to_string(),
             protocol: Protocol::Tls,
         };
+
         std::thread::spawn(move || {
             let (mut stream, _) = served.accept().expect("a client");
             assert_eq!(stream.read(&mut [0]).expect("its end"), 0);
         });
+
         assert!(check(&endpoint).is_ok());
     }
 
@@ -230,6 +256,7 @@ mod tests {
             ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@broker:9093"),
             ("KAFKA_LISTENERS", "CONTROLLER://:9093,PLAINTEXT://:19092"),
         ];
+
         let container = Container::of(variables.into_iter().map(own), &|_| false);
         let endpoint = select_listener(None, &container.settings);
         let endpoint = endpoint.expect("an endpoint");
@@ -237,6 +264,7 @@ mod tests {
             (endpoint.server.as_str(), endpoint.protocol),
             ("localhost:19092", Protocol::Kafka)
         );
+
         let lone = select_listener(None, &ContainerSettings::default()).expect("an endpoint");
         assert_eq!(lone.server, "localhost:9092");
     }

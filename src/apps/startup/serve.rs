@@ -69,23 +69,28 @@ impl Serve {
     /// not run in container mode.
     pub fn container(&self) -> Container {
         match self.file() {
-            None if self.container || Container::is_image() => {
-                let mut container = Container::of_process();
-                let has_bootstrap_servers = self
-                    .overrides()
-                    .iter()
-                    .any(|(key, _)| key == "controller.quorum.bootstrap.servers");
-                if container.is_standalone_by_default && has_bootstrap_servers {
-                    container.format.standalone = false;
-                }
-                container
-            }
+            None if self.container || Container::is_image() => self.container_of_process(),
             // An override could name a different ZooKeeper than the file does.
             Some(file) if Container::is_image() && self.overrides.is_empty() => {
                 Container::of_zookeeper_file(file).unwrap_or_default()
             }
             _ => Container::default(),
         }
+    }
+
+    fn container_of_process(&self) -> Container {
+        let mut container = Container::of_process();
+
+        // An override that names controllers cancels the default of starting a new quorum.
+        let has_bootstrap_servers = self
+            .overrides()
+            .iter()
+            .any(|(key, _)| key == "controller.quorum.bootstrap.servers");
+        if container.is_standalone_by_default && has_bootstrap_servers {
+            container.format.standalone = false;
+        }
+
+        container
     }
 
     /// Loads the configuration of the node.
@@ -95,6 +100,7 @@ impl Serve {
                 problems: vec![problem.clone()],
             });
         }
+
         let file = self.file().or(container.file.as_deref());
         config::load_with(file, self.overrides(), &container.settings)
     }
@@ -106,19 +112,22 @@ impl Serve {
         config: &BrokerConfig,
         container: &'a Container,
     ) -> ConfigSource<'a> {
+        if container.zookeeper.is_some() {
+            return ConfigSource::Variables(container);
+        }
+
+        // A file without `process.roles`, `log.dirs` and `log.dir` does not describe a cluster.
+        // The node then uses its default directory and cluster id.
         let names_directories = ["process.roles", "log.dirs", "log.dir"]
             .iter()
             .any(|key| config.is_set(key));
+
         match self.file() {
-            _ if container.zookeeper.is_some() => ConfigSource::Variables(container),
-            // A file without `process.roles`, `log.dirs` and `log.dir` does not describe a cluster.
-            // The node then uses its default directory and cluster id.
             Some(file) if names_directories => ConfigSource::File(file),
-            None if container.is_configured() && names_directories
-                || container.describes_cluster() =>
-            {
+            None if names_directories && container.is_configured() => {
                 ConfigSource::Variables(container)
             }
+            None if container.describes_cluster() => ConfigSource::Variables(container),
             _ => ConfigSource::Nothing,
         }
     }
@@ -128,6 +137,7 @@ pub fn run(arguments: &Serve) -> ExitCode {
     run_with(arguments.log_format, || {
         let container = arguments.container();
         container.log_ignored_variables();
+
         let config = arguments.load(&container)?;
         let source = arguments.source(&config, &container);
         run_node(config, source, None)
@@ -139,6 +149,7 @@ pub(super) fn run_with(log_format: LogFormat, start: impl FnOnce() -> Result<()>
     ottla_broker::configure_allocator();
     logging::init(log_format);
     open_file_limit::raise_open_files();
+
     let exit_code = match start() {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
@@ -169,15 +180,19 @@ pub(super) fn run_node(
     if let Some(remark) = config.ignored_settings_note() {
         info!("{remark}");
     }
+
     let runtime =
         ottla_broker::threads().map_err(|error| anyhow!("failed to start threads: {error}"))?;
     let ended = runtime.block_on(serve(Arc::new(config), source, agent));
+
     // The runtime is not dropped, because threads may still use it after an interrupted startup. It
     // ends with the process.
     std::mem::forget(runtime);
     ended
 }
 
+/// Opens the node up to the point where it can register.
+///
 /// Binds the ports before it formats new directories, so a start that fails because a port is in
 /// use leaves no directories behind.
 async fn open(
@@ -185,13 +200,14 @@ async fn open(
     source: ConfigSource<'_>,
     status: NodeStatus,
 ) -> Result<(Broker, Claim)> {
-    let claim = match source
+    let zookeeper = source
         .container()
-        .and_then(|container| container.zookeeper.as_ref())
-    {
+        .and_then(|container| container.zookeeper.as_ref());
+    let claim = match zookeeper {
         Some(zookeeper) => Claim::acquire(zookeeper, &config).await?,
         None => Claim::default(),
     };
+
     let listening = Listening::bind(&config).await.map_err(explain)?;
     prepare_directories(&config, source)?;
 
@@ -204,6 +220,8 @@ async fn open(
     Ok((broker, claim))
 }
 
+/// Runs the three phases of a node: it opens its logs, joins the cluster, and serves clients. A
+/// stop signal can end each of them.
 async fn serve(
     config: Arc<BrokerConfig>,
     source: ConfigSource<'_>,
@@ -213,10 +231,12 @@ async fn serve(
         .map_err(|error| anyhow!("failed to register signal handlers: {error}"))?;
     let probes = open_probes(&config, agent).await?;
     systemd::notify(systemd::STARTING);
+
     let limit_ms = config.get(keys::SERVER_MAX_STARTUP_TIME_MS).unsigned_abs();
     let mut startup_limit = pin!(sleep(Duration::from_millis(limit_ms)));
     let too_slow =
         || anyhow!("the node was not ready within {limit_ms} ms (server.max.startup.time.ms)");
+
     let (mut broker, mut claim) = tokio::select! {
         () = &mut startup_limit => return Err(too_slow()),
         opened = open(config.clone(), source, probes.status.clone()) => opened?,
@@ -227,8 +247,8 @@ async fn serve(
             exit_at_once();
         }
     };
-    // The logs are open from here on, so a signal must trigger a clean shutdown that closes them.
 
+    // The logs are open from here on, so a signal must trigger a clean shutdown that closes them.
     let ready = tokio::select! {
         ready = broker.serve_clients() => ready.map_err(explain),
         () = startup_limit => Err(too_slow()),
@@ -238,15 +258,18 @@ async fn serve(
             exit_at_once();
         }
     };
+
     if let Err(why) = ready {
         close(broker, &mut stop).await;
         bail!("{why}{}", full_disks(&config));
     }
+
     if let Some(container) = source.container() {
         broker.create_missing_topics(&container.topics).await;
     }
     print_banner(&config, &broker).await;
     systemd::notify(systemd::READY);
+
     let failed = tokio::select! {
         name = stop.next() => {
             info!(signal = name, "shutting down; a further SIGINT stops immediately");
@@ -261,9 +284,11 @@ async fn serve(
             true
         }
     };
+
     probes.status.set(NodeState::ShuttingDown);
     close(broker, &mut stop).await;
     claim.release().await;
+
     ensure!(
         !failed,
         "the node stopped after a fatal error; see the log{}",
@@ -291,6 +316,7 @@ async fn print_banner(config: &BrokerConfig, broker: &Broker) {
     }
 }
 
+/// Keeps the readiness probe up to date, and resolves when the node has failed.
 async fn run_until_failure(broker: &Broker, status: &NodeStatus) {
     tokio::select! {
         () = broker.failed() => {}
@@ -316,6 +342,7 @@ fn exit_at_once() -> ! {
     std::process::exit(EXIT_STOPPED_AT_ONCE)
 }
 
+/// Returns the text about full disks that is appended to a fatal error; empty if there are none.
 fn full_disks(config: &BrokerConfig) -> String {
     full_disk::report(&config::directories(config))
 }
@@ -342,20 +369,33 @@ struct StopSignals {
 
 impl StopSignals {
     fn listen() -> std::io::Result<Self> {
-        let is_ignored = ottla_base::platform::ignores_hangup();
+        let ignores_hangup = ottla_base::platform::ignores_hangup();
+
+        let terminate = signal(SignalKind::terminate())?;
+        let interrupt = signal(SignalKind::interrupt())?;
+        let hangup = if ignores_hangup {
+            None
+        } else {
+            Some(signal(SignalKind::hangup())?)
+        };
+        let quit = signal(SignalKind::quit())?;
+
         Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-            hangup: (!is_ignored)
-                .then(|| signal(SignalKind::hangup()))
-                .transpose()?,
-            quit: signal(SignalKind::quit())?,
+            terminate,
+            interrupt,
+            hangup,
+            quit,
         })
     }
 
     /// Waits for a SIGINT that is not a duplicate of the first signal.
     async fn interrupted(&mut self, first: Instant) {
-        while self.next().await != "SIGINT" || first.elapsed() < SAME_SIGNAL {}
+        loop {
+            let name = self.next().await;
+            if name == "SIGINT" && first.elapsed() >= SAME_SIGNAL {
+                return;
+            }
+        }
     }
 
     /// Waits for the next signal that stops the node, and returns its name.

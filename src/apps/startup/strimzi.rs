@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -16,7 +17,6 @@ use tracing::{info, warn};
 
 use super::directories::ConfigSource;
 use super::logging::LogFormat;
-
 use super::{log4j, ready, serve};
 
 const CONFIG_DIR: &str = "/opt/kafka/custom-config";
@@ -81,39 +81,41 @@ pub fn run(command: &Strimzi) -> ExitCode {
     }
 }
 
+/// The readiness probe of the pod.
+///
 /// The operator checks the ISR and the quorum itself. A dedicated controller must be ready without
 /// a quorum, or it could not be repaired.
 fn is_ready() -> Result<()> {
-    let is_broker = settings()?
-        .get(keys::PROCESS_ROLES.name())
-        .is_some_and(|roles| roles.contains("broker"));
-    Ok(ready::get(
-        PROBES,
-        if is_broker { "/started" } else { "/live" },
-    )?)
+    let settings = settings()?;
+    let roles = settings.get(keys::PROCESS_ROLES.name());
+    let is_broker = roles.is_some_and(|roles| roles.contains("broker"));
+
+    let probe = if is_broker { "/started" } else { "/live" };
+    Ok(ready::get(PROBES, probe)?)
 }
 
 fn start() -> Result<()> {
     log4j::follow(path("log4j2.properties"));
     let config = load()?;
-    if std::env::var_os("STRIMZI_JMX_ENABLED").is_some_and(|value| value == "true") {
+    if is_enabled("STRIMZI_JMX_ENABLED") {
         warn!("spec.kafka.jmxOptions has no effect, because Ottla has no JMX port");
     }
-    let [cluster_id, version] = ["cluster.id", "metadata.version"].map(read);
-    format::format_missing(&config, cluster_id?, version?)?;
+
+    let cluster_id = read("cluster.id")?;
+    let metadata_version = read("metadata.version")?;
+    format::format_missing(&config, cluster_id, metadata_version)?;
     move_metadata_log(&config)
         .map_err(|error| anyhow!("failed to move the metadata log to metadata.log.dir: {error}"))?;
+
     let agent = Address {
         host: String::new(),
         port: AGENT_PORT,
     };
-    serve::run_node(
-        config,
-        ConfigSource::File(&path("server.config")),
-        Some(agent),
-    )
+    let file = path("server.config");
+    serve::run_node(config, ConfigSource::File(&file), Some(agent))
 }
 
+/// Loads `server.config`, with defaults for the settings that only Ottla has.
 fn load() -> Result<BrokerConfig> {
     let mut defaults = vec![
         (keys::OTTLA_PROBE_LISTENERS.name(), PROBES.to_owned()),
@@ -123,32 +125,8 @@ fn load() -> Result<BrokerConfig> {
             "true".to_owned(),
         ),
     ];
-    let settings = settings()?;
-    let reporter = |key: &str| {
-        settings
-            .get(&format!("prometheus.metrics.reporter.{key}"))
-            .map(String::as_str)
-    };
-    if let (Some("true"), Some(listener)) = (reporter("listener.enable"), reporter("listener")) {
-        defaults.push((
-            keys::OTTLA_METRICS_LISTENERS.name(),
-            listener.trim_start_matches("http://").to_owned(),
-        ));
-        defaults.push((
-            keys::OTTLA_METRICS_NAMES.name(),
-            "strimzi_reporter".to_owned(),
-        ));
-        defaults.extend(
-            reporter("allowlist")
-                .map(|list| (keys::OTTLA_METRICS_ALLOWLIST.name(), list.to_owned())),
-        );
-    } else if std::env::var_os("KAFKA_JMX_EXPORTER_ENABLED").is_some_and(|value| value == "true") {
-        defaults.push((keys::OTTLA_METRICS_LISTENERS.name(), ":9404".to_owned()));
-        defaults.push((
-            keys::OTTLA_METRICS_EXPORTER_FILE.name(),
-            format!("{CONFIG_DIR}/metrics-config.json"),
-        ));
-    }
+    defaults.extend(metrics_defaults(&settings()?));
+
     let container = ContainerSettings {
         defaults: defaults
             .into_iter()
@@ -156,17 +134,57 @@ fn load() -> Result<BrokerConfig> {
             .collect(),
         ..ContainerSettings::default()
     };
-    config::load_with(Some(&path("server.config")), &[], &container).map_err(|error| {
-        let problems = error.to_string();
-        let advice = ADVICE.iter().filter(|(key, _)| problems.contains(key));
-        let advice: String = advice.map(|(_, advice)| format!("\n{advice}")).collect();
-        anyhow!(
-            "{problems}{advice}\nThe volumes are unchanged. To return to Apache Kafka, remove \
-             spec.kafka.image."
-        )
-    })
+    config::load_with(Some(&path("server.config")), &[], &container)
+        .map_err(|error| with_advice(&error.to_string()))
 }
 
+/// Returns the settings that replace Strimzi's metrics reporter or the JMX exporter, whichever is
+/// enabled.
+fn metrics_defaults(settings: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
+    let reporter = |key: &str| {
+        settings
+            .get(&format!("prometheus.metrics.reporter.{key}"))
+            .map(String::as_str)
+    };
+    let mut defaults = Vec::new();
+    let mut set = |key: &'static str, value: &str| defaults.push((key, value.to_owned()));
+
+    if reporter("listener.enable") == Some("true")
+        && let Some(listener) = reporter("listener")
+    {
+        let address = listener.trim_start_matches("http://");
+        set(keys::OTTLA_METRICS_LISTENERS.name(), address);
+        set(keys::OTTLA_METRICS_NAMES.name(), "strimzi_reporter");
+        if let Some(allowlist) = reporter("allowlist") {
+            set(keys::OTTLA_METRICS_ALLOWLIST.name(), allowlist);
+        }
+    } else if is_enabled("KAFKA_JMX_EXPORTER_ENABLED") {
+        let rules_file = format!("{CONFIG_DIR}/metrics-config.json");
+        set(keys::OTTLA_METRICS_LISTENERS.name(), ":9404");
+        set(keys::OTTLA_METRICS_EXPORTER_FILE.name(), &rules_file);
+    }
+
+    defaults
+}
+
+/// Returns the error for an unsupported configuration, with the matching entries of [`ADVICE`].
+fn with_advice(problems: &str) -> anyhow::Error {
+    let advice: String = ADVICE
+        .iter()
+        .filter(|(key, _)| problems.contains(key))
+        .map(|(_, advice)| format!("\n{advice}"))
+        .collect();
+    anyhow!(
+        "{problems}{advice}\nThe volumes are unchanged. To return to Apache Kafka, remove \
+         spec.kafka.image."
+    )
+}
+
+fn is_enabled(variable: &str) -> bool {
+    std::env::var_os(variable).is_some_and(|value| value == "true")
+}
+
+/// Returns the path of a file in the ConfigMap of the pod.
 fn path(name: &str) -> PathBuf {
     Path::new(CONFIG_DIR).join(name)
 }
@@ -187,41 +205,53 @@ fn settings() -> Result<BTreeMap<String, String>> {
 /// instead, with the vote of this node.
 fn move_metadata_log(config: &BrokerConfig) -> Result<()> {
     let target = config.metadata_log_dir.join(METADATA_LOG);
-    let others = config.log_dirs.iter().map(|dir| dir.join(METADATA_LOG));
-    let Some(source) = others
-        .into_iter()
-        .find(|other| *other != target && other.exists())
-    else {
+    let mut candidates = config.log_dirs.iter().map(|dir| dir.join(METADATA_LOG));
+    let Some(source) = candidates.find(|other| *other != target && other.exists()) else {
         return Ok(());
     };
+
     ensure!(
         !has_records(&target),
         "both {} and {} exist. Delete the outdated one",
         source.display(),
         target.display()
     );
+
     // The parent of a log directory is the volume, where no node looks for logs.
     let log_dir = source.parent().unwrap_or(&source);
-    let [copy, moved] =
-        [&config.metadata_log_dir, log_dir].map(|dir| dir.with_extension("moved-metadata"));
-    for unused in [&copy, &moved, &target]
-        .into_iter()
-        .filter(|dir| dir.exists())
-    {
-        fs::remove_dir_all(unused)?;
+    let copy = config.metadata_log_dir.with_extension("moved-metadata");
+    let moved = log_dir.with_extension("moved-metadata");
+    for leftover in [&copy, &moved, &target] {
+        if leftover.exists() {
+            fs::remove_dir_all(leftover)?;
+        }
     }
-    let sync = |path: &Path| File::open(path)?.sync_all();
-    fs::create_dir(&copy)?;
-    for file in fs::read_dir(&source)? {
-        let name = file?.file_name();
-        fs::copy(source.join(&name), copy.join(&name))?;
-        sync(&copy.join(&name))?;
-    }
-    sync(&copy)?;
-    fs::rename(&copy, &target).and_then(|()| sync(&config.metadata_log_dir))?;
-    fs::rename(&source, &moved).and_then(|()| sync(log_dir))?;
+
+    // The copy is durable before it gets its final name, and that name is durable before the source
+    // loses its own. A crash therefore always leaves a complete log.
+    copy_durably(&source, &copy)?;
+    fs::rename(&copy, &target)?;
+    sync(&config.metadata_log_dir)?;
+    fs::rename(&source, &moved)?;
+    sync(log_dir)?;
     info!(from = %source.display(), to = %target.display(), "moved the metadata log");
+
     Ok(fs::remove_dir_all(moved)?)
+}
+
+/// Copies the files of `source` to the new directory `target`, and syncs them and the directory.
+fn copy_durably(source: &Path, target: &Path) -> io::Result<()> {
+    fs::create_dir(target)?;
+    for file in fs::read_dir(source)? {
+        let name = file?.file_name();
+        fs::copy(source.join(&name), target.join(&name))?;
+        sync(&target.join(&name))?;
+    }
+    sync(target)
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
 }
 
 /// Returns false for a metadata log that is missing, or that was only formatted.

@@ -33,9 +33,9 @@ fn send(socket: &OsStr, state: &str) -> io::Result<()> {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         _ => SocketAddr::from_pathname(socket)?,
     };
-    UnixDatagram::unbound()?
-        .send_to_addr(state.as_bytes(), &address)
-        .map(|_| ())
+
+    UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address)?;
+    Ok(())
 }
 
 #[cfg(target_os = "linux")]
@@ -49,6 +49,7 @@ mod tests {
         let path = folder.path().join("notify");
         let name = format!("ottla-test-{}", std::process::id());
         let abstract_name = SocketAddr::from_abstract_name(&name).expect("an address");
+
         for (address, written) in [
             (
                 SocketAddr::from_pathname(&path).expect("an address"),
@@ -58,10 +59,12 @@ mod tests {
         ] {
             let systemd = UnixDatagram::bind_addr(&address).expect("a socket");
             send(&written, READY).expect("sent");
+
             let mut message = [0; 100];
             let len = systemd.recv(&mut message).expect("received");
             assert_eq!(&message[..len], READY.as_bytes());
         }
+
         assert!(send(OsStr::new("/nowhere/notify"), READY).is_err());
     }
 }

@@ -30,14 +30,19 @@ const CERTIFICATE_DIRS: [&str; 2] = [
     "/bitnami/kafka/config/certs",
     "/opt/bitnami/kafka/config/certs",
 ];
+const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
+const LOCAL_CONTROLLER: &str = "localhost:9093";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const DEFAULT_MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
 
 /// Name and password.
 type User<'a> = (&'a str, &'a str);
 
+/// The variables that only Bitnami's image has.
 pub(super) struct Variables {
+    /// The values that are not empty, by their entry in [`NAMES`].
     values: BTreeMap<&'static str, String>,
+    /// Whether a JAAS file is configured. It replaces the generated login modules.
     has_jaas_file: bool,
 }
 
@@ -50,58 +55,63 @@ impl Variables {
             let mut value = variables
                 .remove(&format!("KAFKA_{name}"))
                 .unwrap_or_default();
-            if let Some(path) = variables
-                .remove(&format!("KAFKA_{name}_FILE"))
-                .filter(|path| !path.is_empty())
+
+            let file_variable = format!("KAFKA_{name}_FILE");
+            if let Some(path) = variables.remove(&file_variable)
+                && !path.is_empty()
             {
-                value = read(Path::new(&path)).with_context(|| format!("KAFKA_{name}_FILE"))?;
+                value = read(Path::new(&path)).context(file_variable)?;
             }
+
             if !value.is_empty() {
                 values.insert(name, value);
             }
         }
-        let is_used = !values.is_empty()
-            || variables
-                .keys()
-                .any(|name| name.starts_with(BITNAMI_PREFIX));
+
+        let has_bitnami_settings = variables
+            .keys()
+            .any(|name| name.starts_with(BITNAMI_PREFIX));
+        if values.is_empty() && !has_bitnami_settings {
+            return Ok(None);
+        }
+
         let has_jaas_file = names_jaas_file(&|name| variables.get(name).cloned());
-        Ok(is_used.then_some(Self {
+        Ok(Some(Self {
             values,
             has_jaas_file,
         }))
     }
 
+    /// Adds the defaults and the arguments for formatting that the variables stand for.
     pub fn translate(&self, container: &mut Container) -> Result<()> {
         self.add_quorum(container);
+
         let listeners = listeners(container);
-        if listeners
-            .iter()
-            .any(|(_, protocol)| protocol.ends_with("SSL"))
-        {
+        if listeners.iter().any(Listener::has_tls) {
             self.add_key_stores(container)?;
         } else {
             self.report_unused(container, "no listener uses TLS", &["CERTIFICATE_", "TLS_"]);
         }
-        if !listeners
-            .iter()
-            .any(|(_, protocol)| protocol.starts_with("SASL"))
-        {
-            self.report_unused(
-                container,
-                "no listener uses SASL",
-                &["CLIENT_", "CONTROLLER_", "INTER_BROKER_"],
-            );
+        if !listeners.iter().any(Listener::has_sasl) {
+            let prefixes = ["CLIENT_", "CONTROLLER_", "INTER_BROKER_"];
+            self.report_unused(container, "no listener uses SASL", &prefixes);
         }
-        for (name, protocol) in listeners {
-            if let Some(mode) =
-                container.take(&format!("tls.{}.client.auth", name.replace('_', ".")))
-            {
+
+        for listener in listeners {
+            let name = &listener.name;
+
+            // `KAFKA_TLS_<LISTENER>_CLIENT_AUTH` was read like a setting.
+            let client_auth_key = format!("tls.{}.client.auth", name.replace('_', "."));
+            if let Some(mode) = container.take(&client_auth_key) {
                 container.set_default(&format!("listener.name.{name}.ssl.client.auth"), &mode);
             }
-            if protocol.starts_with("SASL") {
-                self.add_logins(container, &name)?;
+
+            if listener.has_sasl() {
+                self.add_logins(container, name)?;
             }
         }
+
+        // Several listeners can have the same users.
         container.format.add_scram.sort();
         container.format.add_scram.dedup();
         Ok(())
@@ -111,6 +121,7 @@ impl Variables {
         self.values.get(name).map(String::as_str)
     }
 
+    /// Records the variables with one of these prefixes as having no effect.
     fn report_unused(&self, container: &mut Container, reason: &'static str, prefixes: &[&str]) {
         for name in self.values.keys() {
             if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
@@ -119,187 +130,232 @@ impl Variables {
         }
     }
 
+    /// Adds the defaults for the controller quorum, and for a node that is alone in its cluster.
     fn add_quorum(&self, container: &mut Container) {
-        const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
-        const LOCAL: &str = "localhost:9093";
-        let roles = container
-            .get("process.roles")
-            .unwrap_or_default()
-            .to_owned();
-        let voters = container
-            .get("controller.quorum.voters")
-            .map(|voters| voters.split(',').count());
-        if roles.contains("controller") && voters.is_none() && !container.format.has_quorum_option()
-        {
-            let initial = self.get("INITIAL_CONTROLLERS");
-            // On the host's network, the local address may belong to another controller.
-            let has_local_port =
-                split(container.get("listeners")).any(|entry| entry.ends_with(":9093"));
-            container.is_standalone_by_default = initial.is_none()
-                && container.get("controller.quorum.voters.command").is_none()
-                && container
-                    .get(BOOTSTRAP)
-                    .is_none_or(|servers| servers == LOCAL && has_local_port);
-            container.format.standalone = container.is_standalone_by_default;
-            container.format.initial_controllers = initial.map(str::to_owned);
-            container.set_default(BOOTSTRAP, LOCAL);
+        let count = |voters: &str| voters.split(',').count();
+        let roles = container.get("process.roles").unwrap_or_default();
+        let is_controller = roles.contains("controller");
+        let is_combined = roles.contains(',');
+        let static_voters = container.get("controller.quorum.voters").map(count);
+        let initial_controllers = self.get("INITIAL_CONTROLLERS");
+
+        if is_controller && static_voters.is_none() && !container.format.has_quorum_option() {
+            let is_standalone =
+                initial_controllers.is_none() && !names_other_controllers(container);
+            container.is_standalone_by_default = is_standalone;
+            container.format.standalone = is_standalone;
+            container.format.initial_controllers = initial_controllers.map(str::to_owned);
+            container.set_default(BOOTSTRAP_SERVERS, LOCAL_CONTROLLER);
         }
-        let voters = voters.or(self
-            .get("INITIAL_CONTROLLERS")
-            .map(|voters| voters.split(',').count()));
-        if roles.contains(',') && (container.format.standalone || voters == Some(1)) {
+
+        let voters = static_voters.or(initial_controllers.map(count));
+        if is_combined && (container.format.standalone || voters == Some(1)) {
             container.default_to_one_replica();
         }
     }
 
+    /// Adds the TLS settings for the stores in [`CERTIFICATE_DIRS`].
     fn add_key_stores(&self, container: &mut Container) -> Result<()> {
         let kind = self.get("TLS_TYPE").unwrap_or("JKS").to_lowercase();
         ensure!(
             kind == "jks" || kind == "pem",
             "KAFKA_TLS_TYPE must be JKS or PEM"
         );
+
+        let requires_files =
+            self.get("TLS_TYPE").is_some() || self.get("TLS_CLIENT_AUTH").is_some();
         let key_store = match certificate_file(&format!("kafka.keystore.{kind}")) {
             Ok(path) => path,
             // Other settings may name the key store.
-            Err(_)
-                if self
-                    .get("TLS_TYPE")
-                    .or(self.get("TLS_CLIENT_AUTH"))
-                    .is_none() =>
-            {
-                return Ok(());
-            }
+            Err(_) if !requires_files => return Ok(()),
             Err(error) => return Err(error),
         };
         let trust_store = match self.get("TLS_TRUSTSTORE_FILE") {
             Some(path) => PathBuf::from(path),
             None => certificate_file(&format!("kafka.truststore.{kind}"))?,
         };
-        container.set_default(
-            "ssl.client.auth",
-            self.get("TLS_CLIENT_AUTH").unwrap_or("required"),
-        );
+
+        let client_auth = self.get("TLS_CLIENT_AUTH").unwrap_or("required");
+        container.set_default("ssl.client.auth", client_auth);
         container.set_default("ssl.keystore.type", &kind.to_uppercase());
         container.set_default("ssl.truststore.type", &kind.to_uppercase());
         container.set_default("ssl.truststore.location", &trust_store.to_string_lossy());
-        let protected: &[&str] = if kind == "pem" {
+
+        let password_protected: &[&str] = if kind == "pem" {
             container.set_default("ssl.keystore.certificate.chain", &read(&key_store)?);
-            container.set_default(
-                "ssl.keystore.key",
-                &read(&certificate_file("kafka.keystore.key")?)?,
-            );
+            let key_file = certificate_file("kafka.keystore.key")?;
+            container.set_default("ssl.keystore.key", &read(&key_file)?);
             &["key"]
         } else {
             container.set_default("ssl.keystore.location", &key_store.to_string_lossy());
             &["key", "keystore", "truststore"]
         };
         if let Some(password) = self.get("CERTIFICATE_PASSWORD") {
-            for name in protected {
+            for name in password_protected {
                 container.set_default(&format!("ssl.{name}.password"), password);
             }
         }
+
         Ok(())
     }
 
     /// Adds the login modules of a SASL listener, and the SCRAM credentials of its users.
     fn add_logins(&self, container: &mut Container, listener: &str) -> Result<()> {
-        let is_named =
+        let is_named_in =
             |key| split(container.get(key)).any(|name| name.eq_ignore_ascii_case(listener));
-        let user = |role: &str, default_name| {
-            let name = self.get(&format!("{role}_USER")).unwrap_or(default_name);
-            Some((name, self.get(&format!("{role}_PASSWORD"))?))
-        };
-        let (mechanisms, mut users, own) = if is_named("controller.listener.names") {
-            (
-                container.get("sasl.mechanism.controller.protocol"),
-                BTreeMap::new(),
-                user("CONTROLLER", "controller_user"),
-            )
+        let is_controller = is_named_in("controller.listener.names");
+        let is_inter_broker = is_named_in("inter.broker.listener.name")
+            || is_named_in("security.inter.broker.protocol");
+
+        // The nodes log in to each other as this user.
+        let node_user = if is_controller {
+            self.user("CONTROLLER", "controller_user")
+        } else if is_inter_broker {
+            self.user("INTER_BROKER", "user")
         } else {
-            let is_inter_broker = is_named("inter.broker.listener.name")
-                || is_named("security.inter.broker.protocol");
-            (
-                None,
-                self.clients()?,
-                user("INTER_BROKER", "user").filter(|_| is_inter_broker),
-            )
+            None
         };
-        users.extend(own);
-        let own_key = format!("listener.name.{listener}.{MECHANISMS}");
+
+        // Clients must not be able to log in to a controller.
+        let mut users = if is_controller {
+            BTreeMap::new()
+        } else {
+            self.clients()?
+        };
+        users.extend(node_user);
+
+        let mechanisms_key = format!("listener.name.{listener}.{MECHANISMS}");
+        let controller_mechanism = if is_controller {
+            container.get("sasl.mechanism.controller.protocol")
+        } else {
+            None
+        };
         let mechanisms = container
-            .get(&own_key)
-            .or(mechanisms)
-            .or(container.get(MECHANISMS));
-        let mechanisms = mechanisms.unwrap_or(DEFAULT_MECHANISMS).to_owned();
-        container.set_default(&own_key, &mechanisms);
+            .get(&mechanisms_key)
+            .or(controller_mechanism)
+            .or(container.get(MECHANISMS))
+            .unwrap_or(DEFAULT_MECHANISMS)
+            .to_owned();
+        container.set_default(&mechanisms_key, &mechanisms);
+
         for mechanism in split(Some(&mechanisms)) {
+            let jaas_key = jaas_key(listener, mechanism);
             let module = if mechanism == "PLAIN" {
+                let has_users =
+                    !users.is_empty() || self.has_jaas_file || container.get(&jaas_key).is_some();
                 ensure!(
-                    !users.is_empty()
-                        || self.has_jaas_file
-                        || container.get(&jaas_key(listener, mechanism)).is_some(),
+                    has_users,
                     "listener {} has no users. Set KAFKA_CLIENT_USERS and KAFKA_CLIENT_PASSWORDS, \
                      or for a listener between nodes KAFKA_INTER_BROKER_PASSWORD or \
                      KAFKA_CONTROLLER_PASSWORD",
                     listener.to_uppercase()
                 );
-                login_module("plain.PlainLoginModule", own, &users)
+                login_module("plain.PlainLoginModule", node_user, &users)
             } else if mechanism.starts_with("SCRAM") {
                 // A comma ends the password in a credential.
                 ensure!(
-                    own.is_none_or(|(_, password)| !password.contains(',')),
+                    node_user.is_none_or(|(_, password)| !password.contains(',')),
                     "with SCRAM, KAFKA_INTER_BROKER_PASSWORD and KAFKA_CONTROLLER_PASSWORD must \
                      not contain a comma"
                 );
-                let credentials = users.iter().map(|(name, password)| {
-                    format!("{mechanism}=[name={name},password={password}]")
-                });
-                container.format.add_scram.extend(credentials);
-                login_module("scram.ScramLoginModule", own, &BTreeMap::new())
+                for (name, password) in &users {
+                    let credential = format!("{mechanism}=[name={name},password={password}]");
+                    container.format.add_scram.push(credential);
+                }
+                login_module("scram.ScramLoginModule", node_user, &BTreeMap::new())
             } else {
                 continue;
             };
+
             if !self.has_jaas_file {
-                container.set_default(&jaas_key(listener, mechanism), &module);
+                container.set_default(&jaas_key, &module);
             }
         }
+
         Ok(())
     }
 
+    /// Returns the user in `KAFKA_<role>_USER` and `KAFKA_<role>_PASSWORD`, if the password is set.
+    fn user<'a>(&'a self, role: &str, default_name: &'a str) -> Option<User<'a>> {
+        let name = self.get(&format!("{role}_USER")).unwrap_or(default_name);
+        let password = self.get(&format!("{role}_PASSWORD"))?;
+        Some((name, password))
+    }
+
+    /// Returns the passwords of the clients by user name.
     fn clients(&self) -> Result<BTreeMap<&str, &str>> {
-        let [names, passwords] =
-            ["CLIENT_USERS", "CLIENT_PASSWORDS"].map(|name| Vec::from_iter(split(self.get(name))));
+        let names: Vec<&str> = split(self.get("CLIENT_USERS")).collect();
+        let passwords: Vec<&str> = split(self.get("CLIENT_PASSWORDS")).collect();
+
         ensure!(
             names.len() == passwords.len(),
             "KAFKA_CLIENT_PASSWORDS must have one password for each user in KAFKA_CLIENT_USERS"
         );
+
         Ok(names.into_iter().zip(passwords).collect())
     }
 }
 
-/// Returns the name in lower case and the security protocol of each listener, including that of
-/// remote controllers.
-fn listeners(container: &Container) -> Vec<(String, String)> {
-    let map = container
+/// Returns whether the settings of a node without static voters refer to other controllers.
+fn names_other_controllers(container: &Container) -> bool {
+    if container.get("controller.quorum.voters.command").is_some() {
+        return true;
+    }
+    let Some(servers) = container.get(BOOTSTRAP_SERVERS) else {
+        return false;
+    };
+
+    // On the host's network, the local address may belong to another controller.
+    let has_local_port = split(container.get("listeners")).any(|entry| entry.ends_with(":9093"));
+    servers != LOCAL_CONTROLLER || !has_local_port
+}
+
+struct Listener {
+    /// In lower case, as in configuration keys.
+    name: String,
+    /// The security protocol, in upper case.
+    protocol: String,
+}
+
+impl Listener {
+    fn has_tls(&self) -> bool {
+        self.protocol.ends_with("SSL")
+    }
+
+    fn has_sasl(&self) -> bool {
+        self.protocol.starts_with("SASL")
+    }
+}
+
+/// Returns the listeners of this node, and that of remote controllers.
+fn listeners(container: &Container) -> Vec<Listener> {
+    let protocol_map = container
         .get("listener.security.protocol.map")
         .unwrap_or_default()
         .to_uppercase();
     let entries =
         split(container.get("listeners")).chain(split(container.get("controller.listener.names")));
-    let with_protocol = |entry: &str| {
+
+    let mut listeners = Vec::new();
+    for entry in entries {
+        // An entry is `NAME://HOST:PORT`, or only `NAME`.
         let name = entry
             .split_once(':')
             .map_or(entry, |(name, _)| name)
             .to_uppercase();
-        let protocol = map
+
+        // A listener that the map does not contain is named after its protocol.
+        let protocol = protocol_map
             .split(',')
-            .find_map(|entry| entry.trim().strip_prefix(&name)?.trim().strip_prefix(':'));
-        (
-            name.to_lowercase(),
-            protocol.unwrap_or(&name).trim().to_owned(),
-        )
-    };
-    entries.map(with_protocol).collect()
+            .find_map(|pair| pair.trim().strip_prefix(&name)?.trim().strip_prefix(':'))
+            .unwrap_or(&name);
+
+        listeners.push(Listener {
+            name: name.to_lowercase(),
+            protocol: protocol.trim().to_owned(),
+        });
+    }
+    listeners
 }
 
 fn jaas_key(listener: &str, mechanism: &str) -> String {
@@ -309,17 +365,22 @@ fn jaas_key(listener: &str, mechanism: &str) -> String {
     )
 }
 
-fn login_module(class: &str, own: Option<User<'_>>, users: &BTreeMap<&str, &str>) -> String {
+/// Returns a JAAS entry with which the node logs in as `node_user`, and accepts `users`.
+fn login_module(class: &str, node_user: Option<User<'_>>, users: &BTreeMap<&str, &str>) -> String {
     let quote = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
-    let own = own
-        .map(|(name, password)| format!(" username={} password={}", quote(name), quote(password)));
-    let users = users
-        .iter()
-        .map(|(name, password)| format!(" {}={}", quote(&format!("user_{name}")), quote(password)));
-    let options: String = own.into_iter().chain(users).collect();
+
+    let mut options = String::new();
+    if let Some((name, password)) = node_user {
+        options += &format!(" username={} password={}", quote(name), quote(password));
+    }
+    for (name, password) in users {
+        options += &format!(" {}={}", quote(&format!("user_{name}")), quote(password));
+    }
+
     format!("org.apache.kafka.common.security.{class} required{options};")
 }
 
+/// Splits a list whose items are separated by commas, semicolons or spaces.
 fn split(list: Option<&str>) -> impl Iterator<Item = &str> {
     list.unwrap_or_default()
         .split([',', ';', ' '])
@@ -339,6 +400,7 @@ fn certificate_file(name: &str) -> Result<PathBuf> {
 fn read(path: &Path) -> Result<String> {
     let text =
         fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))?;
+
     Ok(text.trim_end_matches('\n').to_owned())
 }
 
@@ -373,6 +435,7 @@ mod tests {
                 .sasl(config.listeners.by_name(name).unwrap())
                 .plain_users
         };
+
         assert_eq!(users("A"), [("a@b".to_owned(), "x\"\\y".to_owned())]);
         assert_eq!(users("C"), [("controller_user".to_owned(), "c".to_owned())]);
     }
@@ -390,6 +453,7 @@ mod tests {
     #[test]
     fn a_node_that_names_other_controllers_is_not_standalone() {
         assert!(node(&[]).format.standalone);
+
         let local = (
             "KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS",
             "localhost:9093",
@@ -399,6 +463,7 @@ mod tests {
                 .format
                 .standalone
         );
+
         for variable in [
             local,
             (local.0, "a:9093"),

@@ -56,10 +56,15 @@ const CONNECT_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The claim of this node, which a thread renews. The default is for nodes without ZooKeeper.
 #[derive(Default)]
-pub struct Claim(Option<Renewal>);
+pub struct Claim {
+    renewal: Option<Renewal>,
+}
 
+/// The channels from the thread that renews the claim.
 struct Renewal {
+    /// Receives the conflict that ends the claim. Dropping it stops the thread.
     conflict: oneshot::Receiver<Conflict>,
+    /// Closed when the thread has ended.
     ended: oneshot::Receiver<()>,
 }
 
@@ -67,6 +72,7 @@ impl Claim {
     /// Waits for ZooKeeper. Fails unless this node is its only broker.
     pub async fn acquire(zookeeper: &ClientConfig, config: &BrokerConfig) -> Result<Self> {
         check_node(config)?;
+
         let settings = ZooKeeperSettings::of(zookeeper)?;
         let mut client = ClaimClient {
             security: Security::open(settings.connection)?,
@@ -78,35 +84,43 @@ impl Claim {
             is_granted: config.metadata_log_dir.join(GRANTED_FILE).exists(),
             is_failing: false,
         };
+
         if let Some(conflict) = client.acquire().await? {
             if !client.is_granted && matches!(conflict, Conflict::Owner(_) | Conflict::Running) {
                 create_marker(config, REFUSED_FILE)?;
             }
             return Err(conflict.to_error());
         }
+
         create_marker(config, GRANTED_FILE)?;
         client.is_granted = true;
         warn!(
             "starting as a single KRaft node for development; ZooKeeper is unused, except to \
              refuse further brokers"
         );
-        let (sender, conflict) = oneshot::channel();
-        let ((end, ended), runtime) = (oneshot::channel(), Handle::current());
+
+        let (conflict_sender, conflict) = oneshot::channel();
+        let (ended_sender, ended) = oneshot::channel();
+        let runtime = Handle::current();
         // The future of the login is not `Send`, so it cannot be a task.
         thread::Builder::new()
             .name("zookeeper-claim".to_owned())
             .spawn(move || {
-                runtime.block_on(client.renew(sender));
-                drop(end);
+                runtime.block_on(client.renew(conflict_sender));
+                drop(ended_sender);
             })?;
-        Ok(Self(Some(Renewal { conflict, ended })))
+
+        Ok(Self {
+            renewal: Some(Renewal { conflict, ended }),
+        })
     }
 
     /// Resolves when another broker uses the ZooKeeper. The node must then stop.
     pub async fn lost(&mut self) -> Error {
-        let Some(renewal) = &mut self.0 else {
+        let Some(renewal) = &mut self.renewal else {
             return pending().await;
         };
+
         match (&mut renewal.conflict).await {
             Ok(conflict) => conflict.to_error(),
             Err(_) => anyhow!("the thread that checks ZooKeeper has panicked"),
@@ -115,7 +129,7 @@ impl Claim {
 
     /// Closes the session, so that the next start need not wait for its timeout.
     pub async fn release(self) {
-        if let Some(Renewal { conflict, ended }) = self.0 {
+        if let Some(Renewal { conflict, ended }) = self.renewal {
             drop(conflict);
             let _ = timeout(4 * CHECK_INTERVAL, ended).await;
         }
@@ -124,7 +138,7 @@ impl Claim {
 
 /// Runs the checks that need no ZooKeeper. Writes nothing.
 pub fn check_node(config: &BrokerConfig) -> Result<()> {
-    for (key, replicas) in [
+    let replication_factors = [
         (
             keys::DEFAULT_REPLICATION_FACTOR.name(),
             config.get(keys::DEFAULT_REPLICATION_FACTOR),
@@ -133,15 +147,19 @@ pub fn check_node(config: &BrokerConfig) -> Result<()> {
             keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name(),
             config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR).into(),
         ),
-    ] {
+    ];
+    for (key, replicas) in replication_factors {
         ensure!(
             replicas <= 1,
             refusal(format!("{key}={replicas} requires several brokers"))
         );
     }
+
+    // The remaining checks apply only to a volume that has never had the claim.
     if config.metadata_log_dir.join(GRANTED_FILE).exists() {
         return Ok(());
     }
+
     let refused = config.metadata_log_dir.join(REFUSED_FILE);
     ensure!(
         !refused.exists(),
@@ -150,15 +168,15 @@ pub fn check_node(config: &BrokerConfig) -> Result<()> {
             refused.display()
         ))
     );
-    match config::directories(config)
-        .iter()
-        .find(|dir| !is_empty(dir))
-    {
+
+    let directories = config::directories(config);
+    match directories.iter().find(|dir| !is_empty(dir)) {
         Some(dir) => Err(refusal(format!("{} is not empty", dir.display()))),
         None => Ok(()),
     }
 }
 
+/// Returns the error for a node that must not start, with the alternatives.
 fn refusal(reason: impl Display) -> Error {
     anyhow!(
         "KAFKA_ZOOKEEPER_CONNECT: Ottla accepts this variable only for a single new broker, but \
@@ -169,6 +187,7 @@ fn refusal(reason: impl Display) -> Error {
     )
 }
 
+/// Creates an empty file in the metadata log directory.
 fn create_marker(config: &BrokerConfig, name: &str) -> Result<()> {
     let dir = &config.metadata_log_dir;
     // The marker must be durable before another directory is formatted, or the next start would
@@ -176,6 +195,7 @@ fn create_marker(config: &BrokerConfig, name: &str) -> Result<()> {
     let created = fs::create_dir_all(dir)
         .and_then(|()| fs::write(dir.join(name), ""))
         .and_then(|()| fs::File::open(dir)?.sync_all());
+
     created.map_err(|error| {
         anyhow!(
             "failed to write to {}: {error}. The user of the container must own this directory",
@@ -190,24 +210,29 @@ fn broker_name(config: &BrokerConfig) -> String {
     if config.node_id != GENERATED_ID {
         return format!("broker {}", config.node_id);
     }
+
     let host_name = nix::unistd::gethostname().unwrap_or_default();
     let addresses = config.listeners.broker().map(|listener| {
-        let advertised = listener.advertised.as_ref();
-        match advertised.map_or((listener.host.as_str(), listener.port), |at| {
-            (&at.host, at.port)
-        }) {
-            ("" | "0.0.0.0" | "::", port) => format!("{}:{port}", host_name.display()),
-            (host, port) => format!("{host}:{port}"),
+        let (host, port) = match &listener.advertised {
+            Some(address) => (address.host.as_str(), address.port),
+            None => (listener.host.as_str(), listener.port),
+        };
+        match host {
+            "" | "0.0.0.0" | "::" => format!("{}:{port}", host_name.display()),
+            _ => format!("{host}:{port}"),
         }
     });
     format!("the broker at {}", Vec::from_iter(addresses).join(","))
 }
 
+/// Reason why this node is not the only user of the ZooKeeper.
 enum Conflict {
     KafkaBroker,
     Topics,
     Acls,
+    /// [`OWNER`] contains the name of this other broker.
     Owner(String),
+    /// [`RUNNING`] belongs to another process.
     Running,
 }
 
@@ -228,48 +253,60 @@ impl Conflict {
     }
 }
 
+/// The ZooKeeper client that acquires and renews the claim.
 struct ClaimClient {
+    /// The client connects to the first one.
     servers: Vec<Address>,
     chroot: String,
     security: Security,
     session: Option<ZooKeeper>,
+
+    /// The content of [`OWNER`].
     name: String,
+    /// The content of [`RUNNING`].
     process_id: String,
     /// Whether an earlier start with this volume acquired the claim. The name of the broker may
     /// have changed since.
     is_granted: bool,
+    /// Whether the last check has failed, so that only changes are logged.
     is_failing: bool,
 }
 
 impl ClaimClient {
+    /// Repeats the check until it has a definite result. Returns `None` if this node has the claim.
     async fn acquire(&mut self) -> Result<Option<Conflict>> {
-        let (start, mut expiry) = (Instant::now(), None);
+        let start = Instant::now();
+        let mut expiry = None;
+
         loop {
             match self.check().await {
                 // The znode may belong to a killed process. ZooKeeper rounds its expiry up by at
                 // most half a timeout.
                 Ok(Some(Conflict::Running)) => {
-                    let granted = self
-                        .session
-                        .as_ref()
-                        .map_or(SESSION_TIMEOUT, |session| session.session_timeout);
+                    let session_timeout = match &self.session {
+                        Some(session) => session.session_timeout,
+                        None => SESSION_TIMEOUT,
+                    };
                     let expiry = *expiry.get_or_insert_with(|| {
                         info!("waiting for the ZooKeeper session of another process to expire");
-                        Instant::now() + 3 * granted
+                        Instant::now() + 3 * session_timeout
                     });
                     if Instant::now() > expiry {
                         return Ok(Some(Conflict::Running));
                     }
                 }
+
                 Ok(conflict) => return Ok(conflict),
                 Err(error) if start.elapsed() > CONNECT_WAIT_MAX => {
                     return Err(refusal(format!(
                         "it cannot check ZooKeeper for other brokers ({error})"
                     )));
                 }
+
                 // A restart of ZooKeeper extends all sessions.
                 Err(_) => expiry = None,
             }
+
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -283,6 +320,7 @@ impl ClaimClient {
                 return;
             }
         }
+
         if let Some(session) = self.session {
             let _ = session.close().await;
         }
@@ -293,11 +331,13 @@ impl ClaimClient {
     async fn check(&mut self) -> Result<Option<Conflict>> {
         let result = timeout(CHECK_TIMEOUT, self.try_check()).await;
         let result = result.unwrap_or_else(|_| Err(anyhow!("the request timed out")));
+
         match (&result, self.is_failing) {
             (Err(error), false) => info!(%error, "ZooKeeper is unavailable; retrying"),
             (Ok(_), true) => info!("ZooKeeper is available"),
             _ => {}
         }
+
         self.is_failing = result.is_err();
         if self.is_failing {
             self.session = None;
@@ -316,25 +356,27 @@ impl ClaimClient {
         };
         let session = self.session.insert(session);
         session.sync().await?;
-        let znodes = session
-            .data(&KAFKA_ZNODES.map(|(path, _)| path.to_owned()))
-            .await?;
+
+        let paths = KAFKA_ZNODES.map(|(path, _)| path.to_owned());
+        let znodes = session.data(&paths).await?;
         for (znode, (_, conflict)) in znodes.into_iter().zip(KAFKA_ZNODES) {
             if znode.is_some_and(|znode| znode.has_children) {
                 return Ok(Some(conflict));
             }
         }
+
         const DELETED: &str = "a znode was deleted during the check";
-        let (name, process_id) = (self.name.as_bytes(), self.process_id.as_bytes());
+        let name = self.name.as_bytes();
         let owner = session
             .read_or_create(OWNER, name, CreateMode::Persistent)
             .await?
             .context(DELETED)?;
         if owner != name && !self.is_granted {
-            return Ok(Some(Conflict::Owner(
-                String::from_utf8_lossy(&owner).into_owned(),
-            )));
+            let owner = String::from_utf8_lossy(&owner).into_owned();
+            return Ok(Some(Conflict::Owner(owner)));
         }
+
+        let process_id = self.process_id.as_bytes();
         let running = session
             .read_or_create(RUNNING, process_id, CreateMode::Ephemeral)
             .await?

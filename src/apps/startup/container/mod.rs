@@ -26,11 +26,13 @@ use ottla_config::{ClientConfig, ContainerSettings, JVM_VARIABLES, java_trim, pr
 use ottla_offline::format::FormatArguments;
 use tracing::info;
 
+/// Paths at which the images of Kafka expect a `server.properties`, in search order.
 const MOUNTED_FILES: [&str; 3] = [
     "/mnt/shared/config/server.properties",
     bitnami::MOUNTED_FILE,
     "/opt/kafka/config/server.properties",
 ];
+
 const PREFIX: &str = "KAFKA_";
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 /// In the order of precedence.
@@ -38,6 +40,7 @@ const CLUSTER_IDS: [&str; 3] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_C
 /// Several settings, one on each line. The Helm chart uses it.
 const PROPERTIES: &str = "OTTLA_PROPERTIES";
 const FORMAT_ARGUMENTS: &str = "STORAGE_FORMAT_ARGS";
+
 /// Variables that are not settings, and that other code reads or reports.
 const NO_SETTINGS: &[&str] = &[
     "KAFKA_HOME",
@@ -46,6 +49,7 @@ const NO_SETTINGS: &[&str] = &[
     "KAFKA_JMX_PORT",
     "KAFKA_OPTS",
 ];
+
 /// Prefixes of the variables without effect, by reason.
 const IGNORED: [(&str, &[&str]); 4] = [
     (
@@ -90,6 +94,7 @@ const IGNORED: [(&str, &[&str]); 4] = [
         ],
     ),
 ];
+
 /// Data directories of other Kafka images, in search order.
 const DATA: &[&str] = &[
     "/var/lib/kafka/data",
@@ -97,28 +102,41 @@ const DATA: &[&str] = &[
     "/tmp/kafka-logs",
     "/bitnami/kafka/data",
 ];
+/// Mount point of the volume of Bitnami's image.
 const BITNAMI: &str = "/bitnami";
+/// Data directory of Ottla's image.
 const OWN_DATA: &str = "/data";
+
+/// Defaults for a container whose settings do not define its role, id or quorum.
 const SINGLE_NODE: [(&str, &str); 3] = [
     ("listeners", "PLAINTEXT://:9092"),
     ("advertised.listeners", "PLAINTEXT://localhost:9092"),
     ("ottla.console.listeners", ":9644"),
 ];
 
+/// The configuration that the variables and the mounted files of a container specify.
+///
+/// The modules `bitnami` and `zookeeper` translate their variables by changing these fields.
 #[derive(Default)]
 pub struct Container {
+    /// The mounted `server.properties`.
     pub file: Option<PathBuf>,
     pub settings: ContainerSettings,
     pub cluster_id: Option<String>,
+
+    /// Arguments for formatting new log directories.
     pub(crate) format: FormatArguments,
     /// Whether `format.standalone` is only the default of Bitnami's image.
     pub(crate) is_standalone_by_default: bool,
+
     /// Topics that each start creates if they are missing.
     pub(crate) topics: Vec<CreateTopic>,
     /// The `zookeeper.*` settings, if the node replaces a broker that uses ZooKeeper.
     pub(crate) zookeeper: Option<ClientConfig>,
     /// An invalid variable, which prevents the start.
     pub(crate) problem: Option<String>,
+
+    /// The entries of `file`.
     file_values: BTreeMap<String, String>,
     /// Names of the variables without effect, by reason.
     ignored: BTreeMap<&'static str, Vec<String>>,
@@ -137,16 +155,17 @@ impl Container {
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
+
         // Mounted certificates also create Bitnami's directory, in the file system of the
         // container. It counts only as a volume.
         let device = |path: &str| std::fs::metadata(path).ok().map(|metadata| metadata.dev());
         let has_volume = [BITNAMI, "/bitnami/kafka"]
             .into_iter()
             .filter_map(device)
-            .any(|own| Some(own) != device("/"));
-        Self::of(variables, &|path| {
-            path.exists() && (path != Path::new(BITNAMI) || has_volume)
-        })
+            .any(|bitnami_device| Some(bitnami_device) != device("/"));
+        let exists = |path: &Path| path.exists() && (path != Path::new(BITNAMI) || has_volume);
+
+        Self::of(variables, &exists)
     }
 
     /// Translates the file of a start script, and reads no variables. Returns `None` unless its
@@ -157,48 +176,40 @@ impl Container {
             file: file.is_file().then(|| file.to_owned()),
             ..Self::default()
         };
+
         container.read(BTreeMap::new()).ok()?;
         container.zookeeper.is_some().then_some(container)
     }
 
+    /// Translates these environment variables. `exists` returns whether a path exists. An invalid
+    /// variable is stored as a problem, which is reported when the configuration is loaded.
     pub fn of(
         variables: impl Iterator<Item = (String, String)>,
         exists: &dyn Fn(&Path) -> bool,
     ) -> Self {
+        let file = MOUNTED_FILES
+            .into_iter()
+            .map(PathBuf::from)
+            .find(|file| exists(file));
         let mut container = Self {
-            file: MOUNTED_FILES
-                .into_iter()
-                .map(PathBuf::from)
-                .find(|file| exists(file)),
+            file,
             ..Self::default()
         };
+
         let mut variables: BTreeMap<_, _> = variables.collect();
-        let services: Vec<_> = variables
-            .keys()
-            .filter_map(|name| name.strip_suffix("_SERVICE_HOST"))
-            .map(str::to_owned)
-            .collect();
-        variables.retain(|name, _| !is_service_link(name, &services));
-        // In a new volume, the data directory of Bitnami's image does not exist yet, so its parent
-        // directory is sufficient.
-        let is_there = |dir: &&&str| {
-            exists(Path::new(dir)) || dir.starts_with(BITNAMI) && exists(Path::new(BITNAMI))
-        };
-        let is_formatted = |dir: &&&str| exists(&Path::new(dir).join("meta.properties"));
-        let formatted = DATA.iter().chain([&OWN_DATA]).find(is_formatted);
-        let data = formatted.or_else(|| DATA.iter().find(is_there));
-        let own = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-        container.settings.defaults = vec![
-            own(("log.dirs", data.unwrap_or(&OWN_DATA))),
-            // A container formats any empty volume, even one that replaces a voter's lost volume.
-            // This setting prevents such voters from electing a leader with an empty metadata log.
-            own(("ottla.first.election.requires.all.voters", "true")),
-        ];
-        container.settings.single_node_defaults = SINGLE_NODE.map(own).to_vec();
-        container.problem = container
-            .read(variables)
-            .err()
-            .map(|error| format!("{error:#}"));
+        remove_service_links(&mut variables);
+
+        container.set_default("log.dirs", data_dir(exists));
+        // A container formats any empty volume, even one that replaces a voter's lost volume.
+        // This setting prevents such voters from electing a leader with an empty metadata log.
+        container.set_default("ottla.first.election.requires.all.voters", "true");
+        container.settings.single_node_defaults = SINGLE_NODE
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .to_vec();
+
+        if let Err(error) = container.read(variables) {
+            container.problem = Some(format!("{error:#}"));
+        }
         container
     }
 
@@ -221,70 +232,68 @@ impl Container {
         }
     }
 
+    /// Reads the file, and translates the variables to settings and to arguments for formatting.
     fn read(&mut self, mut variables: BTreeMap<String, String>) -> Result<()> {
-        // An unreadable or invalid file is reported when the configuration is loaded.
-        let file = self.file.as_ref().and_then(|file| std::fs::read(file).ok());
-        let entries =
-            properties::parse(&properties::latin1(&file.unwrap_or_default())).unwrap_or_default();
-        self.file_values = entries
-            .into_iter()
-            .map(|entry| (entry.key, entry.value))
-            .collect();
+        if let Some(file) = &self.file {
+            self.file_values = read_properties(file);
+        }
+
+        // Variables with a special meaning are removed, so that they are not taken for settings.
         let ids = CLUSTER_IDS.map(|name| variables.remove(name));
         self.cluster_id = ids.into_iter().flatten().find(|id| !id.is_empty());
+
         if let Some(arguments) = variables.get(FORMAT_ARGUMENTS) {
-            let words = [FORMAT_ARGUMENTS]
-                .into_iter()
-                .chain(arguments.split_whitespace());
-            // Clap's full message quotes the argument, which may contain a password.
-            self.format = FormatArguments::try_parse_from(words).map_err(|error| {
-                anyhow!(
-                    "{FORMAT_ARGUMENTS}: {}; see `ottla format --help`",
-                    error.kind()
-                )
-            })?;
+            self.format = parse_format_arguments(arguments)?;
         }
+
         let lines = variables.remove(PROPERTIES).unwrap_or_default();
         for line in lines.lines().filter(|line| !line.trim().is_empty()) {
             let (key, value) = ottla_offline::config::parse_override(line).context(PROPERTIES)?;
             self.set(&key, &value, PROPERTIES);
         }
+
         let bitnami = bitnami::Variables::take(&mut variables)?;
         for (name, value) in variables {
-            // System properties and agents are read with the configuration.
-            if JVM_VARIABLES.contains(&name.as_str())
-                && (value.contains("-D") || value.contains("-javaagent"))
-            {
-                continue;
-            }
-
-            let matches = |prefix: &&str| name.starts_with(prefix);
-            if let Some((reason, _)) = IGNORED
-                .iter()
-                .find(|(_, prefixes)| prefixes.iter().any(matches))
-            {
-                self.ignore(reason, name);
-            } else if let Some(key) = setting(&name) {
-                // Bitnami's image does not apply variables to this file, so they must not replace
-                // its security settings.
-                if self.file.as_deref() == Some(Path::new(bitnami::MOUNTED_FILE))
-                    && self.file_values.contains_key(&key)
-                {
-                    self.ignore("the mounted server.properties takes precedence", name);
-                } else {
-                    self.settings.variables.push((name, key, value));
-                }
-            }
+            self.add_variable(name, value);
         }
-        // In all images, `KAFKA_LISTENERS` takes precedence over `KAFKA_CFG_LISTENERS`. The
-        // `config` of the Helm chart takes precedence over both.
+
+        // The last variable of a key applies. In all images, `KAFKA_LISTENERS` takes precedence
+        // over `KAFKA_CFG_LISTENERS`. The `config` of the Helm chart takes precedence over both.
         self.settings
             .variables
             .sort_by_key(|(name, ..)| (name == PROPERTIES, !name.starts_with(BITNAMI_PREFIX)));
+
         if self.get("process.roles").is_none() {
             zookeeper::translate(self)?;
         }
-        bitnami.map_or(Ok(()), |bitnami| bitnami.translate(self))
+        if let Some(bitnami) = bitnami {
+            bitnami.translate(self)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the setting that a variable stands for, or records why the variable has no effect.
+    fn add_variable(&mut self, name: String, value: String) {
+        // System properties and agents are read with the configuration.
+        let has_property_or_agent = value.contains("-D") || value.contains("-javaagent");
+        if JVM_VARIABLES.contains(&name.as_str()) && has_property_or_agent {
+            return;
+        }
+        if let Some(reason) = reason_to_ignore(&name) {
+            return self.ignore(reason, name);
+        }
+        let Some(key) = setting(&name) else {
+            return;
+        };
+
+        // Bitnami's image does not apply variables to this file, so they must not replace its
+        // security settings.
+        let has_bitnami_file = self.file.as_deref() == Some(Path::new(bitnami::MOUNTED_FILE));
+        if has_bitnami_file && self.file_values.contains_key(&key) {
+            self.ignore("the mounted server.properties takes precedence", name);
+        } else {
+            self.settings.variables.push((name, key, value));
+        }
     }
 
     fn ignore(&mut self, reason: &'static str, variable: String) {
@@ -293,15 +302,14 @@ impl Container {
 
     /// Returns the value of a setting from the variables or the file, unless it is empty.
     fn get(&self, key: &str) -> Option<&str> {
-        let variable = self
-            .settings
-            .variables
-            .iter()
-            .rfind(|(_, other, _)| other == key);
-        let value = variable
-            .map(|(.., value)| value)
-            .or(self.file_values.get(key))?;
-        Some(java_trim(value)).filter(|value| !value.is_empty())
+        let variables = &self.settings.variables;
+        let value = match variables.iter().rfind(|(_, other, _)| other == key) {
+            Some((.., value)) => value,
+            None => self.file_values.get(key)?,
+        };
+
+        let value = java_trim(value);
+        (!value.is_empty()).then_some(value)
     }
 
     /// Like [`Self::get`], and removes the variables of the setting.
@@ -337,30 +345,102 @@ impl Container {
     }
 }
 
+/// Returns the default of `log.dirs`: the first known data directory that is formatted, or else the
+/// first one of another image that exists, or else that of Ottla's image.
+fn data_dir(exists: &dyn Fn(&Path) -> bool) -> &'static str {
+    for dir in DATA.iter().chain([&OWN_DATA]) {
+        if exists(&Path::new(dir).join("meta.properties")) {
+            return dir;
+        }
+    }
+
+    for dir in DATA {
+        // In a new volume, the data directory of Bitnami's image does not exist yet, so its parent
+        // directory is sufficient.
+        if exists(Path::new(dir)) || (dir.starts_with(BITNAMI) && exists(Path::new(BITNAMI))) {
+            return dir;
+        }
+    }
+
+    OWN_DATA
+}
+
+/// Returns no entries for an unreadable or invalid file, which is reported when the configuration
+/// is loaded.
+fn read_properties(file: &Path) -> BTreeMap<String, String> {
+    let bytes = std::fs::read(file).unwrap_or_default();
+    let entries = properties::parse(&properties::latin1(&bytes)).unwrap_or_default();
+    entries
+        .into_iter()
+        .map(|entry| (entry.key, entry.value))
+        .collect()
+}
+
+fn parse_format_arguments(arguments: &str) -> Result<FormatArguments> {
+    // Clap takes the first word for the name of the program.
+    let words = [FORMAT_ARGUMENTS]
+        .into_iter()
+        .chain(arguments.split_whitespace());
+
+    // Clap's full message quotes the argument, which may contain a password.
+    FormatArguments::try_parse_from(words).map_err(|error| {
+        anyhow!(
+            "{FORMAT_ARGUMENTS}: {}; see `ottla format --help`",
+            error.kind()
+        )
+    })
+}
+
+/// Returns the reason from [`IGNORED`] why a variable has no effect.
+fn reason_to_ignore(variable: &str) -> Option<&'static str> {
+    for (reason, prefixes) in IGNORED {
+        if prefixes.iter().any(|prefix| variable.starts_with(prefix)) {
+            return Some(reason);
+        }
+    }
+    None
+}
+
+/// Removes the variables that Kubernetes sets for each service, because they can look like
+/// settings.
+fn remove_service_links(variables: &mut BTreeMap<String, String>) {
+    let services: Vec<_> = variables
+        .keys()
+        .filter_map(|name| name.strip_suffix("_SERVICE_HOST"))
+        .map(str::to_owned)
+        .collect();
+    variables.retain(|name, _| !is_service_link(name, &services));
+}
+
 /// Returns whether Kubernetes has set the variable for one of these services, such as `KAFKA_PORT`
 /// for a service named `kafka`.
 fn is_service_link(variable: &str, services: &[String]) -> bool {
-    let mut rests = services
+    services
         .iter()
-        .filter_map(|service| variable.strip_prefix(service));
-    rests.any(|rest| rest == "_PORT" || rest.starts_with("_PORT_") || rest.starts_with("_SERVICE_"))
+        .filter_map(|service| variable.strip_prefix(service))
+        .any(|rest| rest == "_PORT" || rest.starts_with("_PORT_") || rest.starts_with("_SERVICE_"))
 }
 
 /// Returns the configuration key for a variable.
 fn setting(variable: &str) -> Option<String> {
+    if NO_SETTINGS.contains(&variable) {
+        return None;
+    }
     let name = variable
         .strip_prefix(BITNAMI_PREFIX)
-        .or_else(|| variable.strip_prefix(PREFIX))
-        .filter(|_| !NO_SETTINGS.contains(&variable))?;
+        .or_else(|| variable.strip_prefix(PREFIX))?;
+
+    // One underscore stands for a dot, two for an underscore, and three for a dash.
     let dotted = name.to_lowercase().replace('_', ".");
     let key = dotted.replace("...", "-").replace("..", "_");
-    if variable.starts_with(BITNAMI_PREFIX) {
-        // Bitnami's image needs no second underscore in these listener names.
-        return Some(
-            key.replace(".sasl.ssl.", ".sasl_ssl.")
-                .replace(".sasl.plaintext.", ".sasl_plaintext."),
-        );
+    if !variable.starts_with(BITNAMI_PREFIX) {
+        return Some(key);
     }
+
+    // Bitnami's image needs no second underscore in these listener names.
+    let key = key
+        .replace(".sasl.ssl.", ".sasl_ssl.")
+        .replace(".sasl.plaintext.", ".sasl_plaintext.");
     Some(key)
 }
 
@@ -379,12 +459,14 @@ mod tests {
             "KAFKA_0_PORT",
             "KAFKA_NODE_ID",
         ];
+
         let container = Container::of(
             names
                 .into_iter()
                 .map(|name| (name.to_owned(), "1".to_owned())),
             &|_| false,
         );
+
         let keys: Vec<_> = container
             .settings
             .variables
@@ -453,6 +535,7 @@ mod tests {
         let config = load(&container(&[several, ("KAFKA_NUM_PARTITIONS", "3")], &[]));
         assert_eq!(config.raw_value("num.partitions"), Some("2"));
         assert_eq!(config.raw_value("broker.rack"), Some("a=b"));
+
         assert!(
             container(&[(PROPERTIES, "no value")], &[])
                 .problem
@@ -467,6 +550,7 @@ mod tests {
             &[("KAFKA_ADVERTISED_LISTENERS", advertised)],
             &[],
         ));
+
         assert_eq!(config.raw_value("advertised.listeners"), Some(advertised));
         let listener = &config.listeners.all[0];
         assert_eq!((listener.host.as_str(), listener.port), ("", 9092));
@@ -481,9 +565,11 @@ mod tests {
                 .raw_value("ottla.console.listeners")
                 .map(str::to_owned)
         };
+
         let local = ("KAFKA_LISTENERS", "PLAINTEXT://localhost:9092");
         assert_eq!(console(&[]).as_deref(), Some(":9644"));
         assert_eq!(console(&[local]).as_deref(), Some("localhost:9644"));
+
         let chosen = ("KAFKA_OTTLA_CONSOLE_LISTENERS", ":1");
         assert_eq!(console(&[local, chosen]).as_deref(), Some(":1"));
     }
@@ -494,6 +580,7 @@ mod tests {
             &[("KAFKA_NODE_ID", "3"), ("CLUSTER_ID", "c")],
             &["/var/lib/kafka/data"],
         );
+
         assert!(configured.is_configured());
         assert_eq!(
             default(&configured, "ottla.first.election.requires.all.voters"),
@@ -504,6 +591,7 @@ mod tests {
             default(&configured, "log.dirs"),
             Some("/var/lib/kafka/data")
         );
+
         assert!(container(&[], &MOUNTED_FILES).is_configured());
         let new_volume = container(&[("KAFKA_CFG_NODE_ID", "3")], &["/bitnami"]);
         assert_eq!(

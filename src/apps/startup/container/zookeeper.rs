@@ -8,6 +8,7 @@ use ottla_zookeeper::{DEFAULT_PROTOCOL_MAP, OLD_AUTHORIZERS};
 
 use super::Container;
 
+/// The variable that error messages name for a setting that this module has added.
 const ORIGIN: &str = "KAFKA_ZOOKEEPER_CONNECT";
 /// The first id that Apache Kafka generates for a broker without `broker.id`.
 pub(super) const GENERATED_ID: i32 = 1001;
@@ -19,46 +20,58 @@ pub(super) fn translate(container: &mut Container) -> Result<()> {
     if container.get("zookeeper.connect").is_none() {
         return Ok(());
     }
-    let variables = container
-        .settings
-        .variables
-        .extract_if(.., |(_, key, _)| key.starts_with("zookeeper."));
-    let settings: Vec<_> = variables.map(|(_, key, value)| (key, value)).collect();
-    let environment = |name: &str| std::env::var(name).ok();
-    container.zookeeper = Some(ClientConfig::load(
-        container.file.as_deref(),
-        &settings,
-        &environment,
-    )?);
+
+    container.zookeeper = Some(take_zookeeper_settings(container)?);
     add_controller(container);
     container.default_to_one_replica();
     container.set_default(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE.name(), "true");
-    const AUTHORIZER: &str = "authorizer.class.name";
-    if container
-        .get(AUTHORIZER)
-        .is_some_and(|class| OLD_AUTHORIZERS.contains(&class))
-    {
-        container.set(
-            AUTHORIZER,
-            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-            ORIGIN,
-        );
-    }
+    replace_old_authorizer(container);
     Ok(())
+}
+
+/// Removes the variables of the `zookeeper.*` settings, and returns them on top of the file.
+fn take_zookeeper_settings(container: &mut Container) -> Result<ClientConfig> {
+    let settings: Vec<_> = container
+        .settings
+        .variables
+        .extract_if(.., |(_, key, _)| key.starts_with("zookeeper."))
+        .map(|(_, key, value)| (key, value))
+        .collect();
+
+    let file = container.file.as_deref();
+    let environment = |name: &str| std::env::var(name).ok();
+    Ok(ClientConfig::load(file, &settings, &environment)?)
+}
+
+/// Replaces an authorizer that stores its ACLs in ZooKeeper by that of KRaft.
+fn replace_old_authorizer(container: &mut Container) {
+    const KEY: &str = "authorizer.class.name";
+    const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+    if let Some(class) = container.get(KEY)
+        && OLD_AUTHORIZERS.contains(&class)
+    {
+        container.set(KEY, STANDARD_AUTHORIZER, ORIGIN);
+    }
 }
 
 /// Makes the node its own controller, on a free port that no other container can reach.
 fn add_controller(container: &mut Container) {
     const NAME: &str = "LOCAL_CONTROLLER";
     const PROTOCOL_MAP: &str = "listener.security.protocol.map";
-    let id = container.take("broker.id").or(container.take("node.id"));
-    let id = id
-        .filter(|id| id != "-1")
-        .unwrap_or(GENERATED_ID.to_string());
+
+    // The variables of both keys are removed. An id of -1 asks Apache Kafka to generate one.
+    let broker_id = container.take("broker.id");
+    let node_id = container.take("node.id");
+    let id = match broker_id.or(node_id) {
+        Some(id) if id != "-1" => id,
+        _ => GENERATED_ID.to_string(),
+    };
     if container.file_values.contains_key("broker.id") {
         container.set("broker.id", &id, "KAFKA_BROKER_ID");
     }
     container.set("node.id", &id, "KAFKA_BROKER_ID");
+
     let default_listeners =
         listeners_for_advertised(container).unwrap_or("PLAINTEXT://:9092".to_owned());
     let list = |key, default| container.get(key).unwrap_or(default).trim_end_matches(',');
@@ -70,15 +83,13 @@ fn add_controller(container: &mut Container) {
         "{},{NAME}:PLAINTEXT",
         list(PROTOCOL_MAP, DEFAULT_PROTOCOL_MAP)
     );
+
     container.set("listeners", &listeners, ORIGIN);
     container.set(PROTOCOL_MAP, &protocols, ORIGIN);
     container.set("process.roles", "broker,controller", ORIGIN);
     container.set("controller.listener.names", NAME, ORIGIN);
-    container.set(
-        "controller.quorum.voters",
-        &format!("{id}@localhost:0"),
-        ORIGIN,
-    );
+    let voters = format!("{id}@localhost:0");
+    container.set("controller.quorum.voters", &voters, ORIGIN);
 }
 
 /// Returns listeners on the advertised ports, which are the default of Confluent's image but not of
@@ -86,14 +97,15 @@ fn add_controller(container: &mut Container) {
 fn listeners_for_advertised(container: &Container) -> Option<String> {
     let mut variables = container.settings.variables.iter();
     let (.., advertised) = variables.find(|(name, ..)| name == "KAFKA_ADVERTISED_LISTENERS")?;
-    let listener = |entry: &str| {
-        Some(format!(
-            "{}://:{}",
-            entry.split_once(':')?.0,
-            entry.rsplit_once(':')?.1
-        ))
+
+    // `NAME://HOST:PORT` becomes `NAME://:PORT`, which listens on all interfaces.
+    let without_host = |entry: &str| {
+        let (name, _) = entry.split_once(':')?;
+        let (_, port) = entry.rsplit_once(':')?;
+        Some(format!("{name}://:{port}"))
     };
-    Some(Vec::from_iter(advertised.split(',').filter_map(listener)).join(","))
+    let listeners: Vec<String> = advertised.split(',').filter_map(without_host).collect();
+    Some(listeners.join(","))
 }
 
 /// Translates the host and port settings that Apache Kafka 3.0 removed. They apply only if the
@@ -106,14 +118,22 @@ fn replace_host_and_port(container: &mut Container) {
             port.as_deref().unwrap_or("9092")
         )
     };
-    let [host, port] = ["host.name", "port"].map(|key| container.get(key).map(str::to_owned));
+
+    let host = container.get("host.name").map(str::to_owned);
     // A link to a container named `kafka` sets KAFKA_PORT to a URL.
-    let port = port.filter(|port| !port.contains("://"));
+    let port = container
+        .get("port")
+        .filter(|port| !port.contains("://"))
+        .map(str::to_owned);
+
     if container.get("advertised.listeners").is_none() {
-        let [own_host, own_port] =
-            ["advertised.host.name", "advertised.port"].map(|key| container.take(key));
-        if own_host.is_some() || own_port.is_some() {
-            let advertised = listener(own_host.or(host.clone()), own_port.or(port.clone()));
+        let advertised_host = container.take("advertised.host.name");
+        let advertised_port = container.take("advertised.port");
+        if advertised_host.is_some() || advertised_port.is_some() {
+            let advertised = listener(
+                advertised_host.or(host.clone()),
+                advertised_port.or(port.clone()),
+            );
             container.set(
                 "advertised.listeners",
                 &advertised,
@@ -121,6 +141,7 @@ fn replace_host_and_port(container: &mut Container) {
             );
         }
     }
+
     if container.get("listeners").is_none() && (host.is_some() || port.is_some()) {
         container.take("host.name");
         container.take("port");
@@ -135,11 +156,13 @@ fn take_topics(container: &mut Container) -> Vec<CreateTopic> {
         .take("create.topics.separator")
         .unwrap_or(",".to_owned());
     let list = container.take("create.topics").unwrap_or_default();
-    let mut topics = Vec::<CreateTopic>::new();
-    for entry in list
+
+    let entries = list
         .split(|c: char| c.is_whitespace() || separators.contains(c))
-        .filter(|entry| !entry.is_empty())
-    {
+        .filter(|entry| !entry.is_empty());
+
+    let mut topics = Vec::<CreateTopic>::new();
+    for entry in entries {
         match parse_topic(entry) {
             Some(topic) if topics.iter().any(|other| other.name == topic.name) => {}
             Some(topic) => topics.push(topic),
@@ -149,17 +172,29 @@ fn take_topics(container: &mut Container) -> Vec<CreateTopic> {
             }
         }
     }
+
     topics
 }
 
+/// Parses `NAME:PARTITIONS:REPLICAS[:CLEANUP_POLICY]`.
 fn parse_topic(entry: &str) -> Option<CreateTopic> {
     let mut fields = entry.trim_matches(['"', '\'']).split(':');
-    let policy = |policy: &str| ("cleanup.policy".to_owned(), Some(policy.to_owned()));
+    let name = fields.next()?.to_owned();
+    let partitions = fields.next()?.parse().ok()?;
+    let replication_factor = fields.next()?.parse().ok()?;
+
+    let mut configs = Vec::new();
+    if let Some(policy) = fields.next()
+        && !policy.is_empty()
+    {
+        configs.push(("cleanup.policy".to_owned(), Some(policy.to_owned())));
+    }
+
     Some(CreateTopic {
-        name: fields.next()?.to_owned(),
-        partitions: fields.next()?.parse().ok()?,
-        replication_factor: fields.next()?.parse().ok()?,
-        configs: Vec::from_iter(fields.next().filter(|field| !field.is_empty()).map(policy)),
+        name,
+        partitions,
+        replication_factor,
+        configs,
         assignments: Vec::new(),
     })
 }
@@ -206,6 +241,7 @@ mod tests {
             ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
             ("KAFKA_CONTROLLER_QUORUM_VOTERS", "2@a:9093"),
         ];
+
         assert_eq!(
             [waits(&[]), waits(&[CONNECT]), waits(&kraft)],
             [true, true, false]
@@ -228,6 +264,7 @@ mod tests {
             &[("KAFKA_CREATE_TOPICS", "a:2:1, b,a:3:1,\nc:1:1:compact")],
             &[],
         );
+
         let topics = container
             .topics
             .iter()

@@ -17,9 +17,16 @@ use tracing::{info, warn};
 
 use super::container::{Container, claim};
 
+/// Advice for a controller in a container whose variables do not define its quorum.
+const QUORUM_ADVICE: &str = "Name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS. For a dynamic \
+                             quorum, set STORAGE_FORMAT_ARGS to --standalone on the first \
+                             controller of a new cluster, and to --no-initial-controllers on the \
+                             others";
+
 /// Source of the node's configuration.
 #[derive(Clone, Copy)]
 pub(super) enum ConfigSource<'a> {
+    /// The node has no settings that describe a cluster, and uses its defaults.
     Nothing,
     File(&'a Path),
     /// Environment variables of a container.
@@ -27,6 +34,10 @@ pub(super) enum ConfigSource<'a> {
 }
 
 impl<'a> ConfigSource<'a> {
+    fn is_configured(self) -> bool {
+        !matches!(self, Self::Nothing)
+    }
+
     pub fn container(self) -> Option<&'a Container> {
         match self {
             Self::Variables(container) => Some(container),
@@ -46,28 +57,83 @@ pub(super) fn plan_format(
     source: ConfigSource<'_>,
 ) -> Result<Option<String>> {
     let directories = config::directories(config);
-    if source
-        .container()
-        .is_some_and(|container| container.zookeeper.is_some())
+    if let Some(container) = source.container()
+        && container.zookeeper.is_some()
     {
         claim::check_node(config)?;
     }
-    let is_formatted = |dir: &&PathBuf| dir.join("meta.properties").exists();
+
     // As in Apache Kafka, a formatted node treats a log directory that is a regular file as a
     // failed disk.
-    if !is_formatted(&&config.metadata_log_dir)
+    if !is_formatted(&config.metadata_log_dir)
         && let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir())
     {
         return Err(not_a_directory(config, file).into());
     }
-    let has_lost_file = |dir: &&PathBuf| {
-        !is_formatted(dir) && dir.join(meta_copy::COPY_NAME).exists() && has_logs(dir)
-    };
-    if let Some(dir) = directories
-        .iter()
-        .find(has_lost_file)
-        .map(|dir| dir.display())
+    for dir in &directories {
+        check_meta_properties_not_lost(dir)?;
+    }
+
+    match directories.iter().find(|dir| is_formatted(dir)) {
+        Some(formatted) => plan_for_formatted_node(config, source, &directories, formatted),
+        None => plan_for_new_node(config, source, &directories).map(Some),
+    }
+}
+
+/// Like [`plan_format`], if at least the directory `formatted` is formatted. The others must be
+/// formatted too, unless their disks have failed or formatting was interrupted.
+fn plan_for_formatted_node(
+    config: &BrokerConfig,
+    source: ConfigSource<'_>,
+    directories: &[PathBuf],
+    formatted: &Path,
+) -> Result<Option<String>> {
+    // This skips invalid files, which the broker reports with the command that restores them.
+    for dir in directories {
+        check_cluster_id(dir, source)?;
+    }
+
+    if cluster_of(config, source).is_ok()
+        && let Some(cluster_id) = interrupted_format(config, formatted)
     {
+        return Ok(Some(cluster_id));
+    }
+
+    match directories
+        .iter()
+        .find(|dir| !is_formatted(dir) && can_be_used(dir))
+    {
+        Some(missing) => Err(half_formatted(config, formatted, missing, source)),
+        None => Ok(None),
+    }
+}
+
+/// Like [`plan_format`], if no directory is formatted.
+fn plan_for_new_node(
+    config: &BrokerConfig,
+    source: ConfigSource<'_>,
+    directories: &[PathBuf],
+) -> Result<String> {
+    let cluster_id = match cluster_of(config, source)? {
+        Some(id) => id.to_owned(),
+        None => uuid_to_string(ottla_base::ids::random_id()),
+    };
+
+    if !are_new(directories, source.is_configured()) {
+        return Err(not_empty(directories, source));
+    }
+    Ok(cluster_id)
+}
+
+fn is_formatted(dir: &Path) -> bool {
+    dir.join("meta.properties").exists()
+}
+
+/// Fails if a directory has logs and the copy of `meta.properties`, but not the file itself.
+fn check_meta_properties_not_lost(dir: &Path) -> Result<()> {
+    let is_lost = !is_formatted(dir) && dir.join(meta_copy::COPY_NAME).exists() && has_logs(dir);
+    if is_lost {
+        let dir = dir.display();
         bail!(
             "No `meta.properties` found in {dir}, but the directory contains logs. If the file \
              was deleted by mistake, restore it: cp {dir}/{} {dir}/meta.properties. Otherwise run \
@@ -75,40 +141,14 @@ pub(super) fn plan_format(
             meta_copy::COPY_NAME
         );
     }
-    if let Some(formatted) = directories.iter().find(is_formatted) {
-        // This skips invalid files, which the broker reports with the command that restores them.
-        for dir in &directories {
-            check_cluster_id(dir, source)?;
-        }
-        if cluster_of(config, source).is_ok()
-            && let Some(cluster_id) = interrupted_format(config, formatted)
-        {
-            return Ok(Some(cluster_id));
-        }
-
-        let missing = directories
-            .iter()
-            .find(|dir| !is_formatted(dir) && can_be_used(dir));
-        return missing.map_or(Ok(None), |dir| {
-            Err(half_formatted(config, formatted, dir, source))
-        });
-    }
-    let cluster_id = match cluster_of(config, source)? {
-        Some(id) => id.to_owned(),
-        None => uuid_to_string(ottla_base::ids::random_id()),
-    };
-    let is_configured = !matches!(source, ConfigSource::Nothing);
-    if !are_new(&directories, is_configured) {
-        return Err(not_empty(&directories, source));
-    }
-    Ok(Some(cluster_id))
+    Ok(())
 }
 
 /// Returns the cluster id of the directory `formatted`, if formatting has stopped before the last
 /// directory and no node has run since.
 fn interrupted_format(config: &BrokerConfig, formatted: &Path) -> Option<String> {
     // The metadata log directory is formatted last.
-    let is_incomplete = !config.metadata_log_dir.join("meta.properties").exists();
+    let is_incomplete = !is_formatted(&config.metadata_log_dir);
     // A dedicated controller may run without writing to its data directories, so unused ones prove
     // nothing.
     if !is_incomplete || !config.is_broker || !are_new(&config::directories(config), true) {
@@ -117,7 +157,8 @@ fn interrupted_format(config: &BrokerConfig, formatted: &Path) -> Option<String>
 
     let owner = Owner::read(formatted).ok()??;
     let meta = MetaProperties::read(formatted).ok()??;
-    (owner.node_id == config.node_id && !owner.is_of_zookeeper).then_some(meta.identity.cluster_id)
+    let belongs_to_node = owner.node_id == config.node_id && !owner.is_of_zookeeper;
+    belongs_to_node.then_some(meta.identity.cluster_id)
 }
 
 /// Formats the log directories of a new node, as [`plan_format`] decides.
@@ -125,23 +166,19 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
     let Some(cluster_id) = plan_format(config, source)? else {
         return Ok(());
     };
-    let (directories, is_configured) = (
-        config::directories(config),
-        !matches!(source, ConfigSource::Nothing),
-    );
-    let existing: Vec<PathBuf> = directories
-        .iter()
-        .filter(|dir| dir.exists())
-        .cloned()
-        .collect();
-    let defaults = FormatArguments::default();
-    let arguments = source
-        .container()
-        .map_or(&defaults, |container| &container.format);
+
+    let mut existing = config::directories(config);
+    existing.retain(|dir| dir.exists());
+
+    let arguments = match source.container() {
+        Some(container) => &container.format,
+        None => &FormatArguments::default(),
+    };
     let formatted = format::format_new(config, cluster_id, arguments)?;
+
     for (directory, _) in &formatted.directories {
         // An existing empty directory may be the mount point of a disk that is not mounted.
-        let may_lack_its_disk = is_configured && existing.contains(directory);
+        let may_lack_its_disk = source.is_configured() && existing.contains(directory);
         let directory = directory.display();
         if may_lack_its_disk {
             warn!(
@@ -153,9 +190,11 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
             info!(%directory, "created the log directory")
         }
     }
+
     Ok(())
 }
 
+/// Returns the error for a log directory that is a file, with the setting that names it.
 fn not_a_directory(config: &BrokerConfig, path: &Path) -> SettingError {
     let is_path = |dir: &String| Path::new(dir) == path;
     let key = if config.get(keys::LOG_DIRS).iter().any(is_path) {
@@ -167,6 +206,7 @@ fn not_a_directory(config: &BrokerConfig, path: &Path) -> SettingError {
     } else {
         keys::LOG_DIRS.name()
     };
+
     let why = format!("{} is a file, not a directory", path.display());
     config.locate(SettingError::new(key, why))
 }
@@ -174,10 +214,13 @@ fn not_a_directory(config: &BrokerConfig, path: &Path) -> SettingError {
 /// Fails if a formatted directory has a different cluster id than the one that the container's
 /// environment specifies.
 fn check_cluster_id(formatted: &Path, source: ConfigSource<'_>) -> Result<()> {
-    let (Some(expected), Ok(Some(meta))) = (cluster_id(source), MetaProperties::read(formatted))
-    else {
+    let Some(expected) = cluster_id(source) else {
         return Ok(());
     };
+    let Ok(Some(meta)) = MetaProperties::read(formatted) else {
+        return Ok(());
+    };
+
     let found = meta.identity.cluster_id;
     ensure!(
         found == expected,
@@ -203,10 +246,7 @@ fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Opt
     if config.is_controller && !has_quorum_settings && is_local {
         return Ok(cluster_id(source));
     }
-    const QUORUM_ADVICE: &str = "Name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS. For a \
-                                 dynamic quorum, set STORAGE_FORMAT_ARGS to --standalone on the \
-                                 first controller of a new cluster, and to \
-                                 --no-initial-controllers on the others";
+
     let what_to_do = match source {
         ConfigSource::Variables(container)
             if config.is_controller
@@ -215,6 +255,7 @@ fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Opt
         {
             QUORUM_ADVICE.to_owned()
         }
+
         // The images of Apache Kafka, Confluent and Bitnami format such a node automatically, and
         // Compose files rely on that.
         ConfigSource::Variables(container) => {
@@ -225,14 +266,17 @@ fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Opt
             }
             "Set the variable CLUSTER_ID, the same on each node".to_owned()
         }
+
         ConfigSource::Nothing | ConfigSource::File(_) => format_advice(config, source),
     };
+
     bail!(
         "No `meta.properties` found in the log dirs, and this node may belong to an existing \
          cluster: is a disk not mounted? {what_to_do}"
     )
 }
 
+/// Explains how to format the directories of a node that may belong to an existing cluster.
 fn format_advice(config: &BrokerConfig, source: ConfigSource<'_>) -> String {
     let command = format_command(source, "--cluster-id ID");
     let voters = if config.is_controller && config.voters.is_empty() {
@@ -240,6 +284,7 @@ fn format_advice(config: &BrokerConfig, source: ConfigSource<'_>) -> String {
     } else {
         ""
     };
+
     format!(
         "To format a new disk: {command}, with the id that kafka-cluster.sh cluster-id prints or, \
          for a new cluster, the same id from ottla random-uuid on each node{voters}"
@@ -253,11 +298,13 @@ fn is_loopback(host: &str) -> bool {
             .is_ok_and(|address| address.is_loopback())
 }
 
+/// Returns the cluster id that the variables of the container specify.
 fn cluster_id(source: ConfigSource<'_>) -> Option<&str> {
     source.container()?.cluster_id.as_deref()
 }
 
-/// Returns whether the directories have never been used by a node.
+/// Returns whether the directories have never been used by a node. Unless `must_be_empty` is set,
+/// they may contain other files than logs.
 fn are_new(directories: &[PathBuf], must_be_empty: bool) -> bool {
     // With several directories, an unreadable one may be a failed disk that holds data. With a
     // single one, formatting reports the error.
@@ -269,6 +316,7 @@ fn are_new(directories: &[PathBuf], must_be_empty: bool) -> bool {
             !has_logs(dir)
         }
     };
+
     are_readable && directories.iter().all(is_new)
 }
 
@@ -281,6 +329,7 @@ fn has_logs(dir: &Path) -> bool {
             .flatten()
             .map(|entry| entry.path())
     };
+
     let mut files = entries(dir).flat_map(|partition| entries(&partition));
     files.any(|file| matches!(FileKind::parse(file_name(&file)), Some((FileKind::Log, _))))
 }
@@ -295,6 +344,7 @@ fn is_empty_except(dir: &Path, is_allowed: fn(&Path) -> bool) -> bool {
     const IGNORED: [&str; 3] = ["lost+found", claim::GRANTED_FILE, claim::REFUSED_FILE];
     let is_ignored =
         |path: &Path| IGNORED.iter().any(|name| path.ends_with(name)) || is_allowed(path);
+
     match std::fs::read_dir(dir) {
         Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| is_ignored(&entry.path()))),
         // A missing directory counts as empty. So does an unreadable one: formatting it fails and
@@ -315,11 +365,13 @@ fn can_be_used(dir: &Path) -> bool {
     }
 }
 
+/// Returns the error for directories that are not formatted, but contain files.
 fn not_empty(directories: &[PathBuf], source: ConfigSource<'_>) -> anyhow::Error {
     let dirs: Vec<String> = directories
         .iter()
         .map(|dir| dir.display().to_string())
         .collect();
+
     anyhow!(
         "No `meta.properties` found in {}, and the directories are not empty. If these are the \
          directories of a new node, format them first: {}",
@@ -338,20 +390,19 @@ fn half_formatted(
 ) -> anyhow::Error {
     let meta = MetaProperties::read(formatted).ok().flatten();
     let cluster_id = meta.map_or("ID".to_owned(), |meta| meta.identity.cluster_id);
-    let names_no_voters = if config.is_controller && config.voters.is_empty() {
+    let quorum_option = if config.is_controller && config.voters.is_empty() {
         " --no-initial-controllers"
     } else {
         ""
     };
+    let arguments = format!("--cluster-id {cluster_id} --ignore-formatted{quorum_option}");
+
     anyhow!(
         "No `meta.properties` found in {}, but in {}: is a disk not mounted? If it is a new disk, \
          format it: {}",
         missing.display(),
         formatted.display(),
-        format_command(
-            source,
-            &format!("--cluster-id {cluster_id} --ignore-formatted{names_no_voters}")
-        )
+        format_command(source, &arguments)
     )
 }
 
@@ -363,6 +414,7 @@ fn format_command(source: ConfigSource<'_>, arguments: &str) -> String {
         ConfigSource::Nothing | ConfigSource::Variables(_) => Path::new("server.properties"),
     };
     let command = format!("ottla format --config {} {arguments}", file.display());
+
     match source {
         ConfigSource::File(_) => command,
         ConfigSource::Nothing => {
@@ -404,6 +456,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let config = load(&[("log.dirs", &root.path().display().to_string())]);
         let file = ConfigSource::File(Path::new("server.properties"));
+
         std::fs::write(root.path().join("a file"), "").expect("a file");
         let refusal = error(&config, file);
         assert!(
@@ -411,10 +464,12 @@ mod tests {
             "{refusal}"
         );
         assert!(!root.path().join("meta.properties").exists());
+
         std::fs::remove_file(root.path().join("a file")).expect("it was there");
         std::fs::create_dir(root.path().join("lost+found")).expect("a directory");
         prepare_directories(&config, file).expect("formatted");
         assert!(root.path().join("meta.properties").exists());
+
         prepare_directories(&config, file).expect("formatted before");
         prepare_directories(&config, ConfigSource::Nothing).expect("formatted before");
     }
@@ -429,6 +484,7 @@ mod tests {
                 "PLAINTEXT://localhost:19092,CONTROLLER://localhost:19093",
             ),
         ]);
+
         let file = ConfigSource::File(Path::new("server.properties"));
         prepare_directories(&config, file).expect("formatted");
     }
@@ -444,6 +500,7 @@ mod tests {
             variables(None),
             variables(Some("id")),
         ];
+
         for (setting, sources) in [
             (
                 ("controller.quorum.bootstrap.servers", "localhost:9093"),
@@ -468,7 +525,9 @@ mod tests {
                 );
             }
         }
+
         assert!(is_empty(root.path()));
+
         // A compose file for Bitnami's image has no cluster id.
         let only_voter = load(&[
             ("log.dirs", &dirs),
@@ -483,6 +542,7 @@ mod tests {
         let config = load(&[("log.dirs", &root.path().display().to_string())]);
         std::fs::create_dir(root.path().join("t-0")).expect("a directory");
         std::fs::write(root.path().join("t-0/00000000000000000000.log"), "").expect("a file");
+
         let refusal = error(&config, ConfigSource::Nothing);
         assert!(
             refusal.contains("the directories are not empty"),
@@ -493,7 +553,8 @@ mod tests {
     #[test]
     fn unmounted_disks_are_not_formatted() {
         let root = tempfile::tempdir().expect("a directory");
-        let (old, new) = (root.path().join("old"), root.path().join("new"));
+        let old = root.path().join("old");
+        let new = root.path().join("new");
         let file = ConfigSource::File(Path::new("server.properties"));
         prepare_directories(&load(&[("log.dirs", &old.display().to_string())]), file)
             .expect("formatted");
@@ -502,8 +563,10 @@ mod tests {
             .expect("there")
             .identity
             .cluster_id;
+
         std::fs::create_dir(&new).expect("created");
         let both = load(&[("log.dirs", &format!("{},{}", old.display(), new.display()))]);
+
         let refusal = error(&both, file);
         assert!(refusal.contains("is a disk not mounted?"), "{refusal}");
         assert!(
@@ -518,9 +581,11 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let dirs = root.path().join("data").display().to_string();
         let voters = "1@a:9093,2@b:9093";
+
         let static_voters = load(&[("log.dirs", &dirs), ("controller.quorum.voters", voters)]);
         let refusal = error(&static_voters, variables(None));
         assert!(refusal.contains("CLUSTER_ID"), "{refusal}");
+
         let others = load(&[
             ("log.dirs", &dirs),
             ("controller.quorum.bootstrap.servers", "a:9093,b:9093"),
@@ -531,6 +596,7 @@ mod tests {
             ("log.dirs", &dirs),
             ("controller.quorum.bootstrap.servers", "a:9093"),
         ]);
+
         let source = variables(Some("id-from-a-variable"));
         for others in [others, other] {
             let refusal = error(&others, source);
@@ -539,6 +605,7 @@ mod tests {
                 "{refusal}"
             );
         }
+
         prepare_directories(&static_voters, source).expect("formatted");
         let meta = MetaProperties::read(Path::new(&dirs))
             .expect("read")
@@ -552,6 +619,7 @@ mod tests {
         let path = root.path().join("data");
         std::fs::write(&path, "").expect("a file");
         let config = load(&[("log.dirs", &path.display().to_string())]);
+
         let refusal = error(&config, ConfigSource::Nothing);
         assert!(refusal.contains("log.dirs: "), "{refusal}");
         assert!(
@@ -564,8 +632,10 @@ mod tests {
     fn a_volume_of_another_cluster_is_refused() {
         let root = tempfile::tempdir().expect("a directory");
         let config = load(&[("log.dirs", &root.path().display().to_string())]);
+
         prepare_directories(&config, variables(Some("first"))).expect("formatted");
         prepare_directories(&config, variables(Some("first"))).expect("the same cluster");
+
         let refusal = error(&config, variables(Some("second")));
         assert!(
             refusal.contains("CLUSTER_ID is second")
@@ -578,18 +648,20 @@ mod tests {
     fn an_invalid_file_is_not_taken_for_that_of_another_cluster() {
         let root = tempfile::tempdir().expect("a directory");
         let config = load(&[("log.dirs", &root.path().display().to_string())]);
-        let (source, path) = (
-            variables(Some("first")),
-            root.path().join("meta.properties"),
-        );
+        let source = variables(Some("first"));
+        let path = root.path().join("meta.properties");
+
         prepare_directories(&config, source).expect("formatted");
+
         meta_copy::save(root.path());
         let text = std::fs::read_to_string(&path).expect("a file");
         std::fs::write(&path, text.replace("cluster.id", "cluster.ie")).expect("a file");
+
         assert_eq!(
             plan_format(&config, source).expect("the same cluster"),
             None
         );
+
         let refusal = meta_copy::check(&config, root.path())
             .expect_err("a refusal")
             .to_string();
@@ -601,6 +673,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         std::fs::write(root.path().join("a file"), "").expect("a file");
         let config = load(&[("log.dirs", &root.path().display().to_string())]);
+
         let refusal = error(&config, variables(None));
         assert!(refusal.contains("a mounted server.properties"), "{refusal}");
     }
