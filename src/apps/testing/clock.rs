@@ -19,15 +19,18 @@ pub(crate) struct AdvancedClock {
 }
 
 impl AdvancedClock {
+    /// Moves the wall-clock time forward. Fails without a change if that exceeds the limit.
     pub fn advance(&self, by: Duration) -> Result<()> {
         let add = |ahead_ms: i64| {
-            let sum_ms = ahead_ms.checked_add(i64::try_from(by.as_millis()).ok()?)?;
+            let by_ms = i64::try_from(by.as_millis()).ok()?;
+            let sum_ms = ahead_ms.checked_add(by_ms)?;
             (sum_ms <= YEARS_AHEAD_MAX * YEAR_MS).then_some(sum_ms)
         };
-        match self
+
+        let updated = self
             .ahead_ms
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, add)
-        {
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, add);
+        match updated {
             Ok(_) => Ok(()),
             Err(_) => Err(Error(format!(
                 "the clock can be advanced by at most {YEARS_AHEAD_MAX} years in total"

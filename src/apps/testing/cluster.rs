@@ -43,6 +43,7 @@ pub struct Cluster {
 
 struct Nodes {
     brokers: Vec<Node>,
+    /// `None` if the only broker is its own controller.
     controller: Option<Node>,
 }
 
@@ -60,12 +61,17 @@ impl Cluster {
                 "a test cluster has 1 to {BROKERS_MAX} brokers, not {brokers}"
             )));
         }
+
         // The default of macOS is 256 open files. If this fails, a small cluster still works.
         let _ = raise_open_file_limit();
+
         let reserve_port = || ReservedPort::new().map_err(Error::failed_to("reserve a port"));
-        let (data_dir, controller_port) = (DataDir::create()?, reserve_port()?);
-        let client_ports = (0..brokers).map(|_| reserve_port());
-        let client_ports = client_ports.collect::<Result<Vec<_>>>()?;
+        let data_dir = DataDir::create()?;
+        let controller_port = reserve_port()?;
+        let client_ports = (0..brokers)
+            .map(|_| reserve_port())
+            .collect::<Result<Vec<_>>>()?;
+
         let settings = ClusterSettings {
             brokers,
             controller_id: if brokers == 1 { 1 } else { CONTROLLER_ID },
@@ -73,25 +79,32 @@ impl Cluster {
             data_dir: data_dir.path(),
             overrides: settings,
         };
-        let (clock, faults) = (Arc::<AdvancedClock>::default(), Arc::<Faults>::default());
+        let clock = Arc::<AdvancedClock>::default();
+        let faults = Arc::<Faults>::default();
         let cluster_id = uuid_to_string(Uuid::new_v4());
         let format = |id, client_address| {
             let config = settings.config(id, client_address)?;
+            // All nodes have the same overrides, so their notices are logged only once.
             if id == 1 {
-                config.notices().iter().for_each(|notice| warn!("{notice}"));
+                for notice in config.notices() {
+                    warn!("{notice}");
+                }
             }
             Node::format(config, &cluster_id, clock.clone(), faults.clone())
         };
-        let formatted = (1..)
-            .zip(&client_ports)
-            .map(|(id, port)| format(id, Some(port.address)));
+
         let mut nodes = Nodes {
-            brokers: formatted.collect::<Result<_>>()?,
-            controller: (brokers > 1)
-                .then(|| format(CONTROLLER_ID, None))
-                .transpose()?,
+            brokers: Vec::new(),
+            controller: None,
         };
+        for (id, port) in (1..).zip(&client_ports) {
+            nodes.brokers.push(format(id, Some(port.address))?);
+        }
+        if brokers > 1 {
+            nodes.controller = Some(format(CONTROLLER_ID, None)?);
+        }
         nodes.start()?;
+
         Ok(Self {
             nodes: Mutex::new(nodes),
             client_ports,
@@ -105,16 +118,18 @@ impl Cluster {
     /// Returns the value for the client setting `bootstrap.servers`: the addresses of all brokers,
     /// in the order of their ids.
     pub fn bootstrap_servers(&self) -> String {
-        let addresses = self
+        let addresses: Vec<String> = self
             .client_ports
             .iter()
-            .map(|port| port.address.to_string());
-        addresses.collect::<Vec<_>>().join(",")
+            .map(|port| port.address.to_string())
+            .collect();
+        addresses.join(",")
     }
 
     /// Returns the address at which a broker serves clients. It stays the same after a restart.
     pub fn address(&self, broker_id: i32) -> Result<SocketAddr> {
-        Ok(self.client_ports[self.index(broker_id)?].address)
+        let index = self.index(broker_id)?;
+        Ok(self.client_ports[index].address)
     }
 
     /// Returns the temporary directory. It contains the log directories `node-1`, `node-2` and so
@@ -150,9 +165,11 @@ impl Cluster {
     pub fn restart(&self, broker_id: i32) -> Result<()> {
         let index = self.index(broker_id)?;
         let mut nodes = self.nodes.lock();
+
         if nodes.brokers[index].is_running() {
             nodes.kill(index)?;
         }
+
         nodes.brokers[index].start()?;
         nodes.wait_for_broker(broker_id, true)
     }
@@ -161,6 +178,7 @@ impl Cluster {
     /// request, the oldest applies.
     pub fn inject(&self, fault: Fault) -> Result<()> {
         if let Some(broker_id) = fault.broker_id {
+            // Rejects the id of a broker that does not exist.
             self.index(broker_id)?;
         }
         self.faults.add(fault)
@@ -186,12 +204,14 @@ impl Cluster {
     pub fn advance_clock(&self, by: Duration) -> Result<()> {
         let nodes = self.nodes.lock();
         self.clock.advance(by)?;
-        nodes
-            .brokers
-            .iter()
-            .try_for_each(|node| node.advance_timers(by))
+
+        for node in &nodes.brokers {
+            node.advance_timers(by)?;
+        }
+        Ok(())
     }
 
+    /// Returns the position of a broker in `client_ports` and in [`Nodes::brokers`].
     fn index(&self, broker_id: i32) -> Result<usize> {
         let count = self.client_ports.len();
         match usize::try_from(broker_id) {
@@ -204,27 +224,38 @@ impl Cluster {
 }
 
 impl Nodes {
+    /// Starts the controller, and then all brokers in parallel. Waits until each broker lists all
+    /// others as active.
     fn start(&mut self) -> Result<()> {
         if let Some(controller) = &mut self.controller {
             controller.start()?;
         }
+
         thread::scope(|scope| {
-            let starts = self
+            let starts: Vec<_> = self
                 .brokers
                 .iter_mut()
-                .map(|node| scope.spawn(|| node.start()));
-            let starts: Vec<_> = starts.collect();
-            let mut results = starts.into_iter().map(|start| start.join());
-            results.try_for_each(|result| {
-                result.map_err(|_| Error::new("a broker panicked at startup"))?
-            })
+                .map(|node| scope.spawn(|| node.start()))
+                .collect();
+            for start in starts {
+                start
+                    .join()
+                    .map_err(|_| Error::new("a broker panicked at startup"))??;
+            }
+            Ok(())
         })?;
-        let mut ids = self.brokers.iter().map(Node::id);
-        ids.try_for_each(|id| self.wait_for_broker(id, true))
+
+        for node in &self.brokers {
+            self.wait_for_broker(node.id(), true)?;
+        }
+        Ok(())
     }
 
+    /// Kills a broker and fences it at once, so that the test need not wait for its session
+    /// timeout.
     fn kill(&mut self, index: usize) -> Result<()> {
         self.brokers[index].kill()?;
+
         let id = self.brokers[index].id();
         if let Some(controller) = &self.controller {
             controller.fence(id)?;
@@ -232,8 +263,11 @@ impl Nodes {
         self.wait_for_broker(id, false)
     }
 
+    /// Waits until the metadata of each running broker shows broker `id` as active, or as fenced.
     fn wait_for_broker(&self, id: i32, is_active: bool) -> Result<()> {
-        let mut brokers = self.brokers.iter();
-        brokers.try_for_each(|node| node.wait_for_broker(id, is_active))
+        for node in &self.brokers {
+            node.wait_for_broker(id, is_active)?;
+        }
+        Ok(())
     }
 }

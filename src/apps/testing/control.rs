@@ -21,7 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_tasks::spawn_blocking;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
 
@@ -38,7 +38,9 @@ pub struct ControlEndpoint {
     handler: Arc<Handler>,
 }
 
+/// The state that all connections of the endpoint share.
 struct Handler {
+    /// The random path of the URL.
     path: String,
     cluster: Arc<Cluster>,
 }
@@ -58,6 +60,7 @@ enum Command {
     Status {},
 }
 
+/// The JSON form of a [`Fault`].
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FaultFields {
@@ -72,19 +75,23 @@ struct FaultFields {
 }
 
 impl ControlEndpoint {
+    /// Opens the port. Requests are answered only while [`Self::serve`] runs.
     pub async fn bind(cluster: Arc<Cluster>) -> Result<Self> {
         let failed = || Error::failed_to("open the control endpoint");
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
             .await
             .map_err(failed())?;
+        let address = listener.local_addr().map_err(failed())?;
         let path = format!("/{}", Uuid::new_v4().simple());
+
         Ok(Self {
-            url: format!("http://{}{path}", listener.local_addr().map_err(failed())?),
+            url: format!("http://{address}{path}"),
             listener,
             handler: Arc::new(Handler { path, cluster }),
         })
     }
 
+    /// Returns the URL to which tests post their commands.
     pub fn url(&self) -> &str {
         &self.url
     }
@@ -93,7 +100,9 @@ impl ControlEndpoint {
     pub async fn serve(self) -> Infallible {
         loop {
             match self.listener.accept().await {
-                Ok((stream, _)) => drop(tokio::spawn(self.handler.clone().serve(stream))),
+                Ok((stream, _)) => {
+                    tokio::spawn(self.handler.clone().serve(stream));
+                }
                 Err(error) => {
                     warn!(%error, "control endpoint failed to accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -109,55 +118,65 @@ impl Handler {
             service_fn(|request| async { Ok::<_, Infallible>(self.respond(request).await) });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).keep_alive(false);
+
         if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
             debug!(%error, "control connection closed");
         }
     }
 
     async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        let failure = |status, message: &str| (status, json!({ "error": message }));
-        let (status, body) = if request.headers().contains_key(ORIGIN) {
-            failure(
+        if request.headers().contains_key(ORIGIN) {
+            return error_response(
                 StatusCode::FORBIDDEN,
                 "requests from web pages are not allowed",
-            )
-        } else if request.uri().path() != self.path {
-            failure(
+            );
+        }
+        if request.uri().path() != self.path {
+            return error_response(
                 StatusCode::NOT_FOUND,
                 "unknown path; use the complete control URL",
-            )
-        } else if request.method() != Method::POST {
-            failure(
+            );
+        }
+        if request.method() != Method::POST {
+            return error_response(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "use POST with a JSON command",
-            )
-        } else {
-            match self.execute(request.into_body()).await {
-                Ok(()) => (
-                    StatusCode::OK,
-                    json!({ "pending_faults": self.cluster.pending_faults() }),
-                ),
-                Err(error) => failure(StatusCode::BAD_REQUEST, &error.0),
+            );
+        }
+
+        match self.execute(request.into_body()).await {
+            Ok(()) => {
+                let body = json!({ "pending_faults": self.cluster.pending_faults() });
+                json_response(StatusCode::OK, &body)
             }
-        };
-        let mut response = Response::new(Full::from(format!("{body}\n")));
-        *response.status_mut() = status;
-        let json = HeaderValue::from_static("application/json");
-        response.headers_mut().insert(CONTENT_TYPE, json);
-        response
+            Err(error) => error_response(StatusCode::BAD_REQUEST, &error.0),
+        }
     }
 
     async fn execute(&self, body: Incoming) -> Result<()> {
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        let body = body
+        let collected = Limited::new(body, BODY_BYTES_MAX).collect().await;
+        let body = collected
             .map_err(Error::failed_to("read the command"))?
             .to_bytes();
         let command: Command =
             serde_json::from_slice(&body).map_err(Error::failed_to("parse the command"))?;
+
         let cluster = self.cluster.clone();
         let executed = spawn_blocking(move || command.execute(&cluster)).await;
         executed.map_err(Error::failed_to("execute the command"))?
     }
+}
+
+fn error_response(status: StatusCode, message: &str) -> Response<Full<Bytes>> {
+    json_response(status, &json!({ "error": message }))
+}
+
+fn json_response(status: StatusCode, body: &Value) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::from(format!("{body}\n")));
+    *response.status_mut() = status;
+    let content_type = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
 }
 
 impl Command {
@@ -197,19 +216,22 @@ impl FaultFields {
                 ));
             }
         };
+
         let fault = match (self.times, self.always) {
             (None, false) => fault,
             (None, true) => fault.always(),
             (Some(count), false) => fault.times(count),
             (Some(_), true) => return Err(Error::new("a fault cannot have both times and always")),
         };
-        Ok(match self.broker {
-            Some(id) => fault.on_broker(id),
-            None => fault,
-        })
+
+        match self.broker {
+            Some(id) => Ok(fault.on_broker(id)),
+            None => Ok(fault),
+        }
     }
 }
 
+/// Returns the error code with this name in Kafka's protocol guide.
 fn error_code(name: &str) -> Result<ErrorCode> {
     let mut codes = (-1..=i16::MAX).filter_map(ErrorCode::from_code);
     codes.find(|code| code.name() == name).ok_or_else(|| {

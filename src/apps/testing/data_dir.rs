@@ -27,6 +27,7 @@ impl DataDir {
         if has_space && let Ok(dir) = Self::create_in(Path::new(IN_MEMORY)) {
             return Ok(dir);
         }
+
         Self::create_in(&std::env::temp_dir())
     }
 

@@ -25,6 +25,7 @@ const COORDINATOR_KEYS_FROM: i16 = 4;
 /// Builds the response to a request from the error code.
 type Builder = fn(&Request<'_>, i16) -> Result<Response, WireError>;
 
+/// The APIs that support injected errors, by name.
 const BUILDERS: [(&str, Builder); 10] = [
     ("Produce", produce),
     ("Fetch", fetch),
@@ -72,12 +73,20 @@ pub(crate) fn build(
 /// partitions, so the error cannot be returned for each partition. The response closes the session
 /// instead, and the client's next full fetch gets the error.
 pub(crate) fn is_incremental_fetch(header: &RequestHeader, body: &Bytes) -> bool {
-    let body = body.clone();
-    header.api_key == ApiKey::Fetch as i16
-        && (Request { header, body }.decode())
-            .is_ok_and(|fetch: FetchRequest| fetch.session_epoch > 0)
+    if header.api_key != ApiKey::Fetch as i16 {
+        return false;
+    }
+
+    let request = Request {
+        header,
+        body: body.clone(),
+    };
+    request
+        .decode::<FetchRequest>()
+        .is_ok_and(|fetch| fetch.session_epoch > 0)
 }
 
+/// A request whose body is not decoded yet.
 struct Request<'a> {
     header: &'a RequestHeader,
     body: Bytes,
@@ -92,12 +101,14 @@ impl Request<'_> {
         )
     }
 
+    /// Encodes a response in the version of the request.
     fn respond(&self, response: impl ResponseBody) -> Result<Response, WireError> {
-        let (key, version) = (self.header.api_key, self.header.api_version);
+        let key = self.header.api_key;
+        let version = self.header.api_version;
         let header = ResponseHeader::new(key, version, self.header.correlation_id);
-        Ok(ottla_wire::encode(key, version, response)?
-            .with_header(header)
-            .into())
+
+        let encoded = ottla_wire::encode(key, version, response)?;
+        Ok(encoded.with_header(header).into())
     }
 }
 
@@ -119,10 +130,9 @@ fn produce(request: &Request<'_>, code: i16) -> Result<Response, WireError> {
             "injected fault: Produce with acks=0 failed",
         ));
     }
-    let topics = produce
-        .partitions
-        .chunk_by(|one, next| one.topic == next.topic);
-    let topics = topics.map(|partitions| {
+
+    let by_topic = produce.partitions.chunk_by(|a, b| a.topic == b.topic);
+    let topics = by_topic.map(|partitions| {
         let (name, id) = name_and_id(&partitions[0].topic);
         let partitions = partitions.iter().map(|partition| {
             PartitionProduceResponse::default()
@@ -135,6 +145,7 @@ fn produce(request: &Request<'_>, code: i16) -> Result<Response, WireError> {
             .with_topic_id(id)
             .with_partition_responses(partitions.collect())
     });
+
     request.respond(ProduceResponse::default().with_responses(topics.collect()))
 }
 
@@ -143,11 +154,10 @@ fn fetch(request: &Request<'_>, code: i16) -> Result<Response, WireError> {
         let code = ErrorCode::FetchSessionIdNotFound.code();
         return request.respond(FetchResponse::default().with_error_code(code));
     }
+
     let fetch: FetchRequest = request.decode()?;
-    let topics = fetch
-        .partitions
-        .chunk_by(|one, next| one.key.topic == next.key.topic);
-    let topics = topics.map(|partitions| {
+    let by_topic = fetch.partitions.chunk_by(|a, b| a.key.topic == b.key.topic);
+    let topics = by_topic.map(|partitions| {
         let (name, id) = name_and_id(&partitions[0].key.topic);
         let partitions = partitions.iter().map(|partition| {
             PartitionData::default()
@@ -160,12 +170,14 @@ fn fetch(request: &Request<'_>, code: i16) -> Result<Response, WireError> {
             .with_topic_id(id)
             .with_partitions(partitions.collect())
     });
+
     request.respond(FetchResponse::default().with_responses(topics.collect()))
 }
 
 fn offset_commit(request: &Request<'_>, code: i16) -> Result<Response, WireError> {
     let commit: OffsetCommitRequest = request.decode()?;
-    let topic = |topic: OffsetCommitRequestTopic| {
+
+    let topic_response = |topic: OffsetCommitRequestTopic| {
         let partitions = topic.partitions.iter().map(|partition| {
             OffsetCommitResponsePartition::default()
                 .with_partition_index(partition.partition_index)
@@ -176,20 +188,21 @@ fn offset_commit(request: &Request<'_>, code: i16) -> Result<Response, WireError
             .with_name(TopicName(StrBytes::from_string(topic.name)))
             .with_topic_id(topic.topic_id)
     };
-    let topics = commit.topics.into_iter().map(topic);
+
+    let topics = commit.topics.into_iter().map(topic_response);
     request.respond(OffsetCommitResponse::default().with_topics(topics.collect()))
 }
 
 fn find_coordinator(request: &Request<'_>, code: i16) -> Result<Response, WireError> {
     let response = FindCoordinatorResponse::default();
     if request.header.api_version < COORDINATOR_KEYS_FROM {
-        return request.respond(
-            response
-                .with_error_code(code)
-                .with_node_id(BrokerId(-1))
-                .with_port(-1),
-        );
+        let response = response
+            .with_error_code(code)
+            .with_node_id(BrokerId(-1))
+            .with_port(-1);
+        return request.respond(response);
     }
+
     let find: FindCoordinatorRequest = request.decode()?;
     let coordinators = find.coordinator_keys.into_iter().map(|key| {
         Coordinator::default()
@@ -198,5 +211,6 @@ fn find_coordinator(request: &Request<'_>, code: i16) -> Result<Response, WireEr
             .with_node_id(BrokerId(-1))
             .with_port(-1)
     });
+
     request.respond(response.with_coordinators(coordinators.collect()))
 }

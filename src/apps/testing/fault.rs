@@ -22,6 +22,7 @@ pub struct Fault {
     remaining: Option<u32>,
 }
 
+/// The effect of a fault on a request. The constructors of [`Fault`] describe each.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
     DropRequest,
@@ -79,22 +80,24 @@ impl Fault {
         }
     }
 
+    /// Fails if the fault could never apply.
     fn check(&self) -> Result<()> {
         let api = self.api.as_str();
         let is_for_clients = |row: &Row| matches!(row.scope, Scope::Broker | Scope::Both);
-        if !table::rows()
+        let is_client_api = table::rows()
             .iter()
-            .any(|row| row.name == api && is_for_clients(row))
-        {
+            .any(|row| row.name == api && is_for_clients(row));
+        if !is_client_api {
             return Err(Error(format!(
                 "{api:?} is not an API for clients; use a name from Kafka's protocol guide, such \
                  as Produce or OffsetCommit"
             )));
         }
+        if self.remaining == Some(0) {
+            return Err(Error::new("a fault must apply to at least one request"));
+        }
+
         match self.action {
-            _ if self.remaining == Some(0) => {
-                Err(Error::new("a fault must apply to at least one request"))
-            }
             Action::Error(ErrorCode::None) => {
                 Err(Error::new("NONE is not an error; choose another code"))
             }
@@ -137,10 +140,12 @@ impl Faults {
         counts: impl FnOnce(Action) -> bool,
     ) -> Option<Action> {
         let mut faults = self.0.lock();
+
         let matches =
             |fault: &Fault| fault.api == api && fault.broker_id.is_none_or(|id| id == broker_id);
         let index = faults.iter().position(matches)?;
         let action = faults[index].action;
+
         if counts(action) {
             match &mut faults[index].remaining {
                 Some(1) => drop(faults.remove(index)),
@@ -148,6 +153,7 @@ impl Faults {
                 None => {}
             }
         }
+
         Some(action)
     }
 }

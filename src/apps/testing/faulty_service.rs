@@ -16,6 +16,7 @@ use crate::error_response;
 use crate::fault::{Action, Faults};
 use crate::settings::CLIENT_LISTENER;
 
+/// Applies the pending faults to the requests of clients, and passes all others to `inner`.
 pub(crate) struct FaultyService {
     inner: Arc<dyn Service>,
     broker_id: i32,
@@ -24,6 +25,7 @@ pub(crate) struct FaultyService {
 }
 
 impl FaultyService {
+    /// Returns the function that wraps the service of a node at its start.
     pub fn wrapper(
         broker_id: i32,
         faults: Arc<Faults>,
@@ -50,11 +52,16 @@ impl FaultyService {
         let header = RequestHeader::read(&mut body).ok()?;
         let row =
             table::row(header.api_key).filter(|row| row.versions.contains(&header.api_version))?;
+
+        // An incremental Fetch does not use up an error, because the client receives the error only
+        // in the full fetch that follows.
         let counts = |action| match action {
             Action::Error(_) => !error_response::is_incremental_fetch(&header, &body),
             _ => true,
         };
-        Some(match self.faults.take(self.broker_id, row.name, counts)? {
+        let action = self.faults.take(self.broker_id, row.name, counts)?;
+
+        let response = match action {
             Action::DropRequest => {
                 MaybeReady::Now(Response::close("injected fault: request dropped"))
             }
@@ -63,8 +70,9 @@ impl FaultyService {
                 response.map(|_| Response::close("injected fault: response dropped"))
             }
             Action::Delay(by) => {
-                let (inner, connection, frame) =
-                    (self.inner.clone(), connection.clone(), frame.clone());
+                let inner = self.inner.clone();
+                let connection = connection.clone();
+                let frame = frame.clone();
                 MaybeReady::exclusive(async move {
                     sleep(by).await;
                     inner.call(&connection, frame).ready().await
@@ -73,7 +81,8 @@ impl FaultyService {
             Action::Error(code) => {
                 MaybeReady::Now(error_response::build(row.name, &header, body, code)?)
             }
-        })
+        };
+        Some(response)
     }
 }
 
@@ -86,11 +95,13 @@ impl Service for FaultyService {
         if self.is_killed.load(Ordering::SeqCst) {
             return MaybeReady::Now(Response::close("the broker was killed"));
         }
+
         if connection.listener.name == CLIENT_LISTENER
             && let Some(response) = self.apply_fault(connection, &frame)
         {
             return response;
         }
+
         self.inner.call(connection, frame)
     }
 

@@ -16,6 +16,7 @@ use crate::node_runtime::NodeRuntime;
 use crate::settings::CONTROLLER_LISTENER;
 use crate::{Error, Result};
 
+/// A formatted node. Dropping it kills the node, if it is running.
 pub(crate) struct Node {
     config: Arc<BrokerConfig>,
     clock: Arc<AdvancedClock>,
@@ -24,9 +25,11 @@ pub(crate) struct Node {
     running: Option<Running>,
 }
 
+/// One run of a node, from its start to its kill.
 struct Running {
     broker: Broker,
     runtime: NodeRuntime,
+    /// Makes the [`FaultyService`] of this run close each connection that sends a request.
     is_killed: Arc<AtomicBool>,
 }
 
@@ -38,14 +41,18 @@ impl Node {
         clock: Arc<AdvancedClock>,
         faults: Arc<Faults>,
     ) -> Result<Self> {
-        let listeners = config.listeners.all.iter();
-        let voters = listeners.filter(|listener| listener.is_controller);
-        let voters = voters.map(|listener| InitialVoter {
+        let controller_listeners = config
+            .listeners
+            .all
+            .iter()
+            .filter(|listener| listener.is_controller);
+        let voters = controller_listeners.map(|listener| InitialVoter {
             id: config.node_id,
             host: listener.host.clone(),
             port: listener.port,
             directory_id: Uuid::nil(),
         });
+
         let formatted = format(&FormatOptions {
             cluster_id: cluster_id.to_owned(),
             node_id: config.node_id,
@@ -57,6 +64,7 @@ impl Node {
             ..FormatOptions::default()
         });
         formatted.map_err(Error::failed_to(format!("format node {}", config.node_id)))?;
+
         Ok(Self {
             config: Arc::new(config),
             clock,
@@ -82,22 +90,28 @@ impl Node {
             wrap_service: Some(wrapper),
             ..Environment::default()
         };
+
         let runtime = NodeRuntime::new()?;
         let opening = Broker::open_in(self.config.clone(), environment);
         let opened = runtime.run(async { opening.await.map_err(Error::new) });
+        let broker = opened.map_err(Error::failed_to(format!("start node {}", self.id())))?;
+
         self.running = Some(Running {
-            broker: opened.map_err(Error::failed_to(format!("start node {}", self.id())))?,
+            broker,
             runtime,
             is_killed,
         });
         Ok(())
     }
 
+    /// Ends the node without a clean shutdown, and drops its runtime.
     pub fn kill(&mut self) -> Result<()> {
         let mut running = self.running.take().ok_or_else(|| not_running(self.id()))?;
+
         // A paused node must not execute the requests that wait in its sockets.
         running.is_killed.store(true, Ordering::SeqCst);
         running.runtime.resume();
+
         let broker = running.broker;
         let aborted = running.runtime.run(async {
             broker.abort().await;
@@ -115,34 +129,34 @@ impl Node {
 
     /// Fences a killed broker. This node must be the controller.
     pub fn fence(&self, broker_id: i32) -> Result<()> {
-        let Running {
-            broker, runtime, ..
-        } = self
+        let running = self
             .running
             .as_ref()
             .ok_or_else(|| not_running(self.id()))?;
-        let fenced = runtime.run(async { broker.fence(broker_id).await.map_err(Error::new) });
+
+        let fencing = running.broker.fence(broker_id);
+        let fenced = running
+            .runtime
+            .run(async { fencing.await.map_err(Error::new) });
         fenced.map_err(Error::failed_to(format!("fence broker {broker_id}")))
     }
 
     /// Waits until the metadata of this node shows the broker as active or as fenced. Returns
     /// immediately if this node is killed or paused.
     pub fn wait_for_broker(&self, broker_id: i32, is_active: bool) -> Result<()> {
-        let Some(running) = self
-            .running
-            .as_ref()
-            .filter(|running| !running.runtime.is_paused())
-        else {
+        let Some(running) = &self.running else {
             return Ok(());
         };
+        if running.runtime.is_paused() {
+            return Ok(());
+        }
+
         let waiting = running.broker.wait_for_broker(broker_id, is_active);
         let shown = running
             .runtime
             .run(async { waiting.await.map_err(Error::new) });
-        shown.map_err(Error::failed_to(format!(
-            "update the metadata of node {}",
-            self.id()
-        )))
+        let operation = format!("update the metadata of node {}", self.id());
+        shown.map_err(Error::failed_to(operation))
     }
 
     /// Advances the timers, if the node is running.
@@ -150,11 +164,10 @@ impl Node {
         let Some(running) = &self.running else {
             return Ok(());
         };
+
         let advanced = running.broker.advance_timers(by);
-        advanced.map_err(Error::failed_to(format!(
-            "apply retention on node {}",
-            self.id()
-        )))
+        let operation = format!("apply retention on node {}", self.id());
+        advanced.map_err(Error::failed_to(operation))
     }
 }
 

@@ -33,19 +33,26 @@ impl NodeRuntime {
     pub fn run<T: Send>(&self, future: impl Future<Output = Result<T>> + Send) -> Result<T> {
         let runtime = self.runtime()?;
         let limited = async { timeout(STEP_MAX, future).await };
-        on_new_thread(|| runtime.block_on(limited))?.map_err(|_| timed_out())?
+
+        match on_new_thread(|| runtime.block_on(limited))? {
+            Ok(result) => result,
+            Err(_elapsed) => Err(timed_out()),
+        }
     }
 
     /// Blocks all worker threads. They also drive the sockets and timers, so the whole node stops,
     /// as after SIGSTOP.
     pub fn pause(&mut self) -> Result<()> {
-        while self.blocked_workers.len() < self.runtime()?.metrics().num_workers() {
+        let workers = self.runtime()?.metrics().num_workers();
+
+        while self.blocked_workers.len() < workers {
             let (release, released) = mpsc::channel();
             let (started, has_started) = mpsc::channel();
             self.runtime()?.spawn(async move {
                 let _ = started.send(());
                 let _ = released.recv();
             });
+
             // Wait for each task, so that the next one cannot be queued on a worker that is about
             // to block.
             if has_started.recv_timeout(STEP_MAX).is_err() {
@@ -54,6 +61,7 @@ impl NodeRuntime {
             }
             self.blocked_workers.push(release);
         }
+
         Ok(())
     }
 

@@ -61,16 +61,46 @@ impl ClusterSettings<'_> {
     /// Returns the configuration of a node. `client_address` is `None` for a node without the
     /// broker role.
     pub fn config(&self, id: i32, client_address: Option<SocketAddr>) -> Result<BrokerConfig> {
-        if let Some((key, _)) = self
-            .overrides
-            .iter()
-            .find(|(key, _)| RESERVED_KEYS.contains(key))
-        {
-            return Err(Error(format!(
-                "{key} cannot be overridden: the test cluster sets it"
-            )));
+        for (key, _) in self.overrides {
+            if RESERVED_KEYS.contains(key) {
+                return Err(Error(format!(
+                    "{key} cannot be overridden: the test cluster sets it"
+                )));
+            }
         }
-        let (mut roles, mut listeners) = (Vec::new(), Vec::new());
+
+        let mut settings = Vec::new();
+        let mut set = |key: &str, value: &str| settings.push((key.to_owned(), value.to_owned()));
+        for (key, value) in self.structure(id, client_address) {
+            set(key, &value);
+        }
+
+        let replication_factor = self.brokers.min(REPLICATION_FACTOR_MAX).to_string();
+        for key in REPLICATION_FACTOR_KEYS {
+            set(key, &replication_factor);
+        }
+
+        // The settings of the test come last, so that they replace the defaults.
+        for (key, value) in DEFAULTS.iter().chain(self.overrides) {
+            set(key, value);
+        }
+
+        let config = BrokerConfig::load(&Source {
+            file: None,
+            overrides: &settings,
+            environment: &|_| None,
+        });
+        config.map_err(Error::new)
+    }
+
+    /// Returns the settings that define the roles, the listeners and the directory of a node.
+    fn structure(
+        &self,
+        id: i32,
+        client_address: Option<SocketAddr>,
+    ) -> Vec<(&'static str, String)> {
+        let mut roles = Vec::new();
+        let mut listeners = Vec::new();
         if let Some(address) = client_address {
             roles.push("broker");
             listeners.push(format!("{CLIENT_LISTENER}://{address}"));
@@ -83,10 +113,12 @@ impl ClusterSettings<'_> {
                 self.controller_address
             ));
         }
-        let protocols = [CLIENT_LISTENER, INTER_BROKER_LISTENER, CONTROLLER_LISTENER];
-        let protocols = protocols.map(|listener| format!("{listener}:PLAINTEXT"));
+
+        let protocols = [CLIENT_LISTENER, INTER_BROKER_LISTENER, CONTROLLER_LISTENER]
+            .map(|listener| format!("{listener}:PLAINTEXT"));
         let log_dir = self.data_dir.join(format!("node-{id}"));
-        let structure = [
+
+        vec![
             ("node.id", id.to_string()),
             ("process.roles", roles.join(",")),
             ("listeners", listeners.join(",")),
@@ -102,18 +134,6 @@ impl ClusterSettings<'_> {
             ),
             ("log.dirs", log_dir.to_string_lossy().into_owned()),
             ("ottla.console.listeners", String::new()),
-        ];
-        let replication_factor = self.brokers.min(REPLICATION_FACTOR_MAX);
-        let replication = REPLICATION_FACTOR_KEYS.map(|key| (key, replication_factor.to_string()));
-        let others = DEFAULTS.iter().chain(self.overrides);
-        let others = others.map(|(key, value)| (*key, (*value).to_owned()));
-        let all = structure.into_iter().chain(replication).chain(others);
-        let overrides: Vec<_> = all.map(|(key, value)| (key.to_owned(), value)).collect();
-        let config = BrokerConfig::load(&Source {
-            file: None,
-            overrides: &overrides,
-            environment: &|_| None,
-        });
-        config.map_err(Error::new)
+        ]
     }
 }
