@@ -1,5 +1,8 @@
 //! Iterator over the batches of a segment file: headers, or complete batches with verified
 //! checksums.
+//!
+//! [`BatchIter`] reads the file in chunks, so that small batches do not cost one system call each.
+//! [`headers_in`] iterates over batches that are already in memory.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -28,6 +31,7 @@ pub struct PositionedBatch {
 }
 
 impl PositionedBatch {
+    /// Position of the first byte after the batch.
     pub fn end(&self) -> u64 {
         self.position + self.batch.size_bytes() as u64
     }
@@ -71,31 +75,40 @@ pub enum BatchIterError {
 /// Returns the headers of the batches in memory, without verifying their checksums. An error ends
 /// the iteration.
 pub fn headers_in(batches: &[u8]) -> impl Iterator<Item = Result<PositionedBatch, BatchIterError>> {
-    let mut next = Some(0);
+    let mut next_position = Some(0);
     std::iter::from_fn(move || {
-        let position = next.take()?;
-        let rest = batches
-            .get(position as usize..)
-            .filter(|rest| !rest.is_empty())?;
-        let found = AnyBatch::parse(rest).and_then(|batch| {
-            let is_complete = batch.size_bytes() <= rest.len();
-            is_complete
-                .then_some(PositionedBatch { batch, position })
-                .ok_or(BatchError::Truncated)
-        });
-        next = found.as_ref().ok().map(PositionedBatch::end);
-        Some(found.map_err(|source| BatchIterError::Batch { position, source }))
+        let position = next_position.take()?;
+        let rest = batches.get(position as usize..)?;
+        if rest.is_empty() {
+            return None;
+        }
+
+        let source = match AnyBatch::parse(rest) {
+            Ok(batch) if batch.size_bytes() <= rest.len() => {
+                let positioned = PositionedBatch { batch, position };
+                next_position = Some(positioned.end());
+                return Some(Ok(positioned));
+            }
+            Ok(_) => BatchError::Truncated,
+            Err(error) => error,
+        };
+        Some(Err(BatchIterError::Batch { position, source }))
     })
 }
 
 /// Iterates over the batches up to `end`. An error ends the iteration.
 pub struct BatchIter<'a> {
     file: &'a File,
+    /// Position of the next batch.
     position: u64,
     end: u64,
+
+    /// The read buffer, which contains the bytes of the file from `chunk_position` on.
     chunk: Vec<u8>,
     chunk_position: u64,
+    /// Size of the read-ahead. The buffer grows beyond it for a larger batch.
     chunk_bytes: usize,
+
     damaged_ranges: Vec<DamagedRange>,
     blocking: Blocking,
     tolerates_read_errors: bool,
@@ -159,6 +172,7 @@ impl<'a> BatchIter<'a> {
     pub(crate) fn bytes_at(&mut self, position: u64, len: usize) -> Result<&[u8], BatchIterError> {
         self.position = position;
         self.fill(len)?;
+
         let bytes = self.chunk.get(self.offset_in_chunk()..).unwrap_or_default();
         Ok(bytes.get(..len).unwrap_or(bytes))
     }
@@ -173,6 +187,7 @@ impl<'a> BatchIter<'a> {
         if self.position >= self.end {
             return Ok(false);
         }
+
         match self.parse() {
             Err(BatchIterError::WouldBlock) => Err(BatchIterError::WouldBlock),
             next => Ok(next.is_ok_and(|next| next.first_offset() == offset)),
@@ -187,22 +202,16 @@ impl<'a> BatchIter<'a> {
         }
 
         let next = self.parse()?;
-        Ok(next.first_offset() == offset
-            && next.end() > self.end
-            && !self.crc_is_valid_in_file(&next)?)
+        let is_cut_off = next.first_offset() == offset && next.end() > self.end;
+        // If the remaining bytes match the checksum, the batch is complete and only its length is
+        // wrong.
+        Ok(is_cut_off && !self.crc_is_valid_in_file(&next)?)
     }
 
     /// Returns the next header. The complete batch ends at or before `end`.
     pub fn next_header(&mut self) -> Option<Result<PositionedBatch, BatchIterError>> {
         self.skip_damage();
-        (self.position < self.end).then(|| {
-            let positioned = self.parse()?;
-            if positioned.end() > self.end {
-                return Err(self.error(BatchError::Truncated));
-            }
-            self.position = positioned.end();
-            Ok(positioned)
-        })
+        (self.position < self.end).then(|| self.read_header())
     }
 
     /// Returns the next complete batch with a verified checksum.
@@ -221,8 +230,19 @@ impl<'a> BatchIter<'a> {
         let len = len.min(last.batch.size_bytes());
         self.bytes_at(last.position, len)?;
         let start = self.offset_in_chunk();
+
         self.position = last.end();
         Ok(self.chunk.get(start..start + len).unwrap_or_default())
+    }
+
+    fn read_header(&mut self) -> Result<PositionedBatch, BatchIterError> {
+        let positioned = self.parse()?;
+        if positioned.end() > self.end {
+            return Err(self.error(BatchError::Truncated));
+        }
+
+        self.position = positioned.end();
+        Ok(positioned)
     }
 
     fn read_complete(&mut self) -> Result<(PositionedBatch, &[u8]), BatchIterError> {
@@ -230,57 +250,56 @@ impl<'a> BatchIter<'a> {
         if positioned.end() > self.end {
             return Err(self.error(BatchError::Truncated));
         }
-        if positioned.batch.size_bytes() > UNVERIFIED_BYTES_MAX
-            && !self.crc_is_valid_in_file(&positioned)?
-        {
+
+        let size_bytes = positioned.batch.size_bytes();
+        if size_bytes > UNVERIFIED_BYTES_MAX && !self.crc_is_valid_in_file(&positioned)? {
             return Err(self.error(BatchError::BadCrc));
         }
-        // Read at most as many bytes as the file contains, even if the header claims a larger
-        // batch.
-        self.fill(positioned.batch.size_bytes())?;
+
+        // The buffer lacks part of the batch if the file is shorter than `end`.
+        self.fill(size_bytes)?;
         let start = self.offset_in_chunk();
-        let is_valid = self
-            .chunk
-            .get(start..start + positioned.batch.size_bytes())
-            .is_some_and(|bytes| positioned.batch.crc_is_valid(bytes));
-        if !is_valid {
-            return Err(self.error(BatchError::BadCrc));
+        match self.chunk.get(start..start + size_bytes) {
+            Some(bytes) if positioned.batch.crc_is_valid(bytes) => {
+                self.position = positioned.end();
+                Ok((positioned, bytes))
+            }
+            _ => Err(self.error(BatchError::BadCrc)),
         }
-        self.position = positioned.end();
-        let bytes = self.chunk.get(start..start + positioned.batch.size_bytes());
-        Ok((positioned, bytes.unwrap_or_default()))
     }
 
     /// Verifies the checksum of a batch one chunk at a time. Ignores the part of its length that
     /// exceeds the end of the iteration.
     fn crc_is_valid_in_file(&self, positioned: &PositionedBatch) -> Result<bool, BatchIterError> {
-        let (algorithm, from, crc) = match positioned.batch {
+        let (algorithm, crc_from, expected_crc) = match positioned.batch {
             AnyBatch::Current(batch) => (CrcAlgorithm::Crc32Iscsi, header::CRC_FROM, batch.crc),
             AnyBatch::Legacy(message) => {
                 (CrcAlgorithm::Crc32IsoHdlc, header::MAGIC_AT, message.crc)
             }
         };
-        let mut digest = Digest::new(algorithm);
+        let start = positioned.position + crc_from as u64;
         let end = positioned.end().min(self.end);
-        for position in (positioned.position + from as u64..end).step_by(BATCH_CHUNK_BYTES) {
+
+        let mut digest = Digest::new(algorithm);
+        for position in (start..end).step_by(BATCH_CHUNK_BYTES) {
             let mut part = Self::batches(self.file, position, end).with_blocking(self.blocking);
             part.tolerates_read_errors = self.tolerates_read_errors;
             part.fill(BATCH_CHUNK_BYTES)?;
             digest.update(&part.chunk);
         }
-        Ok(digest.finalize() == u64::from(crc))
+
+        Ok(digest.finalize() == u64::from(expected_crc))
     }
 
+    /// Moves to the end of the damaged range that starts at the current position, if there is one.
     fn skip_damage(&mut self) {
-        if let Some(range) = self
-            .damaged_ranges
-            .iter()
-            .find(|range| range.position == self.position)
-        {
+        let starts_here = |range: &&DamagedRange| range.position == self.position;
+        if let Some(range) = self.damaged_ranges.iter().find(starts_here) {
             self.position = range.end;
         }
     }
 
+    /// Parses the header at the current position. Does not advance the iterator.
     fn parse(&mut self) -> Result<PositionedBatch, BatchIterError> {
         self.fill(HEADER_BYTES)?;
         let bytes = self.chunk.get(self.offset_in_chunk()..).unwrap_or_default();
@@ -294,28 +313,19 @@ impl<'a> BatchIter<'a> {
     /// Ensures that `len` bytes from the current position are in the buffer, if the file contains
     /// them.
     fn fill(&mut self, len: usize) -> Result<(), BatchIterError> {
-        let have = (self.chunk_position + self.chunk.len() as u64).saturating_sub(self.position);
-        let left = self.end - self.position;
-        if have >= (len as u64).min(left) {
+        let chunk_end = self.chunk_position + self.chunk.len() as u64;
+        let buffered_bytes = chunk_end.saturating_sub(self.position);
+        let remaining_bytes = self.end - self.position;
+        if buffered_bytes >= (len as u64).min(remaining_bytes) {
             return Ok(());
         }
-        let wanted = (self.chunk_bytes.max(len) as u64).min(left);
-        self.chunk.resize(usize::try_from(wanted).unwrap_or(0), 0);
+
+        let read_bytes = (self.chunk_bytes.max(len) as u64).min(remaining_bytes);
+        self.chunk
+            .resize(usize::try_from(read_bytes).unwrap_or(0), 0);
         self.chunk_position = self.position;
-        let read = if self.tolerates_read_errors {
-            read_around_bad_sectors(self.file, &mut self.chunk, self.position)
-        } else {
-            read_up_to(self.file, &mut self.chunk, self.position, self.blocking).or_else(|error| {
-                if error.raw_os_error() != Some(nix::libc::EIO) {
-                    return Err(error);
-                }
-                // The unreadable sector may be in the read-ahead, for example in a damaged range
-                // that the walk skips.
-                self.chunk.truncate(len);
-                read_up_to(self.file, &mut self.chunk, self.position, self.blocking)
-            })
-        };
-        let filled = read.map_err(|source| match source.kind() {
+
+        let filled = self.read_chunk(len).map_err(|source| match source.kind() {
             io::ErrorKind::WouldBlock => BatchIterError::WouldBlock,
             _ => BatchIterError::Io {
                 position: self.position,
@@ -324,6 +334,25 @@ impl<'a> BatchIter<'a> {
         })?;
         self.chunk.truncate(filled);
         Ok(())
+    }
+
+    /// Reads into the whole buffer, of which the caller needs the first `needed_bytes`. Returns the
+    /// number of bytes read.
+    #[inline]
+    fn read_chunk(&mut self, needed_bytes: usize) -> io::Result<usize> {
+        if self.tolerates_read_errors {
+            return read_around_bad_sectors(self.file, &mut self.chunk, self.position);
+        }
+
+        match read_up_to(self.file, &mut self.chunk, self.position, self.blocking) {
+            // The unreadable sector may be in the read-ahead, for example in a damaged range that
+            // the iteration skips.
+            Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => {
+                self.chunk.truncate(needed_bytes);
+                read_up_to(self.file, &mut self.chunk, self.position, self.blocking)
+            }
+            result => result,
+        }
     }
 
     fn offset_in_chunk(&self) -> usize {
@@ -350,8 +379,10 @@ mod tests {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(0, None, Some(&vec![7; UNVERIFIED_BYTES_MAX]), &[]);
         let legacy = crate::tests::message(0, 0, 0, None, Some(&vec![7; UNVERIFIED_BYTES_MAX]));
+
         for bytes in [builder.build().to_vec(), legacy] {
-            let (file, size) = (tempfile::tempfile().unwrap(), bytes.len() as u64);
+            let file = tempfile::tempfile().unwrap();
+            let size = bytes.len() as u64;
             file.write_all_at(&bytes, 0).unwrap();
             assert!(
                 BatchIter::batches(&file, 0, size)
@@ -359,6 +390,7 @@ mod tests {
                     .unwrap()
                     .is_ok()
             );
+
             file.write_all_at(&[1], 100).unwrap();
             let mut walk = BatchIter::batches(&file, 0, size);
             assert!(walk.next_complete().unwrap().is_err());

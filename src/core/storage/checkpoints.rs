@@ -37,31 +37,33 @@ pub const SEGMENT_HASHES: &str = "segment-hash-checkpoint";
 
 const VERSION: &str = "0";
 
+/// The entries of a checkpoint file of a log directory.
 pub type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// Reads offsets. A missing or empty file has no entries.
 pub fn read_offsets(path: &Path) -> Result<Offsets> {
-    let mut name = Arc::<str>::default();
+    let mut shared_topic = Arc::<str>::default();
     let entries = parse_lines(path, |[topic, partition, offset]| {
         // Successive entries of a topic share its name.
-        if *name != *topic {
-            name = topic.into();
+        if *shared_topic != *topic {
+            shared_topic = topic.into();
         }
-        Some((
-            TopicPartition::new(name.clone(), partition.parse().ok()?),
-            offset.parse().ok()?,
-        ))
+        let partition = TopicPartition::new(shared_topic.clone(), partition.parse().ok()?);
+        Some((partition, offset.parse().ok()?))
     })?;
+
     Ok(entries.into_iter().collect())
 }
 
+/// Replaces the file atomically.
 pub fn write_offsets(disk: &Disk, path: &Path, offsets: &Offsets) -> Result<()> {
-    let lines = offsets.iter().map(|(tp, offset)| {
-        fmt::from_fn(move |f| write!(f, "{} {} {offset}", tp.topic, tp.partition))
+    let lines = offsets.iter().map(|(partition, offset)| {
+        fmt::from_fn(move |f| write!(f, "{} {} {offset}", partition.topic, partition.partition))
     });
     disk.replace(path, render(lines).as_bytes())
 }
 
+/// Returns the content of a checkpoint file with these entries.
 pub(crate) fn render(lines: impl ExactSizeIterator<Item = impl Display>) -> String {
     let mut text = format!("{VERSION}\n{}\n", lines.len());
     for line in lines {
@@ -80,6 +82,7 @@ pub(crate) fn parse_lines<const N: usize, T>(
     let damaged = |what: &str| StorageError::corrupt(path, what);
     let text = read_text(path)?.unwrap_or_default();
     let mut lines = text.lines();
+
     let Some(version) = lines.next() else {
         return Ok(Vec::new());
     };
@@ -90,14 +93,17 @@ pub(crate) fn parse_lines<const N: usize, T>(
         .next()
         .and_then(|line| line.trim().parse().ok())
         .ok_or_else(|| damaged("it has no count of entries"))?;
+
     let mut entries = Vec::new();
     for line in lines {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let fields: [&str; N] = fields
             .try_into()
             .map_err(|_| damaged("a line has the wrong number of fields"))?;
-        entries.push(parse(fields).ok_or_else(|| damaged("a line does not end in two numbers"))?);
+        let entry = parse(fields).ok_or_else(|| damaged("a line does not end in two numbers"))?;
+        entries.push(entry);
     }
+
     if entries.len() != count {
         return Err(damaged("it does not hold as many entries as it announces"));
     }
@@ -113,11 +119,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(RECOVERY_POINT);
         assert!(read_offsets(&path).unwrap().is_empty());
+
         let offsets = Offsets::from([
             (TopicPartition::new("b", 3), 7),
             (TopicPartition::new("a", 0), 42),
         ]);
         write_offsets(&Disk::new(dir.path()), &path, &offsets).unwrap();
+
         assert_eq!(
             std::fs::read_to_string(&path).unwrap(),
             "0\n2\na 0 42\nb 3 7\n"
@@ -140,6 +148,7 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             assert!(read_offsets(&path).is_err(), "{text:?}");
         }
+
         std::fs::write(&path, "").unwrap();
         assert!(read_offsets(&path).unwrap().is_empty());
     }

@@ -10,26 +10,34 @@ pub struct LogConfig {
     pub segment_jitter_ms: i64,
     pub segment_index_bytes: i32,
     pub index_interval_bytes: i32,
+
     pub retention_ms: i64,
     pub retention_bytes: i64,
+    /// Whether `cleanup.policy` contains `delete`.
     pub cleanup_delete: bool,
+    /// Whether `cleanup.policy` contains `compact`.
     pub cleanup_compact: bool,
+
     pub flush_messages: i64,
     pub flush_ms: i64,
     pub file_delete_delay_ms: i64,
+
     pub max_message_bytes: i32,
     /// Applies only to produced batches. Compaction and ListOffsets ignore it, so that a lower
     /// limit cannot make existing records unreadable.
     pub max_decompressed_message_bytes: i32,
     pub preallocate: bool,
+
     pub min_compaction_lag_ms: i64,
     pub max_compaction_lag_ms: i64,
     pub delete_retention_ms: i64,
     pub min_cleanable_dirty_ratio: f64,
+
     pub compression: CompressionType,
     pub timestamp_type: TimestampType,
     pub timestamp_before_max_ms: i64,
     pub timestamp_after_max_ms: i64,
+
     pub min_insync_replicas: i32,
     /// Broker setting `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: i64,
@@ -45,20 +53,24 @@ pub struct LogConfig {
 pub struct RemoteConfig {
     pub local_retention_ms: i64,
     pub local_retention_bytes: i64,
+    /// `remote.log.copy.disable`: the remote segments remain readable, but no new ones are copied.
     pub is_copy_disabled: bool,
     pub copy_lag_ms: i64,
     pub copy_lag_bytes: i64,
 }
 
+const HOUR_MS: i64 = 60 * 60 * 1000;
+const DAY_MS: i64 = 24 * HOUR_MS;
+
 impl Default for LogConfig {
     fn default() -> Self {
         Self {
             segment_bytes: 1 << 30,
-            segment_ms: 604_800_000,
+            segment_ms: 7 * DAY_MS,
             segment_jitter_ms: 0,
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4096,
-            retention_ms: 604_800_000,
+            retention_ms: 7 * DAY_MS,
             retention_bytes: -1,
             cleanup_delete: true,
             cleanup_compact: false,
@@ -70,14 +82,14 @@ impl Default for LogConfig {
             preallocate: false,
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
-            delete_retention_ms: 86_400_000,
+            delete_retention_ms: DAY_MS,
             min_cleanable_dirty_ratio: 0.5,
             compression: CompressionType::Producer,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
-            timestamp_after_max_ms: 3_600_000,
+            timestamp_after_max_ms: HOUR_MS,
             min_insync_replicas: 1,
-            producer_id_expiration_ms: 86_400_000,
+            producer_id_expiration_ms: DAY_MS,
             transaction_verification: true,
             remote: None,
         }
@@ -109,7 +121,8 @@ impl LogConfig {
         }
     }
 
-    /// Returns the time and the size that the local segments must not exceed.
+    /// Returns the age in milliseconds and the size in bytes that the local segments must not
+    /// exceed. −1 means no limit.
     pub(crate) fn local_retention(&self) -> (i64, i64) {
         match self.remote {
             Some(remote) if !remote.is_copy_disabled => {

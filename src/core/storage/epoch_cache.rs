@@ -11,6 +11,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ pub struct EpochStart {
     pub start_offset: i64,
 }
 
+/// The leader epochs of a log in ascending order, and the state of their file.
 pub(crate) struct EpochCache {
     dir: Arc<PartitionDir>,
     /// Readers share this list, so they do not wait while a change is written to the disk.
@@ -50,14 +52,15 @@ impl EpochCache {
     /// Reads the file. A missing file has no entries; a damaged one is an error.
     pub fn load(partition_dir: Arc<PartitionDir>) -> Result<Self> {
         let mut cache = Self::empty(partition_dir);
-        let parse = |[epoch, offset]: [&str; 2]| epoch.parse().ok().zip(offset.parse().ok());
+        let parse = |[epoch, offset]: [&str; 2]| Some((epoch.parse().ok()?, offset.parse().ok()?));
         let lines: Vec<(i32, i64)> = checkpoints::parse_lines(&cache.path(), parse)?;
 
-        // An epoch reset removes the earlier entries, so a lower epoch in the file is damaged. It
-        // must not pass for a reset.
+        // An epoch reset removes the earlier entries, so decreasing epochs can only be damage.
+        // `insert` would treat them as a reset.
         if !lines.is_sorted_by_key(|(epoch, _)| *epoch) {
             return Err(StorageError::corrupt(&cache.path(), "its epochs decrease"));
         }
+
         for (epoch, start_offset) in lines {
             cache.insert(EpochStart {
                 epoch,
@@ -79,8 +82,12 @@ impl EpochCache {
     /// Returns whether a batch that ends at `last_offset` starts an epoch. Batches before the first
     /// entry may precede an epoch reset.
     pub fn is_new(&self, epoch: i32, last_offset: i64) -> bool {
-        let ends = self.entries.first().zip(self.entries.last());
-        ends.is_none_or(|(first, latest)| epoch > latest.epoch && last_offset >= first.start_offset)
+        match (self.entries.first(), self.entries.last()) {
+            (Some(first), Some(latest)) => {
+                epoch > latest.epoch && last_offset >= first.start_offset
+            }
+            _ => true,
+        }
     }
 
     /// Records that `epoch` starts at `start_offset`, and removes conflicting entries.
@@ -93,8 +100,8 @@ impl EpochCache {
 
     /// Returns whether the file contains all epochs that started before `offset`.
     pub fn is_persisted(&self, offset: i64) -> bool {
-        let next = self.entries.get(self.persisted);
-        next.is_none_or(|entry| entry.start_offset >= offset)
+        let first_unwritten = self.entries.get(self.persisted);
+        first_unwritten.is_none_or(|entry| entry.start_offset >= offset)
     }
 
     /// Writes the epochs that started before `offset`. They may be unsynced if the caller syncs the
@@ -128,24 +135,22 @@ impl EpochCache {
         }
     }
 
-    /// Replaces the epochs of the log with these `offsets`, and writes the file. On a full disk,
-    /// the next flush writes it.
-    pub fn replace(&mut self, offsets: std::ops::Range<i64>, found: Vec<EpochStart>) -> Result<()> {
+    /// Replaces the epochs that start before the end of `offsets` by `starts`, and writes the file.
+    /// The first epoch then starts no earlier than `offsets`. On a full disk, the next flush writes
+    /// the file.
+    pub fn replace(&mut self, offsets: Range<i64>, starts: Vec<EpochStart>) -> Result<()> {
         let old = std::mem::take(&mut self.entries);
         let later = old.iter().filter(|entry| entry.start_offset >= offsets.end);
-        found
-            .iter()
-            .chain(later)
-            .for_each(|entry| self.insert(*entry));
+        for entry in starts.iter().chain(later) {
+            self.insert(*entry);
+        }
         self.drop_to_start(offsets.start);
+
         self.persisted = 0;
-        self.write().or_else(|error| {
-            if error.is_disk_full() {
-                Ok(())
-            } else {
-                Err(error)
-            }
-        })
+        match self.write() {
+            Err(error) if error.is_disk_full() => Ok(()),
+            result => result,
+        }
     }
 
     /// Removes epochs outside the log, in memory only, so that a start with many logs does not sync
@@ -156,29 +161,39 @@ impl EpochCache {
     /// records of an earlier epoch are appended, because the next load would assign them to the
     /// removed one.
     pub fn confine(&mut self, log_start: i64, log_end: i64) -> Option<i32> {
-        let latest = self.latest();
-        let is_removed = self.drop_from_end(log_end);
+        let latest_epoch = self.latest().map(|entry| entry.epoch);
+        let is_latest_removed = self.drop_from_end(log_end);
         self.drop_to_start(log_start);
-        latest.filter(|_| is_removed).map(|entry| entry.epoch)
+
+        if is_latest_removed {
+            latest_epoch
+        } else {
+            None
+        }
     }
 
     /// Replaces the entries for `offsets` by `starts`, the epochs of the batches there. Does
     /// nothing if the epochs would not increase.
-    pub fn correct(&mut self, offsets: std::ops::Range<i64>, starts: &[EpochStart]) -> Result<()> {
+    pub fn correct(&mut self, offsets: Range<i64>, starts: &[EpochStart]) -> Result<()> {
         let before = self
             .entries
             .iter()
             .filter(|entry| entry.start_offset < offsets.start);
-        let last_epoch = starts.last().map(|last| last.epoch);
-        let at_end = epoch_of(&self.entries, offsets.end).filter(|epoch| Some(*epoch) > last_epoch);
-        let at_end = at_end.map(|epoch| EpochStart {
-            epoch,
-            start_offset: offsets.end,
-        });
         let after = self
             .entries
             .iter()
             .filter(|entry| entry.start_offset > offsets.end);
+
+        // If the first record after the range has a greater epoch than those in the range, its
+        // epoch now starts at this record.
+        let last_epoch = starts.last().map(|last| last.epoch);
+        let at_end = epoch_of(&self.entries, offsets.end)
+            .filter(|epoch| Some(*epoch) > last_epoch)
+            .map(|epoch| EpochStart {
+                epoch,
+                start_offset: offsets.end,
+            });
+
         let mut entries: Vec<_> = before
             .chain(starts)
             .chain(&at_end)
@@ -186,30 +201,37 @@ impl EpochCache {
             .copied()
             .collect();
         entries.dedup_by_key(|entry| entry.epoch);
-        if !entries.is_sorted_by_key(|entry| entry.epoch)
-            || entries.iter().any(|entry| entry.epoch < 0)
-        {
+
+        let is_valid = entries.is_sorted_by_key(|entry| entry.epoch)
+            && entries.iter().all(|entry| entry.epoch >= 0);
+        if !is_valid {
             return Ok(());
         }
+
         self.entries = Arc::new(entries);
         self.write()
     }
 
+    /// Like [`Self::truncate_from_end`], in memory only. Returns whether the entries have changed.
     fn drop_from_end(&mut self, offset: i64) -> bool {
-        let before = self.entries.len();
+        let count_before = self.entries.len();
         Arc::make_mut(&mut self.entries).retain(|entry| entry.start_offset < offset);
         self.persisted = self.persisted.min(self.entries.len());
-        self.entries.len() < before
+        self.entries.len() < count_before
     }
 
+    /// Like [`Self::truncate_from_start`], in memory only. Returns whether the entries have
+    /// changed.
     fn drop_to_start(&mut self, offset: i64) -> bool {
         let is_at_or_before = |entry: &EpochStart| entry.start_offset <= offset;
         let Some(floor) = self.entries.iter().rposition(is_at_or_before) else {
             return false;
         };
+
         let entries = Arc::make_mut(&mut self.entries);
         let dropped = entries.drain(..floor).count();
         self.persisted = self.persisted.saturating_sub(dropped);
+
         match entries.first_mut() {
             Some(first) if first.start_offset < offset => {
                 first.start_offset = offset;
@@ -219,10 +241,13 @@ impl EpochCache {
         }
     }
 
+    /// Appends an entry after removing those that do not have both a lower epoch and a lower
+    /// offset. Ignores negative values, such as the epoch of messages of magic 0 and 1.
     fn insert(&mut self, new: EpochStart) {
         if new.epoch < 0 || new.start_offset < 0 {
             return;
         }
+
         // If the epoch is already known, its earlier start offset remains valid.
         if let Some(last) = self.entries.last()
             && last.epoch == new.epoch
@@ -230,6 +255,7 @@ impl EpochCache {
         {
             return;
         }
+
         let entries = Arc::make_mut(&mut self.entries);
         entries.retain(|entry| entry.epoch < new.epoch && entry.start_offset < new.start_offset);
         self.persisted = self.persisted.min(entries.len());
@@ -246,6 +272,7 @@ impl EpochCache {
             self.entries.is_sorted_by(|a, b| a.epoch < b.epoch),
             "the leader epochs of a checkpoint must increase"
         );
+
         let line = |entry: &EpochStart| format!("{} {}", entry.epoch, entry.start_offset);
         let text = checkpoints::render(self.entries.iter().map(line));
         self.dir
@@ -260,8 +287,9 @@ impl EpochCache {
     }
 }
 
-/// Returns the largest known epoch that is not greater than `epoch`, and its end offset. Returns
-/// `None` if there is none.
+/// Returns the largest known epoch that is not greater than `epoch`, and its end offset, as
+/// OffsetForLeaderEpoch does. An epoch before the first known one is returned unchanged and ends
+/// where that one starts. Returns `None` if `epoch` is greater than all known epochs.
 pub(crate) fn end_offset_for(
     entries: &[EpochStart],
     epoch: i32,
@@ -271,6 +299,7 @@ pub(crate) fn end_offset_for(
     if epoch == latest.epoch {
         return Some((epoch, log_end_offset));
     }
+
     let next = entries.iter().find(|entry| entry.epoch > epoch)?;
     let floor = entries.iter().rev().find(|entry| entry.epoch <= epoch);
     Some((floor.map_or(epoch, |entry| entry.epoch), next.start_offset))
@@ -278,11 +307,10 @@ pub(crate) fn end_offset_for(
 
 /// Returns the leader epoch of the record at `offset`.
 pub(crate) fn epoch_of(entries: &[EpochStart], offset: i64) -> Option<i32> {
-    let entry = entries
+    entries
         .iter()
-        .rev()
-        .find(|entry| entry.start_offset <= offset);
-    entry.map(|entry| entry.epoch)
+        .rfind(|entry| entry.start_offset <= offset)
+        .map(|entry| entry.epoch)
 }
 
 #[cfg(test)]
@@ -294,7 +322,7 @@ mod tests {
         EpochCache::load(PartitionDir::new(Arc::new(Disk::new(dir)), dir)).unwrap()
     }
 
-    fn with(dir: &std::path::Path, entries: &[(i32, i64)]) -> EpochCache {
+    fn cache_with(dir: &std::path::Path, entries: &[(i32, i64)]) -> EpochCache {
         let mut cache = cache(dir);
         for (epoch, start) in entries {
             cache.assign(*epoch, *start);
@@ -314,7 +342,8 @@ mod tests {
     #[test]
     fn the_file_is_kafkas_and_survives() {
         let dir = tempfile::tempdir().unwrap();
-        with(dir.path(), &[(0, 0), (2, 10), (2, 15), (5, 20)]);
+        cache_with(dir.path(), &[(0, 0), (2, 10), (2, 15), (5, 20)]);
+
         let text = std::fs::read_to_string(dir.path().join(FILE_NAME)).unwrap();
         assert_eq!(text, "0\n3\n0 0\n2 10\n5 20\n");
         assert_eq!(pairs(&cache(dir.path())), [(0, 0), (2, 10), (5, 20)]);
@@ -323,13 +352,16 @@ mod tests {
     #[test]
     fn the_file_waits_until_an_epoch_has_records() {
         let dir = tempfile::tempdir().unwrap();
-        let mut cache = with(dir.path(), &[(0, 0)]);
+        let mut cache = cache_with(dir.path(), &[(0, 0)]);
+
         cache.assign(3, 10);
         cache.persist(10, Durability::Synced).unwrap();
         assert_eq!(text_of_file(dir.path()), "0\n1\n0 0\n");
         assert!(cache.is_persisted(10) && !cache.is_persisted(11));
+
         cache.persist(11, Durability::Synced).unwrap();
         assert_eq!(text_of_file(dir.path()), "0\n2\n0 0\n3 10\n");
+
         // Epoch 4 replaces epoch 3, which is already in the file, so the file must be written
         // again.
         cache.assign(4, 10);
@@ -342,7 +374,7 @@ mod tests {
     fn an_epoch_without_records_is_replaced_by_the_next() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(
-            pairs(&with(dir.path(), &[(0, 0), (1, 10), (2, 10)])),
+            pairs(&cache_with(dir.path(), &[(0, 0), (1, 10), (2, 10)])),
             [(0, 0), (2, 10)]
         );
     }
@@ -350,8 +382,9 @@ mod tests {
     #[test]
     fn end_offsets_follow_kip_101() {
         let dir = tempfile::tempdir().unwrap();
-        let cache = with(dir.path(), &[(1, 0), (3, 10), (5, 20)]);
+        let cache = cache_with(dir.path(), &[(1, 0), (3, 10), (5, 20)]);
         let end = |epoch| end_offset_for(cache.entries(), epoch, 30);
+
         assert_eq!(end(5), Some((5, 30)));
         assert_eq!(end(4), Some((3, 20)));
         assert_eq!(end(3), Some((3, 20)));
@@ -364,9 +397,11 @@ mod tests {
     #[test]
     fn truncation_keeps_the_floor_at_the_start() {
         let dir = tempfile::tempdir().unwrap();
-        let mut cache = with(dir.path(), &[(0, 0), (2, 10), (5, 20)]);
+        let mut cache = cache_with(dir.path(), &[(0, 0), (2, 10), (5, 20)]);
+
         cache.truncate_from_start(15).unwrap();
         assert_eq!(pairs(&cache), [(2, 15), (5, 20)]);
+
         cache.truncate_from_end(20).unwrap();
         assert_eq!(pairs(&cache), [(2, 15)]);
         assert_eq!(text_of_file(dir.path()), "0\n1\n2 15\n");

@@ -12,25 +12,33 @@ pub enum StorageError {
         path: PathBuf,
         source: io::Error,
     },
+
     /// The directory went offline after a failed write or sync. The kernel may report success for a
     /// repeated fsync although it has discarded the modified pages, so nothing is written to the
     /// directory until the process restarts.
     #[error("log directory {0} is offline after a disk failure")]
     Offline(PathBuf),
+
     #[error("{path} is damaged: {what}")]
     Corrupt { path: PathBuf, what: String },
+
     /// An invalid log directory, which Kafka would refuse as well.
     #[error("{0}")]
     Directory(String),
+
     /// A look-up without blocking needs data that is not in memory. This is not a failure of the
     /// disk: the caller repeats the look-up on a thread that may block.
     #[error("the look-up would block")]
     WouldBlock,
+
+    /// The entries of a transaction index differ from the abort markers, so a read could expose
+    /// aborted records.
     #[error("a transaction index is damaged and not rebuilt yet")]
     WrongTxnIndex,
 }
 
 impl StorageError {
+    /// Returns a function for `map_err` that adds the failed action and its path to an I/O error.
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io {
             action,
@@ -39,7 +47,8 @@ impl StorageError {
         }
     }
 
-    /// Error of a read that may be forbidden to block.
+    /// Like [`Self::io`], for a read that may be forbidden to block. A file that ends too early is
+    /// damaged.
     pub(crate) fn read(path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| match source.kind() {
             io::ErrorKind::WouldBlock => Self::WouldBlock,
@@ -83,7 +92,8 @@ impl StorageError {
     /// Returns whether a directory was not removed because a file was created in it meanwhile. A
     /// sync that began before its log was deleted can do that.
     pub(crate) fn is_removal_interrupted(&self) -> bool {
-        matches!(self, Self::Io { action: "remove", source, .. } if source.kind() == io::ErrorKind::DirectoryNotEmpty)
+        matches!(self, Self::Io { action: "remove", source, .. }
+            if source.kind() == io::ErrorKind::DirectoryNotEmpty)
     }
 
     pub fn is_not_found(&self) -> bool {
@@ -100,10 +110,12 @@ pub enum CleanError {
     /// already replaced remain valid.
     #[error("compaction was cancelled")]
     Aborted,
+
     #[error(
         "log.cleaner.dedupe.buffer.size is too small: {0} bytes cannot hold the keys of one batch"
     )]
     BufferTooSmall(usize),
+
     #[error(transparent)]
     Storage(#[from] StorageError),
 }

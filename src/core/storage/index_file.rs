@@ -5,7 +5,7 @@
 //! without it, through a memory map that is created on first use.
 //!
 //! The last entries of the active segment are buffered in memory, to avoid a system call for every
-//! batch. They are written when [`GATHERED_MAX`] is reached, when the segment is completed, and
+//! batch. They are written when [`BUFFERED_MAX`] is reached, when the segment is completed, and
 //! when it is idle; lookups include them. After a crash, recovery rebuilds the index of that
 //! segment. (Writing through the memory map would not need a buffer, but the kernel kills the
 //! process if the disk is full.)
@@ -20,7 +20,7 @@
 use std::fs::File;
 use std::io::IoSlice;
 use std::marker::PhantomData;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -39,7 +39,7 @@ const MAP_BYTES_MIN: usize = 64 << 10;
 
 /// Maximum number of buffered entries: enough to make writes cheap, and few enough for thousands of
 /// active partitions.
-const GATHERED_MAX: usize = 32;
+const BUFFERED_MAX: usize = 32;
 
 /// Value of `count` before the entries have been counted.
 const NOT_COUNTED: usize = usize::MAX;
@@ -50,16 +50,21 @@ pub(crate) trait Entry<const N: usize>: Copy {
 
     /// Returns the entry that stands for the start of a segment. It is not in the file.
     fn start(base_offset: i64) -> Self;
+
     fn offset(&self) -> i64;
+    /// The file stores the offset relative to the base offset of the segment.
     fn encode(&self, relative_offset: i32) -> [u8; N];
     fn decode(bytes: [u8; N], base_offset: i64) -> Self;
 }
 
+/// The index of one segment, with entries of type `E` that have `N` bytes in the file.
 pub(crate) struct Index<E, const N: usize> {
     dir: Arc<PartitionDir>,
     base_offset: i64,
+    /// Number of entries that fit into `segment.index.bytes`.
     count_max: usize,
     generation: ArcSwap<Generation<N>>,
+    /// Whether the file existed at startup or has been created since then.
     exists: AtomicBool,
     entry: PhantomData<E>,
 }
@@ -107,8 +112,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     fn count_of(&self, generation: &Generation<N>) -> usize {
         match generation.count.load(Ordering::Acquire) {
             NOT_COUNTED => {
-                let size = self.path().metadata().map_or(0, |metadata| metadata.len());
-                generation.counted(usize::try_from(size).unwrap_or(0) / N)
+                let size_bytes = usize::try_from(file_size(&self.path())).unwrap_or(0);
+                generation.init_count(size_bytes / N)
             }
             count => count,
         }
@@ -154,8 +159,10 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         if self.is_complete() {
             return Ok(());
         }
+
         self.flush_buffer()?;
-        self.file(&self.generation.load(), true).map(drop)
+        self.file(&self.generation.load(), OpenMode::Create)?;
+        Ok(())
     }
 
     /// Appends an entry. Requires the lock of the log.
@@ -165,21 +172,24 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
             let what = format!("offset {} does not belong to it", entry.offset());
             return Err(StorageError::corrupt(&self.path(), what));
         };
+
         let generation = self.generation.load();
         let count = self.count_of(&generation);
         if !generation.is_draft {
             // Create the file together with the first entry: if the file descriptor limit is
             // reached, this append must fail, not a later one.
-            self.file(&generation, true)?;
+            self.file(&generation, OpenMode::Create)?;
         }
-        let mut gathered = generation.buffered.lock();
-        gathered.push(entry.encode(relative_offset));
+
+        let mut buffered = generation.buffered.lock();
+        buffered.push(entry.encode(relative_offset));
         generation.count.store(count + 1, Ordering::Release);
-        let is_full = !generation.is_draft && gathered.len() >= GATHERED_MAX;
-        drop(gathered);
+        let is_full = !generation.is_draft && buffered.len() >= BUFFERED_MAX;
+        drop(buffered);
         if !is_full {
             return Ok(());
         }
+
         match self.flush_buffer() {
             // The entries stay in the buffer. Reverting the append could require a new copy of the
             // other index, which fails on a full disk.
@@ -192,20 +202,24 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     pub fn flush_buffer(&self) -> Result<()> {
         let generation = self.generation.load();
         // Write a copy, so that lookups can read the buffer without waiting for the disk.
-        let (written, entries) = generation.parts();
+        let (written, entries) = generation.snapshot();
         if entries.is_empty() {
             return Ok(());
         }
-        let file = self.file(&generation, true)?;
-        let (disk, parts) = (&self.dir.disk, &mut [IoSlice::new(entries.as_flattened())]);
-        if let Err(error) = disk.write_at(file, &|| self.path(), (written * N) as u64, parts) {
+
+        let disk = &self.dir.disk;
+        let file = self.file(&generation, OpenMode::Create)?;
+        let position = (written * N) as u64;
+        let parts = &mut [IoSlice::new(entries.as_flattened())];
+        if let Err(error) = disk.write_at(file, &|| self.path(), position, parts) {
             // If the disk is full, part of the entries may have been written. Truncating the file
             // is safe, because no reader accesses this part.
             if error.is_disk_full() {
-                disk.truncate(file, &self.path(), (written * N) as u64)?;
+                disk.truncate(file, &self.path(), position)?;
             }
             return Err(error);
         }
+
         generation.buffered.lock().clear();
         Ok(())
     }
@@ -224,26 +238,32 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     /// false. All entries with true must precede those with false.
     pub fn split_at(&self, blocking: Blocking, is_before: impl Fn(&E) -> bool) -> Result<Split<E>> {
         let reader = self.reader(blocking)?;
-        let get =
-            |index| -> Result<_> { Ok(reader.get(index, self)?.map(|bytes| self.decode(bytes))) };
-        let holds = |index| get(index).map(|entry| entry.is_some_and(|entry| is_before(&entry)));
-        let (mut low, mut high) = (0, reader.count);
+        let entry_at = |index| -> Result<_> {
+            let bytes = reader.get(index, self)?;
+            Ok(bytes.map(|bytes| self.decode(bytes)))
+        };
+        let is_before_at =
+            |index| entry_at(index).map(|entry| entry.is_some_and(|entry| is_before(&entry)));
+
+        let mut low = 0;
+        let mut high = reader.count;
         // Most lookups are at the end of the index, so compare with the last entry first.
-        if high > 0 && holds(high - 1)? {
+        if high > 0 && is_before_at(high - 1)? {
             low = high;
         }
         while low < high {
             let middle = low + (high - low) / 2;
-            if holds(middle)? {
+            if is_before_at(middle)? {
                 low = middle + 1;
             } else {
                 high = middle;
             }
         }
+
         Ok(Split {
             count: low,
-            before: low.checked_sub(1).map_or(Ok(None), get)?,
-            after: get(low)?,
+            before: if low > 0 { entry_at(low - 1)? } else { None },
+            after: entry_at(low)?,
         })
     }
 
@@ -254,18 +274,22 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     /// Removes the entries from `offset` on. Writes the remaining ones to a new file, unless only
     /// buffered entries are removed. Requires the lock of the log.
     pub fn truncate_to(&self, offset: i64) -> Result<()> {
-        let count = self
+        let kept_count = self
             .split_at(Blocking::Allowed, |entry| entry.offset() < offset)?
             .count;
-        let (path, generation) = (self.path(), self.generation.load());
-        let (written, _) = generation.parts();
-        if count >= written && path.metadata().map_or(0, |m| m.len()) == (written * N) as u64 {
-            generation.truncate_buffer(count - written);
+
+        let path = self.path();
+        let generation = self.generation.load();
+        let (written, _) = generation.snapshot();
+        if kept_count >= written && file_size(&path) == (written * N) as u64 {
+            generation.truncate_buffer(kept_count - written);
             return Ok(());
         }
+
+        // Readers may have mapped the file, so it must not shrink.
         let reader = self.reader(Blocking::Allowed)?;
-        let mut kept = Vec::with_capacity(count);
-        for index in 0..count {
+        let mut kept = Vec::with_capacity(kept_count);
+        for index in 0..kept_count {
             kept.push(reader.get(index, self)?.unwrap_or([0; N]));
         }
         self.replace(&kept, Durability::Unsynced)
@@ -275,6 +299,7 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     fn replace(&self, entries: &[[u8; N]], durability: Durability) -> Result<()> {
         let disk = &self.dir.disk;
         disk.replace_with(&self.path(), entries.as_flattened(), durability)?;
+
         self.exists.store(true, Ordering::Release);
         self.generation
             .store(Arc::new(Generation::new(entries.len(), Vec::new())));
@@ -294,14 +319,17 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     /// Updates the file if it differs from the rebuilt entries. After most crashes it is correct,
     /// so thousands of logs can be recovered without writing their indexes.
     pub fn finish_rebuild(&self, durability: Durability) -> Result<()> {
-        let (_, entries) = self.generation.load().parts();
+        let (_, entries) = self.generation.load().snapshot();
+
         // If the file only lacks entries at its end, they are appended. A durable rebuild replaces
         // the file instead.
-        let is_kept =
-            |written: &usize| *written == entries.len() || durability == Durability::Unsynced;
-        let Some(written) = self.matching_entries(&entries)?.filter(is_kept) else {
-            return self.replace(&entries, durability);
+        let written = match self.matching_entries(&entries)? {
+            Some(written) if written == entries.len() || durability == Durability::Unsynced => {
+                written
+            }
+            _ => return self.replace(&entries, durability),
         };
+
         let missing = entries.get(written..).unwrap_or_default().to_vec();
         let finished = Generation::new(entries.len(), missing);
         self.generation.store(Arc::new(finished));
@@ -314,20 +342,21 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         if !self.exists() {
             return Ok(Some(0));
         }
+
         let path = self.path();
-        let len = path.metadata().map_or(0, |metadata| {
-            usize::try_from(metadata.len()).unwrap_or(usize::MAX)
-        });
-        let Some(expected) = entries
-            .as_flattened()
-            .get(..len)
-            .filter(|_| len.is_multiple_of(N))
-        else {
+        let size_bytes = usize::try_from(file_size(&path)).unwrap_or(usize::MAX);
+        if !size_bytes.is_multiple_of(N) {
+            return Ok(None);
+        }
+        let Some(expected) = entries.as_flattened().get(..size_bytes) else {
             return Ok(None);
         };
-        let is_right =
-            len == 0 || std::fs::read(&path).map_err(StorageError::io("read", &path))? == expected;
-        Ok(is_right.then_some(len / N))
+        if expected.is_empty() {
+            return Ok(Some(0));
+        }
+
+        let actual = std::fs::read(&path).map_err(StorageError::io("read", &path))?;
+        Ok((actual == expected).then_some(size_bytes / N))
     }
 
     /// Syncs the file, which contains all entries once the segment is completed.
@@ -335,10 +364,10 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         if self.count() == 0 && !self.path().exists() {
             return Ok(());
         }
+
         let generation = self.generation.load();
-        self.dir
-            .disk
-            .sync(self.file(&generation, false)?, &self.path())
+        let file = self.file(&generation, OpenMode::Existing)?;
+        self.dir.disk.sync(file, &self.path())
     }
 
     /// Closes the file and the memory map. Buffered entries are not written but remain in memory,
@@ -349,47 +378,55 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         if generation.file.get().is_none() {
             return;
         }
-        let gathered = generation.buffered.lock().clone();
+
+        let buffered = generation.buffered.lock().clone();
         let count = generation.count.load(Ordering::Acquire);
         self.generation
-            .store(Arc::new(Generation::new(count, gathered)));
+            .store(Arc::new(Generation::new(count, buffered)));
     }
 
-    fn file<'a>(&self, generation: &'a Generation<N>, create: bool) -> Result<&'a Arc<File>> {
+    /// Returns the file of `generation`, and opens it on first use.
+    fn file<'a>(&self, generation: &'a Generation<N>, mode: OpenMode) -> Result<&'a Arc<File>> {
         if let Some(file) = generation.file.get() {
             return Ok(file);
         }
+
         let path = self.path();
-        let file = if create {
-            let file = self.dir.disk.create(&path)?;
-            self.exists.store(true, Ordering::Release);
-            file
-        } else {
-            self.dir.disk.open(&path)?
+        let file = match mode {
+            OpenMode::Existing => self.dir.disk.open(&path)?,
+            OpenMode::Create => {
+                let file = self.dir.disk.create(&path)?;
+                self.exists.store(true, Ordering::Release);
+                file
+            }
         };
         Ok(generation.file.get_or_init(|| Arc::new(file)))
     }
 
+    /// Returns a view of the current entries, which later appends and truncations do not change.
     fn reader(&self, blocking: Blocking) -> Result<Reader<N>> {
         loop {
             let generation = self.generation.load_full();
+            // The snapshot requires that the entries have been counted.
             self.count_of(&generation);
-            let (written, gathered) = generation.parts();
+            let (written, buffered) = generation.snapshot();
+
             let source = match written {
                 0 => Some(Source::File),
                 _ => self.source(&generation, written * N, blocking)?,
             };
             if let Some(source) = source {
                 return Ok(Reader {
-                    count: written + gathered.len(),
+                    count: written + buffered.len(),
                     written,
                     generation,
                     source,
-                    gathered,
+                    buffered,
                     blocking,
                     resident: ResidentPages::default(),
                 });
             }
+
             // The file can be shorter than expected if a truncation replaced it before it was
             // opened here. In this case there is a newer generation, so try again.
             if Arc::ptr_eq(&generation, &self.generation.load_full()) {
@@ -401,7 +438,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         }
     }
 
-    /// Returns `None` if the file is shorter than the generation requires.
+    /// Returns the source for reading the first `bytes` of the file, and maps them if necessary.
+    /// Returns `None` if the file is shorter.
     fn source(
         &self,
         generation: &Generation<N>,
@@ -413,32 +451,39 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         {
             return Ok(Some(Source::Map(map)));
         }
+
         if generation.file.get().is_none() {
             blocking.check()?;
         }
-        let file = self.file(generation, false)?;
-        let on_disk = file
+        let file = self.file(generation, OpenMode::Existing)?;
+        let metadata = file
             .metadata()
-            .map_err(|e| StorageError::io("read", &self.path())(e))?;
-        if on_disk.len() < bytes as u64 {
+            .map_err(|error| StorageError::io("read", &self.path())(error))?;
+        if metadata.len() < bytes as u64 {
             return Ok(None);
         }
-        Ok(Some(match map(file, bytes) {
-            Ok(map) => {
-                let map = Arc::new(map);
-                generation.map.store(Some(Arc::clone(&map)));
-                Source::Map(map)
-            }
-            // The memory map can fail, because the kernel limits their number. Read the file
-            // instead.
-            Err(_) => Source::File,
-        }))
+
+        // Mapping can fail, because the kernel limits the number of memory maps.
+        let Ok(map) = map_file(file, bytes) else {
+            return Ok(Some(Source::File));
+        };
+        let map = Arc::new(map);
+        generation.map.store(Some(Arc::clone(&map)));
+        Ok(Some(Source::Map(map)))
     }
+}
+
+/// Whether opening the index file may create it.
+#[derive(Clone, Copy)]
+enum OpenMode {
+    Existing,
+    Create,
 }
 
 /// Result of [`Index::split_at`]: the entries before and after the position at which the condition
 /// changes.
 pub(crate) struct Split<E> {
+    /// Number of entries before the position.
     pub count: usize,
     pub before: Option<E>,
     pub after: Option<E>,
@@ -446,6 +491,11 @@ pub(crate) struct Split<E> {
 
 impl<const N: usize> Generation<N> {
     fn new(count: usize, buffered: Vec<[u8; N]>) -> Self {
+        debug_assert!(
+            buffered.len() <= count,
+            "the count includes the buffered entries"
+        );
+
         Self {
             count: AtomicUsize::new(count),
             buffered: Mutex::new(buffered),
@@ -457,28 +507,31 @@ impl<const N: usize> Generation<N> {
 
     /// Stores the number of entries, unless another thread has already stored it. The log may have
     /// grown since then, so the stored number is returned.
-    fn counted(&self, count: usize) -> usize {
-        let set =
-            self.count
-                .compare_exchange(NOT_COUNTED, count, Ordering::AcqRel, Ordering::Acquire);
-        set.map_or_else(|counted| counted, |_| count)
+    fn init_count(&self, count: usize) -> usize {
+        match self
+            .count
+            .compare_exchange(NOT_COUNTED, count, Ordering::AcqRel, Ordering::Acquire)
+        {
+            Ok(_) => count,
+            Err(stored) => stored,
+        }
     }
 
     /// Returns the number of entries in the file and a copy of the buffered entries. Requires that
     /// the total count is already known (`count_of`).
-    fn parts(&self) -> (usize, Vec<[u8; N]>) {
-        let gathered = self.buffered.lock();
+    fn snapshot(&self) -> (usize, Vec<[u8; N]>) {
+        let buffered = self.buffered.lock();
         let count = self.count.load(Ordering::Acquire);
-        (count - gathered.len(), gathered.clone())
+        (count - buffered.len(), buffered.clone())
     }
 
     /// Drops all buffered entries except the first `kept`.
     fn truncate_buffer(&self, kept: usize) {
-        let mut gathered = self.buffered.lock();
-        let written = self.count.load(Ordering::Acquire) - gathered.len();
-        gathered.truncate(kept);
+        let mut buffered = self.buffered.lock();
+        let written = self.count.load(Ordering::Acquire) - buffered.len();
+        buffered.truncate(kept);
         self.count
-            .store(written + gathered.len(), Ordering::Release);
+            .store(written + buffered.len(), Ordering::Release);
     }
 }
 
@@ -489,45 +542,56 @@ struct Reader<const N: usize> {
     written: usize,
     generation: Arc<Generation<N>>,
     source: Source,
-    gathered: Vec<[u8; N]>,
+    /// Copy of the entries after those in the file.
+    buffered: Vec<[u8; N]>,
     blocking: Blocking,
     resident: ResidentPages,
 }
 
+/// Where a lookup reads the entries that are in the file.
 enum Source {
     Map(Arc<Mmap>),
     File,
 }
 
 impl<const N: usize> Reader<N> {
-    fn get(&self, index: usize, entries: &Index<impl Entry<N>, N>) -> Result<Option<[u8; N]>> {
+    /// Returns an entry from the buffer, the memory map or the file, or `None` after the last
+    /// entry.
+    fn get(&self, index: usize, owner: &Index<impl Entry<N>, N>) -> Result<Option<[u8; N]>> {
         if let Some(index) = index.checked_sub(self.written) {
-            return Ok(self.gathered.get(index).copied());
+            return Ok(self.buffered.get(index).copied());
         }
-        let at = index * N;
+
+        let position = index * N;
         if let Source::Map(map) = &self.source {
             let written = map.get(..self.written * N).unwrap_or_default();
+            // An entry can span two pages.
+            let first_and_last_byte = [position, position + N - 1];
             let is_resident = |byte| self.resident.contains(written, byte);
-            if [at, at + N - 1].into_iter().all(is_resident) {
-                return Ok(written
-                    .get(at..)
-                    .and_then(|rest| rest.first_chunk())
-                    .copied());
+            if first_and_last_byte.into_iter().all(is_resident) {
+                let entry = written.get(position..).and_then(|rest| rest.first_chunk());
+                return Ok(entry.copied());
             }
         }
+
         let mut entry = [0; N];
-        let file = entries.file(&self.generation, false)?;
-        reads::read_exact_at(file, &mut entry, at as u64, self.blocking)
-            .map_err(|e| StorageError::read(&entries.path())(e))?;
+        let file = owner.file(&self.generation, OpenMode::Existing)?;
+        reads::read_exact_at(file, &mut entry, position as u64, self.blocking)
+            .map_err(|error| StorageError::read(&owner.path())(error))?;
         Ok(Some(entry))
     }
+}
+
+/// Returns the size of a file, or 0 if it is missing or inaccessible.
+fn file_size(path: &Path) -> u64 {
+    path.metadata().map_or(0, |metadata| metadata.len())
 }
 
 /// Maps the first `bytes` of the file and additional space, so that a growing file rarely needs a
 /// new map. Pages beyond the end of the file are mapped but not accessed, because readers stop
 /// after the written entries.
 #[allow(unsafe_code)]
-fn map(file: &File, bytes: usize) -> std::io::Result<Mmap> {
+fn map_file(file: &File, bytes: usize) -> std::io::Result<Mmap> {
     let len = bytes.next_power_of_two().max(MAP_BYTES_MIN);
     // SAFETY: the map is shared and read-only. Entries are written once, before readers can access
     // them, and this process never shrinks the file (see the module documentation).
@@ -550,8 +614,10 @@ mod tests {
     }
 
     fn entry(number: usize) -> OffsetPosition {
-        let (offset, position) = (number as i64, number as u32 * 10);
-        OffsetPosition { offset, position }
+        OffsetPosition {
+            offset: number as i64,
+            position: number as u32 * 10,
+        }
     }
 
     fn bytes(numbers: std::ops::Range<usize>) -> Vec<u8> {
@@ -587,13 +653,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let entries = entries(Disk::new(dir.path()));
         assert_holds(&entries, 0);
-        for count in 1..=3 * GATHERED_MAX {
+
+        for count in 1..=3 * BUFFERED_MAX {
             append(&entries, count - 1..count);
             assert_holds(&entries, count);
-            assert_eq!(in_file(&entries), count / GATHERED_MAX * GATHERED_MAX);
-            assert_eq!(entries.is_complete(), count % GATHERED_MAX == 0);
+            assert_eq!(in_file(&entries), count / BUFFERED_MAX * BUFFERED_MAX);
+            assert_eq!(entries.is_complete(), count % BUFFERED_MAX == 0);
         }
-        append(&entries, 3 * GATHERED_MAX..100);
+
+        append(&entries, 3 * BUFFERED_MAX..100);
         entries.complete().unwrap();
         assert!(entries.is_complete());
         assert_eq!(in_file(&entries), 100);
@@ -605,13 +673,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let entries = entries(Disk::new(dir.path()));
         append(&entries, 0..40);
+
         entries.release();
-        assert_eq!(in_file(&entries), GATHERED_MAX);
+        assert_eq!(in_file(&entries), BUFFERED_MAX);
         assert_holds(&entries, 40);
+
         entries.release();
         append(&entries, 40..41);
         entries.flush_buffer().unwrap();
         assert_eq!(in_file(&entries), 41);
+
         entries.release();
         assert_holds(&entries, 41);
     }
@@ -621,11 +692,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let entries = entries(Disk::new(dir.path()));
         append(&entries, 0..50);
+
         for (kept, written) in [(60, 32), (45, 32), (32, 32), (20, 20), (0, 0)] {
             entries.truncate_to(kept as i64).unwrap();
             assert_holds(&entries, kept.min(50));
             assert_eq!(in_file(&entries), written);
         }
+
         append(&entries, 0..35);
         assert_holds(&entries, 35);
     }
@@ -645,19 +718,22 @@ mod tests {
                 Err(io::ErrorKind::StorageFull.into())
             });
             let entries = entries(Disk::with_faults(dir.path(), full));
-            append(&entries, 0..2 * GATHERED_MAX - 1);
+            append(&entries, 0..2 * BUFFERED_MAX - 1);
+
             is_full.store(true, Ordering::SeqCst);
             entries.append(entry(63)).unwrap();
             assert_holds(&entries, 64);
-            assert_eq!(in_file(&entries), GATHERED_MAX);
+            assert_eq!(in_file(&entries), BUFFERED_MAX);
+
             // The log also truncates the index in this way when an append fails.
             entries.truncate_to(63).unwrap();
             assert_holds(&entries, 63);
             assert!(entries.complete().unwrap_err().is_disk_full());
             assert_holds(&entries, 63);
+
             is_full.store(false, Ordering::SeqCst);
             append(&entries, 63..65);
-            assert_eq!(in_file(&entries), 2 * GATHERED_MAX);
+            assert_eq!(in_file(&entries), 2 * BUFFERED_MAX);
             entries.complete().unwrap();
             assert_eq!(in_file(&entries), 65);
             assert_holds(&entries, 65);
@@ -669,6 +745,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let entries = entries(Disk::new(dir.path()));
         let done = AtomicBool::new(false);
+
         std::thread::scope(|scope| {
             for _ in 0..2 {
                 scope.spawn(|| {
@@ -687,6 +764,7 @@ mod tests {
                     }
                 });
             }
+
             for number in 0..1000 {
                 append(&entries, number..number + 1);
                 match number % 50 {
@@ -697,6 +775,7 @@ mod tests {
             }
             done.store(true, Ordering::Relaxed);
         });
+
         assert_holds(&entries, 1000);
     }
 
@@ -713,6 +792,7 @@ mod tests {
             (bytes(0..5).split_off(1), false),
             ([bytes(0..3), vec![0; 2 * 8]].concat(), false),
         ];
+
         for (found, is_right) in cases {
             let dir = tempfile::tempdir().unwrap();
             let entries =
@@ -720,6 +800,7 @@ mod tests {
             std::fs::write(entries.path(), &found).unwrap();
             let inode = || std::os::unix::fs::MetadataExt::ino(&entries.path().metadata().unwrap());
             let before = inode();
+
             entries.start_rebuild();
             append(&entries, 0..5);
             assert_eq!(
@@ -727,9 +808,11 @@ mod tests {
                 found,
                 "it waits for the end"
             );
+
             entries.finish_rebuild(Durability::Unsynced).unwrap();
             assert_eq!(inode() == before, is_right, "{found:?}");
             assert_eq!(std::fs::read(entries.path()).unwrap(), bytes(0..5));
+
             append(&entries, 5..100);
             assert_holds(&entries, 100);
         }

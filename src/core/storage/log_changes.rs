@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+/// Indicates which kinds of changes have happened to the logs of one directory.
 #[derive(Default)]
 pub(crate) struct LogChanges {
     revision: AtomicU64,
@@ -16,6 +17,7 @@ impl LogChanges {
         self.revision.fetch_add(1, Ordering::Release);
     }
 
+    /// Returns a counter that grows with each [`Self::increment_revision`].
     pub fn revision(&self) -> u64 {
         self.revision.load(Ordering::Acquire)
     }

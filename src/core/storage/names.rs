@@ -49,7 +49,7 @@ impl FileKind {
         }
     }
 
-    /// `00000000000000000042.log`.
+    /// Returns the name of the file for `offset`, such as `00000000000000000042.log`.
     pub fn file_name(self, offset: i64) -> String {
         format!("{offset:020}{}", self.suffix())
     }
@@ -58,8 +58,11 @@ impl FileKind {
     pub fn parse(name: &str) -> Option<(Self, i64)> {
         Self::ALL.iter().find_map(|kind| {
             let digits = name.strip_suffix(kind.suffix())?;
-            let is_number = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
-            Some((*kind, is_number.then(|| digits.parse().ok())??))
+            // `str::parse` alone would accept a sign.
+            if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+                return None;
+            }
+            Some((*kind, digits.parse().ok()?))
         })
     }
 }
@@ -85,28 +88,23 @@ impl PartitionDirName {
         if is_foreign_but_allowed(name) {
             return Some(Self::Other);
         }
-        type Make = fn(TopicPartition) -> PartitionDirName;
-        let parsers: [(&str, Make); 3] = [
-            ("-delete", Self::Deleted),
-            ("-future", Self::Future),
-            ("-stray", Self::Stray),
-        ];
-        for (suffix, make) in parsers {
-            let Some(rest) = name.strip_suffix(suffix) else {
-                continue;
-            };
-            let (partition, unique) = rest.rsplit_once('.')?;
-            let is_unique = !unique.is_empty() && unique.bytes().all(|b| b.is_ascii_alphanumeric());
-            return is_unique
-                .then(|| parse_topic_partition(partition))
-                .flatten()
-                .map(make);
+
+        if let Some(stem) = name.strip_suffix("-delete") {
+            return parse_with_unique_id(stem).map(Self::Deleted);
         }
+        if let Some(stem) = name.strip_suffix("-future") {
+            return parse_with_unique_id(stem).map(Self::Future);
+        }
+        if let Some(stem) = name.strip_suffix("-stray") {
+            return parse_with_unique_id(stem).map(Self::Stray);
+        }
+
         parse_topic_partition(name).map(Self::Current)
     }
 }
 
-/// `topic-3.<32 hex digits>-<suffix>`, with the topic name truncated to the maximum length.
+/// Returns `topic-3.<32 hex digits>-<suffix>`. The topic name is truncated if the result would be
+/// too long for a file name.
 pub fn suffixed_dir_name(partition: &TopicPartition, unique: Uuid, suffix: &str) -> String {
     let tail = format!("-{}.{}-{suffix}", partition.partition, unique.simple());
     let topic_bytes_max = NAME_BYTES_MAX.saturating_sub(tail.len());
@@ -124,9 +122,19 @@ pub fn file_name(path: &Path) -> &str {
         .unwrap_or("")
 }
 
+/// Parses `topic-3.<unique id>`.
+fn parse_with_unique_id(name: &str) -> Option<TopicPartition> {
+    let (partition, unique_id) = name.rsplit_once('.')?;
+    if unique_id.is_empty() || !unique_id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+        return None;
+    }
+    parse_topic_partition(partition)
+}
+
+/// Parses `topic-3`. The topic name may itself contain hyphens.
 fn parse_topic_partition(name: &str) -> Option<TopicPartition> {
     let (topic, partition) = name.rsplit_once('-')?;
-    if topic.is_empty() || !partition.bytes().all(|b| b.is_ascii_digit()) {
+    if topic.is_empty() || !partition.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
     Some(TopicPartition::new(topic, partition.parse().ok()?))
@@ -150,6 +158,7 @@ mod tests {
             assert_eq!(FileKind::parse(&kind.file_name(42)), Some((kind, 42)));
         }
         assert_eq!(FileKind::Log.file_name(42), "00000000000000000042.log");
+
         for foreign in [
             ".log",
             "x.log",
@@ -169,6 +178,7 @@ mod tests {
             parse("a-b.c-7"),
             Some(PartitionDirName::Current(tp.clone()))
         );
+
         let name = |suffix| suffixed_dir_name(&tp, Uuid::from_u128(5), suffix);
         assert_eq!(
             parse(&name("delete")),
@@ -179,6 +189,7 @@ mod tests {
             Some(PartitionDirName::Future(tp.clone()))
         );
         assert_eq!(parse(&name("stray")), Some(PartitionDirName::Stray(tp)));
+
         for fatal in [
             "kraft-combined-logs",
             "topic",

@@ -37,8 +37,8 @@ impl Entry<ENTRY_BYTES> for OffsetPosition {
     }
 
     fn encode(&self, relative_offset: i32) -> [u8; ENTRY_BYTES] {
-        let ([a, b, c, d], [e, f, g, h]) =
-            (relative_offset.to_be_bytes(), self.position.to_be_bytes());
+        let [a, b, c, d] = relative_offset.to_be_bytes();
+        let [e, f, g, h] = self.position.to_be_bytes();
         [a, b, c, d, e, f, g, h]
     }
 
@@ -69,9 +69,13 @@ mod tests {
     fn the_bytes_are_kafkas() {
         let dir = tempfile::tempdir().unwrap();
         let index = OffsetIndex::new(&partition_dir(Disk::new(dir.path())), 1000, 80, false);
-        let (offset, position) = (1003, 0x0102);
-        index.append(OffsetPosition { offset, position }).unwrap();
+        let entry = OffsetPosition {
+            offset: 1003,
+            position: 0x0102,
+        };
+        index.append(entry).unwrap();
         index.complete().unwrap();
+
         let bytes = std::fs::read(dir.path().join("00000000000000001000.index")).unwrap();
         assert_eq!(bytes, [0, 0, 0, 3, 0, 0, 1, 2]);
     }

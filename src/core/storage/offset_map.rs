@@ -12,9 +12,21 @@ use uuid::Uuid;
 /// Memory per key.
 pub(crate) const SLOT_BYTES: usize = 24;
 
+/// The hash that marks a free slot. No key has it.
+const FREE: (u64, u64) = (0, 0);
+const SLOTS_MIN: usize = 16;
+
+const LOAD_FACTOR_MIN: f64 = 0.01;
+/// Maximum load factor. Kafka allows 1.0, but in a map without free slots the search for a missing
+/// key would not terminate.
+const LOAD_FACTOR_MAX: f64 = 0.95;
+/// Load factor of a growing map. It is lower, because for such maps short searches matter more than
+/// memory.
+const LOAD_FACTOR_GROWING: f64 = 0.7;
+
 #[derive(Clone, Copy, Default)]
 struct Slot {
-    /// Zero for a free slot.
+    /// [`FREE`] for a free slot.
     hash: (u64, u64),
     offset: i64,
 }
@@ -27,13 +39,17 @@ pub struct KeyHash((u64, u64));
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MapFull;
 
+/// Hash table with linear probing. It stores only the hashes of the keys.
 pub struct OffsetMap {
     slots: Vec<Slot>,
+    /// Number of slots up to which the map may grow.
     slots_max: usize,
     load_factor: f64,
     count: usize,
+    /// Number of keys that the current slots may hold at `load_factor`.
     count_max: usize,
-    key: (u64, u64),
+    /// The random key of SipHash.
+    secret: (u64, u64),
     /// Last processed offset, with or without a key.
     latest_offset: Option<i64>,
 }
@@ -43,8 +59,8 @@ impl OffsetMap {
     /// `load_factor`.
     pub fn new(memory_bytes: usize, load_factor: f64, keys_max: usize) -> Self {
         let load_factor = load_factor.clamp(LOAD_FACTOR_MIN, LOAD_FACTOR_MAX);
-        let wanted = (keys_max as f64 / load_factor) as usize + SLOTS_MIN;
-        let slots = slots_within(memory_bytes).min(wanted);
+        let slots_needed = (keys_max as f64 / load_factor) as usize + SLOTS_MIN;
+        let slots = slots_within(memory_bytes).min(slots_needed);
         Self::with_slots(slots, slots, load_factor)
     }
 
@@ -55,13 +71,16 @@ impl OffsetMap {
     }
 
     fn with_slots(slots: usize, slots_max: usize, load_factor: f64) -> Self {
+        let count_max = (slots as f64 * load_factor) as usize;
+        debug_assert!(count_max < slots, "a search must end at a free slot");
+
         Self {
             slots: vec![Slot::default(); slots],
             slots_max,
             load_factor,
             count: 0,
-            count_max: (slots as f64 * load_factor) as usize,
-            key: Uuid::new_v4().as_u64_pair(),
+            count_max,
+            secret: Uuid::new_v4().as_u64_pair(),
             latest_offset: None,
         }
     }
@@ -80,15 +99,18 @@ impl OffsetMap {
         if self.is_full() && self.slots.len() < self.slots_max {
             self.grow();
         }
-        let at = self.find(key.0);
+
+        let index = self.find(key.0);
         let is_full = self.is_full();
-        let slot = self.slots.get_mut(at).ok_or(MapFull)?;
+        let slot = self.slots.get_mut(index).ok_or(MapFull)?;
+        // A full map still updates the keys that it contains.
         if slot.hash != FREE {
             return Ok(Some(std::mem::replace(&mut slot.offset, offset)));
         }
         if is_full {
             return Err(MapFull);
         }
+
         *slot = Slot {
             hash: key.0,
             offset,
@@ -99,27 +121,32 @@ impl OffsetMap {
 
     /// Prefetches the slots of these keys, so that cache misses overlap.
     pub fn touch(&self, keys: impl Iterator<Item = KeyHash>) {
-        let first = |key: KeyHash| self.slots.get(self.first_slot(key.0));
-        let sum = keys
-            .filter_map(first)
-            .fold(0, |sum, slot| sum ^ slot.offset);
-        std::hint::black_box(sum);
+        // The result is unused. `black_box` keeps the compiler from removing the loads.
+        let combined = keys
+            .filter_map(|key| self.slots.get(self.first_slot(key.0)))
+            .fold(0, |combined, slot| combined ^ slot.offset);
+        std::hint::black_box(combined);
     }
 
+    /// Doubles the number of slots, up to the limit, and inserts all keys again.
     fn grow(&mut self) {
         let slots = (self.slots.len() * 2).min(self.slots_max);
-        let before = std::mem::replace(&mut self.slots, vec![Slot::default(); slots]);
+        let old_slots = std::mem::replace(&mut self.slots, vec![Slot::default(); slots]);
         self.count_max = (slots as f64 * self.load_factor) as usize;
-        for slot in before.into_iter().filter(|slot| slot.hash != FREE) {
-            let at = self.find(slot.hash);
-            if let Some(entry) = self.slots.get_mut(at) {
-                *entry = slot;
+        debug_assert!(self.count_max < slots, "a search must end at a free slot");
+
+        for old_slot in old_slots.into_iter().filter(|slot| slot.hash != FREE) {
+            let index = self.find(old_slot.hash);
+            if let Some(slot) = self.slots.get_mut(index) {
+                *slot = old_slot;
             }
         }
     }
 
+    /// Returns the last offset of `key`.
     pub fn get(&self, key: &[u8]) -> Option<i64> {
-        let slot = self.slots.get(self.find(self.hash(key).0))?;
+        let index = self.find(self.hash(key).0);
+        let slot = self.slots.get(index)?;
         (slot.hash != FREE).then_some(slot.offset)
     }
 
@@ -127,21 +154,24 @@ impl OffsetMap {
         self.latest_offset
     }
 
+    /// Records that the caller has processed all offsets up to and including `to`.
     pub fn raise_latest_offset(&mut self, to: i64) {
         self.latest_offset = self.latest_offset.max(Some(to));
     }
 
     pub fn hash(&self, key: &[u8]) -> KeyHash {
-        let mut hasher = SipHasher13::new_with_keys(self.key.0, self.key.1);
+        let mut hasher = SipHasher13::new_with_keys(self.secret.0, self.secret.1);
         hasher.write(key);
         let hash = hasher.finish128();
+
         match (hash.h1, hash.h2) {
+            // This value is reserved for free slots.
             FREE => KeyHash((0, 1)),
-            taken => KeyHash(taken),
+            hash => KeyHash(hash),
         }
     }
 
-    /// First slot of a hash.
+    /// Returns the slot at which the search for a hash starts.
     fn first_slot(&self, hash: (u64, u64)) -> usize {
         // The high bits of the product distribute hashes over any number of slots without a
         // division.
@@ -151,30 +181,20 @@ impl OffsetMap {
     /// Returns the slot of the hash, or the free slot for it. The map always has free slots.
     fn find(&self, hash: (u64, u64)) -> usize {
         let len = self.slots.len();
-        let mut at = self.first_slot(hash);
-        while let Some(slot) = self.slots.get(at)
+        let mut index = self.first_slot(hash);
+        while let Some(slot) = self.slots.get(index)
             && slot.hash != FREE
             && slot.hash != hash
         {
-            at = if at + 1 == len { 0 } else { at + 1 };
+            index = if index + 1 == len { 0 } else { index + 1 };
         }
-        at
+        index
     }
 }
 
 fn slots_within(memory_bytes: usize) -> usize {
     (memory_bytes / SLOT_BYTES).max(SLOTS_MIN)
 }
-
-const FREE: (u64, u64) = (0, 0);
-const SLOTS_MIN: usize = 16;
-const LOAD_FACTOR_MIN: f64 = 0.01;
-/// Maximum load factor. Kafka allows 1.0, but in a map without free slots the search for a missing
-/// key would not terminate.
-const LOAD_FACTOR_MAX: f64 = 0.95;
-/// Load factor of a growing map. It is lower, because for such maps short searches matter more than
-/// memory.
-const LOAD_FACTOR_GROWING: f64 = 0.7;
 
 #[cfg(test)]
 mod tests {
@@ -191,6 +211,7 @@ mod tests {
                     prop_assert!(map.put(&key.to_be_bytes(), offset as i64));
                     model.insert(key, offset as i64);
                 }
+
                 for key in 0u16..310 {
                     prop_assert_eq!(map.get(&key.to_be_bytes()), model.get(&key).copied());
                 }
@@ -202,13 +223,16 @@ mod tests {
     fn memory_is_bounded_and_known_keys_still_fit() {
         let mut map = OffsetMap::new(100 * SLOT_BYTES, 0.9, usize::MAX >> 8);
         assert_eq!(map.slots.len(), 100);
+
         let taken = (0u32..1000)
             .filter(|key| map.put(&key.to_be_bytes(), 1))
             .count();
         assert_eq!(taken, 90);
         assert!(map.is_full() && map.put(&0u32.to_be_bytes(), 2));
         assert_eq!(map.get(&0u32.to_be_bytes()), Some(2));
+
         assert_eq!(OffsetMap::new(1 << 30, 0.9, 10).slots.len(), 27);
+
         let mut growing = OffsetMap::growing(100 * SLOT_BYTES);
         let taken = (0u32..1000)
             .filter(|key| growing.put(&key.to_be_bytes(), 1))

@@ -19,6 +19,7 @@ use crate::reads::Blocking;
 /// The directory of a partition.
 pub(crate) struct PartitionDir {
     pub disk: Arc<Disk>,
+    /// Shared with the handles of [`Self::with_suffix`], so that they follow a rename.
     path: Arc<ArcSwap<PathBuf>>,
     /// Suffix of files that are not in use yet; otherwise empty.
     suffix: &'static str,
@@ -57,11 +58,15 @@ impl PartitionDir {
         if self.is_synced() {
             return Ok(());
         }
+
         let dir = self.path();
         let path = dir.join(partition_metadata::FILE_NAME);
         self.disk.sync(&self.disk.open(&path)?, &path)?;
+        // The entry of the file is in the partition directory, and the entry of that directory is
+        // in the log directory.
         self.disk.sync_dir(&dir)?;
         self.disk.sync_dir(self.disk.root())?;
+
         self.mark_synced();
         Ok(())
     }
@@ -80,17 +85,19 @@ impl PartitionDir {
         self.path.load_full()
     }
 
+    /// Returns the path of a segment file or producer snapshot.
     pub fn file(&self, kind: FileKind, offset: i64) -> PathBuf {
-        self.path
-            .load()
-            .join(format!("{}{}", kind.file_name(offset), self.suffix))
+        let dir = self.path.load();
+        dir.join(format!("{}{}", kind.file_name(offset), self.suffix))
     }
 
     /// Renames the directory. Open files remain open; other files are found under the new name.
     pub fn rename(&self, to: &Path) -> Result<()> {
         self.rename_unsynced(to)?;
-        to.parent()
-            .map_or(Ok(()), |parent| self.disk.sync_dir(parent))
+        match to.parent() {
+            Some(log_dir) => self.disk.sync_dir(log_dir),
+            None => Ok(()),
+        }
     }
 
     /// Like [`Self::rename`]. The caller must sync the log directory.
@@ -141,14 +148,17 @@ impl LazyFile {
         if let Some(file) = self.file.load_full() {
             return Ok(file);
         }
+
         blocking.check()?;
-        Ok(self.cache_file(self.dir.disk.open(&self.path())?))
+        let file = self.dir.disk.open(&self.path())?;
+        Ok(self.cache_file(file))
     }
 
     pub fn open_or_create(&self) -> Result<Arc<File>> {
         if let Some(file) = self.file.load_full() {
             return Ok(file);
         }
+
         let file = self.dir.disk.create(&self.path())?;
         Ok(self.cache_file(file))
     }
@@ -162,15 +172,14 @@ impl LazyFile {
         }
     }
 
+    /// Syncs the file, and opens it if necessary. Does nothing if it does not exist.
     pub fn sync(&self) -> Result<()> {
-        match self.file.load_full() {
-            Some(file) => self.dir.disk.sync(&file, &self.path()),
-            None if self.exists() => self
-                .dir
-                .disk
-                .sync(&*self.open(Blocking::Allowed)?, &self.path()),
-            None => Ok(()),
-        }
+        let file = match self.file.load_full() {
+            Some(file) => file,
+            None if self.exists() => self.open(Blocking::Allowed)?,
+            None => return Ok(()),
+        };
+        self.dir.disk.sync(&file, &self.path())
     }
 
     fn cache_file(&self, file: File) -> Arc<File> {

@@ -17,6 +17,9 @@ pub const FILE_NAME: &str = "partition.metadata";
 /// Temporary name during a write.
 pub const TEMPORARY_NAME: &str = "partition.metadata.tmp";
 
+/// Length of a topic id in Base64.
+const TOPIC_ID_CHARS: usize = 22;
+
 /// Reads the id, or returns `None` if the file does not exist.
 pub fn read(dir: &Path) -> Result<Option<Uuid>> {
     let path = dir.join(FILE_NAME);
@@ -27,33 +30,43 @@ pub fn read(dir: &Path) -> Result<Option<Uuid>> {
         text.lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(':').map(str::trim))
     };
+
     if field("version") != Some("0") {
         return Err(StorageError::corrupt(&path, "its version is not 0"));
     }
-    field("topic_id")
-        .and_then(uuid_from_string)
-        .map(Some)
-        .ok_or_else(|| StorageError::corrupt(&path, "it names no topic id"))
+    match field("topic_id").and_then(uuid_from_string) {
+        Some(topic_id) => Ok(Some(topic_id)),
+        None => Err(StorageError::corrupt(&path, "it names no topic id")),
+    }
 }
 
-/// Returns whether the file has at least half of the 22 characters of `topic_id` at their
-/// positions. The random id of another topic never has. Reserved ids consist mostly of `A`.
+/// Returns whether a damaged file still has at least half of the characters of `topic_id` at their
+/// positions. The random id of another topic never matches that many.
 pub(crate) fn resembles(dir: &Path, topic_id: Uuid) -> bool {
-    let (bytes, text) = (
-        std::fs::read(dir.join(FILE_NAME)).unwrap_or_default(),
-        text_of(topic_id),
-    );
-    let pairs = text.bytes().zip(bytes).skip(text.len() - 22);
-    pairs.filter(|(a, b)| a == b && *a != b'A').count() >= 11
+    let actual = std::fs::read(dir.join(FILE_NAME)).unwrap_or_default();
+    let expected = text_of(topic_id);
+
+    // `A` does not count, because reserved ids consist mostly of it.
+    let matching_chars = expected
+        .bytes()
+        .zip(actual)
+        .skip(expected.len() - TOPIC_ID_CHARS)
+        .filter(|(expected, actual)| expected == actual && *expected != b'A')
+        .count();
+    matching_chars >= TOPIC_ID_CHARS / 2
 }
 
 /// Returns whether the file is missing, empty or zeroed, as a power failure before its first sync
 /// can leave it.
 pub(crate) fn is_unwritten(dir: &Path) -> bool {
-    let bytes = read_if_exists(&dir.join(FILE_NAME));
-    bytes.is_ok_and(|bytes| bytes.unwrap_or_default().iter().all(|byte| *byte == 0))
+    match read_if_exists(&dir.join(FILE_NAME)) {
+        Ok(Some(bytes)) => bytes.iter().all(|byte| *byte == 0),
+        Ok(None) => true,
+        Err(_) => false,
+    }
 }
 
+/// Replaces the file atomically.
 pub(crate) fn write(disk: &Disk, dir: &Path, topic_id: Uuid, durability: Durability) -> Result<()> {
     disk.replace_with(
         &dir.join(FILE_NAME),
@@ -76,6 +89,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let id = uuid_from_string("pfQHabDoSveVs1T3RkUQXg").unwrap();
         assert_eq!(read(dir.path()).unwrap(), None);
+
         write(&Disk::new(dir.path()), dir.path(), id, Durability::Synced).unwrap();
         let text = std::fs::read_to_string(dir.path().join(FILE_NAME)).unwrap();
         assert_eq!(text, "version: 0\ntopic_id: pfQHabDoSveVs1T3RkUQXg");

@@ -9,7 +9,7 @@
 //! neither serves nor deletes. Each operation adds one numbered directory, whose modification time
 //! is the time of the operation.
 
-use std::fs::{self};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use ottla_base::{TopicPartition, ids};
@@ -75,20 +75,21 @@ impl Quarantine<'_> {
     pub fn copy(self, reason: Reason, file: PathBuf, position: u64) -> Result<()> {
         self.add(reason, [file], |from, to| {
             self.copy_file(from, position, to)
-        })
-        .map(drop)
+        })?;
+        Ok(())
     }
 
     fn copy_file(self, from: &Path, position: u64, to: &Path) -> Result<()> {
         let source = self.disk.open(from)?;
-        let size = source
-            .metadata()
-            .map_err(StorageError::io("read", from))?
-            .len();
-        self.disk.check_free_space(size.saturating_sub(position))?;
+        let metadata = source.metadata().map_err(StorageError::io("read", from))?;
+        let copy_bytes = metadata.len().saturating_sub(position);
+
+        self.disk.check_free_space(copy_bytes)?;
         self.disk.write_copy(&source, position, to)
     }
 
+    /// Calls `keep` with the old and the new path of each file that is not empty. Returns the paths
+    /// of the files that have reached the quarantine.
     fn add(
         self,
         reason: Reason,
@@ -101,39 +102,81 @@ impl Quarantine<'_> {
         if files.is_empty() || &*self.partition.topic == ids::METADATA_TOPIC {
             return Ok(Vec::new());
         }
-        let (disk, partition) = (self.disk, self.partition);
-        let parent = disk.root().join(DIR_NAME).join(partition.to_string());
-        let numbers =
-            children(&parent).filter_map(|dir| file_name(&dir).split_once('-')?.0.parse().ok());
-        let number = numbers.max().unwrap_or(0_u64).saturating_add(1);
-        let dir = parent.join(format!("{number}-{}", reason.name()));
-        let write = || {
-            disk.create_dir(&dir)?;
-            for file in &files {
-                keep(file, &dir.join(file_name(file)))?;
-            }
-            dir.ancestors()
-                .take(4)
-                .try_for_each(|dir| disk.sync_dir(dir))
-        };
-        let written = write();
-        let mut added: Vec<_> = children(&dir).filter_map(describe).collect();
-        added.sort_by(|a, b| a.path.cmp(&b.path));
-        disk.quarantined.rcu(|listed| {
-            let others = listed
-                .iter()
-                .filter(|file| file.path.parent() != Some(&dir));
-            others.chain(&added).cloned().collect::<Vec<_>>()
-        });
-        match written {
+
+        let dir = self.next_operation_dir(reason);
+        let result = self.write_files(&dir, &files, keep);
+        // Some files may have been kept before a failure.
+        let added = self.register_files(&dir);
+
+        let partition = self.partition;
+        match result {
             Ok(()) => {
-                tracing::warn!(%partition, dir = %dir.display(), files = files.len(), "kept segment files in the quarantine");
+                tracing::warn!(
+                    %partition,
+                    dir = %dir.display(),
+                    files = files.len(),
+                    "kept segment files in the quarantine"
+                );
             }
             Err(error) if error.is_disk_full() => {
-                tracing::warn!(%partition, ?files, "disk is full; segment files are not kept in the quarantine");
+                tracing::warn!(
+                    %partition,
+                    ?files,
+                    "disk is full; segment files are not kept in the quarantine"
+                );
             }
             Err(error) => return Err(error),
         }
         Ok(added.into_iter().map(|file| file.path).collect())
+    }
+
+    /// Returns the path `<number>-<reason>`, with a number above those of the partition's earlier
+    /// operations.
+    fn next_operation_dir(self, reason: Reason) -> PathBuf {
+        let partition_dir = self
+            .disk
+            .root()
+            .join(DIR_NAME)
+            .join(self.partition.to_string());
+        let number_of = |dir: PathBuf| {
+            let (number, _reason) = file_name(&dir).split_once('-')?;
+            number.parse::<u64>().ok()
+        };
+
+        let last_number = children(&partition_dir).filter_map(number_of).max();
+        let number = last_number.unwrap_or(0).saturating_add(1);
+        partition_dir.join(format!("{number}-{}", reason.name()))
+    }
+
+    /// Creates the directory of an operation, puts the files into it, and syncs it.
+    fn write_files(
+        self,
+        dir: &Path,
+        files: &[PathBuf],
+        keep: impl Fn(&Path, &Path) -> Result<()>,
+    ) -> Result<()> {
+        self.disk.create_dir(dir)?;
+        for file in files {
+            keep(file, &dir.join(file_name(file)))?;
+        }
+
+        // The directories of the operation, the partition and the quarantine may all be new, so
+        // sync them and the log directory.
+        for ancestor in dir.ancestors().take(4) {
+            self.disk.sync_dir(ancestor)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the files in `dir` to the disk's list of quarantined files, and returns them.
+    fn register_files(self, dir: &Path) -> Vec<QuarantinedFile> {
+        let mut added: Vec<_> = children(dir).filter_map(describe).collect();
+        added.sort_by(|a, b| a.path.cmp(&b.path));
+
+        self.disk.quarantined.rcu(|listed| {
+            let others = listed.iter().filter(|file| file.path.parent() != Some(dir));
+            others.chain(&added).cloned().collect::<Vec<_>>()
+        });
+        added
     }
 }

@@ -17,18 +17,22 @@ use ottla_base::platform::read_now;
 
 use crate::error::{Result, StorageError};
 
+/// The pattern that replaces the bytes of an unreadable page.
+const UNREADABLE_BYTE: u8 = 0xa5;
+
 /// Returns the size of a memory page. ARM64 kernels use 4, 16 or 64 KiB. On x86-64 it is a
 /// constant, which saves a division in every step of an index lookup.
 #[allow(unsafe_code)]
 #[inline]
 fn page_size_bytes() -> usize {
     // SAFETY: the call has no preconditions. It cannot fail for this name.
-    static OF_KERNEL: LazyLock<usize> =
+    static KERNEL_PAGE_BYTES: LazyLock<usize> =
         LazyLock::new(|| unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize });
+
     if cfg!(target_arch = "x86_64") {
         4096
     } else {
-        *OF_KERNEL
+        *KERNEL_PAGE_BYTES
     }
 }
 
@@ -61,15 +65,19 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<DirEntry>> {
 /// Returns the content of a small file, or `None` if it does not exist.
 pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>> {
     match std::fs::read(path) {
+        Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(StorageError::io("read", path)),
+        Err(error) => Err(StorageError::io("read", path)(error)),
     }
 }
 
 /// Like [`read_if_exists`]. A file that is not UTF-8 is damaged.
 pub(crate) fn read_text(path: &Path) -> Result<Option<String>> {
-    let text = read_if_exists(path)?.map(String::from_utf8).transpose();
-    text.map_err(|_| StorageError::corrupt(path, "not a string"))
+    let Some(bytes) = read_if_exists(path)? else {
+        return Ok(None);
+    };
+    let text = String::from_utf8(bytes).map_err(|_| StorageError::corrupt(path, "not a string"))?;
+    Ok(Some(text))
 }
 
 /// Like [`FileExt::read_at`]. Fails with [`io::ErrorKind::WouldBlock`] if the data is not in memory
@@ -78,6 +86,7 @@ fn read_at(file: &File, buffer: &mut [u8], position: u64, blocking: Blocking) ->
     if blocking == Blocking::Allowed {
         return file.read_at(buffer, position);
     }
+
     match read_now(file, buffer, position) {
         // The file system does not support non-blocking reads; assume that it is fast.
         Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
@@ -125,9 +134,9 @@ pub(crate) fn read_around_bad_sectors(
             Ok(read) => filled += read,
             Err(error) if error.raw_os_error() == Some(libc::EIO) => {
                 let page_rest = page_size_bytes() - (at % page_size_bytes() as u64) as usize;
-                rest.iter_mut()
-                    .take(page_rest)
-                    .for_each(|byte| *byte = 0xa5);
+                for byte in rest.iter_mut().take(page_rest) {
+                    *byte = UNREADABLE_BYTE;
+                }
                 filled += page_rest.min(rest.len());
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -153,11 +162,15 @@ pub(crate) fn read_exact_at(
 
 /// Number of pages whose residency is checked with one system call, which costs little more than
 /// checking one page. Most indexes are not larger.
-const STRETCH_PAGES: usize = 64;
+const WINDOW_PAGES: usize = 64;
 
-/// Last checked range of a memory map, with one bit for each page in memory.
+/// Finds out which pages of a memory map are in memory. Remembers the result for the last checked
+/// window.
 #[derive(Default)]
-pub(crate) struct ResidentPages(Cell<Option<(usize, u64)>>);
+pub(crate) struct ResidentPages {
+    /// The number of the window, and a bitmap with one bit for each of its pages.
+    last_window: Cell<Option<(usize, u64)>>,
+}
 
 impl ResidentPages {
     /// Returns whether the byte at `at` is in memory.
@@ -174,16 +187,18 @@ impl ResidentPages {
         check: impl Fn(&[u8]) -> u64,
     ) -> bool {
         let page = at / page_bytes;
-        let stretch = page / STRETCH_PAGES;
-        let resident = match self.0.get() {
-            Some((known, resident)) if known == stretch => resident,
-            _ => check(
-                map.get(stretch * STRETCH_PAGES * page_bytes..)
-                    .unwrap_or_default(),
-            ),
+        let window = page / WINDOW_PAGES;
+
+        let bitmap = match self.last_window.get() {
+            Some((last_window, bitmap)) if last_window == window => bitmap,
+            _ => {
+                let window_start = window * WINDOW_PAGES * page_bytes;
+                check(map.get(window_start..).unwrap_or_default())
+            }
         };
-        self.0.set(Some((stretch, resident)));
-        resident >> (page % STRETCH_PAGES) & 1 == 1
+        self.last_window.set(Some((window, bitmap)));
+
+        (bitmap >> (page % WINDOW_PAGES)) & 1 == 1
     }
 }
 
@@ -194,8 +209,9 @@ fn resident_pages(map: &[u8]) -> u64 {
     if map.is_empty() {
         return u64::MAX;
     }
-    let mut pages = [0u8; STRETCH_PAGES];
-    let len = map.len().min(STRETCH_PAGES * page_size_bytes());
+
+    let mut pages = [0u8; WINDOW_PAGES];
+    let len = map.len().min(WINDOW_PAGES * page_size_bytes());
     // SAFETY: the range is within `map`, and `pages` has an element for each of its pages.
     let status = unsafe {
         libc::mincore(
@@ -207,8 +223,10 @@ fn resident_pages(map: &[u8]) -> u64 {
     if status != 0 {
         return u64::MAX;
     }
-    let add = |bits, page: &u8| bits << 1 | u64::from(page & 1);
-    pages.iter().rev().fold(0, add)
+
+    // `mincore` sets the lowest bit of the byte of each page that is in memory.
+    let push_bit = |bitmap, page: &u8| bitmap << 1 | u64::from(page & 1);
+    pages.iter().rev().fold(0, push_bit)
 }
 
 #[cfg(test)]
@@ -238,12 +256,15 @@ mod tests {
         let file = cold_file();
         let mut buffer = [0; 8192];
         let mut read = |blocking| read_exact_at(&file, &mut buffer, 500_000, blocking);
+
         if let Err(error) = read(Blocking::Forbidden) {
             assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
             read(Blocking::Allowed).unwrap();
         }
+
         read(Blocking::Forbidden).unwrap();
         assert_eq!(buffer, [7; 8192]);
+
         let end = file.metadata().unwrap().len();
         let beyond = read_exact_at(&file, &mut [0], end, Blocking::Forbidden);
         assert_eq!(beyond.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
@@ -270,8 +291,9 @@ mod tests {
         for page in [3, 4, 40, 63, 64] {
             std::hint::black_box(map[page * page_size_bytes()]);
         }
+
         let from = |page: usize| resident_pages(&map[page * page_size_bytes()..]);
-        for page in 0..STRETCH_PAGES {
+        for page in 0..WINDOW_PAGES {
             assert_eq!(from(0) >> page & 1, from(page) & 1, "{page}");
         }
         assert!([3, 4, 40, 63].iter().all(|page| from(0) >> page & 1 == 1));
@@ -285,9 +307,12 @@ mod tests {
             let mincore = |rest: &[u8]| {
                 assert_eq!(rest.len() % page_bytes, 0, "not at the start of a page");
                 let first = FILE_PAGES - rest.len() / page_bytes;
-                let bits = (0..STRETCH_PAGES).filter(|bit| in_memory.contains(&(first + bit)));
-                bits.map(|bit| 1u64 << bit).sum()
+                (0..WINDOW_PAGES)
+                    .filter(|bit| in_memory.contains(&(first + bit)))
+                    .map(|bit| 1u64 << bit)
+                    .sum()
             };
+
             let resident = ResidentPages::default();
             for page in 0..FILE_PAGES {
                 for at in [page * page_bytes, (page + 1) * page_bytes - 1] {

@@ -9,6 +9,7 @@
 #![deny(clippy::indexing_slicing)]
 
 use crate::batch::AnyBatch;
+use crate::batch::header::NO_TIMESTAMP;
 use crate::error::Result;
 use crate::index_file::{Entry, Index};
 use crate::names::FileKind;
@@ -26,7 +27,8 @@ impl TimestampOffset {
     /// Moves to `batch` if it has a larger timestamp.
     pub fn raise_to(&mut self, batch: &AnyBatch) {
         if batch.max_timestamp() > self.timestamp {
-            (self.timestamp, self.offset) = (batch.max_timestamp(), batch.last_offset());
+            self.timestamp = batch.max_timestamp();
+            self.offset = batch.last_offset();
         }
     }
 }
@@ -36,7 +38,7 @@ impl Entry<ENTRY_BYTES> for TimestampOffset {
 
     fn start(offset: i64) -> Self {
         Self {
-            timestamp: -1,
+            timestamp: NO_TIMESTAMP,
             offset,
         }
     }
@@ -47,7 +49,7 @@ impl Entry<ENTRY_BYTES> for TimestampOffset {
 
     fn encode(&self, relative_offset: i32) -> [u8; ENTRY_BYTES] {
         let mut entry = [0; ENTRY_BYTES];
-        let (timestamp, offset) = entry.split_at_mut(8);
+        let (timestamp, offset) = entry.split_at_mut(size_of::<i64>());
         timestamp.copy_from_slice(&self.timestamp.to_be_bytes());
         offset.copy_from_slice(&relative_offset.to_be_bytes());
         entry
@@ -83,12 +85,14 @@ mod tests {
     fn only_larger_timestamps_are_entered() {
         let dir = tempfile::tempdir().unwrap();
         let index = TimeIndex::new(&partition_dir(Disk::new(dir.path())), 10, 1200, false);
+
         for (timestamp, offset) in [(100, 11), (100, 12), (90, 13), (150, 14)] {
             index
                 .maybe_append(TimestampOffset { timestamp, offset })
                 .unwrap();
         }
         index.complete().unwrap();
+
         let bytes = std::fs::read(dir.path().join("00000000000000000010.timeindex")).unwrap();
         assert_eq!(
             bytes,
@@ -96,6 +100,7 @@ mod tests {
                 0, 0, 0, 0, 0, 0, 0, 100, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 150, 0, 0, 0, 4
             ]
         );
+
         index.truncate_to(14).unwrap();
         assert_eq!(index.last().unwrap().timestamp, 100);
     }

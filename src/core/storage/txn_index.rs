@@ -1,7 +1,8 @@
 //! `.txnindex`: aborted transactions whose marker is in the segment.
 //!
 //! ```text
-//! entry: i16 version 0 | i64 producer id | i64 first offset | i64 last offset (the marker) | i64 last stable offset
+//! entry: i16 version 0 | i64 producer id | i64 first offset | i64 last offset (the marker)
+//!        | i64 last stable offset
 //! ```
 //! The file is created with the first abort. Fetches with `read_committed` return all aborted
 //! transactions that overlap their records; the last stable offset of an entry shows when later
@@ -32,7 +33,10 @@ const ENTRIES_PER_READ: u64 = 64;
 pub struct AbortedTxn {
     pub producer_id: i64,
     pub first_offset: i64,
+    /// Offset of the abort marker.
     pub last_offset: i64,
+    /// Last stable offset of the log after the abort. All transactions that started before it have
+    /// ended.
     pub last_stable_offset: i64,
 }
 
@@ -45,6 +49,7 @@ impl AbortedTxn {
     /// marker, `preferred` is used.
     pub(crate) fn merged(mut preferred: Vec<Self>, other: Vec<Self>) -> Vec<Self> {
         preferred.extend(other);
+        // The sort is stable, and `dedup` retains the first of equal entries.
         preferred.sort_by_key(|txn| txn.last_offset);
         preferred.dedup_by_key(|txn| txn.last_offset);
         preferred
@@ -52,31 +57,35 @@ impl AbortedTxn {
 
     pub fn encode(&self) -> [u8; ENTRY_BYTES] {
         let mut out = [0; ENTRY_BYTES];
-        let (version, fields) = out.split_at_mut(2);
+        let (version, fields) = out.split_at_mut(size_of::<i16>());
         version.copy_from_slice(&VERSION.to_be_bytes());
+
         let values = [
             self.producer_id,
             self.first_offset,
             self.last_offset,
             self.last_stable_offset,
         ];
-        for (to, value) in fields.chunks_exact_mut(8).zip(values) {
-            to.copy_from_slice(&value.to_be_bytes());
+        for (field, value) in fields.chunks_exact_mut(size_of::<i64>()).zip(values) {
+            field.copy_from_slice(&value.to_be_bytes());
         }
+
         out
     }
 
     pub fn decode(entry: &[u8; ENTRY_BYTES]) -> Result<Self, UnknownVersionError> {
-        let (version, fields) = entry.split_at(2);
+        let (version, fields) = entry.split_at(size_of::<i16>());
         if version != VERSION.to_be_bytes() {
             return Err(UnknownVersionError);
         }
-        let mut values = fields.chunks_exact(8).map(|field| {
-            let mut bytes = [0; 8];
+
+        let mut values = fields.chunks_exact(size_of::<i64>()).map(|field| {
+            let mut bytes = [0; size_of::<i64>()];
             bytes.copy_from_slice(field);
             i64::from_be_bytes(bytes)
         });
         let mut next = || values.next().unwrap_or(-1);
+
         Ok(Self {
             producer_id: next(),
             first_offset: next(),
@@ -86,6 +95,7 @@ impl AbortedTxn {
     }
 }
 
+/// The transaction index of one segment. Its entries are sorted by the offset of their markers.
 pub struct TxnIndex {
     file: LazyFile,
     size_bytes: AtomicU64,
@@ -119,10 +129,13 @@ impl TxnIndex {
     pub(crate) fn append(&self, txn: &AbortedTxn) -> Result<()> {
         let size = self.size_bytes.load(Ordering::Acquire);
         let file = self.file.open_or_create()?;
+
         let entry = txn.encode();
         let path = || self.file.path();
         let parts = &mut [IoSlice::new(&entry)];
         self.file.dir.disk.write_at(&file, &path, size, parts)?;
+
+        // Readers access the entry as soon as the size includes it, so store the size last.
         self.remember(size / ENTRY_BYTES as u64, [txn]);
         self.size_bytes
             .store(size + ENTRY_BYTES as u64, Ordering::Release);
@@ -136,6 +149,7 @@ impl TxnIndex {
             let what = "its size is not a multiple of an entry's";
             return Err(StorageError::corrupt(&self.file.path(), what));
         }
+
         self.read(0, size / ENTRY_BYTES as u64, Blocking::Allowed)
     }
 
@@ -144,6 +158,7 @@ impl TxnIndex {
         if count == 0 {
             return Ok(Vec::new());
         }
+
         let path = self.file.path();
         let damaged = |what: &str| StorageError::corrupt(&path, what);
         let size =
@@ -152,15 +167,18 @@ impl TxnIndex {
         let file = self.file.open(blocking)?;
         reads::read_exact_at(&file, &mut bytes, first * ENTRY_BYTES as u64, blocking)
             .map_err(StorageError::read(&path))?;
+
         let (entries, _) = bytes.as_chunks::<ENTRY_BYTES>();
         let checksums = self.checksums.read();
-        let known = checksums.iter().skip(first as usize);
-        if known
+        let has_changed = checksums
+            .iter()
+            .skip(first as usize)
             .zip(entries)
-            .any(|(known, entry)| *known != checksum(entry))
-        {
+            .any(|(expected, entry)| *expected != checksum(entry));
+        if has_changed {
             return Err(damaged("an entry has changed"));
         }
+
         entries
             .iter()
             .map(|entry| AbortedTxn::decode(entry).map_err(|error| damaged(&error.to_string())))
@@ -179,17 +197,15 @@ impl TxnIndex {
     /// Index of the first entry whose marker is at or after `offset`. Entries are sorted by marker
     /// offset.
     fn first_ending_at_or_after(&self, offset: i64, count: u64, blocking: Blocking) -> Result<u64> {
-        let (mut low, mut high) = (0, count);
+        let mut low = 0;
+        let mut high = count;
         while low < high {
             let middle = low + (high - low) / 2;
-            let is_before = self
-                .read(middle, 1, blocking)?
-                .first()
-                .is_some_and(|txn| txn.last_offset < offset);
-            if is_before {
-                low = middle + 1
+            let entries = self.read(middle, 1, blocking)?;
+            if entries.first().is_some_and(|txn| txn.last_offset < offset) {
+                low = middle + 1;
             } else {
-                high = middle
+                high = middle;
             }
         }
         Ok(low)
@@ -207,18 +223,20 @@ impl TxnIndex {
         if self.is_wrong.load(Ordering::Acquire) {
             return Err(StorageError::WrongTxnIndex);
         }
+
         let count = self.size_bytes.load(Ordering::Acquire) / ENTRY_BYTES as u64;
         // Skip the transactions that ended before `from`.
         let mut next = self.first_ending_at_or_after(from, count, blocking)?;
         while next < count {
             let entries = self.read(next, ENTRIES_PER_READ.min(count - next), blocking)?;
             next += ENTRIES_PER_READ;
+
             for txn in entries {
                 if txn.last_offset >= from && txn.first_offset < upper {
                     found.push(txn);
                 }
-                // A last stable offset above the marker may be damaged, so it does not end the
-                // search.
+                // Once the last stable offset has reached `upper`, no later entry can overlap the
+                // range. A value above the marker may be damaged, so it does not end the search.
                 if (upper..=txn.last_offset + 1).contains(&txn.last_stable_offset) {
                     return Ok(true);
                 }
@@ -230,13 +248,16 @@ impl TxnIndex {
     /// Validates an index that recovery does not rebuild: the last entry must be complete, and
     /// marker offsets must increase and be within the segment.
     pub fn sanity_check(&self) -> Result<()> {
-        let (mut last, entries) = (i64::MIN, self.entries()?);
+        let entries = self.entries()?;
         self.remember(0, &entries);
+
+        let mut previous_marker = i64::MIN;
         for txn in entries {
-            if txn.last_offset < self.file.base_offset || txn.last_offset <= last {
+            if txn.last_offset < self.file.base_offset || txn.last_offset <= previous_marker {
                 let what = format!("the abort at offset {} is out of order", txn.last_offset);
                 return Err(StorageError::corrupt(&self.file.path(), what));
             }
+
             // In the log of an Apache Kafka follower, the last stable offset may be far above the
             // marker.
             let is_possible = txn.producer_id >= 0
@@ -246,7 +267,8 @@ impl TxnIndex {
                 let what = format!("the abort at offset {} has invalid values", txn.last_offset);
                 return Err(StorageError::corrupt(&self.file.path(), what));
             }
-            last = txn.last_offset;
+
+            previous_marker = txn.last_offset;
         }
         Ok(())
     }
@@ -256,12 +278,14 @@ impl TxnIndex {
         if self.is_empty() {
             return Ok(());
         }
-        let kept = self
+
+        let kept_count = self
             .entries()?
             .iter()
             .filter(|txn| txn.last_offset < offset)
             .count();
-        let size = (kept * ENTRY_BYTES) as u64;
+
+        let size = (kept_count * ENTRY_BYTES) as u64;
         let file = self.file.open(Blocking::Allowed)?;
         self.size_bytes.store(size, Ordering::Release);
         self.file.dir.disk.truncate(&file, &self.file.path(), size)
@@ -274,12 +298,14 @@ impl TxnIndex {
         if self.entries().is_ok_and(|entries| entries == rebuilt) {
             return Ok(());
         }
+
+        // The old checksums do not apply to the new file.
         self.remember(0, []);
         let bytes: Vec<u8> = rebuilt.iter().flat_map(AbortedTxn::encode).collect();
-        self.file
-            .dir
-            .disk
-            .replace_with(&self.file.path(), &bytes, durability)?;
+        let disk = &self.file.dir.disk;
+        disk.replace_with(&self.file.path(), &bytes, durability)?;
+
+        // An open descriptor still refers to the replaced file.
         self.file.close();
         self.size_bytes.store(bytes.len() as u64, Ordering::Release);
         self.remember(0, rebuilt);
@@ -318,10 +344,13 @@ mod tests {
     fn the_bytes_are_kafkas() {
         let golden = include_bytes!("../../../tests/golden/storage/txnindex.bin");
         let dir = tempfile::tempdir().unwrap();
-        let (one, two) = (txn(8, 1, 6, 0), txn(7, 8, 9, 10));
+        let one = txn(8, 1, 6, 0);
+        let two = txn(7, 8, 9, 10);
+
         let written = index(dir.path());
         written.append(&one).unwrap();
         written.append(&two).unwrap();
+
         assert_eq!(std::fs::read(written.file().path()).unwrap(), golden);
         assert_eq!(index(dir.path()).entries().unwrap(), [one, two]);
     }
@@ -333,6 +362,7 @@ mod tests {
         for entry in [txn(1, 0, 9, 10), txn(2, 12, 20, 15), txn(3, 15, 30, 31)] {
             index.append(&entry).unwrap();
         }
+
         let ids = |from, upper| {
             let mut found = vec![];
             let done = index
@@ -343,9 +373,11 @@ mod tests {
                 done,
             )
         };
+
         assert_eq!(ids(0, 10), (vec![1], true));
         assert_eq!(ids(10, 14), (vec![2], true));
         assert_eq!(ids(5, 40), (vec![1, 2, 3], false));
+
         index.truncate_to(30).unwrap();
         assert_eq!(ids(5, 40), (vec![1, 2], false));
     }
@@ -358,12 +390,14 @@ mod tests {
             .map(|n| txn(n, n * 10 - n % 7 * 5, n * 10 + 9, n * 10 - n % 5 * 8))
             .collect();
         all.iter().for_each(|entry| index.append(entry).unwrap());
+
         for from in (0..3020).step_by(7) {
             for upper in [from + 1, from + 33, from + 900, 4000] {
                 let mut found = vec![];
                 let is_done = index
                     .collect(from, upper, &mut found, Blocking::Allowed)
                     .unwrap();
+
                 let stop = all.iter().position(|txn| txn.last_stable_offset >= upper);
                 let seen = &all[..stop.map_or(all.len(), |at| at + 1)];
                 let overlaps =

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::compression::{self, Compression};
 use super::header::{
-    NO_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, attributes,
-    with_delete_horizon,
+    MAGIC, NO_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP,
+    attributes, with_delete_horizon,
 };
 use super::record::RecordWriter;
 use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, Record, TimestampType};
@@ -50,6 +50,7 @@ pub struct BatchBuilder {
     records: RecordWriter,
     record_count: i32,
     last_offset_delta: i32,
+    /// Timestamp of the first record, to which all others are relative.
     base_timestamp: Option<i64>,
     max_timestamp: i64,
 }
@@ -69,11 +70,9 @@ impl BatchBuilder {
     /// Returns a batch without records that covers the offsets from the base offset to
     /// `last_offset_delta`.
     pub fn empty(options: BatchOptions, last_offset_delta: i32) -> Bytes {
-        Self {
-            last_offset_delta,
-            ..Self::new(options)
-        }
-        .build()
+        let mut builder = Self::new(options);
+        builder.last_offset_delta = last_offset_delta;
+        builder.build()
     }
 
     /// Appends a record. The caller must reject timestamps below −1, as Kafka's builder does.
@@ -84,10 +83,13 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: &[(&[u8], Option<&[u8]>)],
     ) {
-        let timestamp_delta = timestamp.wrapping_sub(*self.base_timestamp.get_or_insert(timestamp));
+        let base_timestamp = *self.base_timestamp.get_or_insert(timestamp);
+        let timestamp_delta = timestamp.wrapping_sub(base_timestamp);
+
         self.last_offset_delta += 1;
         self.record_count += 1;
         self.max_timestamp = self.max_timestamp.max(timestamp);
+
         self.records
             .begin(timestamp_delta, self.last_offset_delta, key, value);
         self.records.end_with(headers);
@@ -119,11 +121,13 @@ impl BatchBuilder {
             Ok(body) => (options.codec, body),
             Err(_) => (Codec::None, self.records.out),
         };
+
+        // `seal` fills in the length and the checksum.
         let header = BatchHeader {
             base_offset: options.base_offset,
             length: 0,
             leader_epoch: options.leader_epoch,
-            magic: 2,
+            magic: MAGIC,
             crc: 0,
             attributes: attributes(
                 codec,
@@ -157,6 +161,7 @@ pub fn rewrite(
         record_count: i32::try_from(kept.len()).map_err(|_| BatchError::BadCount)?,
         ..*original
     };
+
     if kept.is_empty() {
         header.base_timestamp = NO_TIMESTAMP;
         header.attributes = attributes(
@@ -167,13 +172,17 @@ pub fn rewrite(
         );
         return Ok(seal(header, &[]));
     }
-    let horizon = delete_horizon_ms.or(original.delete_horizon_ms());
-    if horizon.is_some() {
+
+    // A delete horizon is stored in place of the base timestamp.
+    let horizon_ms = delete_horizon_ms.or(original.delete_horizon_ms());
+    if horizon_ms.is_some() {
         header.attributes = with_delete_horizon(header.attributes);
     }
-    header.base_timestamp = horizon
-        .or(kept.first().map(|first| first.timestamp))
-        .unwrap_or(NO_TIMESTAMP);
+    let first_timestamp = kept.first().map_or(NO_TIMESTAMP, |first| first.timestamp);
+    header.base_timestamp = horizon_ms.unwrap_or(first_timestamp);
+
+    // With LogAppendTime, the maximum timestamp is the time of the append and applies to all
+    // records.
     if original.timestamp_type() == TimestampType::CreateTime {
         header.max_timestamp = kept
             .iter()
@@ -181,17 +190,17 @@ pub fn rewrite(
             .max()
             .unwrap_or(NO_TIMESTAMP);
     }
+
     let mut records = RecordWriter::default();
     for record in kept {
         let offset_delta = i32::try_from(record.offset - original.base_offset)
             .map_err(|_| BatchError::BadCount)?;
         let timestamp_delta = record.timestamp.wrapping_sub(header.base_timestamp);
-        records.put_again(timestamp_delta, offset_delta, record);
+        records.put_record(timestamp_delta, offset_delta, record);
     }
-    let body = compression::compress(
-        Compression::of(original.codec()?),
-        &mut records.out.as_slice(),
-    )?;
+
+    let target = Compression::of(original.codec()?);
+    let body = compression::compress(target, &mut records.out.as_slice())?;
     Ok(seal(header, &body))
 }
 
@@ -199,6 +208,7 @@ pub fn rewrite(
 pub(crate) fn seal(mut header: BatchHeader, body: &[u8]) -> Bytes {
     header.set_body_bytes(body.len());
     header.crc = header.compute_crc(body);
+
     let mut batch = Vec::with_capacity(HEADER_BYTES + body.len());
     batch.extend_from_slice(&header.encode());
     batch.extend_from_slice(body);
@@ -212,29 +222,53 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    fn read_records(batch: &[u8]) -> Vec<Record> {
+        records(batch, 1 << 24)
+            .unwrap()
+            .map(Result::unwrap)
+            .collect()
+    }
+
     proptest! {
         #[test]
-        fn built_batches_round_trip(source in arbitrary_records(), transactional: bool, base_offset in 0i64..1 << 40) {
+        fn built_batches_round_trip(
+            source in arbitrary_records(),
+            transactional: bool,
+            base_offset in 0i64..1 << 40,
+        ) {
             for codec in CODECS {
-                let batch = build(BatchOptions { codec, transactional, base_offset, ..BatchOptions::default() }, &source);
+                let options = BatchOptions {
+                    codec,
+                    transactional,
+                    base_offset,
+                    ..BatchOptions::default()
+                };
+                let batch = build(options, &source);
                 prop_assert!(crc_is_valid(&batch));
+
                 let header = BatchHeader::parse(&batch).unwrap();
+                let max_timestamp = source.iter().map(|record| record.0).max();
                 prop_assert_eq!(header.codec(), Ok(codec));
                 prop_assert_eq!(header.is_transactional(), transactional);
                 prop_assert_eq!(header.record_count as usize, source.len());
                 prop_assert_eq!(header.next_offset(), base_offset + source.len() as i64);
-                let read: Vec<Record> = records(&batch, 1 << 24).unwrap().map(Result::unwrap).collect();
+                prop_assert_eq!(Some(header.max_timestamp), max_timestamp);
+
+                let read = read_records(&batch);
                 prop_assert_eq!(read.len(), source.len());
-                for (i, (record, (timestamp, key, value, headers))) in read.iter().zip(&source).enumerate() {
+                for (i, record) in read.iter().enumerate() {
+                    let (timestamp, key, value, headers) = &source[i];
                     prop_assert_eq!(record.offset, base_offset + i as i64);
                     prop_assert_eq!(record.timestamp, *timestamp);
                     prop_assert_eq!(record.key.as_deref(), key.as_deref());
                     prop_assert_eq!(record.value.as_deref(), value.as_deref());
-                    let read: Vec<_> = record.headers.iter().collect();
-                    let written = headers.iter().map(|(key, value)| (key.clone().into(), value.clone().map(Bytes::from)));
-                    prop_assert_eq!(read, written.collect::<Vec<_>>());
+
+                    let written: Vec<_> = headers
+                        .iter()
+                        .map(|(key, value)| (key.clone().into(), value.clone().map(Bytes::from)))
+                        .collect();
+                    prop_assert_eq!(record.headers.iter().collect::<Vec<_>>(), written);
                 }
-                prop_assert_eq!(Some(header.max_timestamp), source.iter().map(|record| record.0).max());
             }
         }
 
@@ -249,17 +283,32 @@ mod tests {
         }
 
         #[test]
-        fn cleaning_keeps_offsets_and_sequence(source in arbitrary_records(), keep: u64, horizon in proptest::option::of(1i64..1 << 40)) {
-            let batch = build(BatchOptions { producer_id: 9, producer_epoch: 1, base_sequence: 5, base_offset: 100, ..BatchOptions::default() }, &source);
+        fn cleaning_keeps_offsets_and_sequence(
+            source in arbitrary_records(),
+            keep: u64,
+            horizon in proptest::option::of(1i64..1 << 40),
+        ) {
+            let options = BatchOptions {
+                producer_id: 9,
+                producer_epoch: 1,
+                base_sequence: 5,
+                base_offset: 100,
+                ..BatchOptions::default()
+            };
+            let batch = build(options, &source);
             let before = BatchHeader::parse(&batch).unwrap();
-            let kept: Vec<Record> = records(&batch, 1 << 24).unwrap().map(Result::unwrap).filter(|r| keep >> (r.offset % 64) & 1 == 1).collect();
+            let mut kept = read_records(&batch);
+            kept.retain(|record| keep >> (record.offset % 64) & 1 == 1);
+
             let cleaned = rewrite(&before, &kept, horizon).unwrap();
+
             prop_assert!(crc_is_valid(&cleaned));
             let after = BatchHeader::parse(&cleaned).unwrap();
-            prop_assert_eq!((after.base_offset, after.last_offset(), after.last_sequence()), (before.base_offset, before.last_offset(), before.last_sequence()));
+            prop_assert_eq!(after.base_offset, before.base_offset);
+            prop_assert_eq!(after.last_offset(), before.last_offset());
+            prop_assert_eq!(after.last_sequence(), before.last_sequence());
             prop_assert_eq!(after.delete_horizon_ms(), horizon.filter(|_| !kept.is_empty()));
-            let read: Vec<Record> = records(&cleaned, 1 << 24).unwrap().map(Result::unwrap).collect();
-            prop_assert_eq!(read, kept);
+            prop_assert_eq!(read_records(&cleaned), kept);
         }
     }
 }

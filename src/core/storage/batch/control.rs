@@ -13,6 +13,18 @@ use super::builder::{BatchBuilder, BatchOptions};
 use super::cursor::{Cursor, put_base128};
 use super::{BatchError, BatchHeader};
 
+// The types in the key of a control record, as in Kafka's `ControlRecordType`.
+const ABORT: i16 = 0;
+const COMMIT: i16 = 1;
+const LEADER_CHANGE: i16 = 2;
+const SNAPSHOT_HEADER: i16 = 3;
+const SNAPSHOT_FOOTER: i16 = 4;
+const KRAFT_VERSION: i16 = 5;
+const KRAFT_VOTERS: i16 = 6;
+
+/// An empty tagged field section.
+const NO_TAGS: u8 = 0;
+
 /// A control record by type. Readers must skip unknown types, so these are preserved as they are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlRecord {
@@ -79,14 +91,11 @@ pub fn end_txn_marker(
         transactional: true,
         ..BatchOptions::default()
     };
-    control_batch(
-        options,
-        timestamp,
-        &[ControlRecord::EndTxn {
-            kind,
-            coordinator_epoch,
-        }],
-    )
+    let marker = ControlRecord::EndTxn {
+        kind,
+        coordinator_epoch,
+    };
+    control_batch(options, timestamp, &[marker])
 }
 
 /// Builds a control batch. The value of `options.control` is ignored.
@@ -96,24 +105,25 @@ pub fn control_batch(options: BatchOptions, timestamp: i64, records: &[ControlRe
         ..options
     });
     for record in records {
-        builder.append(
-            timestamp,
-            Some(&record.encode_key()),
-            Some(&record.encode_value()),
-            &[],
-        );
+        let key = record.encode_key();
+        let value = record.encode_value();
+        builder.append(timestamp, Some(&key), Some(&value), &[]);
     }
     builder.build()
 }
 
-/// Returns the transaction outcome if `batch` is a transaction marker.
+/// Returns the transaction outcome and the coordinator epoch if `batch` is a transaction marker.
 pub fn end_txn_of(header: &BatchHeader, batch: &[u8]) -> Result<Option<(EndTxn, i32)>, BatchError> {
     if !header.is_control() || !header.has_producer_id() {
         return Ok(None);
     }
-    let Some(record) = super::records(batch, batch.len())?.next().transpose()? else {
+
+    let mut records = super::records(batch, batch.len())?;
+    // Compaction can leave a control batch without its record.
+    let Some(record) = records.next().transpose()? else {
         return Ok(None);
     };
+
     let key = record.key.as_deref().unwrap_or_default();
     let value = record.value.as_deref().unwrap_or_default();
     Ok(match ControlRecord::parse(key, value)? {
@@ -126,37 +136,40 @@ pub fn end_txn_of(header: &BatchHeader, batch: &[u8]) -> Result<Option<(EndTxn, 
 }
 
 impl ControlRecord {
+    /// Parses the key and the value of a record in a control batch.
     pub fn parse(key: &[u8], value: &[u8]) -> Result<Self, BatchError> {
         let mut key = Cursor::new(key);
-        let (version, kind) = (key.i16()?, key.i16()?);
+        let version = key.i16()?;
+        let kind = key.i16()?;
         if version < 0 {
             return Err(BatchError::ControlRecord("a negative key version"));
         }
+
         let mut value = Cursor::new(value);
         Ok(match kind {
-            0 => Self::end_txn(EndTxn::Abort, &mut value)?,
-            1 => Self::end_txn(EndTxn::Commit, &mut value)?,
-            2 => Self::LeaderChange(LeaderChange::parse(&mut value)?),
-            3 => {
+            ABORT => Self::parse_end_txn(EndTxn::Abort, &mut value)?,
+            COMMIT => Self::parse_end_txn(EndTxn::Commit, &mut value)?,
+            LEADER_CHANGE => Self::LeaderChange(LeaderChange::parse(&mut value)?),
+            SNAPSHOT_HEADER => {
                 let _version = value.i16()?;
                 Self::SnapshotHeader {
                     last_contained_log_timestamp: value.i64()?,
                 }
             }
-            4 => Self::SnapshotFooter,
-            5 => {
+            SNAPSHOT_FOOTER => Self::SnapshotFooter,
+            KRAFT_VERSION => {
                 let _version = value.i16()?;
                 Self::KRaftVersion(value.i16()?)
             }
-            6 => {
+            KRAFT_VOTERS => {
                 let _version = value.i16()?;
-                Self::KRaftVoters(array(&mut value, Voter::parse)?)
+                Self::KRaftVoters(read_array(&mut value, Voter::parse)?)
             }
             other => Self::Unknown(other),
         })
     }
 
-    fn end_txn(kind: EndTxn, value: &mut Cursor<'_>) -> Result<Self, BatchError> {
+    fn parse_end_txn(kind: EndTxn, value: &mut Cursor<'_>) -> Result<Self, BatchError> {
         let _version = value.i16()?;
         Ok(Self::EndTxn {
             kind,
@@ -165,31 +178,31 @@ impl ControlRecord {
     }
 
     fn encode_key(&self) -> [u8; 4] {
-        let kind: i16 = match self {
-            Self::EndTxn {
-                kind: EndTxn::Abort,
-                ..
-            } => 0,
-            Self::EndTxn {
-                kind: EndTxn::Commit,
-                ..
-            } => 1,
-            Self::LeaderChange(_) => 2,
-            Self::SnapshotHeader { .. } => 3,
-            Self::SnapshotFooter => 4,
-            Self::KRaftVersion(_) => 5,
-            Self::KRaftVoters(_) => 6,
+        let kind = match self {
+            Self::EndTxn { kind, .. } => match kind {
+                EndTxn::Abort => ABORT,
+                EndTxn::Commit => COMMIT,
+            },
+            Self::LeaderChange(_) => LEADER_CHANGE,
+            Self::SnapshotHeader { .. } => SNAPSHOT_HEADER,
+            Self::SnapshotFooter => SNAPSHOT_FOOTER,
+            Self::KRaftVersion(_) => KRAFT_VERSION,
+            Self::KRaftVoters(_) => KRAFT_VOTERS,
             Self::Unknown(kind) => *kind,
         };
+
+        // The version of the key is always 0.
         let [high, low] = kind.to_be_bytes();
         [0, 0, high, low]
     }
 
     fn encode_value(&self) -> Vec<u8> {
-        let mut out = match self {
-            Self::LeaderChange(change) => change.version.to_be_bytes().to_vec(),
-            _ => vec![0, 0],
+        let version = match self {
+            Self::LeaderChange(change) => change.version,
+            _ => 0,
         };
+        let mut out = version.to_be_bytes().to_vec();
+
         match self {
             // The value of a transaction marker is not a flexible message, so it has no tagged
             // fields.
@@ -209,6 +222,7 @@ impl ControlRecord {
             Self::KRaftVoters(voters) => put_array(&mut out, voters, Voter::put),
             Self::SnapshotFooter | Self::Unknown(_) => {}
         }
+
         out.push(NO_TAGS);
         out
     }
@@ -218,30 +232,34 @@ impl LeaderChange {
     fn parse(value: &mut Cursor<'_>) -> Result<Self, BatchError> {
         let version = value.i16()?;
         let leader_id = value.i32()?;
-        let voter = |value: &mut Cursor<'_>| {
+
+        let parse_voter = |value: &mut Cursor<'_>| {
             let id = value.i32()?;
-            let directory = if version >= 1 {
-                uuid(value)?
+            let directory_id = if version >= 1 {
+                read_uuid(value)?
             } else {
                 Uuid::nil()
             };
-            skip_tags(value).map(|()| (id, directory))
+            skip_tags(value)?;
+            Ok((id, directory_id))
         };
+
         Ok(Self {
             version,
             leader_id,
-            voters: array(value, voter)?,
-            granting_voters: array(value, voter)?,
+            voters: read_array(value, parse_voter)?,
+            granting_voters: read_array(value, parse_voter)?,
         })
     }
 
     fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.leader_id.to_be_bytes());
+
         for voters in [&self.voters, &self.granting_voters] {
-            put_array(out, voters, |(id, directory), out| {
+            put_array(out, voters, |(id, directory_id), out| {
                 out.extend_from_slice(&id.to_be_bytes());
                 if self.version >= 1 {
-                    out.extend_from_slice(directory.as_bytes());
+                    out.extend_from_slice(directory_id.as_bytes());
                 }
                 out.push(NO_TAGS);
             });
@@ -252,17 +270,14 @@ impl LeaderChange {
 impl Voter {
     fn parse(value: &mut Cursor<'_>) -> Result<Self, BatchError> {
         let id = value.i32()?;
-        let directory_id = uuid(value)?;
-        let endpoints = array(value, |value| {
-            let endpoint = VoterEndpoint {
-                name: text(value)?,
-                host: text(value)?,
-                port: value.array().map(u16::from_be_bytes)?,
-            };
-            skip_tags(value).map(|()| endpoint)
-        })?;
-        let (kraft_version_min, kraft_version_max) = (value.i16()?, value.i16()?);
+        let directory_id = read_uuid(value)?;
+        let endpoints = read_array(value, VoterEndpoint::parse)?;
+
+        // The supported `kraft.version` range is a nested structure with its own tagged fields.
+        let kraft_version_min = value.i16()?;
+        let kraft_version_max = value.i16()?;
         skip_tags(value)?;
+
         skip_tags(value)?;
         Ok(Self {
             id,
@@ -276,14 +291,8 @@ impl Voter {
     fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.id.to_be_bytes());
         out.extend_from_slice(self.directory_id.as_bytes());
-        put_array(out, &self.endpoints, |endpoint, out| {
-            for text in [&endpoint.name, &endpoint.host] {
-                put_base128(out, text.len() as u64 + 1);
-                out.extend_from_slice(text.as_bytes());
-            }
-            out.extend_from_slice(&endpoint.port.to_be_bytes());
-            out.push(NO_TAGS);
-        });
+        put_array(out, &self.endpoints, VoterEndpoint::put);
+
         out.extend_from_slice(&self.kraft_version_min.to_be_bytes());
         out.extend_from_slice(&self.kraft_version_max.to_be_bytes());
         // Empty tagged field sections, one for the supported `kraft.version` range and one for the
@@ -292,8 +301,30 @@ impl Voter {
     }
 }
 
-/// An empty tagged field section.
-const NO_TAGS: u8 = 0;
+impl VoterEndpoint {
+    fn parse(value: &mut Cursor<'_>) -> Result<Self, BatchError> {
+        let name = read_string(value)?;
+        let host = read_string(value)?;
+        let port = u16::from_be_bytes(value.array()?);
+        skip_tags(value)?;
+        Ok(Self { name, host, port })
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        put_string(out, &self.name);
+        put_string(out, &self.host);
+        out.extend_from_slice(&self.port.to_be_bytes());
+        out.push(NO_TAGS);
+    }
+}
+
+// Flexible messages encode the length of an array or a string as an unsigned varint of the length
+// plus one. 0 means null, which no control record allows.
+
+fn put_string(out: &mut Vec<u8>, text: &str) {
+    put_base128(out, text.len() as u64 + 1);
+    out.extend_from_slice(text.as_bytes());
+}
 
 fn put_array<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&T, &mut Vec<u8>)) {
     put_base128(out, items.len() as u64 + 1);
@@ -302,9 +333,9 @@ fn put_array<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&T, &mut Vec<u8>)) 
     }
 }
 
-fn array<T>(
+fn read_array<T>(
     value: &mut Cursor<'_>,
-    item: impl Fn(&mut Cursor<'_>) -> Result<T, BatchError>,
+    parse_item: impl Fn(&mut Cursor<'_>) -> Result<T, BatchError>,
 ) -> Result<Vec<T>, BatchError> {
     let count = value
         .uvarint()?
@@ -314,14 +345,15 @@ fn array<T>(
     if count > value.rest().len() {
         return Err(BatchError::BadCount);
     }
-    (0..count).map(|_| item(value)).collect()
+
+    (0..count).map(|_| parse_item(value)).collect()
 }
 
-fn uuid(value: &mut Cursor<'_>) -> Result<Uuid, BatchError> {
+fn read_uuid(value: &mut Cursor<'_>) -> Result<Uuid, BatchError> {
     value.array().map(Uuid::from_bytes)
 }
 
-fn text(value: &mut Cursor<'_>) -> Result<String, BatchError> {
+fn read_string(value: &mut Cursor<'_>) -> Result<String, BatchError> {
     let len = value
         .uvarint()?
         .checked_sub(1)
@@ -382,8 +414,10 @@ mod tests {
     #[test]
     fn control_records_go_both_ways() {
         let batch = control_batch(BatchOptions::default(), 5, &samples());
+
         assert!(crc_is_valid(&batch));
         assert!(BatchHeader::parse(&batch).unwrap().is_control());
+
         let read: Vec<ControlRecord> = records(&batch, 1 << 20)
             .unwrap()
             .map(Result::unwrap)
@@ -407,7 +441,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(kind in 0u8..9, value in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_bytes_never_panic(
+            kind in 0u8..9,
+            value in proptest::collection::vec(any::<u8>(), 0..80),
+        ) {
             let _ = ControlRecord::parse(&[0, 0, 0, kind], &value);
         }
     }

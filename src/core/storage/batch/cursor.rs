@@ -1,4 +1,7 @@
-//! Bounds-checked reader for untrusted bytes.
+//! Bounds-checked reader for untrusted bytes, and the varint encoding of records.
+//!
+//! A varint has seven bits per byte, lowest first. The high bit of a byte is set if another one
+//! follows. Signed values are zigzag-encoded first, so that small negative numbers are short too.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -6,10 +9,11 @@ use super::error::BatchError;
 
 /// Maximum length of a zigzag varint for `i32` and `i64`. Like Kafka, the reader rejects longer
 /// ones.
-const VARINT_BYTES_MAX: u32 = 5;
-const VARLONG_BYTES_MAX: u32 = 10;
+pub(super) const VARINT_BYTES_MAX: u32 = 5;
+pub(super) const VARLONG_BYTES_MAX: u32 = 10;
 
-/// The remaining bytes.
+/// Reads big-endian integers and varints from a slice. Reading beyond its end fails with
+/// [`BatchError::Truncated`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor<'a> {
     rest: &'a [u8],
@@ -72,15 +76,14 @@ impl<'a> Cursor<'a> {
     #[inline]
     pub fn varint(&mut self) -> Result<i32, BatchError> {
         let raw = self.base128(VARINT_BYTES_MAX)?;
-        let raw = raw as u32;
-        Ok((raw >> 1) as i32 ^ -((raw & 1) as i32))
+        Ok(decode_zigzag_i32(raw as u32))
     }
 
     /// Reads a zigzag varint of at most ten bytes.
     #[inline]
     pub fn varlong(&mut self) -> Result<i64, BatchError> {
         let raw = self.base128(VARLONG_BYTES_MAX)?;
-        Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
+        Ok(decode_zigzag_i64(raw))
     }
 
     /// Reads an unsigned varint, as used in flexible messages.
@@ -100,6 +103,7 @@ impl<'a> Cursor<'a> {
             self.rest = rest;
             return Ok(u64::from(*byte));
         }
+
         self.long_base128(bytes_max)
     }
 
@@ -127,14 +131,28 @@ impl<'a> Cursor<'a> {
     }
 }
 
+/// Maps 0, 1, 2, 3, … to 0, −1, 1, −2, …
+#[inline(always)]
+pub(super) fn decode_zigzag_i32(raw: u32) -> i32 {
+    (raw >> 1) as i32 ^ -((raw & 1) as i32)
+}
+
+/// Like [`decode_zigzag_i32`].
+#[inline(always)]
+pub(super) fn decode_zigzag_i64(raw: u64) -> i64 {
+    (raw >> 1) as i64 ^ -((raw & 1) as i64)
+}
+
 /// Appends a zigzag varint.
 pub(crate) fn put_varint(out: &mut Vec<u8>, value: i32) {
-    put_base128(out, u64::from(((value << 1) ^ (value >> 31)) as u32));
+    let zigzag = (value << 1) ^ (value >> 31);
+    put_base128(out, u64::from(zigzag as u32));
 }
 
 /// Appends a zigzag varlong.
 pub(crate) fn put_varlong(out: &mut Vec<u8>, value: i64) {
-    put_base128(out, ((value << 1) ^ (value >> 63)) as u64);
+    let zigzag = (value << 1) ^ (value >> 63);
+    put_base128(out, zigzag as u64);
 }
 
 /// Appends an unsigned varint.
@@ -157,6 +175,7 @@ mod tests {
             let mut out = Vec::new();
             put_varint(&mut out, small);
             put_varlong(&mut out, large);
+
             let mut cursor = Cursor::new(&out);
             prop_assert_eq!(cursor.varint(), Ok(small));
             prop_assert_eq!(cursor.varlong(), Ok(large));

@@ -3,6 +3,7 @@
 /// Reason why bytes are not a valid batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
+    // Batches and their headers.
     #[error("batch is truncated")]
     Truncated,
     #[error("invalid batch length {0}")]
@@ -15,6 +16,8 @@ pub enum BatchError {
     OffsetsOutOfOrder,
     #[error("unknown compression codec {0}")]
     UnknownCodec(i16),
+
+    // Records.
     #[error("varint is too long for its type")]
     OverlongVarint,
     #[error("negative length")]
@@ -27,6 +30,8 @@ pub enum BatchError {
     BadCount,
     #[error("unexpected bytes after the last record")]
     TrailingBytes,
+
+    // Decompression.
     #[error("failed to decompress records: {0}")]
     Decompress(String),
     #[error("decompressed records exceed {0} bytes")]
@@ -36,6 +41,7 @@ pub enum BatchError {
          (max.decompressed.message.bytes)"
     )]
     RecordTooLarge { size_bytes: usize, max_bytes: usize },
+
     #[error("malformed control record: {0}")]
     ControlRecord(&'static str),
 }

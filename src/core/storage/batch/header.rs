@@ -1,10 +1,20 @@
 //! Header of a record batch of magic 2, 61 bytes:
 //!
 //! ```text
-//!  0 i64 baseOffset        8 i32 length (total - 12)   12 i32 partitionLeaderEpoch   16 i8 magic = 2
-//! 17 u32 crc32c over the bytes from 21 to the end      21 i16 attributes             23 i32 lastOffsetDelta
-//! 27 i64 baseTimestamp    35 i64 maxTimestamp          43 i64 producerId             51 i16 producerEpoch
-//! 53 i32 baseSequence     57 i32 recordCount           61 records
+//!  0 i64 baseOffset
+//!  8 i32 length                 size of the batch after this field
+//! 12 i32 partitionLeaderEpoch
+//! 16 i8  magic                  2
+//! 17 u32 crc                    CRC-32C of the bytes from 21 to the end of the batch
+//! 21 i16 attributes
+//! 23 i32 lastOffsetDelta
+//! 27 i64 baseTimestamp
+//! 35 i64 maxTimestamp
+//! 43 i64 producerId
+//! 51 i16 producerEpoch
+//! 53 i32 baseSequence
+//! 57 i32 recordCount
+//! 61 records
 //! ```
 //! The checksum does not cover base offset, length and leader epoch, so the leader can assign
 //! offsets without recomputing it.
@@ -25,6 +35,8 @@ pub const LENGTH_PREFIX_BYTES: usize = 12;
 pub const CRC_FROM: usize = 21;
 /// Position of the magic byte, the same in all formats.
 pub const MAGIC_AT: usize = 16;
+/// Magic of the current format.
+pub(crate) const MAGIC: i8 = 2;
 
 /// Header values that mean "none", for example in batches without a producer id.
 pub const NO_PRODUCER_ID: i64 = -1;
@@ -33,6 +45,7 @@ pub const NO_SEQUENCE: i32 = -1;
 pub const NO_LEADER_EPOCH: i32 = -1;
 pub const NO_TIMESTAMP: i64 = -1;
 
+// The bits of the attributes.
 const CODEC_MASK: i16 = 0x07;
 const TIMESTAMP_TYPE: i16 = 0x08;
 const TRANSACTIONAL: i16 = 0x10;
@@ -115,11 +128,14 @@ impl BatchHeader {
     /// accepted; see [`super::legacy`] for older formats. The checksum is not verified: see
     /// [`crc_is_valid`].
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
-        if let Some(magic) = bytes.get(MAGIC_AT).map(|b| *b as i8)
-            && magic != 2
+        // The magic is checked first, because a message of an older format can be shorter than this
+        // header.
+        if let Some(magic) = bytes.get(MAGIC_AT).map(|byte| *byte as i8)
+            && magic != MAGIC
         {
             return Err(BatchError::UnsupportedMagic(magic));
         }
+
         let mut cursor = Cursor::new(bytes);
         let header = Self {
             base_offset: cursor.i64()?,
@@ -136,10 +152,11 @@ impl BatchHeader {
             base_sequence: cursor.i32()?,
             record_count: cursor.i32()?,
         };
+
         // With a smaller length, iterating over a log would move backwards or never end.
-        if usize::try_from(header.length)
-            .map_or(true, |len| len + LENGTH_PREFIX_BYTES < HEADER_BYTES)
-        {
+        let includes_header = usize::try_from(header.length)
+            .is_ok_and(|length| length + LENGTH_PREFIX_BYTES >= HEADER_BYTES);
+        if !includes_header {
             return Err(BatchError::BadLength(header.length));
         }
         Ok(header)
@@ -184,6 +201,7 @@ impl BatchHeader {
         if self.base_sequence == NO_SEQUENCE {
             return NO_SEQUENCE;
         }
+
         let last = i64::from(self.base_sequence) + i64::from(self.last_offset_delta);
         (last & i64::from(i32::MAX)) as i32
     }
@@ -228,14 +246,17 @@ impl BatchHeader {
 
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut out = [0; HEADER_BYTES];
-        let mut at = out.as_mut_slice();
+        let mut unwritten = out.as_mut_slice();
         let mut put = |bytes: &[u8]| {
             // The fields add up to HEADER_BYTES, which a test checks.
-            if let Some((to, rest)) = std::mem::take(&mut at).split_at_mut_checked(bytes.len()) {
-                to.copy_from_slice(bytes);
-                at = rest;
+            if let Some((field, rest)) =
+                std::mem::take(&mut unwritten).split_at_mut_checked(bytes.len())
+            {
+                field.copy_from_slice(bytes);
+                unwritten = rest;
             }
         };
+
         put(&self.base_offset.to_be_bytes());
         put(&self.length.to_be_bytes());
         put(&self.leader_epoch.to_be_bytes());
@@ -261,8 +282,9 @@ impl BatchHeader {
 
     /// Computes the checksum of this header and `body`.
     pub fn compute_crc(&self, body: &[u8]) -> u32 {
-        let head = self.encode();
-        let covered = head.get(CRC_FROM..).unwrap_or_default();
+        let encoded = self.encode();
+        let covered = encoded.get(CRC_FROM..).unwrap_or_default();
+
         let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
         digest.update(covered);
         digest.update(body);
@@ -312,10 +334,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn encode_and_parse_are_inverse(mut bytes in proptest::array::uniform32(any::<u8>()), tail in proptest::array::uniform29(any::<u8>())) {
+        fn encode_and_parse_are_inverse(
+            mut bytes in proptest::array::uniform32(any::<u8>()),
+            tail in proptest::array::uniform29(any::<u8>()),
+        ) {
             bytes[8..12].copy_from_slice(&1000i32.to_be_bytes());
             bytes[MAGIC_AT] = 2;
             let all = [bytes.as_slice(), tail.as_slice()].concat();
+
             let header = BatchHeader::parse(&all).unwrap();
             prop_assert_eq!(header.encode().to_vec(), all);
         }
@@ -334,6 +360,7 @@ mod tests {
         let bytes: Vec<u8> = (0u32..20_000)
             .map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8)
             .collect();
+
         let mut expected = u32::MAX;
         for (len, byte) in bytes.iter().enumerate() {
             if len < 2000 || len % 997 == 0 {
@@ -348,6 +375,7 @@ mod tests {
                 expected = expected >> 1 ^ (0x82f6_3b78 & 0u32.wrapping_sub(expected & 1));
             }
         }
+
         assert_eq!(crc_fast::crc32_iscsi(b"123456789"), 0xe306_9283);
     }
 
@@ -370,6 +398,7 @@ mod tests {
         bytes[8..12].copy_from_slice(&49i32.to_be_bytes());
         bytes[MAGIC_AT] = 2;
         let mut header = BatchHeader::parse(&bytes).unwrap();
+
         header.base_sequence = i32::MAX - 1;
         header.last_offset_delta = 2;
         assert_eq!(header.last_sequence(), 0);

@@ -1,8 +1,14 @@
 //! Message sets of magic 0 and 1, written by Kafka before 0.11 and still present in old logs.
 //!
 //! ```text
-//!  0 i64 offset    8 i32 size (total - 12)   12 u32 crc32 over the bytes from 16   16 i8 magic   17 i8 attributes
-//! 18 i64 timestamp (magic 1 only), then i32 keyLength (-1 null) key, i32 valueLength (-1 null) value
+//!  0 i64 offset
+//!  8 i32 size          size of the message after this field
+//! 12 u32 crc           CRC-32 of the bytes from 16 to the end of the message
+//! 16 i8  magic
+//! 17 i8  attributes
+//! 18 i64 timestamp     magic 1 only
+//!    i32 keyLength     -1 for null, followed by the key
+//!    i32 valueLength   -1 for null, followed by the value
 //! ```
 //! A compressed message set is a message whose value contains the set and whose offset is that of
 //! the last inner message. These formats are served and replicated unchanged, but not accepted from
@@ -23,6 +29,9 @@ use super::{BatchError, Codec, Record, TimestampType};
 const SIZE_MIN_V0: i32 = 14;
 const SIZE_MIN_V1: i32 = 22;
 
+/// The bit of the attributes that means LogAppendTime in magic 1.
+const TIMESTAMP_TYPE: i8 = 0x08;
+
 /// Fields before the key of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LegacyHeader {
@@ -41,8 +50,12 @@ impl LegacyHeader {
     }
 
     fn read(cursor: &mut Cursor<'_>) -> Result<Self, BatchError> {
-        let (offset, size, crc) = (cursor.i64()?, cursor.i32()?, cursor.u32()?);
-        let (magic, attributes) = (cursor.i8()?, cursor.i8()?);
+        let offset = cursor.i64()?;
+        let size = cursor.i32()?;
+        let crc = cursor.u32()?;
+        let magic = cursor.i8()?;
+        let attributes = cursor.i8()?;
+
         let (timestamp, size_min) = match magic {
             0 => (NO_TIMESTAMP, SIZE_MIN_V0),
             1 => (cursor.i64()?, SIZE_MIN_V1),
@@ -51,6 +64,7 @@ impl LegacyHeader {
         if size < size_min {
             return Err(BatchError::BadLength(size));
         }
+
         Ok(Self {
             offset,
             size,
@@ -67,13 +81,14 @@ impl LegacyHeader {
 
     pub fn codec(&self) -> Result<Codec, BatchError> {
         match Codec::from_attributes(i16::from(self.attributes))? {
+            // Zstandard requires magic 2 (KIP-110).
             Codec::Zstd => Err(BatchError::UnknownCodec(Codec::Zstd.bits())),
             codec => Ok(codec),
         }
     }
 
     pub fn timestamp_type(&self) -> TimestampType {
-        if self.magic == 1 && self.attributes & 0x08 != 0 {
+        if self.magic == 1 && self.attributes & TIMESTAMP_TYPE != 0 {
             TimestampType::LogAppendTime
         } else {
             TimestampType::CreateTime
@@ -141,70 +156,86 @@ pub(super) fn records(
     if codec == Codec::None {
         return Ok(vec![outer]);
     }
-    let set = outer.value.ok_or(BatchError::BadLength(-1))?;
-    let mut set = if codec == Codec::Lz4 && header.magic == 0 {
-        let repaired = compression::repair_lz4_descriptor(&set);
-        Bytes::from(compression::decompress(codec, &repaired, bytes_max)?)
+
+    let compressed = outer.value.ok_or(BatchError::BadLength(-1))?;
+    let decompressed = if codec == Codec::Lz4 && header.magic == 0 {
+        let repaired = compression::repair_lz4_descriptor(&compressed);
+        compression::decompress(codec, &repaired, bytes_max)?
     } else {
-        Bytes::from(compression::decompress(codec, &set, bytes_max)?)
+        compression::decompress(codec, &compressed, bytes_max)?
     };
+
+    let mut set = Bytes::from(decompressed);
     let mut inner = Vec::new();
-    while !set.is_empty() {
-        // A message set may end with a partial message, which is ignored.
-        let Some(message) = split_message(&mut set)? else {
-            break;
-        };
+    // A message set may end with a partial message, which is ignored.
+    while let Some(message) = split_message(&mut set)? {
         let (inner_header, record) = read_message(&message)?;
         if inner_header.codec()? != Codec::None || inner_header.magic != header.magic {
             return Err(BatchError::UnsupportedMagic(inner_header.magic));
         }
         inner.push(record);
     }
+
     resolve_inner_offsets(header, inner)
 }
 
-/// Inner offsets of magic 1 are relative, and the outer offset is that of the last message.
+/// Gives the inner records their absolute offsets, and their timestamp if the set uses
+/// LogAppendTime. Inner offsets of magic 1 are relative, and the outer offset is that of the last
+/// message.
 fn resolve_inner_offsets(
     header: &LegacyHeader,
     mut inner: Vec<Record>,
 ) -> Result<Vec<Record>, BatchError> {
-    let last = inner.last().ok_or(BatchError::BadCount)?.offset;
-    if header.magic == 1 {
-        // Some versions of librdkafka wrote compressed message sets with outer offset 0. Their
-        // inner offsets are used unchanged.
-        let base = if header.offset == 0 {
-            0
-        } else {
-            header.offset.wrapping_sub(last)
-        };
-        if base < 0 {
-            return Err(BatchError::BadCount);
-        }
-        for record in &mut inner {
-            record.offset = record.offset.wrapping_add(base);
-            if header.timestamp_type() == TimestampType::LogAppendTime {
-                record.timestamp = header.timestamp;
-            }
+    let last_inner_offset = inner.last().ok_or(BatchError::BadCount)?.offset;
+    if header.magic != 1 {
+        return Ok(inner);
+    }
+
+    // Some versions of librdkafka wrote compressed message sets with outer offset 0. Their inner
+    // offsets are used unchanged.
+    let base_offset = if header.offset == 0 {
+        0
+    } else {
+        header.offset.wrapping_sub(last_inner_offset)
+    };
+    if base_offset < 0 {
+        return Err(BatchError::BadCount);
+    }
+
+    for record in &mut inner {
+        record.offset = record.offset.wrapping_add(base_offset);
+        if header.timestamp_type() == TimestampType::LogAppendTime {
+            record.timestamp = header.timestamp;
         }
     }
     Ok(inner)
 }
 
+/// Removes the first message from `set` and returns it. Returns `None` if no complete message is
+/// left.
 fn split_message(set: &mut Bytes) -> Result<Option<Bytes>, BatchError> {
-    let mut cursor = Cursor::new(set);
-    let (Ok(_), Ok(size)) = (cursor.i64(), cursor.i32()) else {
+    if set.len() < LENGTH_PREFIX_BYTES {
         return Ok(None);
-    };
+    }
+
+    let mut cursor = Cursor::new(set);
+    let _offset = cursor.i64()?;
+    let size = cursor.i32()?;
     let size = usize::try_from(size).map_err(|_| BatchError::BadLength(size))?;
-    let total = size + LENGTH_PREFIX_BYTES;
-    Ok((total <= set.len()).then(|| set.split_to(total)))
+
+    let message_bytes = size + LENGTH_PREFIX_BYTES;
+    if message_bytes > set.len() {
+        return Ok(None);
+    }
+    Ok(Some(set.split_to(message_bytes)))
 }
 
 fn read_message(message: &Bytes) -> Result<(LegacyHeader, Record), BatchError> {
     let mut cursor = Cursor::new(message);
     let header = LegacyHeader::read(&mut cursor)?;
-    let key = nullable(message, &mut cursor)?;
-    let value = nullable(message, &mut cursor)?;
+    let key = read_nullable(message, &mut cursor)?;
+    let value = read_nullable(message, &mut cursor)?;
+
     let record = Record {
         offset: header.offset,
         timestamp: header.timestamp,
@@ -215,7 +246,8 @@ fn read_message(message: &Bytes) -> Result<(LegacyHeader, Record), BatchError> {
     Ok((header, record))
 }
 
-fn nullable(message: &Bytes, cursor: &mut Cursor<'_>) -> Result<Option<Bytes>, BatchError> {
+/// Reads a key or a value, which shares the memory of `message`. Any negative length means null.
+fn read_nullable(message: &Bytes, cursor: &mut Cursor<'_>) -> Result<Option<Bytes>, BatchError> {
     match usize::try_from(cursor.i32()?) {
         Ok(len) => Ok(Some(message.slice_ref(cursor.take(len)?))),
         Err(_) => Ok(None),
@@ -260,6 +292,7 @@ mod tests {
                 offsets_and_times(&message(1, bits, 41, &packed)),
                 [(40, 1000), (41, 1001)]
             );
+
             // If the outer message uses LogAppendTime, its timestamp applies to all inner messages.
             assert_eq!(
                 offsets_and_times(&message(1, bits | 8, 41, &packed)),
@@ -276,13 +309,17 @@ mod tests {
             &mut set.as_slice(),
         )
         .unwrap();
+
         packed[6] ^= 0x55;
         assert_eq!(offsets_and_times(&message(0, 3, 5, &packed)), [(5, -1)]);
     }
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 26..200), magic in 0u8..2) {
+        fn arbitrary_bytes_never_panic(
+            mut bytes in proptest::collection::vec(any::<u8>(), 26..200),
+            magic in 0u8..2,
+        ) {
             bytes[MAGIC_AT] = magic;
             if let Ok(records) = all_records(&bytes, 1 << 20) {
                 records.for_each(drop);

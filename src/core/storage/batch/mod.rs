@@ -1,9 +1,14 @@
 //! Record batches (magic 2): the unit of Produce requests, of the log and of Fetch responses.
 //!
-//! Reading order: [`header`], [`record`], `records` (all records of a batch, decompressed),
-//! [`views`] (the same without copying), [`builder`], [`control`] (transaction markers and control
-//! records of the metadata log), [`compression`], `validate` (checks before the leader appends)
-//! with [`work_budget`], [`legacy`] (magic 0 and 1, which only old logs contain).
+//! In reading order:
+//!
+//! - [`header`] and [`record`]: the format.
+//! - `records` and [`views`]: iteration over the records of a batch, owned or borrowed.
+//! - [`builder`]: new batches, and batches that compaction rewrites.
+//! - [`control`]: transaction markers and the control records of the metadata log.
+//! - [`compression`]: the codecs.
+//! - `validate`, with `scan` and [`work_budget`]: the checks before the leader appends.
+//! - [`legacy`]: magic 0 and 1, which only old logs contain.
 
 pub mod builder;
 pub mod compression;
@@ -36,7 +41,9 @@ pub use work_budget::{AtOnce, LongWork, WorkBudget};
 /// Header of a batch of any magic, sufficient to iterate over a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnyBatch {
+    /// A record batch of magic 2.
     Current(BatchHeader),
+    /// A message of magic 0 or 1, which may contain a compressed message set.
     Legacy(LegacyHeader),
 }
 
@@ -50,6 +57,7 @@ impl AnyBatch {
         }
     }
 
+    /// Verifies the checksum of the complete `batch`, which starts with this header.
     pub fn crc_is_valid(&self, batch: &[u8]) -> bool {
         match self {
             Self::Current(_) => crc_is_valid(batch),

@@ -23,6 +23,8 @@ pub(crate) struct PlainRecords<'a> {
 }
 
 impl<'a> PlainRecords<'a> {
+    /// Decompresses the records of a complete batch, up to `bytes_max`. Uncompressed records are
+    /// borrowed.
     pub fn of(
         header: &'a BatchHeader,
         batch: &'a [u8],
@@ -40,22 +42,31 @@ impl<'a> PlainRecords<'a> {
         (self.header, self.blob)
     }
 
+    /// Passes each record to `visit`. The headers of the records are skipped without validation.
     pub fn visit(&self, mut visit: impl FnMut(RecordView<'_>)) -> Result<(), BatchError> {
-        let (header, mut rest) = (self.header, Cursor::new(&self.blob));
-        for _ in 0..usize::try_from(header.record_count).map_err(|_| BatchError::BadCount)? {
+        let header = self.header;
+        let record_count =
+            usize::try_from(header.record_count).map_err(|_| BatchError::BadCount)?;
+
+        let mut rest = Cursor::new(&self.blob);
+        for _ in 0..record_count {
             let body_bytes =
                 usize::try_from(rest.varint()?).map_err(|_| BatchError::NegativeLength)?;
             let mut body = Cursor::new(rest.take(body_bytes)?);
+
             let _attributes = body.i8()?;
             let _timestamp_delta = body.varlong()?;
             let offset_delta = body.varint()?;
             let key = body.nullable_bytes()?;
+            let value = body.nullable_bytes()?;
+
             visit(RecordView {
                 offset: header.offset_of(offset_delta),
                 key,
-                value: body.nullable_bytes()?,
+                value,
             });
         }
+
         if rest.is_empty() {
             Ok(())
         } else {

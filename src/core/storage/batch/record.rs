@@ -1,8 +1,13 @@
 //! A record of a batch of magic 2:
 //!
 //! ```text
-//! varint length | i8 attributes = 0 | varlong timestampDelta | varint offsetDelta | varint keyLength (-1 null) key
-//!               | varint valueLength (-1 null) value | varint headerCount { varint keyLength key, varint valueLength value }
+//! varint  length           size of the record after this field
+//! i8      attributes       unused, 0
+//! varlong timestampDelta
+//! varint  offsetDelta
+//! varint  keyLength        -1 for null, followed by the key
+//! varint  valueLength      -1 for null, followed by the value
+//! varint  headerCount      followed by the headers: a key and a value each, encoded as above
 //! ```
 
 #![deny(clippy::indexing_slicing)]
@@ -11,6 +16,9 @@ use bytes::Bytes;
 
 use super::cursor::{Cursor, put_varint, put_varlong};
 use super::{BatchError, BatchHeader};
+
+/// The attributes of a record. The format defines none.
+const NO_ATTRIBUTES: u8 = 0;
 
 /// A record header: key and nullable value.
 pub type RecordHeader = (Bytes, Option<Bytes>);
@@ -27,9 +35,9 @@ impl RecordHeaders {
     /// Iterates over the headers. Decoding cannot fail, because `encoded` was validated when the
     /// record was parsed.
     pub fn iter(&self) -> impl Iterator<Item = RecordHeader> {
-        let part = |part| self.encoded.slice_ref(part);
+        let share = |slice| self.encoded.slice_ref(slice);
         self.slices()
-            .map(move |(key, value)| (part(key), value.map(part)))
+            .map(move |(key, value)| (share(key), value.map(share)))
     }
 
     /// Like [`Self::iter`], but borrows the keys and values.
@@ -39,9 +47,10 @@ impl RecordHeaders {
     }
 }
 
-fn next_header<'a>(from: &mut Cursor<'a>) -> Result<(&'a [u8], Option<&'a [u8]>), BatchError> {
-    let key = from.nullable_bytes()?.ok_or(BatchError::NullHeaderKey)?;
-    Ok((key, from.nullable_bytes()?))
+fn next_header<'a>(cursor: &mut Cursor<'a>) -> Result<(&'a [u8], Option<&'a [u8]>), BatchError> {
+    let key = cursor.nullable_bytes()?.ok_or(BatchError::NullHeaderKey)?;
+    let value = cursor.nullable_bytes()?;
+    Ok((key, value))
 }
 
 /// A record with absolute offset and timestamp. Key, value and headers share the memory of the
@@ -82,18 +91,26 @@ impl Record {
         let body_bytes =
             usize::try_from(outer.varint()?).map_err(|_| BatchError::NegativeLength)?;
         let mut body = Cursor::new(outer.take(body_bytes)?);
+
         let _attributes = body.i8()?;
-        let record = Self {
-            timestamp: header.timestamp_of(body.varlong()?),
-            offset: header.offset_of(body.varint()?),
-            key: body.nullable_bytes()?.map(|key| blob.slice_ref(key)),
-            value: body.nullable_bytes()?.map(|value| blob.slice_ref(value)),
-            headers: Self::parse_headers(blob, &mut body)?,
-        };
+        let timestamp = header.timestamp_of(body.varlong()?);
+        let offset = header.offset_of(body.varint()?);
+        let key = body.nullable_bytes()?.map(|key| blob.slice_ref(key));
+        let value = body.nullable_bytes()?.map(|value| blob.slice_ref(value));
+        let headers = Self::parse_headers(blob, &mut body)?;
         if !body.is_empty() {
             return Err(BatchError::RecordSize);
         }
-        Ok((record, blob.len() - outer.rest().len()))
+
+        let record = Self {
+            offset,
+            timestamp,
+            key,
+            value,
+            headers,
+        };
+        let size_bytes = blob.len() - outer.rest().len();
+        Ok((record, size_bytes))
     }
 
     /// Parses the headers in the rest of `body`.
@@ -101,9 +118,11 @@ impl Record {
         let count = body.varint()?;
         // Like Kafka, reject a header count that exceeds the number of remaining bytes. Each header
         // has at least two bytes, so a stricter limit would be possible.
-        if usize::try_from(count).map_or(true, |count| count > body.rest().len()) {
+        if !usize::try_from(count).is_ok_and(|count| count <= body.rest().len()) {
             return Err(BatchError::BadCount);
         }
+
+        // The headers stay encoded, and are only validated here.
         let encoded = blob.slice_ref(body.rest());
         for _ in 0..count {
             next_header(body)?;
@@ -115,6 +134,7 @@ impl Record {
 /// Encodes records.
 #[derive(Debug, Default)]
 pub(crate) struct RecordWriter {
+    /// The completed records.
     pub out: Vec<u8>,
     /// Buffer for the body of the current record, because its length must be written first.
     body: Vec<u8>,
@@ -132,14 +152,17 @@ impl RecordWriter {
     }
 
     /// Appends a record that was read from another batch.
-    pub fn put_again(&mut self, timestamp_delta: i64, offset_delta: i32, record: &Record) {
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    pub fn put_record(&mut self, timestamp_delta: i64, offset_delta: i32, record: &Record) {
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         self.begin(timestamp_delta, offset_delta, key, value);
+
         put_varint(&mut self.body, record.headers.count);
         self.body.extend_from_slice(&record.headers.encoded);
         self.end();
     }
 
+    /// Starts a record with all fields before the headers.
     pub fn begin(
         &mut self,
         timestamp_delta: i64,
@@ -148,7 +171,7 @@ impl RecordWriter {
         value: Option<&[u8]>,
     ) {
         self.body.clear();
-        self.body.push(0);
+        self.body.push(NO_ATTRIBUTES);
         put_varlong(&mut self.body, timestamp_delta);
         put_varint(&mut self.body, offset_delta);
         put_nullable_bytes(&mut self.body, key);

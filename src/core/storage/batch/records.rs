@@ -14,9 +14,10 @@ use super::{AnyBatch, BatchError, BatchHeader, Codec, HEADER_BYTES, PlainRecords
 pub fn records(batch: &[u8], bytes_max: usize) -> Result<Records, BatchError> {
     match AnyBatch::parse(batch)? {
         AnyBatch::Current(header) => PlainRecords::of(&header, batch, bytes_max)?.into_records(),
-        AnyBatch::Legacy(header) => Ok(Records(Inner::Legacy(
-            legacy::records(&header, batch, bytes_max)?.into_iter(),
-        ))),
+        AnyBatch::Legacy(header) => {
+            let records = legacy::records(&header, batch, bytes_max)?;
+            Ok(Records(Inner::Legacy(records.into_iter())))
+        }
     }
 }
 
@@ -58,16 +59,18 @@ pub fn find_record(
         AnyBatch::Current(header) => header,
         AnyBatch::Legacy(header) => {
             let records = legacy::records(&header, batch, bytes_max)?;
-            let mut records = records
+            let first_match = records
                 .iter()
-                .map(|record| (record.offset, record.timestamp));
-            return Ok(records.find(|(offset, timestamp)| wanted(*offset, *timestamp)));
+                .find(|record| wanted(record.offset, record.timestamp));
+            return Ok(first_match.map(|record| (record.offset, record.timestamp)));
         }
     };
+
     let blob = header.body_of(batch)?;
-    let stream = compression::decoder(header.codec()?, blob, bytes_max);
-    let mut scanner =
-        Scanner::unlimited(stream.map_err(|error| compression::stream_error(&error))?);
+    let stream = compression::decoder(header.codec()?, blob, bytes_max)
+        .map_err(|error| compression::stream_error(&error))?;
+    let mut scanner = Scanner::unlimited(stream);
+
     for _ in 0..header.record_count {
         let Some(record) = scanner.next_record()? else {
             break;
@@ -81,14 +84,16 @@ pub fn find_record(
     Ok(None)
 }
 
-/// See [`records`]. An error ends the iteration.
+/// Iterator over the records of one batch, created by [`records`]. An error ends the iteration.
 pub struct Records(Inner);
 
 enum Inner {
     Current {
         header: BatchHeader,
+        /// The decompressed bytes of the remaining records.
         blob: Bytes,
-        left: usize,
+        /// Number of remaining records.
+        remaining: usize,
     },
     Legacy(std::vec::IntoIter<Record>),
 }
@@ -110,7 +115,7 @@ impl Records {
         Ok(Self(Inner::Current {
             header: *header,
             blob,
-            left: usize::try_from(header.record_count).map_err(|_| BatchError::BadCount)?,
+            remaining: usize::try_from(header.record_count).map_err(|_| BatchError::BadCount)?,
         }))
     }
 }
@@ -119,26 +124,36 @@ impl Iterator for Records {
     type Item = Result<Record, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (header, blob, left) = match &mut self.0 {
+        let (header, blob, remaining) = match &mut self.0 {
             Inner::Legacy(records) => return records.next().map(Ok),
-            Inner::Current { header, blob, left } => (header, blob, left),
+            Inner::Current {
+                header,
+                blob,
+                remaining,
+            } => (header, blob, remaining),
         };
-        if *left == 0 {
-            let is_done = std::mem::take(blob).is_empty();
-            return (!is_done).then_some(Err(BatchError::TrailingBytes));
+
+        if *remaining == 0 {
+            // Take the bytes, so that the error is returned only once.
+            let trailing = std::mem::take(blob);
+            if trailing.is_empty() {
+                return None;
+            }
+            return Some(Err(BatchError::TrailingBytes));
         }
-        *left -= 1;
-        Some(match Record::parse(header, blob) {
-            Ok((record, size)) => {
-                blob.advance(size);
-                Ok(record)
+
+        *remaining -= 1;
+        match Record::parse(header, blob) {
+            Ok((record, size_bytes)) => {
+                blob.advance(size_bytes);
+                Some(Ok(record))
             }
             Err(error) => {
-                *left = 0;
+                *remaining = 0;
                 blob.clear();
-                Err(error)
+                Some(Err(error))
             }
-        })
+        }
     }
 }
 
@@ -159,6 +174,7 @@ mod tests {
     fn a_search_decompresses_no_further_than_the_record_that_it_finds() {
         const VALUE_BYTES: usize = 1 << 20;
         const SEARCHED_BYTES_MAX: usize = 3 * VALUE_BYTES;
+
         for codec in CODECS {
             let mut builder = BatchBuilder::new(BatchOptions {
                 codec,
@@ -169,6 +185,7 @@ mod tests {
                 builder.append(timestamp, None, Some(&[0; VALUE_BYTES]), &[]);
             }
             let batch = builder.build();
+
             let find = |from: i64| {
                 find_record(&batch, SEARCHED_BYTES_MAX, |_, timestamp| timestamp >= from)
             };
@@ -177,6 +194,7 @@ mod tests {
                 find(1009),
                 Err(BatchError::DecompressedTooLarge(SEARCHED_BYTES_MAX))
             );
+
             let all = |from: i64| find_record(&batch, usize::MAX, |_, timestamp| timestamp >= from);
             assert_eq!((all(1009), all(1010)), (Ok(Some((109, 1009))), Ok(None)));
         }

@@ -9,6 +9,7 @@ use std::io::BufRead;
 
 use super::BatchError;
 use super::compression::stream_error;
+use super::cursor::{VARINT_BYTES_MAX, VARLONG_BYTES_MAX, decode_zigzag_i32, decode_zigzag_i64};
 
 /// Fields of a record relative to its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,15 +26,15 @@ pub(crate) struct Scanner<R, const IS_LIMITED: bool> {
     /// Maximum size of a record without its length field.
     body_bytes_max: usize,
     /// Number of bytes read.
-    read: usize,
+    read_bytes: usize,
     /// Number of bytes after which the scanner pauses, so that the caller can continue on another
     /// thread.
     pause_at: usize,
     /// Size of the current record, if the scanner has read its length field but not its body.
-    announced: Option<usize>,
+    pending_body_bytes: Option<usize>,
     /// Remaining bytes of the current record. A field that extends beyond them makes the record
     /// invalid.
-    left: usize,
+    remaining_bytes: usize,
 }
 
 impl<R: BufRead> Scanner<R, false> {
@@ -56,20 +57,21 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
         Self {
             stream,
             body_bytes_max,
-            read: 0,
+            read_bytes: 0,
             pause_at,
-            announced: None,
-            left: 0,
+            pending_body_bytes: None,
+            remaining_bytes: 0,
         }
     }
 
     /// Returns the next record, or `None` if `pause_at` is reached.
     #[inline]
     pub fn next_record(&mut self) -> Result<Option<ScannedRecord>, BatchError> {
-        if self.read >= self.pause_at {
+        if self.read_bytes >= self.pause_at {
             return Ok(None);
         }
-        if self.announced.is_none() {
+
+        if self.pending_body_bytes.is_none() {
             let mut available = self
                 .stream
                 .fill_buf()
@@ -79,19 +81,21 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
                 // its size.
                 available = available.get(..self.body_bytes_max).unwrap_or(available);
             }
-            if let Some((record, behind)) = sound_record(available) {
-                let size = available.len() - behind.len();
-                self.stream.consume(size);
-                self.read += size;
+
+            if let Some((record, rest)) = scan_buffered_record(available) {
+                let size_bytes = available.len() - rest.len();
+                self.stream.consume(size_bytes);
+                self.read_bytes += size_bytes;
                 return Ok(Some(record));
             }
         }
-        self.cut_or_faulty_record()
+
+        self.next_record_slow()
     }
 
     /// Returns the number of bytes of all records read so far.
     pub fn read_bytes(&self) -> usize {
-        self.read
+        self.read_bytes
     }
 
     /// Disables `pause_at`, so that all remaining records can be read.
@@ -99,24 +103,29 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
         self.pause_at = usize::MAX;
     }
 
-    fn cut_or_faulty_record(&mut self) -> Result<Option<ScannedRecord>, BatchError> {
-        let body_bytes = match self.announced.take() {
+    /// Slow path for a record that is invalid, or not completely in the buffer of the stream.
+    fn next_record_slow(&mut self) -> Result<Option<ScannedRecord>, BatchError> {
+        let body_bytes = match self.pending_body_bytes.take() {
             Some(body_bytes) => body_bytes,
-            None => self.body_bytes()?,
+            None => self.read_length()?,
         };
-        if self.read.saturating_add(body_bytes) > self.pause_at {
-            self.announced = Some(body_bytes);
+        if self.read_bytes.saturating_add(body_bytes) > self.pause_at {
+            self.pending_body_bytes = Some(body_bytes);
             return Ok(None);
         }
-        self.left = body_bytes;
-        let record = self.body()?;
-        self.read += body_bytes;
+
+        self.remaining_bytes = body_bytes;
+        let record = self.read_body()?;
+        self.read_bytes += body_bytes;
         Ok(Some(record))
     }
 
-    fn body_bytes(&mut self) -> Result<usize, BatchError> {
-        self.left = usize::MAX;
+    /// Reads the length field of a record, and checks it against the size limit.
+    fn read_length(&mut self) -> Result<usize, BatchError> {
+        // The length field is not part of the body, so no record size limits it.
+        self.remaining_bytes = usize::MAX;
         let size_bytes = usize::try_from(self.varint()?).map_err(|_| BatchError::NegativeLength)?;
+
         let max_bytes = self.body_bytes_max;
         if size_bytes > max_bytes {
             return Err(BatchError::RecordTooLarge {
@@ -127,23 +136,27 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
         Ok(size_bytes)
     }
 
-    fn body(&mut self) -> Result<ScannedRecord, BatchError> {
+    /// Reads the fields of a record, which must fill exactly `remaining_bytes`.
+    fn read_body(&mut self) -> Result<ScannedRecord, BatchError> {
         let _attributes = self.byte()?;
         let timestamp_delta = self.varlong()?;
         let offset_delta = self.varint()?;
         let has_key = self.skip_nullable()?;
-        self.skip_nullable()?;
+        let _has_value = self.skip_nullable()?;
+
         let header_count = usize::try_from(self.varint()?).map_err(|_| BatchError::BadCount)?;
-        if header_count > self.left {
+        if header_count > self.remaining_bytes {
             return Err(BatchError::BadCount);
         }
         for _ in 0..header_count {
-            if !self.skip_nullable()? {
+            let has_header_key = self.skip_nullable()?;
+            if !has_header_key {
                 return Err(BatchError::NullHeaderKey);
             }
-            self.skip_nullable()?;
+            let _has_header_value = self.skip_nullable()?;
         }
-        if self.left != 0 {
+
+        if self.remaining_bytes != 0 {
             return Err(BatchError::RecordSize);
         }
         Ok(ScannedRecord {
@@ -163,14 +176,19 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
 
     /// Skips a nullable field: a length and that many bytes. Returns false for null.
     fn skip_nullable(&mut self) -> Result<bool, BatchError> {
-        match usize::try_from(self.varint()?) {
-            Ok(len) => self.skip(len).map(|()| true),
-            Err(_) => Ok(false),
-        }
+        let Ok(len) = usize::try_from(self.varint()?) else {
+            return Ok(false);
+        };
+        self.skip(len)?;
+        Ok(true)
     }
 
     fn skip(&mut self, mut len: usize) -> Result<(), BatchError> {
-        self.left = self.left.checked_sub(len).ok_or(BatchError::RecordSize)?;
+        self.remaining_bytes = self
+            .remaining_bytes
+            .checked_sub(len)
+            .ok_or(BatchError::RecordSize)?;
+
         while len > 0 {
             let available = self
                 .stream
@@ -180,15 +198,20 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
             if available == 0 {
                 return Err(BatchError::Truncated);
             }
-            let now = available.min(len);
-            self.stream.consume(now);
-            len -= now;
+
+            let skipped = available.min(len);
+            self.stream.consume(skipped);
+            len -= skipped;
         }
         Ok(())
     }
 
     fn byte(&mut self) -> Result<u8, BatchError> {
-        self.left = self.left.checked_sub(1).ok_or(BatchError::RecordSize)?;
+        self.remaining_bytes = self
+            .remaining_bytes
+            .checked_sub(1)
+            .ok_or(BatchError::RecordSize)?;
+
         let available = self
             .stream
             .fill_buf()
@@ -199,13 +222,13 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
     }
 
     fn varint(&mut self) -> Result<i32, BatchError> {
-        let raw = self.base128(5)? as u32;
-        Ok((raw >> 1) as i32 ^ -((raw & 1) as i32))
+        let raw = self.base128(VARINT_BYTES_MAX)?;
+        Ok(decode_zigzag_i32(raw as u32))
     }
 
     fn varlong(&mut self) -> Result<i64, BatchError> {
-        let raw = self.base128(10)?;
-        Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
+        let raw = self.base128(VARLONG_BYTES_MAX)?;
+        Ok(decode_zigzag_i64(raw))
     }
 
     fn base128(&mut self, bytes_max: u32) -> Result<u64, BatchError> {
@@ -225,26 +248,31 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
 /// complete and valid. For all other records, the slow path determines the error. Everything is
 /// inlined and returned by value to stay in registers.
 #[inline(always)]
-fn sound_record(bytes: &[u8]) -> Option<(ScannedRecord, &[u8])> {
+fn scan_buffered_record(bytes: &[u8]) -> Option<(ScannedRecord, &[u8])> {
     let (body_bytes, bytes) = varint(bytes)?;
-    let (body, behind) = bytes.split_at_checked(usize::try_from(body_bytes).ok()?)?;
+    let (body, after_record) = bytes.split_at_checked(usize::try_from(body_bytes).ok()?)?;
+
     let (_attributes, rest) = body.split_first()?;
     let (timestamp_delta, rest) = varlong(rest)?;
     let (offset_delta, rest) = varint(rest)?;
     let (has_key, rest) = skip_nullable(rest)?;
-    let (_, rest) = skip_nullable(rest)?;
+    let (_has_value, rest) = skip_nullable(rest)?;
+
     let (header_count, mut rest) = varint(rest)?;
     for _ in 0..usize::try_from(header_count).ok()? {
-        let (has_header_key, value) = skip_nullable(rest)?;
-        has_header_key.then_some(())?;
-        (_, rest) = skip_nullable(value)?;
+        let (has_header_key, after_key) = skip_nullable(rest)?;
+        if !has_header_key {
+            return None;
+        }
+        (_, rest) = skip_nullable(after_key)?;
     }
+
     let record = ScannedRecord {
         timestamp_delta,
         offset_delta,
         has_key,
     };
-    rest.is_empty().then_some((record, behind))
+    rest.is_empty().then_some((record, after_record))
 }
 
 /// Skips a nullable field. Returns whether it is not null, and the rest.
@@ -259,28 +287,30 @@ fn skip_nullable(bytes: &[u8]) -> Option<(bool, &[u8])> {
 
 #[inline(always)]
 fn varint(bytes: &[u8]) -> Option<(i32, &[u8])> {
-    let (raw, rest) = base128(bytes, 5)?;
-    let raw = raw as u32;
-    Some(((raw >> 1) as i32 ^ -((raw & 1) as i32), rest))
+    let (raw, rest) = base128(bytes, VARINT_BYTES_MAX as usize)?;
+    Some((decode_zigzag_i32(raw as u32), rest))
 }
 
 #[inline(always)]
 fn varlong(bytes: &[u8]) -> Option<(i64, &[u8])> {
-    let (raw, rest) = base128(bytes, 10)?;
-    Some(((raw >> 1) as i64 ^ -((raw & 1) as i64), rest))
+    let (raw, rest) = base128(bytes, VARLONG_BYTES_MAX as usize)?;
+    Some((decode_zigzag_i64(raw), rest))
 }
 
-/// Most varints have one byte, nearly all others two.
+/// Reads an unsigned varint. Most have one byte and nearly all others two, so only these cases are
+/// inlined.
 #[inline(always)]
 fn base128(bytes: &[u8], bytes_max: usize) -> Option<(u64, &[u8])> {
     let (first, rest) = bytes.split_first()?;
     if first & 0x80 == 0 {
         return Some((u64::from(*first), rest));
     }
+
     let (second, rest) = rest.split_first()?;
     if second & 0x80 == 0 {
         return Some((u64::from(first & 0x7f) | u64::from(*second) << 7, rest));
     }
+
     long_base128(bytes, bytes_max)
 }
 

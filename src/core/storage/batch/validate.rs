@@ -10,6 +10,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use std::cmp::Ordering;
 use std::io::BufRead;
 
 use bytes::{Buf, Bytes};
@@ -38,7 +39,9 @@ pub struct ValidationRules {
     pub compact: bool,
     pub compression: CompressionType,
     pub timestamp_type: TimestampType,
+    /// `message.timestamp.before.max.ms`.
     pub before_max_ms: i64,
+    /// `message.timestamp.after.max.ms`.
     pub after_max_ms: i64,
 }
 
@@ -47,29 +50,36 @@ pub struct ValidationRules {
 pub enum ValidationError {
     #[error("the batch checksum does not match")]
     Corrupt,
+
     #[error(
         "the batch has {size_bytes} bytes; the topic accepts at most {max_bytes} \
          (max.message.bytes)"
     )]
     TooLarge { size_bytes: usize, max_bytes: usize },
+
     #[error("the batch has more than {0} bytes when decompressed")]
     DecompressedTooLarge(usize),
+
     #[error("{message}")]
     InvalidRecord {
         errors: Vec<RecordError>,
         message: String,
     },
+
     #[error("{message}")]
     InvalidTimestamp {
         errors: Vec<RecordError>,
         message: String,
     },
+
     /// The offsets, the record count or the sequence number in the header are invalid, or the batch
     /// is a control batch.
     #[error("{0}")]
     InvalidHeader(String),
+
     #[error("unknown compression codec")]
     UnsupportedCompression,
+
     /// The validation was too expensive for the current thread and [`LongWork::run`] rejected it,
     /// so the caller must validate the batch again later.
     #[error("validation of the batch was postponed")]
@@ -79,6 +89,7 @@ pub enum ValidationError {
 /// Error of a single record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
+    /// Position of the record in its batch.
     pub index: i32,
     pub message: String,
 }
@@ -134,35 +145,41 @@ pub fn validate(
     budget: &mut WorkBudget<impl LongWork>,
 ) -> Result<ValidBatch, ValidationError> {
     let original = only_batch(&mut batch)?;
-    check_frame(&batch, &original, rules)?;
+    check_header(&batch, &original, rules)?;
+
     let source = original
         .codec()
         .map_err(|_| ValidationError::UnsupportedCompression)?;
     let target = rules.compression.stored_as(source);
     let mut body = batch;
     body.advance(HEADER_BYTES);
-    let found = check_records(&original, source, &body, rules, now_ms, budget)?;
+    let summary = check_records(&original, source, &body, rules, now_ms, budget)?;
+
     let mut valid = ValidBatch {
         header: original,
         body,
     };
-    let is_rebuilt = source != target.codec || !found.is_sequential;
-    if is_rebuilt {
-        let mut rebuild = || rebuild(&mut valid, source, target, &found);
-        let rebuilt = if found.records_bytes > rebuilt_at_once_bytes_max(target.codec) {
-            budget.run_long(rebuild).ok_or(ValidationError::Postponed)?
+    let needs_rebuild = source != target.codec || !summary.is_sequential;
+    if needs_rebuild {
+        let mut work = || rebuild(&mut valid, source, target, &summary);
+        let rebuilt = if summary.records_bytes > quick_rebuild_bytes_max(target.codec) {
+            budget.run_long(work).ok_or(ValidationError::Postponed)?
         } else {
-            rebuild()
+            work()
         };
         rebuilt.map_err(|error| malformed(&error))?;
+        // The batch may be larger with the new codec.
         check_size(valid.size_bytes(), rules)?;
     }
+
     valid.header.set_timestamp_type(rules.timestamp_type);
     valid.header.max_timestamp = match rules.timestamp_type {
-        TimestampType::CreateTime => found.max_timestamp,
+        TimestampType::CreateTime => summary.max_timestamp,
         TimestampType::LogAppendTime => now_ms,
     };
-    if is_rebuilt || valid.header != original {
+
+    // The header of most batches is unchanged, and so is their checksum.
+    if needs_rebuild || valid.header != original {
         valid.header.crc = valid.header.compute_crc(&valid.body);
     }
     Ok(valid)
@@ -173,21 +190,24 @@ pub fn validate(
 /// be truncated by the size limit.
 pub fn only_batch(batch: &mut Bytes) -> Result<BatchHeader, ValidationError> {
     let header = BatchHeader::parse(batch).map_err(|error| malformed(&error))?;
+
     match batch.len().cmp(&header.size_bytes()) {
-        std::cmp::Ordering::Equal => Ok(header),
-        std::cmp::Ordering::Less => Err(malformed(&BatchError::Truncated)),
-        std::cmp::Ordering::Greater
-            if is_incomplete(batch.get(header.size_bytes()..).unwrap_or_default()) =>
-        {
+        Ordering::Equal => Ok(header),
+        Ordering::Less => Err(malformed(&BatchError::Truncated)),
+        Ordering::Greater => {
+            let trailing = batch.get(header.size_bytes()..).unwrap_or_default();
+            if !is_incomplete(trailing) {
+                return Err(invalid(
+                    "a partition takes exactly one batch per request".into(),
+                ));
+            }
             batch.truncate(header.size_bytes());
             Ok(header)
         }
-        std::cmp::Ordering::Greater => Err(invalid(
-            "a partition takes exactly one batch per request".into(),
-        )),
     }
 }
 
+/// Returns whether the bytes end inside the batch that they start with.
 fn is_incomplete(batch: &[u8]) -> bool {
     match BatchHeader::parse(batch) {
         Ok(header) => header.size_bytes() > batch.len(),
@@ -197,7 +217,7 @@ fn is_incomplete(batch: &[u8]) -> bool {
 
 /// Checks everything that does not depend on the records. The order of the checks matches Apache
 /// Kafka, so that clients see the same error.
-fn check_frame(
+fn check_header(
     batch: &[u8],
     header: &BatchHeader,
     rules: &ValidationRules,
@@ -208,10 +228,12 @@ fn check_frame(
             header.base_offset
         )));
     }
+
     check_size(batch.len(), rules)?;
     if batch.get(CRC_FROM..).map(crc_fast::crc32_iscsi) != Some(header.crc) {
         return Err(ValidationError::Corrupt);
     }
+
     if header.is_control() {
         return Err(ValidationError::InvalidHeader(
             "clients may not write control records".into(),
@@ -229,6 +251,7 @@ fn check_frame(
             header.last_offset_delta, header.record_count
         )));
     }
+
     if header.has_producer_id() && header.base_sequence < 0 {
         return Err(ValidationError::InvalidHeader(format!(
             "sequence number {} is not one, and producer id {} needs one",
@@ -249,7 +272,7 @@ fn check_size(size_bytes: usize, rules: &ValidationRules) -> Result<(), Validati
 }
 
 /// Results of checking the records of a batch.
-struct Found {
+struct RecordsSummary {
     /// Decompressed size.
     records_bytes: usize,
     max_timestamp: i64,
@@ -258,6 +281,8 @@ struct Found {
     is_sequential: bool,
 }
 
+/// Checks all records of a batch. Compressed records that exceed the budget are checked as long
+/// work.
 fn check_records(
     header: &BatchHeader,
     source: Codec,
@@ -265,13 +290,14 @@ fn check_records(
     rules: &ValidationRules,
     now_ms: i64,
     budget: &mut WorkBudget<impl LongWork>,
-) -> Result<Found, ValidationError> {
+) -> Result<RecordsSummary, ValidationError> {
     if source == Codec::None {
-        return Pass::new(header, Scanner::unlimited(body), rules, now_ms).finish();
+        return RecordChecker::new(header, Scanner::unlimited(body), rules, now_ms).finish();
     }
     if source == Codec::Lz4 {
-        compression::check_lz4_frame(body).map_err(|why| invalid(why.to_owned()))?;
+        compression::check_lz4_frame(body).map_err(|reason| invalid(reason.to_owned()))?;
     }
+
     let stream = compression::decoder(source, body, DECOMPRESSED_BATCH_BYTES_MAX)
         .map_err(|error| malformed(&compression::stream_error(&error)))?;
     let scanner = Scanner::limited(
@@ -279,30 +305,33 @@ fn check_records(
         budget.quick_bytes(),
         rules.max_decompressed_message_bytes,
     );
-    let mut pass = Pass::new(header, scanner, rules, now_ms);
-    let is_over = pass.check_up_to_pause()?;
-    budget.spend(pass.scanner.read_bytes());
-    if is_over {
-        pass.finish()
+    let mut checker = RecordChecker::new(header, scanner, rules, now_ms);
+
+    // The decompressed size is not known in advance, so every batch starts as quick work.
+    let is_complete = checker.check_up_to_pause()?;
+    budget.spend(checker.scanner.read_bytes());
+    if is_complete {
+        checker.finish()
     } else {
         budget
-            .run_long(|| pass.finish())
+            .run_long(|| checker.finish())
             .unwrap_or(Err(ValidationError::Postponed))
     }
 }
 
-/// State while checking the records of a batch.
-struct Pass<'a, R, const IS_LIMITED: bool> {
+/// Checks the records of one batch. It can pause between two records and continue later.
+struct RecordChecker<'a, R, const IS_LIMITED: bool> {
     header: &'a BatchHeader,
     rules: &'a ValidationRules,
-    times: Times,
+    timestamps: TimestampRules,
     scanner: Scanner<R, IS_LIMITED>,
-    checked: i32,
-    found: Found,
-    refused: Refused,
+    /// Index of the record at which the check continues after a pause.
+    next_index: i32,
+    summary: RecordsSummary,
+    rejected: RejectedRecords,
 }
 
-impl<'a, R: BufRead, const IS_LIMITED: bool> Pass<'a, R, IS_LIMITED> {
+impl<'a, R: BufRead, const IS_LIMITED: bool> RecordChecker<'a, R, IS_LIMITED> {
     fn new(
         header: &'a BatchHeader,
         scanner: Scanner<R, IS_LIMITED>,
@@ -312,80 +341,91 @@ impl<'a, R: BufRead, const IS_LIMITED: bool> Pass<'a, R, IS_LIMITED> {
         Self {
             header,
             rules,
-            times: Times::new(header, rules, now_ms),
+            timestamps: TimestampRules::new(header, rules, now_ms),
             scanner,
-            checked: 0,
-            found: Found {
+            next_index: 0,
+            summary: RecordsSummary {
                 records_bytes: 0,
                 max_timestamp: NO_TIMESTAMP,
                 is_sequential: true,
             },
-            refused: Refused::default(),
+            rejected: RejectedRecords::default(),
         }
     }
 
     /// Checks the remaining records.
-    fn finish(mut self) -> Result<Found, ValidationError> {
+    fn finish(mut self) -> Result<RecordsSummary, ValidationError> {
         self.scanner.resume();
         self.check_up_to_pause()?;
-        if !self
+
+        let is_at_end = self
             .scanner
             .is_at_end()
-            .map_err(|error| malformed(&error))?
-        {
+            .map_err(|error| malformed(&error))?;
+        if !is_at_end {
             return Err(malformed(&BatchError::TrailingBytes));
         }
-        self.found.records_bytes = self.scanner.read_bytes();
-        self.refused.into_result().map(|()| self.found)
+
+        self.summary.records_bytes = self.scanner.read_bytes();
+        self.rejected.into_result().map(|()| self.summary)
     }
 
     /// Checks records until the scanner pauses. Returns true if all records have been checked.
     fn check_up_to_pause(&mut self) -> Result<bool, ValidationError> {
-        let (header, times, found) = (self.header, &self.times, &mut self.found);
-        for index in self.checked..header.record_count {
+        let header = self.header;
+        let timestamps = &self.timestamps;
+        let summary = &mut self.summary;
+
+        for index in self.next_index..header.record_count {
             let record = self
                 .scanner
                 .next_record()
                 .map_err(|error| malformed(&error))?;
             let Some(record) = record else {
-                self.checked = index;
+                self.next_index = index;
                 return Ok(false);
             };
-            let timestamp = if times.are_brokers {
+
+            let timestamp = if timestamps.claims_log_append_time {
                 header.max_timestamp
             } else {
                 header.base_timestamp.wrapping_add(record.timestamp_delta)
             };
+
+            // A rejected record does not end the check, because the response lists all of them
+            // (KIP-467).
             if self.rules.compact && !record.has_key {
-                self.refused.add(index, MISSING_KEY.into());
-            } else if !times.accept(timestamp) {
-                self.refused.has_bad_timestamp = true;
-                self.refused.add(index, times.error(timestamp));
+                self.rejected.add(index, MISSING_KEY.into());
+            } else if !timestamps.accept(timestamp) {
+                self.rejected.has_bad_timestamp = true;
+                self.rejected.add(index, timestamps.error(timestamp));
             }
-            found.is_sequential &= record.offset_delta == index;
-            found.max_timestamp = found.max_timestamp.max(timestamp);
+
+            summary.is_sequential &= record.offset_delta == index;
+            summary.max_timestamp = summary.max_timestamp.max(timestamp);
         }
-        self.checked = header.record_count;
+
+        self.next_index = header.record_count;
         Ok(true)
     }
 }
 
 /// Accepted timestamps of a batch.
-struct Times {
+struct TimestampRules {
     /// Accepted range of timestamps, or `None` if the topic uses LogAppendTime.
     range: Option<(i64, i64)>,
     /// Whether the batch claims LogAppendTime, which only the broker may set.
-    are_brokers: bool,
+    claims_log_append_time: bool,
 }
 
-impl Times {
+impl TimestampRules {
     fn new(header: &BatchHeader, rules: &ValidationRules, now_ms: i64) -> Self {
         let earliest = now_ms.saturating_sub(rules.before_max_ms);
         let latest = now_ms.saturating_add(rules.after_max_ms);
         Self {
             range: (rules.timestamp_type == TimestampType::CreateTime)
                 .then_some((earliest, latest)),
-            are_brokers: header.timestamp_type() == TimestampType::LogAppendTime,
+            claims_log_append_time: header.timestamp_type() == TimestampType::LogAppendTime,
         }
     }
 
@@ -395,7 +435,7 @@ impl Times {
             Some((earliest, latest)) if timestamp != NO_TIMESTAMP => {
                 earliest <= timestamp && timestamp <= latest
             }
-            _ => !self.are_brokers,
+            _ => !self.claims_log_append_time,
         }
     }
 
@@ -413,14 +453,17 @@ impl Times {
     }
 }
 
+/// The invalid records of a batch.
 #[derive(Default)]
-struct Refused {
+struct RejectedRecords {
+    /// The errors of the first [`RECORD_ERRORS_MAX`] invalid records.
     errors: Vec<RecordError>,
+    /// Number of all invalid records.
     count: usize,
     has_bad_timestamp: bool,
 }
 
-impl Refused {
+impl RejectedRecords {
     fn add(&mut self, index: i32, message: String) {
         self.count += 1;
         if self.errors.len() < RECORD_ERRORS_MAX {
@@ -428,6 +471,8 @@ impl Refused {
         }
     }
 
+    /// Fails if any record was rejected. As in Kafka, an invalid timestamp takes precedence over
+    /// other errors.
     fn into_result(self) -> Result<(), ValidationError> {
         let errors = self.errors;
         match self.count {
@@ -448,7 +493,7 @@ impl Refused {
 
 /// Returns the maximum size for recompressing on the current thread, which then takes about 100
 /// microseconds.
-fn rebuilt_at_once_bytes_max(target: Codec) -> usize {
+fn quick_rebuild_bytes_max(target: Codec) -> usize {
     match target {
         Codec::Gzip => 2 << 10,
         _ => 16 << 10,
@@ -460,9 +505,10 @@ fn rebuild(
     valid: &mut ValidBatch,
     source: Codec,
     target: Compression,
-    found: &Found,
+    summary: &RecordsSummary,
 ) -> Result<(), BatchError> {
-    let body = if found.is_sequential {
+    let body = if summary.is_sequential {
+        // The records do not change, so they can be streamed from the decoder to the encoder.
         let mut stream = compression::decoder(source, &valid.body, DECOMPRESSED_BATCH_BYTES_MAX)
             .map_err(|error| compression::stream_error(&error))?;
         compression::compress(target, &mut stream)?
@@ -471,6 +517,7 @@ fn rebuild(
         let renumbered = renumber(&plain, valid.header.record_count)?;
         compression::compress(target, &mut renumbered.as_slice())?
     };
+
     // As in Kafka, the new batch has no other flags of the client, such as a delete horizon.
     let header = valid.header;
     valid.header.attributes = attributes(
@@ -484,25 +531,34 @@ fn rebuild(
     Ok(())
 }
 
+/// Returns a copy of uncompressed records with the offset deltas 0, 1, 2, …
 fn renumber(plain: &[u8], record_count: i32) -> Result<Vec<u8>, BatchError> {
     let mut out = Vec::with_capacity(plain.len());
-    let (mut cursor, mut scratch) = (Cursor::new(plain), Vec::new());
+    let mut cursor = Cursor::new(plain);
+    // The new offset delta may have another size, and the length of a record precedes its body.
+    let mut new_body = Vec::new();
+
     for index in 0..record_count {
         let body_bytes =
             usize::try_from(cursor.varint()?).map_err(|_| BatchError::NegativeLength)?;
         let mut body = Cursor::new(cursor.take(body_bytes)?);
-        scratch.clear();
-        scratch.extend_from_slice(&body.i8()?.to_be_bytes());
-        put_varlong(&mut scratch, body.varlong()?);
-        let _wrong = body.varint()?;
-        put_varint(&mut scratch, index);
-        scratch.extend_from_slice(body.rest());
-        put_varint(&mut out, scratch.len() as i32);
-        out.extend_from_slice(&scratch);
+        let record_attributes = body.i8()?;
+        let timestamp_delta = body.varlong()?;
+        let _old_offset_delta = body.varint()?;
+
+        new_body.clear();
+        new_body.extend_from_slice(&record_attributes.to_be_bytes());
+        put_varlong(&mut new_body, timestamp_delta);
+        put_varint(&mut new_body, index);
+        new_body.extend_from_slice(body.rest());
+
+        put_varint(&mut out, new_body.len() as i32);
+        out.extend_from_slice(&new_body);
     }
     Ok(out)
 }
 
+/// Converts an error of parsing or decompressing to the error for the client.
 fn malformed(error: &BatchError) -> ValidationError {
     match error {
         BatchError::BadCrc => ValidationError::Corrupt,
@@ -517,6 +573,7 @@ fn malformed(error: &BatchError) -> ValidationError {
     }
 }
 
+/// Returns an `InvalidRecord` error that concerns the whole batch.
 fn invalid(message: String) -> ValidationError {
     ValidationError::InvalidRecord {
         errors: Vec::new(),
@@ -548,14 +605,14 @@ mod tests {
             batch,
             rules,
             now_ms,
-            &mut WorkBudget::new(usize::MAX, Nowhere),
+            &mut WorkBudget::new(usize::MAX, NoLongWork),
         )
     }
 
-    /// A [`LongWork`] that always rejects the work.
-    struct Nowhere;
+    /// A [`LongWork`] that fails the test if it is used.
+    struct NoLongWork;
 
-    impl LongWork for Nowhere {
+    impl LongWork for NoLongWork {
         fn run<T>(&self, _: impl FnOnce() -> T) -> Option<T> {
             panic!("this is no long work");
         }
@@ -639,6 +696,7 @@ mod tests {
             }
             builder.build()
         };
+
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             // One and two batches of three quarters of the limit, many small records, and one large
             // record. The last number is the expected number of calls of `LongWork::run`.
@@ -648,11 +706,10 @@ mod tests {
                 (QUICK_BYTES / 50, 100, 1, 1),
                 (5, value.len(), 1, 1),
             ] {
-                let (sent, counter) = (
-                    of_records(codec, count, value_bytes),
-                    LongWorkCounter::default(),
-                );
+                let sent = of_records(codec, count, value_bytes);
+                let counter = LongWorkCounter::default();
                 let mut budget = WorkBudget::new(QUICK_BYTES, &counter);
+
                 for _ in 0..batches {
                     let valid =
                         super::validate(sent.clone(), &rules(), NOW_MS, &mut budget).unwrap();
@@ -661,6 +718,7 @@ mod tests {
                 assert_eq!(counter.0.get(), long, "{codec:?} {count} x {value_bytes}");
             }
         }
+
         // Recompression exceeds the limit with less data than decompression.
         let zstd = ValidationRules {
             compression: CompressionType::Fixed(Compression::of(Codec::Zstd)),
@@ -686,6 +744,7 @@ mod tests {
             let sent = batch(codec, &[NOW_MS - 2, NOW_MS, NOW_MS - 1]);
             let mut valid = validate(sent.clone(), &rules(), NOW_MS).unwrap();
             assert_eq!(valid.body.as_ptr(), sent[HEADER_BYTES..].as_ptr());
+
             valid.assign_offsets(500, 7);
             let stored = whole(&valid);
             assert_eq!(stored[CRC_FROM..], sent[CRC_FROM..]);
@@ -698,6 +757,7 @@ mod tests {
     fn incomplete_trailing_batches_are_rejected() {
         let good = batch(Codec::None, &[NOW_MS]);
         let expected = validate(good.clone(), &rules(), NOW_MS).unwrap();
+
         for len in [1, 16, 17, HEADER_BYTES - 1, HEADER_BYTES, good.len() - 1] {
             let sent = [&good[..], &good[..len]].concat();
             assert_eq!(
@@ -706,6 +766,7 @@ mod tests {
                 "{len}"
             );
         }
+
         let mut other_magic = good[..40].to_vec();
         other_magic[16] = 1;
         let sent = [&good[..], &other_magic].concat();
@@ -715,16 +776,19 @@ mod tests {
     #[test]
     fn frames_are_refused_in_kafkas_order() {
         let good = batch(Codec::None, &[NOW_MS]);
+
         let mut other_magic = good.to_vec();
         other_magic[16] = 1;
         assert!(
             message(validate(other_magic.clone().into(), &rules(), NOW_MS)).contains("magic 1")
         );
+
         other_magic[16] = 3;
         assert_eq!(
             validate(other_magic.into(), &rules(), NOW_MS),
             Err(ValidationError::Corrupt)
         );
+
         let two = [good.as_ref(), good.as_ref()].concat();
         assert!(message(validate(two.into(), &rules(), NOW_MS)).contains("exactly one"));
         assert!(
@@ -738,6 +802,7 @@ mod tests {
             validate(flipped.clone().into(), &rules(), NOW_MS),
             Err(ValidationError::Corrupt)
         );
+
         let small = ValidationRules {
             max_message_bytes: good.len() - 1,
             ..rules()
@@ -755,18 +820,21 @@ mod tests {
         let refused = |change: fn(&mut BatchHeader)| {
             message(validate(changed(&good, change), &rules(), NOW_MS))
         };
+
         assert!(refused(|h| h.base_offset = 3).contains("base offset"));
         assert!(refused(|h| h.record_count = 0).contains("0 records"));
         assert!(refused(|h| h.record_count = -1).contains("-1 records"));
         assert!(refused(|h| h.last_offset_delta = 7).contains("delta of 7"));
         assert!(refused(|h| h.producer_id = 5).contains("sequence number -1"));
         assert!(refused(|h| h.attributes |= 0x20).contains("control"));
+
         // The record count in the header does not match the records.
         assert!(
             refused(|h| (h.record_count, h.last_offset_delta) = (1, 0))
                 .contains("unexpected bytes after")
         );
         assert!(refused(|h| (h.record_count, h.last_offset_delta) = (3, 2)).contains("truncated"));
+
         let unknown = changed(&good, |h| h.attributes |= 7);
         assert_eq!(
             validate(unknown, &rules(), NOW_MS),
@@ -790,6 +858,7 @@ mod tests {
             before_max_ms: 10,
             ..rules()
         };
+
         match validate(sent, &narrow, NOW_MS) {
             Err(ValidationError::InvalidTimestamp { errors, .. }) => {
                 assert_eq!(errors.iter().map(|e| e.index).collect::<Vec<_>>(), [1, 4]);
@@ -804,6 +873,7 @@ mod tests {
             compact: true,
             ..rules()
         };
+
         match validate(batch(Codec::None, &[NOW_MS, NOW_MS]), &compact, NOW_MS) {
             Err(ValidationError::InvalidRecord { errors, .. }) => {
                 assert_eq!(errors.len(), 2);
@@ -815,6 +885,7 @@ mod tests {
             }
             other => panic!("{other:?}"),
         }
+
         let mut keyed = BatchBuilder::new(BatchOptions::default());
         keyed.append(NOW_MS, Some(b""), None, &[]);
         assert!(validate(keyed.build(), &compact, NOW_MS).is_ok());
@@ -863,6 +934,7 @@ mod tests {
                 .filter(|r| r.offset != 1)
                 .collect();
             let sent = super::super::rewrite(&gap, &kept, None).unwrap();
+
             let valid = validate(sent, &rules(), NOW_MS).unwrap();
             let stored = whole(&valid);
             assert!(crc_is_valid(&stored));
@@ -882,39 +954,65 @@ mod tests {
         let mut good = BatchBuilder::new(BatchOptions::default());
         good.append(NOW_MS, None, None, &[(b"", None)]);
         let good = good.build();
+
         let mut body = good[HEADER_BYTES..].to_vec();
         let at = body.len() - 2;
         assert_eq!(body[at], 0);
         body[at] = 1;
         let bad = [&good[..HEADER_BYTES], &body].concat().into();
+
         assert!(message(validate(changed(&bad, |_| ()), &rules(), NOW_MS)).contains("no key"));
     }
 
     proptest! {
         #[test]
-        fn conversion_keeps_the_records(source in arbitrary_records(), from in 0usize..5, to in 0usize..5, pid in -1i64..3) {
+        fn conversion_keeps_the_records(
+            source in arbitrary_records(),
+            from in 0usize..5,
+            to in 0usize..5,
+            producer_id in -1i64..3,
+        ) {
             let options = BatchOptions {
-                codec: CODECS[from], producer_id: pid, producer_epoch: 2, base_sequence: 4, transactional: pid >= 0, ..BatchOptions::default()
+                codec: CODECS[from],
+                producer_id,
+                producer_epoch: 2,
+                base_sequence: 4,
+                transactional: producer_id >= 0,
+                ..BatchOptions::default()
             };
             let sent = build(options, &source);
             let fixed = CompressionType::Fixed(Compression::of(CODECS[to]));
             let lenient = ValidationRules { compression: fixed, after_max_ms: i64::MAX, ..rules() };
-            let stored = whole(&super::validate(sent.clone(), &lenient, NOW_MS, &mut WorkBudget::unlimited()).unwrap());
+
+            let mut budget = WorkBudget::unlimited();
+            let valid = super::validate(sent.clone(), &lenient, NOW_MS, &mut budget).unwrap();
+            let stored = whole(&valid);
             prop_assert!(crc_is_valid(&stored));
-            let (before, after) = (BatchHeader::parse(&sent).unwrap(), BatchHeader::parse(&stored).unwrap());
+
+            let before = BatchHeader::parse(&sent).unwrap();
+            let after = BatchHeader::parse(&stored).unwrap();
             prop_assert_eq!(after.codec(), Ok(CODECS[to]));
-            prop_assert_eq!((after.producer_id, after.producer_epoch, after.base_sequence), (before.producer_id, before.producer_epoch, before.base_sequence));
+            prop_assert_eq!(after.producer_id, before.producer_id);
+            prop_assert_eq!(after.producer_epoch, before.producer_epoch);
+            prop_assert_eq!(after.base_sequence, before.base_sequence);
             prop_assert_eq!(after.is_transactional(), before.is_transactional());
             prop_assert_eq!(read(&stored), read(&sent));
         }
 
         #[test]
-        fn arbitrary_bodies_never_panic(body in proptest::collection::vec(any::<u8>(), 0..200), codec in 0u8..5, count in 1i32..6) {
-            let framed = changed(&[batch(Codec::None, &[1])[..HEADER_BYTES].to_vec(), body.clone()].concat().into(), |h| {
-                h.set_body_bytes(body.len());
-                h.attributes = i16::from(codec);
-                (h.record_count, h.last_offset_delta) = (count, count - 1);
+        fn arbitrary_bodies_never_panic(
+            body in proptest::collection::vec(any::<u8>(), 0..200),
+            codec in 0u8..5,
+            count in 1i32..6,
+        ) {
+            let bytes = [&batch(Codec::None, &[1])[..HEADER_BYTES], &body].concat();
+            let framed = changed(&bytes.into(), |header| {
+                header.set_body_bytes(body.len());
+                header.attributes = i16::from(codec);
+                header.record_count = count;
+                header.last_offset_delta = count - 1;
             });
+
             let _ = validate(framed, &rules(), NOW_MS);
         }
     }
@@ -931,6 +1029,7 @@ mod tests {
                 };
                 validate(batch(codec, &[NOW_MS; 3]), &rules, NOW_MS).map(drop)
             };
+
             assert_eq!(with_limit(record_bytes), Ok(()), "{codec:?}");
             let too_large = BatchError::RecordTooLarge {
                 size_bytes: record_bytes,
@@ -947,12 +1046,14 @@ mod tests {
     /// Consumers, the cleaner and a recompression read only the first frame.
     #[test]
     fn records_in_a_second_lz4_frame_are_rejected() {
-        let (first, both) = (batch(Codec::None, &[1]), batch(Codec::None, &[1, 2]));
+        let first = batch(Codec::None, &[1]);
+        let both = batch(Codec::None, &[1, 2]);
         let frames = [&both[HEADER_BYTES..first.len()], &both[first.len()..]].map(|mut records| {
             compression::compress(Compression::of(Codec::Lz4), &mut records).unwrap()
         });
         let header = BatchHeader::parse(&batch(Codec::Lz4, &[1, 2])).unwrap();
         let sent = crate::batch::builder::seal(header, &frames.concat());
+
         assert_eq!(
             validate(sent, &rules(), NOW_MS),
             Err(malformed(&BatchError::Truncated))

@@ -41,9 +41,17 @@ mod tests {
         #[test]
         fn views_are_the_records(source in arbitrary_records(), base_offset in 0i64..1 << 40) {
             for codec in CODECS {
-                let batch = build(BatchOptions { codec, base_offset, ..BatchOptions::default() }, &source);
+                let options = BatchOptions { codec, base_offset, ..BatchOptions::default() };
+                let batch = build(options, &source);
+
                 let mut seen = Vec::new();
-                visit_records(&batch, 1 << 24, |r| seen.push((r.offset, r.key.map(<[u8]>::to_vec), r.value.map(<[u8]>::to_vec)))).unwrap();
+                visit_records(&batch, 1 << 24, |view| {
+                    let key = view.key.map(<[u8]>::to_vec);
+                    let value = view.value.map(<[u8]>::to_vec);
+                    seen.push((view.offset, key, value));
+                })
+                .unwrap();
+
                 let expected: Vec<_> = records(&batch, 1 << 24)
                     .unwrap()
                     .map(Result::unwrap)
@@ -52,6 +60,5 @@ mod tests {
                 prop_assert_eq!(seen, expected);
             }
         }
-
     }
 }

@@ -37,6 +37,7 @@ impl<L: LongWork> WorkBudget<L> {
         }
     }
 
+    /// Returns the number of bytes that may still be decompressed as quick work.
     pub(super) fn quick_bytes(&self) -> usize {
         self.quick_bytes
     }
@@ -45,6 +46,7 @@ impl<L: LongWork> WorkBudget<L> {
         self.quick_bytes = self.quick_bytes.saturating_sub(bytes);
     }
 
+    /// Passes `work` to [`LongWork::run`].
     pub(super) fn run_long<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         self.long_work.run(work)
     }

@@ -16,7 +16,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
-use super::transactions::{MarkerUse, TransactionsInPass};
+use super::transactions::{MarkerUse, TransactionTracker};
 use crate::batch::{
     self, AnyBatch, BatchError, BatchHeader, LegacyHeader, PlainRecords, Record, RecordView,
     Records, control, header, rewrite, visit_records,
@@ -31,6 +31,7 @@ use crate::txn_index::AbortedTxn;
 pub(super) enum BatchRetention {
     /// Retain the batch unchanged.
     Keep,
+    /// Write these bytes in place of the batch.
     Replace(Bytes),
     Drop,
 }
@@ -46,10 +47,10 @@ impl BatchRetention {
     ) -> Result<u64, CleanError> {
         match self {
             Self::Keep => output.push(batch, bytes),
-            Self::Replace(new) => {
-                let new_batch = AnyBatch::parse(&new)
+            Self::Replace(new_bytes) => {
+                let new_batch = AnyBatch::parse(&new_bytes)
                     .map_err(|error| StorageError::corrupt(&output.path(), error.to_string()))?;
-                output.push(&new_batch, &new)
+                output.push(&new_batch, &new_bytes)
             }
             Self::Drop => Ok(0),
         }
@@ -59,11 +60,14 @@ impl BatchRetention {
 /// Inputs of the compaction of a batch.
 pub(super) struct Filter<'a> {
     pub map: &'a OffsetMap,
+    /// The last record of each active producer, by producer id.
     pub last_records: &'a HashMap<i64, LastRecord>,
+
     pub now_ms: i64,
     pub delete_retention_ms: i64,
     /// Whether tombstones and markers are retained beyond their delete horizon.
     pub retains_expired: bool,
+
     /// A batch that ends at the high watermark is retained at least as an empty batch. Otherwise,
     /// consumers would never reach the high watermark. Any other compacted segment may end before
     /// the base offset of the next one.
@@ -71,6 +75,7 @@ pub(super) struct Filter<'a> {
     /// Whether tombstones of magic 0 and 1 are retained in the current segment. They have no delete
     /// horizon, so the age of the segment decides.
     pub keeps_legacy_tombstones: bool,
+
     /// Base offset of the new segment.
     pub segment_base: i64,
     /// First offset in the offset map.
@@ -80,12 +85,13 @@ pub(super) struct Filter<'a> {
     pub cleaned_to: &'a Cell<i64>,
 }
 
-/// The records to retain: a flag for each record of the batch, and their number.
+/// The records of a batch that compaction retains.
 #[derive(Default)]
-struct Choice {
-    kept: Vec<bool>,
-    kept_count: usize,
-    keeps_tombstone: bool,
+struct Selection {
+    /// One flag for each record of the batch.
+    is_retained: Vec<bool>,
+    retained_count: usize,
+    has_retained_tombstone: bool,
 }
 
 impl Filter<'_> {
@@ -95,7 +101,7 @@ impl Filter<'_> {
         &self,
         batch: &AnyBatch,
         bytes: &[u8],
-        transactions: &mut TransactionsInPass,
+        transactions: &mut TransactionTracker,
     ) -> Result<(BatchRetention, Option<AbortedTxn>), BatchError> {
         match batch {
             AnyBatch::Legacy(legacy) => Ok((self.filter_legacy(legacy, bytes)?, None)),
@@ -110,147 +116,173 @@ impl Filter<'_> {
         &self,
         header: &BatchHeader,
         bytes: &[u8],
-        transactions: &mut TransactionsInPass,
+        transactions: &mut TransactionTracker,
     ) -> Result<BatchRetention, BatchError> {
-        if transactions.on_data(header) {
-            return self.emptied(header);
+        let is_aborted = transactions.on_data(header);
+        if is_aborted {
+            return self.remove_all_records(header);
         }
+
         let keeps_tombstones = header
             .delete_horizon_ms()
             .is_none_or(|horizon_ms| !self.is_expired(horizon_ms));
         let records = PlainRecords::of(header, bytes, DECOMPRESSED_BATCH_BYTES_MAX)?;
-        let mut choice = Choice::default();
-        records.visit(|record| self.choose(&record, keeps_tombstones, &mut choice))?;
-        if choice.kept_count == 0 {
-            return self.emptied(header);
+        let mut selection = Selection::default();
+        records.visit(|record| self.select(&record, keeps_tombstones, &mut selection))?;
+        if selection.retained_count == 0 {
+            return self.remove_all_records(header);
         }
-        let mut sets_horizon = choice.keeps_tombstone && header.delete_horizon_ms().is_none();
+
+        let mut sets_horizon =
+            selection.has_retained_tombstone && header.delete_horizon_ms().is_none();
         if sets_horizon && header.last_offset() < self.first_dirty {
+            // No compaction has seen this tombstone, and it is not in the offset map. Older records
+            // of its key may remain, so it must not expire before the next compaction has applied
+            // it.
             self.cleaned_to
                 .update(|offset| offset.min(header.base_offset));
             sets_horizon = false;
         }
-        if choice.kept_count == choice.kept.len() && !sets_horizon {
+
+        let retains_all = selection.retained_count == selection.is_retained.len();
+        if retains_all && !sets_horizon {
             return Ok(BatchRetention::Keep);
         }
-        let kept = retained_records(records.into_records()?, &choice)?;
-        let horizon_ms = sets_horizon.then(|| self.horizon_ms());
-        Ok(BatchRetention::Replace(rewrite(header, &kept, horizon_ms)?))
+
+        let retained = retained_records(records.into_records()?, &selection)?;
+        let horizon_ms = sets_horizon.then(|| self.new_horizon_ms());
+        Ok(BatchRetention::Replace(rewrite(
+            header, &retained, horizon_ms,
+        )?))
     }
 
     fn filter_control(
         &self,
         header: &BatchHeader,
         bytes: &[u8],
-        transactions: &mut TransactionsInPass,
+        transactions: &mut TransactionTracker,
     ) -> Result<(BatchRetention, Option<AbortedTxn>), BatchError> {
         let kind = control::end_txn_of(header, bytes)?.map(|(kind, _)| kind);
         if kind.is_none() && header.record_count > 0 {
             // Control records other than transaction markers are always retained.
             return Ok((BatchRetention::Keep, None));
         }
+
         match transactions.on_marker(header, kind) {
             MarkerUse::Needed => Ok((BatchRetention::Keep, None)),
             MarkerUse::NeededWithIndex(txn) => Ok((BatchRetention::Keep, Some(txn))),
-            MarkerUse::NotNeeded => Ok((self.without_use(header, bytes)?, None)),
+            MarkerUse::NotNeeded => Ok((self.filter_unneeded_marker(header, bytes)?, None)),
         }
     }
 
     /// Handles a transaction marker that is no longer needed. It first gets a delete horizon, and a
     /// later compaction removes it.
-    fn without_use(
+    fn filter_unneeded_marker(
         &self,
         header: &BatchHeader,
         bytes: &[u8],
     ) -> Result<BatchRetention, BatchError> {
         if header.record_count == 0 {
-            return self.emptied(header);
+            return self.remove_all_records(header);
         }
+
         match header.delete_horizon_ms() {
-            Some(horizon_ms) if self.is_expired(horizon_ms) => self.emptied(header),
+            Some(horizon_ms) if self.is_expired(horizon_ms) => self.remove_all_records(header),
             Some(_) => Ok(BatchRetention::Keep),
             None => {
                 let records: Vec<Record> =
                     batch::records(bytes, bytes.len())?.collect::<Result<_, _>>()?;
-                Ok(BatchRetention::Replace(rewrite(
-                    header,
-                    &records,
-                    Some(self.horizon_ms()),
-                )?))
+                let with_horizon = rewrite(header, &records, Some(self.new_horizon_ms()))?;
+                Ok(BatchRetention::Replace(with_horizon))
             }
         }
     }
 
     /// Returns the result for a batch without retained records: an empty batch or none.
-    fn emptied(&self, header: &BatchHeader) -> Result<BatchRetention, BatchError> {
-        if !self.must_leave_shell(header) {
+    fn remove_all_records(&self, header: &BatchHeader) -> Result<BatchRetention, BatchError> {
+        if !self.needs_empty_batch(header) {
             return Ok(BatchRetention::Drop);
         }
+
         match header.record_count {
             0 => Ok(BatchRetention::Keep),
             _ => Ok(BatchRetention::Replace(rewrite(header, &[], None)?)),
         }
     }
 
-    fn must_leave_shell(&self, header: &BatchHeader) -> bool {
-        let is_last_of_producer = self
-            .last_records
-            .get(&header.producer_id)
-            .filter(|_| header.has_producer_id())
-            .is_some_and(|last| match last.data_offset {
-                Some(offset) => header.last_offset() == offset,
-                None => header.is_control() && header.producer_epoch == last.producer_epoch,
-            });
-        is_last_of_producer || header.next_offset() == self.high_watermark
+    /// Returns whether the header of a batch must remain after all its records are removed.
+    fn needs_empty_batch(&self, header: &BatchHeader) -> bool {
+        self.is_last_of_producer(header) || header.next_offset() == self.high_watermark
     }
 
+    /// Returns whether the batch has the last sequence of an active producer. If the producer's
+    /// epoch has no data, its marker counts, because it preserves the epoch.
+    fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
+        if !header.has_producer_id() {
+            return false;
+        }
+        let Some(last) = self.last_records.get(&header.producer_id) else {
+            return false;
+        };
+
+        match last.data_offset {
+            Some(offset) => header.last_offset() == offset,
+            None => header.is_control() && header.producer_epoch == last.producer_epoch,
+        }
+    }
+
+    /// Compacts a message set of magic 0 or 1. It is converted even if it retains all its records.
     fn filter_legacy(
         &self,
         legacy: &LegacyHeader,
         bytes: &[u8],
     ) -> Result<BatchRetention, BatchError> {
-        let (keeps_tombstones, mut choice) = (
-            self.keeps_legacy_tombstones || self.retains_expired,
-            Choice::default(),
-        );
+        let keeps_tombstones = self.keeps_legacy_tombstones || self.retains_expired;
+        let mut selection = Selection::default();
         visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
-            self.choose(&record, keeps_tombstones, &mut choice)
+            self.select(&record, keeps_tombstones, &mut selection)
         })?;
+
         let records = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)?;
-        convert_legacy(
-            legacy,
-            retained_records(records, &choice)?,
-            self.segment_base,
-        )
+        let retained = retained_records(records, &selection)?;
+        convert_legacy(legacy, retained, self.segment_base)
     }
 
-    fn choose(&self, record: &RecordView<'_>, keeps_tombstones: bool, choice: &mut Choice) {
-        let stays = self.stays(record, keeps_tombstones);
-        choice.kept.push(stays);
-        choice.kept_count += usize::from(stays);
-        choice.keeps_tombstone |= stays && record.value.is_none();
+    /// Adds the decision about the next record of a batch to `selection`.
+    fn select(&self, record: &RecordView<'_>, keeps_tombstones: bool, selection: &mut Selection) {
+        let is_retained = self.should_retain(record, keeps_tombstones);
+        selection.is_retained.push(is_retained);
+        selection.retained_count += usize::from(is_retained);
+        selection.has_retained_tombstone |= is_retained && record.value.is_none();
     }
 
-    fn stays(&self, record: &RecordView<'_>, keeps_tombstones: bool) -> bool {
-        if self
+    fn should_retain(&self, record: &RecordView<'_>, keeps_tombstones: bool) -> bool {
+        // A full map can end inside a segment. The records after it are left to the next
+        // compaction.
+        let is_after_map = self
             .map
             .latest_offset()
-            .is_none_or(|latest| record.offset > latest)
-        {
+            .is_none_or(|latest| record.offset > latest);
+        if is_after_map {
             return true;
         }
+
         // Remove records without a key. They were written before the topic was compacted.
-        record.key.is_some_and(|key| {
-            let is_last = self.map.get(key).is_none_or(|last| record.offset >= last);
-            is_last && (record.value.is_some() || keeps_tombstones)
-        })
+        let Some(key) = record.key else {
+            return false;
+        };
+
+        let is_last = self.map.get(key).is_none_or(|last| record.offset >= last);
+        let is_tombstone = record.value.is_none();
+        is_last && (!is_tombstone || keeps_tombstones)
     }
 
     fn is_expired(&self, horizon_ms: i64) -> bool {
         horizon_ms <= self.now_ms && !self.retains_expired
     }
 
-    fn horizon_ms(&self) -> i64 {
+    /// Returns the delete horizon that this compaction gives to tombstones and markers.
+    fn new_horizon_ms(&self) -> i64 {
         self.now_ms.saturating_add(self.delete_retention_ms)
     }
 }
@@ -268,24 +300,25 @@ pub(super) fn convert_legacy(
     let Some(first) = kept.first() else {
         return Ok(BatchRetention::Drop);
     };
+
     let codec = legacy.codec()?;
     let base_offset = first.offset;
-    let span = legacy.offset - base_offset;
+    let last_offset_delta = legacy.offset - base_offset;
     let as_current = BatchHeader {
         base_offset,
-        magic: 2,
+        magic: header::MAGIC,
         attributes: header::attributes(codec, legacy.timestamp_type(), false, false),
-        last_offset_delta: i32::try_from(span).map_err(|_| BatchError::BadCount)?,
+        last_offset_delta: i32::try_from(last_offset_delta).map_err(|_| BatchError::BadCount)?,
         ..legacy.as_batch_header()
     };
     Ok(BatchRetention::Replace(rewrite(&as_current, &kept, None)?))
 }
 
-fn retained_records(all: Records, choice: &Choice) -> Result<Vec<Record>, BatchError> {
-    let mut records = Vec::with_capacity(choice.kept_count);
-    for (record, stays) in all.zip(&choice.kept) {
+fn retained_records(all: Records, selection: &Selection) -> Result<Vec<Record>, BatchError> {
+    let mut records = Vec::with_capacity(selection.retained_count);
+    for (record, is_retained) in all.zip(&selection.is_retained) {
         let record = record?;
-        if *stays {
+        if *is_retained {
             records.push(record);
         }
     }

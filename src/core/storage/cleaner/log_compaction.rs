@@ -12,7 +12,7 @@ use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
 use super::filter::{BatchRetention, Filter};
 use super::plan::{self, Cleanable};
-use super::transactions::TransactionsInPass;
+use super::transactions::TransactionTracker;
 use crate::batch::{AnyBatch, BatchError, control, visit_records};
 use crate::batch_iter::BatchIter;
 use crate::error::{CleanError, StorageError};
@@ -24,6 +24,8 @@ use crate::segment::{Segment, Segments, index_of};
 use crate::txn_index::AbortedTxn;
 
 const IO_BUFFER_BYTES_MIN: usize = 4 << 10;
+/// Limits the estimated number of keys, so that computing the size of the map cannot overflow.
+const KEYS_MAX: usize = usize::MAX >> 8;
 
 /// Memory limits of a cleaner thread.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -51,6 +53,7 @@ pub type CleanerThrottle<'a> = &'a dyn Fn(u64) -> bool;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cleaned {
     pub first_dirty: i64,
+    /// The first dirty offset of the next compaction.
     pub cleaned_to: i64,
     /// Bytes read to build the offset map.
     pub bytes_indexed: u64,
@@ -59,15 +62,19 @@ pub struct Cleaned {
     pub bytes_written: u64,
 }
 
+/// State of one compaction.
 pub(super) struct LogCompaction<'a> {
     log: &'a Log,
+    /// The segments of the log when the compaction started, without those that it has finished.
     segments: Arc<Segments>,
     memory: &'a CleanerMemory,
     throttle: CleanerThrottle<'a>,
     now_ms: i64,
+    /// The offsets whose keys belong in the offset map.
     dirty: Range<i64>,
+    /// Number of truncations of the log when `dirty` was selected.
     truncations: u64,
-    done: Cleaned,
+    result: Cleaned,
 }
 
 impl<'a> LogCompaction<'a> {
@@ -86,52 +93,59 @@ impl<'a> LogCompaction<'a> {
             now_ms,
             dirty: cleanable.first_dirty..cleanable.first_uncleanable,
             truncations: cleanable.truncations,
-            done: Cleaned::default(),
+            result: Cleaned::default(),
         }
     }
 
+    /// Runs both passes. Segments are replaced group by group, so a failure leaves the earlier
+    /// groups compacted.
     pub fn run(mut self) -> Result<Cleaned, CleanError> {
-        let map = self.map_keys()?;
+        let map = self.build_offset_map()?;
         let cleaned_to = map
             .latest_offset()
             .map_or(self.dirty.start, |latest| latest + 1);
         if cleaned_to <= self.dirty.start {
             return Err(CleanError::BufferTooSmall(self.memory.dedupe_buffer_bytes));
         }
-        (self.done.first_dirty, self.done.cleaned_to) = (self.dirty.start, cleaned_to);
+        self.result.first_dirty = self.dirty.start;
+        self.result.cleaned_to = cleaned_to;
+
         self.log.remove_snapshots_before(self.dirty.end)?;
+
         let groups = plan::group(
             &self.segments_in(0, cleaned_to),
             self.dirty.end,
             &self.log.config(),
         );
         let legacy_horizon_ms = self.legacy_horizon_ms()?;
-        let mut transactions = TransactionsInPass::default();
+        let mut transactions = TransactionTracker::default();
+
         for group in groups {
-            let cleaned = self.clean_group(&group, &map, legacy_horizon_ms, &mut transactions);
-            if cleaned.is_err() {
-                Output::discard(
-                    self.log,
-                    group.first().map_or(0, |first| first.base_offset()),
-                );
+            let outcome = self.clean_group(&group, &map, legacy_horizon_ms, &mut transactions);
+            if outcome.is_err() {
+                let base_offset = group.first().map_or(0, |first| first.base_offset());
+                Output::discard(self.log, base_offset);
             }
-            self.ignore_removed_segment(cleaned, &group)?;
+            self.abort_if_log_changed(outcome, &group)?;
+
             // A replaced segment keeps its disk space until it is dropped.
             self.segments = Arc::new(self.segments.iter().skip(group.len()).cloned().collect());
         }
-        Ok(self.done)
+
+        Ok(self.result)
     }
 
-    /// Ignores an error if it was caused by the removal of `segments` from the log.
-    fn ignore_removed_segment<T>(
+    /// Turns an error into [`CleanError::Aborted`] if the log has been closed or truncated, or has
+    /// lost one of `segments`. Such an error must not exclude the log from compaction.
+    fn abort_if_log_changed<T>(
         &self,
         outcome: Result<T, CleanError>,
         segments: &[Arc<Segment>],
     ) -> Result<T, CleanError> {
-        outcome.or_else(|error| {
+        if outcome.is_err() {
             self.log.check_unchanged(segments, self.truncations)?;
-            Err(error)
-        })
+        }
+        outcome
     }
 
     /// Returns the segments from the one that contains `from` to the last one that starts before
@@ -146,14 +160,16 @@ impl<'a> LogCompaction<'a> {
             .collect()
     }
 
+    /// Returns the base offset of the segment after `segment`.
     fn end_of(&self, segment: &Segment) -> i64 {
-        let next = self
-            .segments
-            .get(index_of(&self.segments, segment.base_offset()) + 1);
-        next.map_or(self.dirty.end, |next| next.base_offset())
+        let index = index_of(&self.segments, segment.base_offset());
+        self.segments
+            .get(index + 1)
+            .map_or(self.dirty.end, |next| next.base_offset())
     }
 
-    fn aborted(&self, offsets: Range<i64>) -> Result<Vec<AbortedTxn>, StorageError> {
+    /// Returns the aborted transactions that overlap `offsets`.
+    fn aborted_txns_in(&self, offsets: Range<i64>) -> Result<Vec<AbortedTxn>, StorageError> {
         let first = index_of(&self.segments, offsets.start);
         aborted_txns(
             &self.segments,
@@ -165,26 +181,32 @@ impl<'a> LogCompaction<'a> {
     }
 
     /// Builds the offset map of the dirty range, or of as much as fits into the buffer.
-    fn map_keys(&mut self) -> Result<OffsetMap, CleanError> {
+    fn build_offset_map(&mut self) -> Result<OffsetMap, CleanError> {
         // The number of keys cannot exceed the number of offsets, so the map of a small topic needs
         // little memory.
-        let span = usize::try_from(self.dirty.end - self.dirty.start).unwrap_or(usize::MAX);
+        let offset_count = usize::try_from(self.dirty.end - self.dirty.start).unwrap_or(usize::MAX);
         let mut map = OffsetMap::new(
             self.memory.dedupe_buffer_bytes,
             self.memory.load_factor,
-            span.min(usize::MAX >> 8),
+            offset_count.min(KEYS_MAX),
         );
-        let mut transactions = TransactionsInPass::default();
-        transactions.expect(self.aborted(self.dirty.clone())?);
+
+        let mut transactions = TransactionTracker::default();
+        transactions.add_aborted(self.aborted_txns_in(self.dirty.clone())?);
+
         for segment in self.segments_in(self.dirty.start, self.dirty.end) {
-            let mapped = self.map_segment(&segment, &mut map, &mut transactions);
-            if !self.ignore_removed_segment(mapped, std::slice::from_ref(&segment))? {
+            let outcome = self.map_segment(&segment, &mut map, &mut transactions);
+            let has_capacity =
+                self.abort_if_log_changed(outcome, std::slice::from_ref(&segment))?;
+            if !has_capacity {
                 break;
             }
+
             // The segment may end with offsets that no longer have a batch. They count as
             // processed, too.
             map.raise_latest_offset(self.end_of(&segment) - 1);
         }
+
         Ok(map)
     }
 
@@ -193,62 +215,62 @@ impl<'a> LogCompaction<'a> {
         &mut self,
         segment: &Segment,
         map: &mut OffsetMap,
-        transactions: &mut TransactionsInPass,
+        transactions: &mut TransactionTracker,
     ) -> Result<bool, CleanError> {
-        let entry = segment
+        // The dirty range may start inside the segment.
+        let floor_entry = segment
             .offset_index()
             .around(self.dirty.start, Blocking::Allowed)?
             .before;
-        let start = entry.map_or(0, |entry| entry.position);
+        let position = floor_entry.map_or(0, |entry| u64::from(entry.position));
+
         let file = segment.open_log()?;
         let chunk_bytes = self.memory.buffer_bytes();
-        let mut walk =
-            BatchIter::batches_by(&file, u64::from(start), segment.size_bytes(), chunk_bytes);
-        while let Some(found) = walk.next_complete() {
-            let (positioned, bytes) = found.map_err(|error| segment.walk_failed(error))?;
-            self.done.bytes_indexed += bytes.len() as u64;
+        let mut batches = BatchIter::batches_by(&file, position, segment.size_bytes(), chunk_bytes);
+
+        while let Some(next) = batches.next_complete() {
+            let (positioned, bytes) = next.map_err(|error| segment.walk_failed(error))?;
+            let batch = &positioned.batch;
+            self.result.bytes_indexed += bytes.len() as u64;
             apply_throttle(self.throttle, bytes.len() as u64)?;
-            let noted = add_keys(
-                &positioned.batch,
-                bytes,
-                self.dirty.start,
-                map,
-                transactions,
-            )
-            .map_err(|error| unreadable(segment, &positioned.batch, &error))?;
-            if !noted {
+
+            let has_capacity = add_keys(batch, bytes, self.dirty.start, map, transactions)
+                .map_err(|error| unreadable(segment, batch, &error))?;
+            if !has_capacity {
                 return Ok(false);
             }
-            if positioned.batch.last_offset() >= self.dirty.start {
-                map.raise_latest_offset(positioned.batch.last_offset());
+            if batch.last_offset() >= self.dirty.start {
+                map.raise_latest_offset(batch.last_offset());
             }
         }
+
         Ok(true)
     }
 
     /// Returns a time limit for tombstones of magic 0 and 1: they may be removed from segments that
     /// were last modified before it.
     fn legacy_horizon_ms(&self) -> Result<i64, CleanError> {
-        let cleaned = self.segments.iter().rev();
-        let last = cleaned
-            .into_iter()
-            .find(|s| s.base_offset() < self.dirty.start);
-        let Some(last) = last else { return Ok(0) };
-        Ok(last
-            .modified_ms()?
-            .saturating_sub(self.log.config().delete_retention_ms))
+        let is_clean = |segment: &&Arc<Segment>| segment.base_offset() < self.dirty.start;
+        let Some(last_clean) = self.segments.iter().rfind(is_clean) else {
+            return Ok(0);
+        };
+
+        let modified_ms = last_clean.modified_ms()?;
+        Ok(modified_ms.saturating_sub(self.log.config().delete_retention_ms))
     }
 
+    /// Compacts consecutive segments into one new segment, which replaces them.
     fn clean_group(
         &mut self,
         group: &[Arc<Segment>],
         map: &OffsetMap,
         legacy_horizon_ms: i64,
-        transactions: &mut TransactionsInPass,
+        transactions: &mut TransactionTracker,
     ) -> Result<(), CleanError> {
-        let (Some(first), Some(last)) = (group.first(), group.last()) else {
+        let Some((first, last)) = group.first().zip(group.last()) else {
             return Ok(());
         };
+
         let base_offset = first.base_offset();
         let mut output = Output::create(
             self.log,
@@ -256,7 +278,9 @@ impl<'a> LogCompaction<'a> {
             self.memory.buffer_bytes(),
             self.now_ms,
         )?;
-        let (last_records, cleaned_to) = (self.log.last_records(), Cell::new(self.done.cleaned_to));
+
+        let last_records = self.log.last_records();
+        let cleaned_to = Cell::new(self.result.cleaned_to);
         let mut filter = Filter {
             map,
             last_records: &last_records,
@@ -269,23 +293,29 @@ impl<'a> LogCompaction<'a> {
             first_dirty: self.dirty.start,
             cleaned_to: &cleaned_to,
         };
+
+        // Combining segments is a change even if no record is removed.
         let mut is_changed = group.len() > 1;
         for segment in group {
             filter.keeps_legacy_tombstones = segment.modified_ms()? > legacy_horizon_ms;
             is_changed |= self.filter_segment(segment, &filter, &mut output, transactions)?;
         }
-        self.done.cleaned_to = cleaned_to.get();
+        self.result.cleaned_to = cleaned_to.get();
+
         if !is_changed {
-            self.done.bytes_written += output.bytes_written();
+            self.result.bytes_written += output.bytes_written();
             // No record was removed, so keep the original segment.
             drop(output);
             return Ok(Output::remove(self.log, base_offset)?);
         }
-        self.done.bytes_written += output.finish(last)?;
+
+        self.result.bytes_written += output.finish(last)?;
         if !filter.retains_expired && self.log.retains_tombstones(self.now_ms) {
-            // A follower has started to copy the old segments.
+            // A follower has started to copy the old segments, and needs the expired tombstones and
+            // markers that the output lacks.
             return Err(CleanError::Aborted);
         }
+
         self.log
             .exchange_segments(group, &[base_offset], self.truncations, self.now_ms)
     }
@@ -296,30 +326,38 @@ impl<'a> LogCompaction<'a> {
         segment: &Segment,
         filter: &Filter<'_>,
         output: &mut Output,
-        transactions: &mut TransactionsInPass,
+        transactions: &mut TransactionTracker,
     ) -> Result<bool, CleanError> {
-        transactions.expect(self.aborted(segment.base_offset()..self.end_of(segment))?);
+        let offsets = segment.base_offset()..self.end_of(segment);
+        transactions.add_aborted(self.aborted_txns_in(offsets)?);
+
         let file = segment.open_log()?;
         let chunk_bytes = self.memory.buffer_bytes();
-        let mut walk = BatchIter::batches_by(&file, 0, segment.size_bytes(), chunk_bytes);
+        let mut batches = BatchIter::batches_by(&file, 0, segment.size_bytes(), chunk_bytes);
         let mut is_changed = false;
-        let mut index_entries = Vec::new();
-        while let Some(found) = walk.next_complete() {
-            let (positioned, bytes) = found.map_err(|error| segment.walk_failed(error))?;
+        let mut txn_index_entries = Vec::new();
+
+        while let Some(next) = batches.next_complete() {
+            let (positioned, bytes) = next.map_err(|error| segment.walk_failed(error))?;
+            let batch = &positioned.batch;
             let (retention, aborted) = filter
-                .filter_batch(&positioned.batch, bytes, transactions)
-                .map_err(|error| unreadable(segment, &positioned.batch, &error))?;
-            self.done.bytes_read += bytes.len() as u64;
+                .filter_batch(batch, bytes, transactions)
+                .map_err(|error| unreadable(segment, batch, &error))?;
+            let read_bytes = bytes.len() as u64;
+            self.result.bytes_read += read_bytes;
             is_changed |= retention != BatchRetention::Keep;
-            let moved =
-                bytes.len() as u64 + retention.write_to(output, &positioned.batch, bytes)?;
+
+            let written_bytes = retention.write_to(output, batch, bytes)?;
             if let Some(txn) = aborted {
                 output.push_aborted(&txn)?;
-                index_entries.push(txn);
+                txn_index_entries.push(txn);
             }
-            apply_throttle(self.throttle, moved)?;
+
+            apply_throttle(self.throttle, read_bytes + written_bytes)?;
         }
-        Ok(is_changed || segment.txn_index().entries()? != index_entries)
+
+        // The transaction index can lose an entry although all batches remain.
+        Ok(is_changed || segment.txn_index().entries()? != txn_index_entries)
     }
 }
 
@@ -330,7 +368,7 @@ fn add_keys(
     bytes: &[u8],
     from: i64,
     map: &mut OffsetMap,
-    transactions: &mut TransactionsInPass,
+    transactions: &mut TransactionTracker,
 ) -> Result<bool, BatchError> {
     if let AnyBatch::Current(header) = batch {
         if header.is_control() {
@@ -338,10 +376,14 @@ fn add_keys(
             transactions.on_marker(header, kind);
             return Ok(true);
         }
-        if transactions.on_data(header) {
+
+        // An aborted record must not supersede a committed one.
+        let is_aborted = transactions.on_data(header);
+        if is_aborted {
             return Ok(true);
         }
     }
+
     let mut has_capacity = true;
     visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
         if let Some(key) = record.key
@@ -354,6 +396,7 @@ fn add_keys(
     Ok(has_capacity)
 }
 
+/// Reports `bytes` of I/O to the throttle, which may block or cancel the compaction.
 fn apply_throttle(throttle: CleanerThrottle<'_>, bytes: u64) -> Result<(), CleanError> {
     background::yield_if_due();
     if throttle(bytes) {
@@ -363,6 +406,7 @@ fn apply_throttle(throttle: CleanerThrottle<'_>, bytes: u64) -> Result<(), Clean
     }
 }
 
+/// Returns the error for a batch whose records cannot be parsed.
 pub(super) fn unreadable(segment: &Segment, batch: &AnyBatch, error: &BatchError) -> StorageError {
     let what = format!(
         "the batch that ends at offset {}: {error}",

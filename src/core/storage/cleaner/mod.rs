@@ -26,6 +26,7 @@ use crate::config::LogConfig;
 use crate::dirs::LogDirs;
 use crate::error::StorageError;
 use crate::log::{CompactionClaim, Log};
+use log_compaction::LogCompaction;
 
 pub use crate::error::CleanError;
 pub use log_compaction::{Cleaned, CleanerMemory, CleanerThrottle};
@@ -60,35 +61,44 @@ pub fn next_log(dirs: &LogDirs, now_ms: i64) -> Found {
     let mut found = Found::default();
     for log in dirs.compacted_logs() {
         let config = log.config();
-        if !config.cleanup_compact
-            || log.is_closed()
-            || log.is_offline()
-            || !log.cleaning().is_idle()
-        {
+        if !config.cleanup_compact || !is_available(dirs, &log) {
             continue;
         }
-        let awaits_repair = !log.damaged_ranges().is_empty() || log.missing_segment().is_some();
-        if dirs.future_log(log.topic_partition()).is_some() || awaits_repair {
-            continue;
-        }
+
         match Cleanable::of(&log, now_ms) {
             Ok(cleanable) => found.add(Job { log, cleanable }, &config),
-            Err(error) => handle_failure(&log, log.cleaning().claim(), &error.into()),
+            Err(error) => {
+                let claim = log.cleaning().claim();
+                handle_failure(&log, claim, &error.into());
+            }
         }
     }
     found
 }
 
+/// Returns whether the cleaner may start to compact `log` now.
+fn is_available(dirs: &LogDirs, log: &Log) -> bool {
+    if log.is_closed() || log.is_offline() || !log.cleaning().is_idle() {
+        return false;
+    }
+
+    let awaits_repair = !log.damaged_ranges().is_empty() || log.missing_segment().is_some();
+    let is_moving = dirs.future_log(log.topic_partition()).is_some();
+    !awaits_repair && !is_moving
+}
+
 impl Found {
+    /// Includes a log in the maximums, and selects it if it is the dirtiest one that is due.
     fn add(&mut self, job: Job, config: &LogConfig) {
         let ratio = job.cleanable.ratio;
         self.dirtiest_ratio = self.dirtiest_ratio.max(ratio);
         self.overdue_ms = self.overdue_ms.max(job.cleanable.overdue_ms);
-        let is_worse = self
+
+        let is_dirtier = self
             .job
             .as_ref()
             .is_none_or(|best| best.cleanable.ratio < ratio);
-        if is_worse && job.cleanable.is_due(config) {
+        if is_dirtier && job.cleanable.is_due(config) {
             self.job = Some(job);
         }
     }
@@ -109,6 +119,7 @@ impl Job {
         now_ms: i64,
     ) -> Option<Cleaned> {
         let claim = self.log.cleaning().claim()?;
+
         match self.log.clean(&self.cleanable, memory, throttle, now_ms) {
             Ok(cleaned) => {
                 if let Err(error) = dirs.checkpoint_cleaned(&self.log) {
@@ -117,9 +128,15 @@ impl Job {
                 Some(cleaned)
             }
             Err(CleanError::Aborted | CleanError::Storage(StorageError::WrongTxnIndex)) => None,
+            // A damaged log is compacted again after its repair, so it must not be marked as
+            // uncleanable.
             Err(_) if !self.log.damaged_ranges().is_empty() => None,
             Err(error) if self.log.is_closed() => {
-                tracing::debug!(partition = %self.log.topic_partition(), %error, "log closed during compaction");
+                tracing::debug!(
+                    partition = %self.log.topic_partition(),
+                    %error,
+                    "log closed during compaction"
+                );
                 None
             }
             Err(error) => {
@@ -139,8 +156,7 @@ impl Log {
         throttle: CleanerThrottle<'_>,
         now_ms: i64,
     ) -> Result<Cleaned, CleanError> {
-        let compact =
-            || log_compaction::LogCompaction::new(self, cleanable, memory, throttle, now_ms).run();
+        let compact = || LogCompaction::new(self, cleanable, memory, throttle, now_ms).run();
         let cleaned = self.rewrite_before(cleanable.first_uncleanable, compact)?;
         self.set_cleaned_offset(cleaned.cleaned_to, cleanable.truncations)?;
         Ok(cleaned)
@@ -153,6 +169,7 @@ impl Log {
         rewrite: impl FnOnce() -> Result<T, CleanError>,
     ) -> Result<T, CleanError> {
         self.check_segments(0..end)?;
+
         if let Some(range) = self
             .damaged_ranges()
             .iter()
@@ -164,10 +181,12 @@ impl Log {
             );
             return Err(StorageError::corrupt(&self.path(), what).into());
         }
+
         // Flush first. Otherwise, a power failure could lose the new value of a key after
         // compaction has removed the old one. The marker that commits the new value may be in the
         // active segment.
         self.flush()?;
+
         let outcome = rewrite();
         if matches!(&outcome, Err(CleanError::Storage(error)) if error.is_damage()) {
             // Records the damaged range, so that it is reported and not served.
@@ -205,14 +224,22 @@ fn handle_failure(log: &Log, claim: Option<CompactionClaim<'_>>, error: &CleanEr
         // Retention, DeleteRecords or another process has removed a segment. Retention also
         // replaces missing files.
         CleanError::Storage(cause) if cause.is_not_found() => {
-            tracing::warn!(%partition, %error, "log not cleaned this time: a segment file was removed");
+            tracing::warn!(
+                %partition,
+                %error,
+                "log not cleaned this time: a segment file was removed"
+            );
         }
         // The cleaner selects the log again after `log.cleaner.backoff.ms`.
         CleanError::Storage(cause) if cause.is_transient() => {
             tracing::warn!(%partition, %error, "compaction postponed");
         }
         _ => {
-            tracing::error!(%partition, %error, "compaction failed; the log is not compacted until the next start");
+            tracing::error!(
+                %partition,
+                %error,
+                "compaction failed; the log is not compacted until the next start"
+            );
             if let Some(claim) = claim {
                 claim.mark_uncleanable();
             }

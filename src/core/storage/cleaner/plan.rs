@@ -19,6 +19,7 @@ use crate::segment::{OFFSET_SPAN_MAX, Segment, Segments, index_of};
 /// The range of a log to compact.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cleanable {
+    /// Start of the range: the first offset that is not compacted yet.
     pub first_dirty: i64,
     /// End of the range, which is always the base offset of a segment.
     pub first_uncleanable: i64,
@@ -32,51 +33,53 @@ pub struct Cleanable {
 }
 
 impl Cleanable {
+    /// Determines the range of `log` that may be compacted at `now_ms`.
     pub fn of(log: &Log, now_ms: i64) -> Result<Self> {
         let truncations = log.truncations();
         let config = log.config();
         let segments = log.segments();
+
         let first_dirty = first_dirty_offset(log);
         let first_uncleanable =
             first_uncleanable_offset(log, &segments, first_dirty, &config, now_ms)?;
-        let bytes = |wanted: &dyn Fn(&Segment) -> bool| -> u64 {
-            let wanted = segments.iter().filter(|segment| wanted(segment));
-            wanted.map(|segment| segment.size_bytes()).sum()
-        };
-        let floor = floor_base(&segments, first_dirty);
-        let cleaned_bytes = bytes(&|segment| segment.base_offset() < first_dirty);
-        let is_dirty = |segment: &Segment| {
-            segment.base_offset() >= floor && segment.base_offset() < first_uncleanable
-        };
+
+        // A segment that contains the first dirty offset after its base offset counts as both clean
+        // and dirty.
+        let is_clean = |segment: &&Arc<Segment>| segment.base_offset() < first_dirty;
+        let dirty_bases = floor_base(&segments, first_dirty)..first_uncleanable;
+        let is_dirty = |segment: &&Arc<Segment>| dirty_bases.contains(&segment.base_offset());
+
+        let cleaned_bytes = total_size_bytes(segments.iter().filter(is_clean));
         let cleanable_bytes = if first_uncleanable > first_dirty {
-            bytes(&is_dirty)
+            total_size_bytes(segments.iter().filter(is_dirty))
         } else {
             0
         };
-        let total_bytes = cleaned_bytes + cleanable_bytes;
-        let has_limit = config.max_compaction_lag_ms < i64::MAX && cleanable_bytes > 0;
-        let oldest = if has_limit {
-            oldest_first_timestamp(segments.iter().filter(|segment| is_dirty(segment)))?
-        } else {
-            None
+        let ratio = match cleaned_bytes + cleanable_bytes {
+            0 => 0.0,
+            total_bytes => cleanable_bytes as f64 / total_bytes as f64,
         };
-        let overdue_ms = oldest.map_or(0, |oldest| {
-            let age_ms = now_ms.saturating_sub(oldest);
-            age_ms.saturating_sub(config.max_compaction_lag_ms).max(0)
-        });
+
+        let mut overdue_ms = 0;
+        if config.max_compaction_lag_ms < i64::MAX
+            && cleanable_bytes > 0
+            && let Some(oldest_ms) = oldest_first_timestamp(segments.iter().filter(is_dirty))?
+        {
+            let age_ms = now_ms.saturating_sub(oldest_ms);
+            overdue_ms = age_ms.saturating_sub(config.max_compaction_lag_ms).max(0);
+        }
+
         Ok(Self {
             first_dirty,
             first_uncleanable,
-            ratio: match total_bytes {
-                0 => 0.0,
-                total => cleanable_bytes as f64 / total as f64,
-            },
+            ratio,
             cleanable_bytes,
             overdue_ms,
             truncations,
         })
     }
 
+    /// Returns whether the range exceeds `max.compaction.lag.ms` or `min.cleanable.dirty.ratio`.
     pub fn is_due(&self, config: &LogConfig) -> bool {
         self.cleanable_bytes > 0
             && (self.overdue_ms > 0 || self.ratio > config.min_cleanable_dirty_ratio)
@@ -103,21 +106,24 @@ fn first_uncleanable_offset(
     now_ms: i64,
 ) -> Result<i64> {
     let active_base = segments.last().map_or(0, |active| active.base_offset());
-    let mut first = log.last_stable_offset().min(active_base);
+    let mut end = log.last_stable_offset().min(active_base);
+
     if config.min_compaction_lag_ms > 0 {
-        let youngest_ms = now_ms.saturating_sub(config.min_compaction_lag_ms);
-        let floor = floor_base(segments, first_dirty);
-        for segment in segments
+        let cutoff_ms = now_ms.saturating_sub(config.min_compaction_lag_ms);
+        let dirty_base = floor_base(segments, first_dirty);
+        let dirty_segments = segments
             .iter()
-            .filter(|segment| segment.base_offset() >= floor)
-        {
-            if segment.largest_timestamp(Blocking::Allowed)?.timestamp > youngest_ms {
-                first = first.min(segment.base_offset());
+            .filter(|segment| segment.base_offset() >= dirty_base);
+        for segment in dirty_segments {
+            if segment.largest_timestamp(Blocking::Allowed)?.timestamp > cutoff_ms {
+                end = end.min(segment.base_offset());
                 break;
             }
         }
     }
-    Ok(floor_base(segments, first))
+
+    // The cleaner replaces whole segments.
+    Ok(floor_base(segments, end))
 }
 
 /// Returns the base offset of the segment that contains `offset`.
@@ -126,15 +132,23 @@ fn floor_base(segments: &Segments, offset: i64) -> i64 {
     floor.map_or(offset, |segment| segment.base_offset())
 }
 
+fn total_size_bytes<'a>(segments: impl Iterator<Item = &'a Arc<Segment>>) -> u64 {
+    segments.map(|segment| segment.size_bytes()).sum()
+}
+
+/// Returns the lowest timestamp among the first batches of `segments`. Ignores batches without a
+/// timestamp.
 fn oldest_first_timestamp<'a>(
     segments: impl Iterator<Item = &'a Arc<Segment>>,
 ) -> Result<Option<i64>> {
     let mut oldest: Option<i64> = None;
     for segment in segments {
-        let first = segment
-            .first_batch_timestamp()?
-            .filter(|timestamp| *timestamp > 0);
-        oldest = [oldest, first].into_iter().flatten().min();
+        if let Some(timestamp) = segment.first_batch_timestamp()?
+            && timestamp > 0
+            && oldest.is_none_or(|oldest| timestamp < oldest)
+        {
+            oldest = Some(timestamp);
+        }
     }
     Ok(oldest)
 }
@@ -146,31 +160,37 @@ pub(super) fn group(
     config: &LogConfig,
 ) -> Vec<Vec<Arc<Segment>>> {
     let mut groups: Vec<Vec<Arc<Segment>>> = Vec::new();
-    let mut sum = Sizes::default();
+    let mut group_sizes = Sizes::default();
+
     for (index, segment) in segments.iter().enumerate() {
-        let end = segments
+        let segment_end = segments
             .get(index + 1)
             .map_or(end, |next| next.base_offset());
-        let with_it = sum.plus(segment);
+        let extended_sizes = group_sizes.plus(segment);
+
         match groups.last_mut() {
-            Some(group) if with_it.fits(config) && fits_index(group, segment, end) => {
+            Some(group)
+                if extended_sizes.fits(config) && fits_index(group, segment, segment_end) =>
+            {
                 group.push(Arc::clone(segment));
-                sum = with_it;
+                group_sizes = extended_sizes;
             }
             _ => {
                 groups.push(vec![Arc::clone(segment)]);
-                sum = Sizes::default().plus(segment);
+                group_sizes = Sizes::default().plus(segment);
             }
         }
     }
+
     groups
 }
 
 /// Returns whether the index of the combined segment can represent all offsets. Always true for an
 /// empty segment.
 fn fits_index(group: &[Arc<Segment>], segment: &Segment, end: i64) -> bool {
-    let base = group.first().map_or(0, |first| first.base_offset());
-    segment.size_bytes() == 0 || end - 1 - base <= OFFSET_SPAN_MAX
+    let base_offset = group.first().map_or(0, |first| first.base_offset());
+    let last_offset = end - 1;
+    segment.size_bytes() == 0 || last_offset - base_offset <= OFFSET_SPAN_MAX
 }
 
 /// Total sizes of the files in a group of segments.
@@ -190,6 +210,7 @@ impl Sizes {
         }
     }
 
+    /// Returns whether one segment may have these sizes.
     fn fits(self, config: &LogConfig) -> bool {
         let index_bytes = self.offset_index_bytes.max(self.time_index_bytes);
         self.log_bytes <= config.segment_bytes()

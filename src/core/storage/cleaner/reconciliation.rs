@@ -19,10 +19,12 @@ use crate::segment::Segment;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
+/// State of one pass over the log.
 struct Reconciliation<'a, I: Iterator> {
     log: &'a Log,
+    /// The offsets that the leader still has, in ascending order.
     retained: Peekable<I>,
-    /// Last remaining transactional batch of each producer.
+    /// Last offset of the last remaining transactional batch of each producer.
     last_offsets: HashMap<i64, i64>,
     truncations: u64,
     now_ms: i64,
@@ -33,9 +35,12 @@ impl Log {
     /// without records. Blocks.
     pub fn newest_record_ms(&self) -> Result<Option<i64>, StorageError> {
         let segments = self.segments();
-        let last = segments.iter().rfind(|segment| segment.size_bytes() > 0);
-        last.map(|last| Ok(last.newest_ms(Blocking::Allowed)?.min(last.modified_ms()?)))
-            .transpose()
+        let Some(last) = segments.iter().rfind(|segment| segment.size_bytes() > 0) else {
+            return Ok(None);
+        };
+
+        let newest_ms = last.newest_ms(Blocking::Allowed)?;
+        Ok(Some(newest_ms.min(last.modified_ms()?)))
     }
 
     /// Removes all data records whose offsets are not in `retained`, which must ascend and end with
@@ -50,6 +55,7 @@ impl Log {
         if self.is_closed() || claim.is_none() {
             return Err(CleanError::Aborted);
         }
+
         let mut pass = Reconciliation {
             log: self,
             retained: retained.peekable(),
@@ -57,10 +63,13 @@ impl Log {
             truncations: self.truncations(),
             now_ms,
         };
+
+        // The active segment cannot be replaced, so all records must be in completed segments.
         self.roll_now(now_ms)?;
         let end = self.log_end_offset();
         self.rewrite_before(end, || {
             self.remove_snapshots_before(end)?;
+
             // A replaced segment keeps its disk space until it is dropped.
             let segments = self.segments().to_vec();
             for segment in segments
@@ -68,50 +77,65 @@ impl Log {
                 .filter(|segment| segment.base_offset() < end)
             {
                 let outcome = pass.filter_segment(&segment);
+                // An unchanged segment or a failure leaves output files behind.
                 Output::remove(self, segment.base_offset())?;
                 outcome?;
             }
+
             Ok(self.end_empty_transactions(&pass.last_offsets)?)
         })
     }
 }
 
 impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
+    /// Replaces a segment if it has records to remove. The quarantine keeps the old file.
     fn filter_segment(&mut self, segment: &Arc<Segment>) -> Result<(), CleanError> {
         let mut output =
             Output::create(self.log, segment.base_offset(), BUFFER_BYTES, self.now_ms)?;
         let file = segment.open_log()?;
-        let mut walk = BatchIter::batches(&file, 0, segment.size_bytes());
+        let mut batches = BatchIter::batches(&file, 0, segment.size_bytes());
         let mut is_changed = false;
-        while let Some(found) = walk.next_complete() {
-            let (positioned, bytes) = found.map_err(|error| segment.walk_failed(error))?;
-            let failed = |error| unreadable(segment, &positioned.batch, &error);
-            let retention = self.filter_batch(&positioned.batch, bytes, segment.base_offset());
-            let retention = retention.map_err(failed)?;
-            self.retained.peek().ok_or(CleanError::Aborted)?;
+
+        while let Some(next) = batches.next_complete() {
+            let (positioned, bytes) = next.map_err(|error| segment.walk_failed(error))?;
+            let batch = &positioned.batch;
+            let retention = self
+                .filter_batch(batch, bytes, segment.base_offset())
+                .map_err(|error| unreadable(segment, batch, &error))?;
+
+            // If the offsets of the leader have ended early, it is unknown which records it has.
+            if self.retained.peek().is_none() {
+                return Err(CleanError::Aborted);
+            }
+
             is_changed |= retention != BatchRetention::Keep;
-            retention.write_to(&mut output, &positioned.batch, bytes)?;
+            retention.write_to(&mut output, batch, bytes)?;
         }
+
         if !is_changed {
             return Ok(());
         }
+
+        // All markers are retained, so the transaction index does not change.
         for txn in segment.txn_index().entries()? {
             output.push_aborted(&txn)?;
         }
         output.finish(segment)?;
-        let kept = self
+
+        let quarantined = self
             .log
             .quarantine()
             .link(Reason::Reconciliation, [segment.log().path()])?;
         self.log.exchange_kept_segments(
             std::slice::from_ref(segment),
-            &kept,
+            &quarantined,
             &[segment.base_offset()],
             self.truncations,
             self.now_ms,
         )
     }
 
+    /// Removes the records that the leader lacks from a data batch. Control batches are retained.
     fn filter_batch(
         &mut self,
         batch: &AnyBatch,
@@ -121,32 +145,35 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
         if matches!(batch, AnyBatch::Current(header) if header.is_control()) {
             return Ok(BatchRetention::Keep);
         }
+
         let mut records =
             batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)?.collect::<Result<Vec<_>, _>>()?;
-        let count = records.len();
-        records.retain(|record| {
-            while self
-                .retained
-                .next_if(|offset| *offset < record.offset)
-                .is_some()
-            {}
-            self.retained.peek() == Some(&record.offset)
-        });
+        let original_count = records.len();
+        records.retain(|record| self.leader_has(record.offset));
         if records.is_empty() {
             return Ok(BatchRetention::Drop);
         }
+
         if let AnyBatch::Current(header) = batch
             && header.is_transactional()
         {
             self.last_offsets
                 .insert(header.producer_id, header.last_offset());
         }
+
         match batch {
-            _ if records.len() == count => Ok(BatchRetention::Keep),
+            _ if records.len() == original_count => Ok(BatchRetention::Keep),
             AnyBatch::Current(header) => {
                 Ok(BatchRetention::Replace(rewrite(header, &records, None)?))
             }
             AnyBatch::Legacy(header) => convert_legacy(header, records, segment_base),
         }
+    }
+
+    /// Returns whether the leader has a record at `offset`. Consumes the lower offsets, so the
+    /// calls must be in ascending order.
+    fn leader_has(&mut self, offset: i64) -> bool {
+        while self.retained.next_if(|next| *next < offset).is_some() {}
+        self.retained.peek() == Some(&offset)
     }
 }

@@ -11,15 +11,23 @@ use crate::batch::BatchHeader;
 use crate::batch::control::EndTxn;
 use crate::txn_index::AbortedTxn;
 
+/// The transactions at the current position of one pass over the log. The caller registers each
+/// batch in the order of the offsets.
 #[derive(Default)]
-pub(super) struct TransactionsInPass {
+pub(super) struct TransactionTracker {
     /// Aborted transactions that start after the current position, by first offset.
     upcoming: VecDeque<AbortedTxn>,
-    /// The current aborted transaction of each producer. The flag is set once a batch of the
-    /// transaction was found.
-    aborted: HashMap<i64, (AbortedTxn, bool)>,
+    /// The current aborted transaction of each producer.
+    aborted: HashMap<i64, OngoingAbort>,
     /// Producers for which a batch of a committed transaction was found.
     committed: HashSet<i64>,
+}
+
+/// An aborted transaction whose marker the pass has not reached yet.
+struct OngoingAbort {
+    txn: AbortedTxn,
+    /// Whether the pass has found a batch of the transaction.
+    has_batch: bool,
 }
 
 /// Whether a marker is still needed.
@@ -33,9 +41,9 @@ pub(super) enum MarkerUse {
     NotNeeded,
 }
 
-impl TransactionsInPass {
+impl TransactionTracker {
     /// Adds the aborted transactions that overlap the next segment.
-    pub fn expect(&mut self, mut aborted: Vec<AbortedTxn>) {
+    pub fn add_aborted(&mut self, mut aborted: Vec<AbortedTxn>) {
         aborted.retain(|txn| !self.upcoming.contains(txn));
         self.upcoming.extend(aborted);
         self.upcoming
@@ -49,9 +57,10 @@ impl TransactionsInPass {
         if !header.is_transactional() {
             return false;
         }
+
         match self.aborted.get_mut(&header.producer_id) {
-            Some((_, is_met)) => {
-                *is_met = true;
+            Some(abort) => {
+                abort.has_batch = true;
                 true
             }
             None => {
@@ -65,23 +74,36 @@ impl TransactionsInPass {
     /// earlier pass.
     pub fn on_marker(&mut self, header: &BatchHeader, kind: Option<EndTxn>) -> MarkerUse {
         self.begin_up_to(header.last_offset());
+
         match kind {
             Some(EndTxn::Abort) => match self.aborted.remove(&header.producer_id) {
-                Some((txn, true)) => MarkerUse::NeededWithIndex(txn),
+                Some(abort) if abort.has_batch => MarkerUse::NeededWithIndex(abort.txn),
                 _ => MarkerUse::NotNeeded,
             },
-            Some(EndTxn::Commit) if self.committed.remove(&header.producer_id) => MarkerUse::Needed,
-            Some(EndTxn::Commit) | None => MarkerUse::NotNeeded,
+            Some(EndTxn::Commit) => {
+                let has_batch = self.committed.remove(&header.producer_id);
+                if has_batch {
+                    MarkerUse::Needed
+                } else {
+                    MarkerUse::NotNeeded
+                }
+            }
+            None => MarkerUse::NotNeeded,
         }
     }
 
+    /// Makes the aborted transactions current that start at or before `offset`.
     fn begin_up_to(&mut self, offset: i64) {
-        while let Some(txn) = self.upcoming.front()
+        while let Some(&txn) = self.upcoming.front()
             && txn.first_offset <= offset
         {
-            let txn = *txn;
             self.upcoming.pop_front();
-            self.aborted.entry(txn.producer_id).or_insert((txn, false));
+            // A transaction that spans segments is added once for each. It must keep its state.
+            let abort = OngoingAbort {
+                txn,
+                has_batch: false,
+            };
+            self.aborted.entry(txn.producer_id).or_insert(abort);
         }
     }
 }

@@ -20,6 +20,7 @@ pub(super) type Promoting = Mutex<HashMap<TopicPartition, Arc<Log>>>;
 /// A checkpoint file of a log directory.
 pub(super) struct CheckpointFile {
     name: &'static str,
+    /// Returns the value that this file stores for a log, or `None` if the log needs no entry.
     offset_of: fn(&Log) -> Option<i64>,
     /// The highest entries that the file can contain after a power failure.
     entries: Offsets,
@@ -28,6 +29,7 @@ pub(super) struct CheckpointFile {
 }
 
 impl CheckpointFile {
+    /// Returns the checkpoint files of a log directory, without entries.
     pub(super) fn all() -> [Self; 4] {
         [
             Self::new(RECOVERY_POINT, |log| Some(log.recovery_checkpoint())),
@@ -65,6 +67,7 @@ impl CheckpointFile {
 
     /// Returns whether the entry for `log` is above its current offset.
     pub(super) fn is_too_high(&self, log: &Log) -> bool {
+        // `None` is less than any offset, so an entry is also too high if the log needs none.
         self.entries.get(log.topic_partition()).copied() > (self.offset_of)(log)
     }
 
@@ -80,27 +83,32 @@ impl CheckpointFile {
         // cannot miss it.
         let promoting: Vec<_> = promoting.lock().values().cloned().collect();
         let logs = logs.read();
-        let own = logs
+        let current = logs
             .values()
             .chain(&promoting)
-            .filter(|log| log.dir_id() == dir_id);
-        let current = own.filter_map(|log| Some((log.topic_partition(), (self.offset_of)(log)?)));
-        if self.is_written
-            && current
-                .clone()
-                .eq(self.entries.iter().map(|(name, offset)| (name, *offset)))
-        {
+            .filter(|log| log.dir_id() == dir_id)
+            .filter_map(|log| Some((log.topic_partition(), (self.offset_of)(log)?)));
+
+        let previous = self
+            .entries
+            .iter()
+            .map(|(partition, offset)| (partition, *offset));
+        if self.is_written && current.clone().eq(previous) {
             return Ok(());
         }
+
         let offsets: Offsets = current
-            .map(|(name, offset)| (name.clone(), offset))
+            .map(|(partition, offset)| (partition.clone(), offset))
             .collect();
+        // Release the list of logs before waiting for the disk.
         drop(logs);
+
         let written = checkpoints::write_offsets(disk, &disk.root().join(self.name), &offsets);
         self.is_written = written.is_ok();
         match &written {
             Ok(()) => self.entries = offsets,
-            // The file now has either its old or its new content.
+            // The file now has either its old or its new content, so remember the higher of each
+            // entry.
             Err(error) if error.is_transient() => {
                 for (partition, offset) in offsets {
                     let entry = self.entries.entry(partition).or_insert(offset);
@@ -116,13 +124,16 @@ impl CheckpointFile {
 }
 
 /// Returns the log start offset if it can differ from the base offset of the first segment.
+/// Otherwise, the next start derives it from that segment.
 fn checkpointed_log_start(log: &Log) -> Option<i64> {
     let log_start = log.log_start_offset();
-    let first_base = || {
+    let first_base_offset = || {
         log.segments()
             .first()
             .map_or(0, |first| first.base_offset())
     };
-    ((log_start > 0 && log_start > first_base()) || log.config().remote.is_some())
-        .then_some(log_start)
+
+    let is_above_first_base = log_start > 0 && log_start > first_base_offset();
+    let needs_entry = is_above_first_base || log.config().remote.is_some();
+    needs_entry.then_some(log_start)
 }

@@ -36,9 +36,12 @@ impl LogDir {
         if self.is_offline() {
             return Ok(());
         }
+
         let mut files = self.checkpoints.lock();
-        let mut selected = files.iter_mut().filter(|file| is_selected(file));
-        selected.try_for_each(|file| file.write(self.disk(), self.id(), &self.promoting, logs))
+        for file in files.iter_mut().filter(|file| is_selected(file)) {
+            file.write(self.disk(), self.id(), &self.promoting, logs)?;
+        }
+        Ok(())
     }
 }
 
@@ -52,12 +55,13 @@ impl LogDirs {
         let weak_log = Arc::downgrade(log);
 
         log.register_checkpoints(move || {
-            let (Some(dir), Some(logs), Some(log)) =
-                (weak_dir.upgrade(), weak_logs.upgrade(), weak_log.upgrade())
-            else {
-                return Ok(());
-            };
-            dir.write_checkpoints(&logs, |file| file.is_too_high(&log))
+            if let Some(dir) = weak_dir.upgrade()
+                && let Some(logs) = weak_logs.upgrade()
+                && let Some(log) = weak_log.upgrade()
+            {
+                dir.write_checkpoints(&logs, |file| file.is_too_high(&log))?;
+            }
+            Ok(())
         });
     }
 
@@ -75,15 +79,17 @@ impl LogDirs {
         is_time_up: impl Fn() -> bool,
     ) -> Result<()> {
         let has_changed = dir.disk().log_changes.take_new_high_watermarks();
-        let epochs = if has_changed && !dir.is_offline() {
+        let epochs_result = if has_changed && !dir.is_offline() {
             self.write_committed_epochs(dir, is_time_up)
         } else {
             Ok(())
         };
+
+        // The high watermarks are written even if the epochs have failed.
         dir.write_checkpoints(&self.logs, |file| {
             file.name() == HIGH_WATERMARK && (has_changed || !file.is_written())
-        })
-        .and(epochs)
+        })?;
+        epochs_result
     }
 
     /// Writes the outdated `leader-epoch-checkpoint` files of a directory. See
@@ -93,17 +99,20 @@ impl LogDirs {
             .logs()
             .into_iter()
             .filter(|log| log.dir_id() == dir.id() && log.has_unwritten_committed_epoch());
+
         let mut result = Ok(());
         for log in outdated {
             // The next checkpoint continues after a failure or at the time limit, even if the logs
             // are idle.
             dir.disk().log_changes.set_new_high_watermarks();
+
             match log.write_committed_epochs() {
                 // The log was deleted or moved in the meantime.
                 Err(error) if error.is_not_found() => {}
                 Err(error) if error.is_disk_full() => return Err(error),
                 written => result = result.and(written),
             }
+
             if is_time_up() {
                 break;
             }

@@ -14,6 +14,8 @@ use crate::error::Result;
 use crate::reads::read_if_exists;
 
 pub const FILE_NAME: &str = ".kafka_cleanshutdown";
+/// The broker epoch of a file that has no valid one.
+pub(super) const UNKNOWN_BROKER_EPOCH: i64 = -1;
 
 /// Returns whether the directory was closed cleanly, and no broker has opened it since.
 pub fn was_closed_cleanly(dir: &Path) -> bool {
@@ -22,8 +24,11 @@ pub fn was_closed_cleanly(dir: &Path) -> bool {
 
 /// Returns the broker epoch, which is −1 if it is unknown, or `None` if there is no file.
 pub(super) fn read(dir: &Path) -> Result<Option<i64>> {
-    let bytes = read_if_exists(&dir.join(FILE_NAME))?;
-    Ok(bytes.map(|bytes| parse(&String::from_utf8_lossy(&bytes)).unwrap_or(-1)))
+    let Some(bytes) = read_if_exists(&dir.join(FILE_NAME))? else {
+        return Ok(None);
+    };
+    let broker_epoch = parse(&String::from_utf8_lossy(&bytes));
+    Ok(Some(broker_epoch.unwrap_or(UNKNOWN_BROKER_EPOCH)))
 }
 
 pub(super) fn write(disk: &Disk, broker_epoch: i64) -> Result<()> {
@@ -31,11 +36,13 @@ pub(super) fn write(disk: &Disk, broker_epoch: i64) -> Result<()> {
     disk.replace(&disk.root().join(FILE_NAME), text.as_bytes())
 }
 
+/// Removes the file durably, so that a power failure cannot restore it after the logs have changed.
 pub(super) fn remove(disk: &Disk) -> Result<()> {
     disk.remove(&disk.root().join(FILE_NAME))?;
     disk.sync_dir(disk.root())
 }
 
+/// Extracts the broker epoch from the JSON text.
 fn parse(text: &str) -> Option<i64> {
     let (_, rest) = text.split_once("\"brokerEpoch\"")?;
     let value = rest.trim_start().strip_prefix(':')?.trim_start();
@@ -60,8 +67,10 @@ mod tests {
     fn an_empty_file_is_a_promise_too() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(read(dir.path()).unwrap(), None);
+
         std::fs::write(dir.path().join(FILE_NAME), "").unwrap();
         assert_eq!(read(dir.path()).unwrap(), Some(-1));
+
         write(&Disk::new(dir.path()), 7).unwrap();
         assert_eq!(read(dir.path()).unwrap(), Some(7));
     }

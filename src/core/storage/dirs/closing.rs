@@ -17,23 +17,32 @@ impl LogDirs {
         let mut first_error = None;
         for dir in &self.dirs {
             if let Err(error) = self.close_dir(dir, broker_epoch) {
-                tracing::error!(log_dir = %dir.path().display(), %error, "unclean shutdown of log directory");
+                tracing::error!(
+                    log_dir = %dir.path().display(),
+                    %error,
+                    "unclean shutdown of log directory"
+                );
                 first_error.get_or_insert(error);
             }
             dir.unlock();
         }
+
         first_error.map_or(Ok(()), Err)
     }
 
     /// Releases the locks without writing anything, for a node that has not loaded its logs.
     pub fn leave(&self) {
-        self.dirs.iter().for_each(|dir| dir.unlock());
+        for dir in &self.dirs {
+            dir.unlock();
+        }
     }
 
     fn close_dir(&self, dir: &LogDir, broker_epoch: i64) -> Result<()> {
         dir.disk().check()?;
         self.close_logs(dir)?;
         self.checkpoint(dir)?;
+
+        // A directory that was not loaded completely may still have logs that need recovery.
         if dir.is_loaded() {
             self.write_segment_hashes(dir);
             clean_shutdown::write(dir.disk(), broker_epoch)?;
@@ -41,42 +50,52 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Without this file, or with an outdated one, the next start only takes longer.
+    /// Writes the hash of each log's segment list. A failure is only logged: without this file, or
+    /// with an outdated one, the next start only takes longer.
     fn write_segment_hashes(&self, dir: &LogDir) {
-        let logs = self
-            .logs()
+        let hashes: Offsets = self
+            .logs_in(dir)
             .into_iter()
-            .filter(|log| log.dir_id() == dir.id());
-        let hashes: Offsets = logs
             .filter_map(|log| Some((log.topic_partition().clone(), log.segments_hash()?)))
             .collect();
         let path = dir.path().join(checkpoints::SEGMENT_HASHES);
-        if (!hashes.is_empty() || path.exists())
-            && let Err(error) = checkpoints::write_offsets(dir.disk(), &path, &hashes)
-        {
+        if hashes.is_empty() && !path.exists() {
+            return;
+        }
+
+        if let Err(error) = checkpoints::write_offsets(dir.disk(), &path, &hashes) {
             tracing::warn!(%error, "failed to write the hashes of the segment lists");
         }
     }
 
+    /// Completes, syncs and closes the files of all logs in `dir`.
     fn close_logs(&self, dir: &LogDir) -> Result<()> {
-        let mut logs = self.logs();
-        logs.retain(|log| log.dir_id() == dir.id());
-        let waiting = Mutex::new(Vec::new());
+        let logs = self.logs_in(dir);
+
+        let unsynced = Mutex::new(Vec::new());
         in_parallel(&logs, CLOSE_THREADS, |log| {
-            if log.seal()? {
-                waiting.lock().push(log.clone());
+            let needs_sync = log.seal()?;
+            if needs_sync {
+                unsynced.lock().push(log.clone());
             }
             Ok(())
         })?;
-        let waiting = waiting.into_inner();
-        if waiting.len() < SYNC_ALL_FROM {
-            in_parallel(&waiting, CLOSE_THREADS, |log| log.sync_sealed())?;
+
+        // For many logs, one sync of the file system is cheaper than a sync of each file.
+        let unsynced = unsynced.into_inner();
+        if unsynced.len() < SYNC_ALL_FROM {
+            in_parallel(&unsynced, CLOSE_THREADS, |log| log.sync_sealed())?;
         } else {
-            in_parallel(&waiting, CLOSE_THREADS, |log| log.prepare_sync_of_all())?;
+            in_parallel(&unsynced, CLOSE_THREADS, |log| log.prepare_sync_of_all())?;
             dir.disk().sync_all()?;
-            waiting.iter().for_each(|log| log.mark_all_synced());
+            for log in &unsynced {
+                log.mark_all_synced();
+            }
         }
-        logs.iter().for_each(|log| log.release());
+
+        for log in &logs {
+            log.release();
+        }
         logs.iter().try_for_each(|log| log.mark_damaged_segments())
     }
 }

@@ -3,6 +3,7 @@
 //! directory may be missing or incomplete. It then never contained records and is created again
 //! ([`super::load_all`]). Deferred I/O or the first flush of the log syncs the directory.
 
+use std::fs::DirEntry;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,12 +24,16 @@ use crate::reads::list;
 /// repeats its request.
 const PREFERRED_DIRS_MAX: usize = 100_000;
 
+/// Name of the segment with which a new log starts.
+const FIRST_SEGMENT: &str = "00000000000000000000.log";
+
 impl LogDirs {
     /// Applies `cordoned.log.dirs`: the listed directories receive no new logs. `*` means all
     /// directories.
     pub fn set_cordoned(&self, cordoned: &[String]) {
         let absolute =
             |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
+
         for dir in self.dirs() {
             let path = absolute(dir.path());
             let is_cordoned = cordoned
@@ -59,9 +64,11 @@ impl LogDirs {
         now_ms: i64,
     ) -> Result<Arc<Log>> {
         let preferred = self.preferred_dirs.lock().remove(partition);
+
         loop {
             let dir = self.choose_dir(wanted, preferred)?;
             match self.create_log_in(&dir, partition, topic_id, config.clone(), now_ms) {
+                // The failure has taken the directory offline, so try another one.
                 Err(_) if dir.is_offline() && is_unassigned(wanted) => {}
                 Err(error) if error.is_transient() => {
                     remove_unfinished(&dir, partition);
@@ -72,6 +79,7 @@ impl LogDirs {
         }
     }
 
+    /// Creates the directory and the empty log, and leaves their sync to deferred I/O.
     fn create_log_in(
         &self,
         dir: &LogDir,
@@ -83,10 +91,12 @@ impl LogDirs {
         if platform::IS_PORTABLE {
             self.check_case_collision(dir, partition)?;
         }
+
         self.remove_old_checkpoints(partition, dir)?;
         let path = dir.path().join(partition.to_string());
         dir.disk().create_dir(&path)?;
         partition_metadata::write(dir.disk(), &path, topic_id, Durability::Unsynced)?;
+
         let partition_dir = PartitionDir::new_unsynced(Arc::clone(dir.disk()), path);
         let identity = dir.log_identity(partition, topic_id);
         let log = self.open_log(
@@ -96,6 +106,7 @@ impl LogDirs {
             Checkpointed::NOTHING,
             now_ms,
         )?;
+
         self.register_log(&log);
         self.deferred_io.sync_dir_later(&log);
         Ok(log)
@@ -108,12 +119,13 @@ impl LogDirs {
         if !dir.path().join(&name).exists() {
             return Ok(());
         }
-        let logs = self
-            .logs()
-            .into_iter()
-            .filter(|log| log.dir_id() == dir.id());
-        let mut names = logs.map(|log| log.topic_partition().to_string());
-        match names.find(|other| *other != name && other.eq_ignore_ascii_case(&name)) {
+
+        let colliding_name = self
+            .logs_in(dir)
+            .iter()
+            .map(|log| log.topic_partition().to_string())
+            .find(|other| *other != name && other.eq_ignore_ascii_case(&name));
+        match colliding_name {
             None => Ok(()),
             Some(other) => Err(StorageError::Directory(format!(
                 "{name} would overwrite {other}, because {} ignores case. Use another topic name",
@@ -125,11 +137,13 @@ impl LogDirs {
     /// Opens or creates the metadata log. It is always recovered completely and has no checkpoint
     /// entries.
     pub fn open_metadata_log(&self, config: Arc<LogConfig>, now_ms: i64) -> Result<Arc<Log>> {
-        let dir = self.choose_dir(self.dirs.first().map(|dir| dir.id()), None)?;
+        let first_dir_id = self.dirs.first().map(|dir| dir.id());
+        let dir = self.choose_dir(first_dir_id, None)?;
         let identity = dir.log_identity(
             &TopicPartition::new(ids::METADATA_TOPIC, 0),
             ids::METADATA_TOPIC_ID,
         );
+
         let path = dir.path().join(identity.topic_partition.to_string());
         dir.disk().create_dir(&path)?;
         if partition_metadata::read(&path)?.is_none() {
@@ -138,6 +152,7 @@ impl LogDirs {
             // The previous process may have crashed before this sync.
             dir.disk().sync_dir(dir.path())?;
         }
+
         let partition_dir = PartitionDir::new(Arc::clone(dir.disk()), path);
         self.open_log(
             partition_dir,
@@ -148,45 +163,48 @@ impl LogDirs {
         )
     }
 
+    /// Opens and recovers the log in a partition directory. Does not register it.
     pub(super) fn open_log(
         &self,
         partition_dir: Arc<PartitionDir>,
         identity: LogIdentity,
         config: Arc<LogConfig>,
-        known: Checkpointed,
+        checkpointed: Checkpointed,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
-        UnrecoveredLog::open(partition_dir, identity, config, now_ms)?.recover(
-            known,
-            Arc::clone(&self.deferred_io),
-            now_ms,
-        )
+        let unrecovered = UnrecoveredLog::open(partition_dir, identity, config, now_ms)?;
+        unrecovered.recover(checkpointed, Arc::clone(&self.deferred_io), now_ms)
     }
 
+    /// Selects the directory for a new log, as described at [`Self::create_log`].
     fn choose_dir(&self, wanted: Option<Uuid>, preferred: Option<Uuid>) -> Result<Arc<LogDir>> {
         if let Some(dir) = wanted.and_then(|id| self.dir(id)) {
             dir.disk().check()?;
             return Ok(Arc::clone(dir));
         }
-        let failed = self.dirs.iter().find(|dir| dir.is_offline());
-        if let Some(dir) = failed.filter(|_| !is_unassigned(wanted)) {
+
+        if !is_unassigned(wanted)
+            && let Some(dir) = self.dirs.iter().find(|dir| dir.is_offline())
+        {
             // The log may exist in the offline directory, so do not create an empty one in its
             // place.
             return Err(StorageError::Offline(dir.path().to_path_buf()));
         }
+
+        // The lowest rank wins. A cordoned directory is used if there is no other: the controller
+        // may have assigned the partition before it knew that all directories are cordoned.
+        let rank = |dir: &&Arc<LogDir>| {
+            (
+                dir.is_cordoned(),
+                Some(dir.id()) != preferred,
+                fullness(dir.path()),
+                dir.log_count.load(Ordering::Relaxed),
+            )
+        };
         self.dirs
             .iter()
-            .filter(|dir| !dir.disk().is_offline())
-            // Use a cordoned directory if there is no other: the controller may have assigned the
-            // partition before it knew that all directories are cordoned.
-            .min_by_key(|dir| {
-                (
-                    dir.is_cordoned(),
-                    Some(dir.id()) != preferred,
-                    fullness(dir.path()),
-                    dir.log_count.load(Ordering::Relaxed),
-                )
-            })
+            .filter(|dir| !dir.is_offline())
+            .min_by_key(rank)
             .cloned()
             .ok_or_else(|| StorageError::Directory("no log directory is online".to_owned()))
     }
@@ -195,10 +213,17 @@ impl LogDirs {
 /// Returns 0 if at least 10 % of a file system are free, 1 if at least 1 %, and otherwise 2. With
 /// finer steps, all new logs would go to one directory.
 fn fullness(path: &Path) -> usize {
-    platform::disk_space(path).map_or(0, |space| {
-        let is_below = |part: &u64| space.usable_bytes < space.total_bytes / part;
-        [10, 100].into_iter().filter(is_below).count()
-    })
+    let Ok(space) = platform::disk_space(path) else {
+        return 0;
+    };
+
+    if space.usable_bytes >= space.total_bytes / 10 {
+        0
+    } else if space.usable_bytes >= space.total_bytes / 100 {
+        1
+    } else {
+        2
+    }
 }
 
 /// Removes the directory that a failed creation has left, because the next attempt may choose
@@ -231,16 +256,13 @@ pub(super) fn make_durable_dir(dir: &LogDir, path: &Path, topic_id: Uuid) -> Res
 /// Returns whether a partition directory without a topic id is left over from an interrupted
 /// creation. Such a directory never contained records.
 pub(super) fn is_unfinished(path: &Path) -> Result<bool> {
-    Ok(list(path)?
-        .iter()
-        .all(|entry| match entry.file_name().to_str() {
-            Some(partition_metadata::FILE_NAME | partition_metadata::TEMPORARY_NAME) => true,
-            Some(FIRST_SEGMENT) => entry.metadata().is_ok_and(|file| file.len() == 0),
-            _ => false,
-        }))
+    let is_from_creation = |entry: &DirEntry| match entry.file_name().to_str() {
+        Some(partition_metadata::FILE_NAME | partition_metadata::TEMPORARY_NAME) => true,
+        Some(FIRST_SEGMENT) => entry.metadata().is_ok_and(|file| file.len() == 0),
+        _ => false,
+    };
+    Ok(list(path)?.iter().all(is_from_creation))
 }
-
-const FIRST_SEGMENT: &str = "00000000000000000000.log";
 
 #[cfg(test)]
 mod tests {
@@ -265,6 +287,7 @@ mod tests {
             }
             Ok(())
         });
+
         (Node::with_faults(1, record), move || {
             std::mem::take(&mut *synced.lock())
         })
@@ -284,10 +307,12 @@ mod tests {
         let [failing, other] = [0, 1].map(|n| dirs.dirs()[n].id());
         let create =
             |n, wanted| dirs.create_log(&partition(n), TOPIC_ID, Some(wanted), Arc::default(), 0);
+
         assert_eq!(
             create(0, ids::DIRECTORY_UNASSIGNED).unwrap().dir_id(),
             other
         );
+
         for may_lie_there in [failing, ids::DIRECTORY_LOST] {
             assert!(matches!(
                 create(1, may_lie_there),
@@ -301,13 +326,16 @@ mod tests {
         let node = Node::new(1);
         let dirs = node.start();
         append(&create(&dirs, 0), 1);
-        let (upper, path) = (TopicPartition::new("T", 0), node.paths[0].join("T-0"));
+
+        let upper = TopicPartition::new("T", 0);
+        let path = node.paths[0].join("T-0");
         let check = || dirs.check_case_collision(&dirs.dirs()[0], &upper);
         if !path.exists() {
             check().unwrap();
             // The link imitates a file system that ignores case.
             std::os::unix::fs::symlink("t-0", path).unwrap();
         }
+
         assert!(
             check()
                 .unwrap_err()
@@ -327,6 +355,7 @@ mod tests {
         let node = Node::new(1);
         let dirs = node.start();
         append(&create(&dirs, 0), 1);
+
         std::fs::remove_dir_all(&node.paths[0]).unwrap();
         assert!(
             dirs.checkpoint_high_watermarks(&dirs.dirs()[0], || false)
@@ -340,6 +369,7 @@ mod tests {
         let node = Node::new(2);
         let dirs = node.start();
         let preferred = dirs.dirs()[1].id();
+
         for n in 0..3 {
             dirs.set_preferred_dir(&partition(n), preferred);
             assert_eq!(create(&dirs, n).dir_id(), preferred);
@@ -353,11 +383,14 @@ mod tests {
         let dirs = node.start();
         let [first, second] = [0, 1].map(|n| dirs.dirs()[n].id());
         let first_name = node.paths[0].display().to_string();
+
         dirs.set_cordoned(&[first_name]);
         let made: Vec<Uuid> = (0..4).map(|n| create(&dirs, n).dir_id()).collect();
         assert_eq!(made, [second; 4]);
+
         dirs.set_cordoned(&["*".to_owned()]);
         assert_eq!(create(&dirs, 4).dir_id(), first, "the one with fewer");
+
         dirs.set_cordoned(&[]);
         assert!(dirs.dirs().iter().all(|dir| !dir.is_cordoned()));
     }
@@ -367,8 +400,10 @@ mod tests {
         let (node, synced) = recording_syncs();
         let dirs = node.start();
         synced();
+
         let log = create(&dirs, 0);
         assert!(synced().is_empty(), "a create waits for no sync");
+
         append(&log, 1);
         log.flush().unwrap();
         let names = synced();
@@ -378,12 +413,14 @@ mod tests {
                 "{name} among {names:?}"
             );
         }
+
         dirs.deferred_io().run_syncs(dirs.dirs()[0].disk());
         assert!(synced().is_empty(), "the directory is already synced");
 
         create(&dirs, 1);
         dirs.deferred_io().run_syncs(dirs.dirs()[0].disk());
         assert_eq!(synced(), ["partition.metadata", "t-1", "dir0"]);
+
         (2..100).for_each(|n| drop(create(&dirs, n)));
         dirs.deferred_io().run_syncs(dirs.dirs()[0].disk());
         assert_eq!(synced(), ["all"]);
@@ -395,6 +432,7 @@ mod tests {
         let dirs = node.start();
         let logs = Vec::from_iter((0..40).map(|n| create(&dirs, n)));
         synced();
+
         dirs.delete_logs(&logs, 0).unwrap();
         assert_eq!(synced(), ["dir0"]);
         assert_eq!(
@@ -409,6 +447,7 @@ mod tests {
         let dirs = node.start();
         (0..40).for_each(|n| append(&create(&dirs, n), 1));
         synced();
+
         dirs.close_cleanly(5).unwrap();
         let names = synced();
         assert_eq!(names[0], "all");
@@ -416,6 +455,7 @@ mod tests {
             !names.iter().any(|name| name.starts_with("t-")),
             "{names:?}"
         );
+
         let dirs = node.start();
         assert!(dirs.dirs()[0].was_clean_shutdown());
         for log in dirs.logs() {
@@ -434,6 +474,7 @@ mod tests {
         }
         std::fs::write(torn.join(partition_metadata::FILE_NAME), "").unwrap();
         std::fs::write(with_records.join(FIRST_SEGMENT), "records").unwrap();
+
         let dirs = node.start();
         assert!(dirs.logs().is_empty());
         assert!(!nothing.exists() && !torn.exists());

@@ -1,4 +1,5 @@
-//! A log directory.
+//! One entry of `log.dirs`: its identity, lock and checkpoint files, and how its previous run
+//! ended.
 
 use std::fs::File;
 use std::path::Path;
@@ -9,7 +10,7 @@ use ottla_base::{TopicPartition, Uuid};
 use parking_lot::Mutex;
 
 use super::checkpoint_file::{CheckpointFile, Promoting};
-use super::clean_shutdown;
+use super::clean_shutdown::{self, UNKNOWN_BROKER_EPOCH};
 use super::last_run::LastRun;
 use super::lock::DirLock;
 use super::meta_properties::{ClusterIdentity, MetaProperties, new_directory_id};
@@ -17,19 +18,26 @@ use crate::disk::Disk;
 use crate::error::{Result, StorageError};
 use crate::log::load::LogIdentity;
 
+/// A log directory, which may be offline. [`super::LogDirs`] owns the logs in it.
 pub struct LogDir {
     id: Uuid,
     identity: ClusterIdentity,
     disk: Arc<Disk>,
     /// Whether the process must stop if this directory fails.
     is_needed: bool,
+
     /// Broker epoch in `.kafka_cleanshutdown`, if the file existed at startup.
     clean_shutdown: Option<i64>,
+    /// The content of `.lock` at startup, if it is valid.
     pub(super) last_run: Option<LastRun>,
+
+    /// Whether all logs of the directory have been loaded.
     loaded: AtomicBool,
     /// Whether the directory is cordoned: it receives no new replicas (KIP-1066).
     pub(super) cordoned: AtomicBool,
+    /// `None` if the directory could not be opened, or after it was unlocked.
     lock: Mutex<Option<DirLock>>,
+
     pub(super) checkpoints: Mutex<[CheckpointFile; 4]>,
     /// Complete future logs that are about to replace their originals. They already have checkpoint
     /// entries.
@@ -39,12 +47,15 @@ pub struct LogDir {
 }
 
 impl LogDir {
+    /// Locks the directory and reads its identity. Does not load its logs.
     pub(super) fn open(disk: Arc<Disk>, is_needed: bool) -> Result<Self> {
         disk.create_dir(disk.root())?;
         let lock = DirLock::acquire(&disk)?;
         disk.lock_file.get_or_init(|| Arc::downgrade(lock.file()));
+
         let meta = MetaProperties::read_or_complete(&disk)?;
         let clean_shutdown = clean_shutdown::read(disk.root())?;
+
         Ok(Self {
             clean_shutdown,
             last_run: LastRun::read(lock.file(), disk.root()),
@@ -57,14 +68,16 @@ impl LogDir {
     /// read, it gets a random one.
     pub(super) fn failed(disk: Arc<Disk>, identity: ClusterIdentity, cause: &StorageError) -> Self {
         disk.go_offline(cause);
-        let meta = MetaProperties::read(disk.root()).ok().flatten();
-        let meta = meta.unwrap_or_else(|| MetaProperties {
+
+        let stored = MetaProperties::read(disk.root()).ok().flatten();
+        let meta = stored.unwrap_or_else(|| MetaProperties {
             identity,
             directory_id: new_directory_id(),
         });
         Self::new(meta, disk, false)
     }
 
+    /// Creates the entry without locking or reading the directory.
     pub(super) fn new(meta: MetaProperties, disk: Arc<Disk>, is_needed: bool) -> Self {
         Self {
             id: meta.directory_id,
@@ -131,7 +144,7 @@ impl LogDir {
 
     /// Broker epoch of the last clean shutdown, or −1.
     pub fn broker_epoch(&self) -> i64 {
-        self.clean_shutdown.unwrap_or(-1)
+        self.clean_shutdown.unwrap_or(UNKNOWN_BROKER_EPOCH)
     }
 
     /// Returns the broker epoch of the previous process, if the directory has all its writes: it
@@ -140,11 +153,10 @@ impl LogDir {
         if self.was_clean_shutdown() {
             return Some(self.broker_epoch());
         }
-        let run = self
-            .last_run
-            .as_ref()
-            .filter(|run| run.is_proof() && !self.is_offline());
-        run.map(LastRun::broker_epoch)
+
+        let run = self.last_run.as_ref()?;
+        let has_all_writes = run.is_proof() && !self.is_offline();
+        has_all_writes.then(|| run.broker_epoch())
     }
 
     pub fn is_loaded(&self) -> bool {
@@ -156,9 +168,11 @@ impl LogDir {
     }
 
     pub(super) fn lock_file(&self) -> Option<Arc<File>> {
-        Some(self.lock.lock().as_ref()?.file().clone())
+        let lock = self.lock.lock();
+        lock.as_ref().map(|lock| Arc::clone(lock.file()))
     }
 
+    /// Stops recording this run, and releases the lock.
     pub(super) fn unlock(&self) {
         self.disk.run_recorder.store(None);
         if let Some(lock) = self.lock.lock().take() {

@@ -21,7 +21,7 @@ use crate::names::suffixed_dir_name;
 use crate::partition_dir::PartitionDir;
 
 /// Name of the file that marks a copy as complete. Apache Kafka ignores unknown files.
-const WHOLE: &str = "move-complete";
+const COMPLETE_MARKER: &str = "move-complete";
 
 impl LogDirs {
     pub fn future_logs(&self) -> Vec<Arc<Log>> {
@@ -41,17 +41,17 @@ impl LogDirs {
     pub fn create_future(&self, source: &Log, dir: Uuid, now_ms: i64) -> Result<Arc<Log>> {
         let dir = self.target_dir(dir)?;
         dir.disk().check()?;
+
         let partition = source.topic_partition();
         self.remove_old_checkpoints(partition, dir)?;
         let path = dir
             .path()
             .join(suffixed_dir_name(partition, Uuid::new_v4(), "future"));
         make_durable_dir(dir, &path, source.topic_id())?;
+
         let partition_dir = PartitionDir::new(Arc::clone(dir.disk()), path);
-        let (identity, config) = (
-            dir.log_identity(partition, source.topic_id()),
-            source.config(),
-        );
+        let identity = dir.log_identity(partition, source.topic_id());
+        let config = source.config();
         let future = self.open_log(
             partition_dir,
             identity,
@@ -59,6 +59,7 @@ impl LogDirs {
             Checkpointed::NOTHING,
             now_ms,
         )?;
+
         self.futures
             .write()
             .insert(partition.clone(), Arc::clone(&future));
@@ -74,10 +75,9 @@ impl LogDirs {
     pub fn cancel_future(&self, future: &Arc<Log>, now_ms: i64) -> Result<()> {
         let partition = future.topic_partition();
         self.futures.write().remove(partition);
-        self.target_dir(future.dir_id())?
-            .promoting
-            .lock()
-            .remove(partition);
+        let dir = self.target_dir(future.dir_id())?;
+        dir.promoting.lock().remove(partition);
+
         self.discard(future, now_ms)
     }
 
@@ -86,25 +86,33 @@ impl LogDirs {
     pub fn promote_future(&self, future: &Arc<Log>, current: &Arc<Log>, now_ms: i64) -> Result<()> {
         let partition = future.topic_partition();
         future.flush()?;
+
+        // The checkpoints of the target directory include the copy from here on.
         let dir = self.target_dir(future.dir_id())?;
         dir.promoting
             .lock()
             .insert(partition.clone(), Arc::clone(future));
         self.checkpoint_log_starts(dir)?;
+
         let disk = future.disk();
-        disk.replace(&future.path().join(WHOLE), b"whole\n")?;
+        disk.replace(&future.path().join(COMPLETE_MARKER), b"whole\n")?;
+
+        // Once the old log is renamed, the next start after a crash finishes the replacement.
         self.discard(current, now_ms)?;
-        let to = future.path().with_file_name(partition.to_string());
-        future.partition_dir().rename(&to)?;
-        disk.remove(&to.join(WHOLE))?;
+        let new_path = future.path().with_file_name(partition.to_string());
+        future.partition_dir().rename(&new_path)?;
+        disk.remove(&new_path.join(COMPLETE_MARKER))?;
+
+        // Register the log before it leaves `promoting`, so that no checkpoint misses it.
         self.futures.write().remove(partition);
         self.register_log(future);
         dir.promoting.lock().remove(partition);
         Ok(())
     }
 
-    /// Handles a copy found at startup. A complete copy replaces its log, and its new path is
-    /// returned. An incomplete copy is deleted if the log exists; otherwise it is retained.
+    /// Handles a copy found at startup. If the original log still exists, the copy is deleted and
+    /// the move is recorded as interrupted. Otherwise, a complete copy takes the place of the log,
+    /// and its new path is returned. An incomplete one is left as it is.
     pub(super) fn finish_move(
         &self,
         dir: &LogDir,
@@ -114,7 +122,9 @@ impl LogDirs {
     ) -> Result<Option<PathBuf>> {
         let name = partition.to_string();
         tracing::warn!(path = %path.display(), "found an interrupted move between log directories");
-        if self.dirs.iter().any(|dir| dir.path().join(&name).exists()) {
+
+        let original_exists = self.dirs.iter().any(|dir| dir.path().join(&name).exists());
+        if original_exists {
             self.deferred_io
                 .unlink_later(dir.disk(), vec![path], now_ms, 0);
             self.interrupted_moves
@@ -122,14 +132,16 @@ impl LogDirs {
                 .push((partition.clone(), dir.id()));
             return Ok(None);
         }
-        if !path.join(WHOLE).exists() {
+
+        if !path.join(COMPLETE_MARKER).exists() {
             return Ok(None);
         }
-        let to = dir.path().join(&name);
-        dir.disk().rename(&path, &to)?;
+
+        let new_path = dir.path().join(&name);
+        dir.disk().rename(&path, &new_path)?;
         dir.disk().sync_dir(dir.path())?;
-        dir.disk().remove(&to.join(WHOLE))?;
-        Ok(Some(to))
+        dir.disk().remove(&new_path.join(COMPLETE_MARKER))?;
+        Ok(Some(new_path))
     }
 
     /// Renames the directory of a replaced log to `-delete` and schedules its deletion.
@@ -164,12 +176,14 @@ mod tests {
                 .create_log(&partition, TOPIC_ID, Some(ids[0]), Arc::default(), 0)
                 .unwrap();
             let future = dirs.create_future(&log, ids[1], 0).unwrap();
+
             if is_whole {
-                std::fs::write(future.path().join(WHOLE), b"whole").unwrap();
+                std::fs::write(future.path().join(COMPLETE_MARKER), b"whole").unwrap();
             }
             if is_discarded {
                 dirs.discard(&log, 0).unwrap();
             }
+
             drop((log, future, dirs));
 
             let found = node
@@ -179,7 +193,7 @@ mod tests {
             assert_eq!(found, in_new_dir, "{is_whole} {is_discarded}");
             if in_new_dir == Some(true) {
                 assert!(crate::tests::files(&node.paths[1], "-future").is_empty());
-                assert!(!node.paths[1].join("t-0").join(WHOLE).exists());
+                assert!(!node.paths[1].join("t-0").join(COMPLETE_MARKER).exists());
             }
         }
     }

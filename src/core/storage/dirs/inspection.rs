@@ -23,24 +23,17 @@ pub struct Inspection {
 impl Inspection {
     /// Checks that the directories belong together, and that the metadata log is in `metadata_dir`.
     pub fn open(log_dirs: &[PathBuf], metadata_dir: &Path) -> Result<Self> {
-        let open = |path: &Path| {
-            let (disk, is_needed) = (Arc::new(Disk::new(path)), path == metadata_dir);
-            match MetaProperties::read(path) {
-                Err(StorageError::Io { .. } | StorageError::Corrupt { .. }) if !is_needed => {
-                    Ok(None)
-                }
-                meta => {
-                    meta.map(|meta| meta.map(|meta| Arc::new(LogDir::new(meta, disk, is_needed))))
-                }
-            }
-        };
-        let dirs = log_dirs.iter().filter_map(|path| open(path).transpose());
-        let dirs = dirs.collect::<Result<Vec<_>>>()?;
+        let dirs = log_dirs
+            .iter()
+            .filter_map(|path| read_dir_identity(path, path == metadata_dir).transpose())
+            .collect::<Result<Vec<_>>>()?;
+
         if !dirs.is_empty() {
-            let of_metadata = open(metadata_dir)?;
-            check_identities(&dirs, of_metadata.as_ref().map(|dir| dir.identity()))?;
+            let metadata = read_dir_identity(metadata_dir, true)?;
+            check_identities(&dirs, metadata.as_ref().map(|dir| dir.identity()))?;
         }
         LogDirs::check_location(&dirs, metadata_dir)?;
+
         Ok(Self { dirs })
     }
 
@@ -50,6 +43,7 @@ impl Inspection {
         let mut replicas = HashMap::new();
         for dir in &self.dirs {
             match check_dir(dir, options, &mut replicas) {
+                // At startup, this directory would go offline and the node would continue.
                 Err(error) if dir.can_go_offline_after(&error) => {}
                 checked => checked?,
             }
@@ -58,22 +52,42 @@ impl Inspection {
     }
 }
 
+/// Reads `meta.properties`. Returns `None` if the directory is not formatted, or if it has failed
+/// and is not needed.
+fn read_dir_identity(path: &Path, is_needed: bool) -> Result<Option<Arc<LogDir>>> {
+    let disk = Arc::new(Disk::new(path));
+    match MetaProperties::read(path) {
+        Ok(Some(meta)) => Ok(Some(Arc::new(LogDir::new(meta, disk, is_needed)))),
+        Ok(None) => Ok(None),
+        Err(StorageError::Io { .. } | StorageError::Corrupt { .. }) if !is_needed => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Checks the partition directories in `dir`, and adds them to `replicas`. Fails if another log
+/// directory has one of them too.
 fn check_dir(
     dir: &LogDir,
     options: &LoadOptions<'_>,
     replicas: &mut HashMap<TopicPartition, PathBuf>,
 ) -> Result<()> {
     let recovery_points = read_checkpoint(dir.path(), checkpoints::RECOVERY_POINT)?;
+
     for (path, name) in partition_dirs(dir)? {
         let PartitionDirName::Current(partition) = name else {
             continue;
         };
+
+        if &*partition.topic == ids::METADATA_TOPIC {
+            continue;
+        }
+
         let recovery_point = recovery_points.get(&partition).copied().unwrap_or(0);
-        if &*partition.topic != ids::METADATA_TOPIC
-            && let Identified::Replica(_) | Identified::Damaged(_) =
-                identify(&path, &partition, recovery_point, options)?
-            && let Some(other) = replicas.insert(partition.clone(), path.clone())
-        {
+        if let Identified::Stray(_) = identify(&path, &partition, recovery_point, options)? {
+            continue;
+        }
+
+        if let Some(other) = replicas.insert(partition.clone(), path.clone()) {
             return Err(in_two_directories(&partition, &other, &path));
         }
     }

@@ -2,8 +2,11 @@
 //! lost no record (decision 31).
 //!
 //! ```text
-//! 362 <page cache id, inode and birth time of .lock> <inode and change time of meta.properties>\n    362 is the broker epoch
-//! topic id (16 bytes), partition (4), log end offset (8)                                            for each log
+//! one line of text:   <broker epoch> <origin> <version of meta.properties>
+//! for each log:       topic id (16 bytes) | partition (4) | log end offset (8)
+//!
+//! origin:             page cache id, and inode and birth time of .lock
+//! version:            inode and change time
 //! ```
 //! The file is never synced, because it is valid only in the page cache to which it was written.
 //! The end offsets reveal a log that another program has replaced or shortened. Apache Kafka
@@ -21,7 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use ottla_base::platform;
+use ottla_base::{Uuid, platform};
 
 use super::meta_properties;
 use crate::disk::RunRecorder;
@@ -42,33 +45,38 @@ pub(super) struct LastRun {
 impl LastRun {
     /// Returns `None` unless the content was written to this file, in the same page cache.
     pub fn read(lock: &File, dir: &Path) -> Option<Self> {
-        let file = lock.metadata().ok().filter(|file| file.len() > 0)?;
+        let metadata = lock.metadata().ok()?;
+        if metadata.len() == 0 {
+            return None;
+        }
 
         // Closing another descriptor of the file would release the lock.
         let mut bytes = Vec::new();
         Read::read_to_end(&mut &*lock, &mut bytes).ok()?;
+
         let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
-        let (broker_epoch, rest) = str::from_utf8(parts.next()?).ok()?.split_once(' ')?;
+        let first_line = str::from_utf8(parts.next()?).ok()?;
+        let (broker_epoch, rest) = first_line.split_once(' ')?;
         let (written_origin, written_version) = rest.rsplit_once(' ')?;
         if written_origin != origin(lock)? {
             return None;
         }
 
-        // A restore sets the modification time to that of the original.
-        let is_proof = (file.ctime(), file.ctime_nsec()) == (file.mtime(), file.mtime_nsec())
-            && written_version == properties_version(dir)?;
+        // A restore sets the modification time to that of the original, so it differs from the
+        // change time.
+        let changed_at = (metadata.ctime(), metadata.ctime_nsec());
+        let modified_at = (metadata.mtime(), metadata.mtime_nsec());
+        let is_proof = changed_at == modified_at && written_version == properties_version(dir)?;
+
         // Without a birth time, a new file can have the same origin, because inode numbers are
         // reused.
-        if !is_proof && file.created().is_err() {
+        if !is_proof && metadata.created().is_err() {
             return None;
         }
 
         // A log that has returned to the directory has several entries, of which the last one is
         // current.
-        let entries = parts.next()?.chunks(ENTRY_BYTES).map(|entry| {
-            let (key, offset) = entry.split_first_chunk()?;
-            Some((*key, i64::from_be_bytes(offset.try_into().ok()?)))
-        });
+        let entries = parts.next()?.chunks(ENTRY_BYTES).map(decode_entry);
         Some(Self {
             broker_epoch: broker_epoch.parse().ok()?,
             end_offsets: entries.collect::<Option<_>>()?,
@@ -102,10 +110,11 @@ pub(super) fn start_recorder(
         origin(&lock)?,
         properties_version(dir)?
     );
+
     let mut bytes = header.into_bytes();
     for log in logs {
         log.run_entry().set_position(bytes.len() as u64);
-        bytes.extend(entry(log));
+        bytes.extend(encode_entry(log));
     }
 
     RunRecorder::start(lock, &bytes)
@@ -116,7 +125,7 @@ impl Log {
     pub fn record_end(&self) {
         let recorder = self.disk().run_recorder.load();
         if let Some(recorder) = &*recorder {
-            recorder.write(self.run_entry(), || entry(self));
+            recorder.write(self.run_entry(), || encode_entry(self));
         }
     }
 }
@@ -124,37 +133,46 @@ impl Log {
 /// Identifies the page cache and the lock file. No program can give a copy the same birth time.
 fn origin(lock: &File) -> Option<String> {
     let page_cache = platform::page_cache_id(lock)?;
-    let file = lock.metadata().ok()?;
-    let birth = file
+    let metadata = lock.metadata().ok()?;
+
+    let birth = metadata
         .created()
         .ok()
         .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     let birth_ns = birth.unwrap_or_default().as_nanos();
-    Some(format!("{page_cache}/{}/{birth_ns}", file.ino()))
+    Some(format!("{page_cache}/{}/{birth_ns}", metadata.ino()))
 }
 
-/// A copy gives `meta.properties` a new change time, even if it keeps the inode.
+/// Identifies the current `meta.properties`. A restore gives the file a new change time, even if it
+/// keeps the inode.
 fn properties_version(dir: &Path) -> Option<String> {
-    let file = dir.join(meta_properties::FILE_NAME).metadata().ok()?;
+    let metadata = dir.join(meta_properties::FILE_NAME).metadata().ok()?;
     Some(format!(
         "{}/{}.{}",
-        file.ino(),
-        file.ctime(),
-        file.ctime_nsec()
+        metadata.ino(),
+        metadata.ctime(),
+        metadata.ctime_nsec()
     ))
 }
 
 fn key(log: &Log) -> Key {
     let mut key = Key::default();
-    key[..16].copy_from_slice(log.topic_id().as_bytes());
-    key[16..].copy_from_slice(&log.topic_partition().partition.to_be_bytes());
+    let (topic_id, partition) = key.split_at_mut(size_of::<Uuid>());
+    topic_id.copy_from_slice(log.topic_id().as_bytes());
+    partition.copy_from_slice(&log.topic_partition().partition.to_be_bytes());
     key
 }
 
-fn entry(log: &Log) -> [u8; ENTRY_BYTES] {
+fn encode_entry(log: &Log) -> [u8; ENTRY_BYTES] {
     let mut entry = [0; ENTRY_BYTES];
-    let (name, offset) = entry.split_at_mut(size_of::<Key>());
-    name.copy_from_slice(&key(log));
-    offset.copy_from_slice(&log.log_end_offset().to_be_bytes());
+    let (key_bytes, offset_bytes) = entry.split_at_mut(size_of::<Key>());
+    key_bytes.copy_from_slice(&key(log));
+    offset_bytes.copy_from_slice(&log.log_end_offset().to_be_bytes());
     entry
+}
+
+/// Returns the key and the log end offset, or `None` if the entry is incomplete.
+fn decode_entry(entry: &[u8]) -> Option<(Key, i64)> {
+    let (key, offset_bytes) = entry.split_first_chunk()?;
+    Some((*key, i64::from_be_bytes(offset_bytes.try_into().ok()?)))
 }

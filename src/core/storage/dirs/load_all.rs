@@ -1,7 +1,12 @@
 //! Loads all logs at startup, with several threads per directory
 //! (`num.recovery.threads.per.data.dir`).
+//!
+//! Each partition directory is first compared with the cluster metadata ([`identify`]). A replica
+//! of this node is then recovered from its checkpoint entries, and any other directory is renamed
+//! as stray.
 
 use std::collections::BTreeMap;
+use std::fs::DirEntry;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -43,7 +48,7 @@ pub struct Assignment {
 }
 
 /// Content of the checkpoint files of a log directory.
-struct Known {
+struct DirCheckpoints {
     clean_shutdown: bool,
     recovery_points: Offsets,
     log_starts: Offsets,
@@ -53,7 +58,8 @@ struct Known {
 }
 
 impl LogDirs {
-    /// Removes the clean-shutdown files and loads the logs of all directories.
+    /// Removes the clean-shutdown files and loads the logs of all directories. A directory with a
+    /// disk error goes offline. This is an error only if it is needed, or if no directory is left.
     pub fn load_all(&self, options: &LoadOptions<'_>) -> Result<()> {
         let failure = Mutex::new(None);
         let load = |dir: &Arc<LogDir>| match self.load_dir(dir, options) {
@@ -65,6 +71,7 @@ impl LogDirs {
             loaded => loaded,
         };
         in_parallel(&self.dirs, self.dirs.len(), load)?;
+
         match failure.into_inner() {
             Some(error) if self.dirs.iter().all(|dir| dir.is_offline()) => Err(error),
             _ => Ok(()),
@@ -75,21 +82,28 @@ impl LogDirs {
         if dir.is_offline() {
             return Ok(());
         }
-        let work = self.classify_dirs(dir, options)?;
-        let known = Known::read(dir)?;
-        if !known.clean_shutdown && !work.is_empty() {
-            let (dir, partitions) = (dir.path().display(), work.len());
-            tracing::info!(%dir, partitions, "recovering logs after an unclean shutdown");
+
+        let partitions = self.classify_dirs(dir, options)?;
+        let stored = DirCheckpoints::read(dir)?;
+        if !stored.clean_shutdown && !partitions.is_empty() {
+            tracing::info!(
+                dir = %dir.path().display(),
+                partitions = partitions.len(),
+                "recovering logs after an unclean shutdown"
+            );
         }
+
+        // The logs may change from here on, so a crash must not look like a clean shutdown.
         clean_shutdown::remove(dir.disk())?;
         dir.disk().list_quarantine();
-        in_parallel(&work, options.threads_per_dir, |(partition, path)| {
-            self.load_one(dir, partition, path, known.of(partition), options)
+        in_parallel(&partitions, options.threads_per_dir, |(partition, path)| {
+            self.load_partition(dir, partition, path, stored.of(partition), options)
         })?;
-        dir.set_checkpoint_entries(checkpoints::RECOVERY_POINT, known.recovery_points);
-        dir.set_checkpoint_entries(checkpoints::LOG_START, known.log_starts);
-        dir.set_checkpoint_entries(checkpoints::HIGH_WATERMARK, known.high_watermarks);
-        dir.set_checkpoint_entries(checkpoints::CLEANER, known.cleaned_to);
+
+        dir.set_checkpoint_entries(checkpoints::RECOVERY_POINT, stored.recovery_points);
+        dir.set_checkpoint_entries(checkpoints::LOG_START, stored.log_starts);
+        dir.set_checkpoint_entries(checkpoints::HIGH_WATERMARK, stored.high_watermarks);
+        dir.set_checkpoint_entries(checkpoints::CLEANER, stored.cleaned_to);
         dir.set_loaded();
         Ok(())
     }
@@ -104,15 +118,16 @@ impl LogDirs {
         let mut current = BTreeMap::new();
         for (path, name) in partition_dirs(dir)? {
             match name {
+                // `open_metadata_log` opens the metadata log.
                 PartitionDirName::Current(partition)
                     if &*partition.topic == ids::METADATA_TOPIC => {}
                 PartitionDirName::Current(partition) => {
                     current.insert(partition, path);
                 }
                 PartitionDirName::Deleted(_) => {
-                    let (now_ms, delay_ms) = (options.now_ms, options.file_delete_delay_ms);
+                    let delay_ms = options.file_delete_delay_ms;
                     self.deferred_io
-                        .unlink_later(dir.disk(), vec![path], now_ms, delay_ms);
+                        .unlink_later(dir.disk(), vec![path], options.now_ms, delay_ms);
                 }
                 PartitionDirName::Stray(_) => {
                     tracing::warn!(path = %path.display(), "ignored stray partition");
@@ -128,55 +143,82 @@ impl LogDirs {
         Ok(current.into_iter().collect())
     }
 
-    fn load_one(
+    /// Recovers and registers the log in the partition directory `path`, unless it is stray.
+    fn load_partition(
         &self,
         dir: &LogDir,
         partition: &TopicPartition,
         path: &Path,
-        known: Checkpointed,
+        checkpointed: Checkpointed,
         options: &LoadOptions<'_>,
     ) -> Result<()> {
-        let topic_id = match identify(path, partition, known.recovery_point, options)? {
+        let topic_id = match identify(path, partition, checkpointed.recovery_point, options)? {
             Identified::Replica(topic_id) => topic_id,
             Identified::Damaged(topic_id) => {
-                tracing::warn!(path = %path.display(), "restoring the topic id in a damaged partition.metadata");
+                tracing::warn!(
+                    path = %path.display(),
+                    "restoring the topic id in a damaged partition.metadata"
+                );
                 partition_metadata::write(dir.disk(), path, topic_id, Durability::Synced)?;
                 topic_id
             }
             Identified::Stray(topic_id) => return rename_stray(dir, partition, path, topic_id),
         };
-        let identity = dir.log_identity(partition, topic_id);
+
         // The process may have crashed before it synced a new directory. A power failure could then
         // still lose it.
-        let may_be_new = !known.clean_shutdown && known.recovery_point == 0;
-        let open = if may_be_new {
-            PartitionDir::new_unsynced
+        let may_be_new = !checkpointed.clean_shutdown && checkpointed.recovery_point == 0;
+        let disk = Arc::clone(dir.disk());
+        let partition_dir = if may_be_new {
+            PartitionDir::new_unsynced(disk, path)
         } else {
-            PartitionDir::new
+            PartitionDir::new(disk, path)
         };
-        let partition_dir = open(Arc::clone(dir.disk()), path);
+
+        let identity = dir.log_identity(partition, topic_id);
         let config = (options.config_of)(partition);
-        let log = self.open_log(partition_dir, identity, config, known, options.now_ms)?;
+        let log = self.open_log(
+            partition_dir,
+            identity,
+            config,
+            checkpointed,
+            options.now_ms,
+        )?;
         if let Some(other) = self.register_log(&log) {
             return Err(in_two_directories(partition, &other.path(), path));
         }
+
         if may_be_new {
             self.deferred_io.sync_dir_later(&log);
         }
-        // The process has crashed after a truncation, or a power failure has removed records.
-        let highest = known.recovery_point.max(known.high_watermark);
-        if highest.max(known.cleaned_to.unwrap_or(0)) > log.log_end_offset() {
+
+        // A checkpoint entry is above the log end if the process has crashed after a truncation, or
+        // a power failure has removed records.
+        let highest_entry = checkpointed
+            .recovery_point
+            .max(checkpointed.high_watermark)
+            .max(checkpointed.cleaned_to.unwrap_or(0));
+        if highest_entry > log.log_end_offset() {
             log.invalidate_checkpoints();
         }
 
-        let is_only_replica =
-            || (options.assignment)(partition, Some(topic_id)).is_some_and(|it| it.is_only_replica);
-        if !known.clean_shutdown
+        // Without another replica, no repair can restore the records that a power failure has
+        // damaged.
+        let is_only_replica = || {
+            let assignment = (options.assignment)(partition, Some(topic_id));
+            assignment.is_some_and(|assignment| assignment.is_only_replica)
+        };
+        if !checkpointed.clean_shutdown
             && is_only_replica()
-            && let Err(error) = log.drop_unsynced_damage(known.high_watermark, options.now_ms)
+            && let Err(error) =
+                log.drop_unsynced_damage(checkpointed.high_watermark, options.now_ms)
         {
             // On a full disk, the intact records are still served.
-            tracing::error!(%partition, %error, "failed to drop damaged records after an unclean shutdown");
+            tracing::error!(
+                %partition,
+                %error,
+                "failed to drop damaged records after an unclean shutdown"
+            );
             dir.disk().check()?;
         }
         Ok(())
@@ -194,34 +236,38 @@ fn rename_stray(
     if topic_id.is_none() && creation::is_unfinished(path)? {
         return dir.disk().remove_dir_all(path);
     }
-    let name = suffixed_dir_name(partition, Uuid::new_v4(), "stray");
-    let stray = dir.path().join(name);
+
     if topic_id.is_some() {
-        tracing::warn!(path = %path.display(), "renamed stray partition: it is not in the cluster metadata");
+        tracing::warn!(
+            path = %path.display(),
+            "renamed stray partition: it is not in the cluster metadata"
+        );
     } else {
         tracing::warn!(path = %path.display(), "renamed stray partition: it has no topic id");
     }
-    dir.disk().rename(path, &stray)?;
+
+    let stray_name = suffixed_dir_name(partition, Uuid::new_v4(), "stray");
+    dir.disk().rename(path, &dir.path().join(stray_name))?;
     dir.disk().sync_dir(dir.path())
 }
 
-impl Known {
+impl DirCheckpoints {
     fn read(dir: &LogDir) -> Result<Self> {
+        let hashes_path = dir.path().join(checkpoints::SEGMENT_HASHES);
         Ok(Self {
             clean_shutdown: dir.was_clean_shutdown(),
             recovery_points: read_checkpoint(dir.path(), checkpoints::RECOVERY_POINT)?,
             log_starts: read_checkpoint(dir.path(), checkpoints::LOG_START)?,
             high_watermarks: read_checkpoint(dir.path(), checkpoints::HIGH_WATERMARK)?,
             cleaned_to: read_checkpoint(dir.path(), checkpoints::CLEANER)?,
-            segment_hashes: checkpoints::read_offsets(
-                &dir.path().join(checkpoints::SEGMENT_HASHES),
-            )
-            .unwrap_or_default(),
+            // The hashes only speed up the start, so any error is ignored.
+            segment_hashes: checkpoints::read_offsets(&hashes_path).unwrap_or_default(),
         })
     }
 
+    /// Returns the entries of one partition. A missing or negative offset counts as 0.
     fn of(&self, partition: &TopicPartition) -> Checkpointed {
-        let offset = |offsets: &Offsets| offsets.get(partition).map_or(0, |offset| *offset.max(&0));
+        let offset = |offsets: &Offsets| offsets.get(partition).copied().unwrap_or(0).max(0);
         Checkpointed {
             clean_shutdown: self.clean_shutdown,
             recovery_point: offset(&self.recovery_points),
@@ -236,9 +282,11 @@ impl Known {
 /// A partition directory by its relation to the cluster metadata, with the topic id in its
 /// `partition.metadata`.
 pub(super) enum Identified {
+    /// A partition that exists in the cluster with this id.
     Replica(Uuid),
     /// A replica whose file still has enough of this id to restore it.
     Damaged(Uuid),
+    /// The directory has no topic id, or one that does not belong to this partition.
     Stray(Option<Uuid>),
 }
 
@@ -254,43 +302,58 @@ pub(super) fn identify(
         Err(StorageError::Corrupt { .. }) => None,
         Err(error) => return Err(error),
     };
-    let known = topic_id.filter(|id| !(options.is_stray)(partition, Some(*id)));
+
+    let valid_topic_id = topic_id.filter(|id| !(options.is_stray)(partition, Some(*id)));
     let Some(assigned) = (options.assignment)(partition, topic_id) else {
-        return Ok(known.map_or(Identified::Stray(topic_id), Identified::Replica));
+        return Ok(match valid_topic_id {
+            Some(topic_id) => Identified::Replica(topic_id),
+            None => Identified::Stray(topic_id),
+        });
     };
+
     if topic_id == Some(assigned.topic_id) {
         return Ok(Identified::Replica(assigned.topic_id));
     }
     if partition_metadata::resembles(path, assigned.topic_id) {
         return Ok(Identified::Damaged(assigned.topic_id));
     }
-    // The file is synced before any record. If a power failure has emptied it, no record was
-    // promised to be durable.
+
+    // An empty log will replace a stray directory, which must not lose the only copy of durable
+    // records. The file is synced before any record, so if a power failure has emptied it, no
+    // record was promised to be durable.
     let may_be_synced = recovery_point > 0 || !partition_metadata::is_unwritten(path);
     if !assigned.is_replaceable && may_be_synced && has_records(path)? {
-        let file = path.join(partition_metadata::FILE_NAME);
-        let what = format!(
-            "the topic id is lost, and this may be the only replica with all records. Start again \
-             when another replica is the leader. Or, unless the directory is left from a deleted \
-             topic of the same name, run: printf 'version: 0\\ntopic_id: {}' >'{}'",
-            ids::uuid_to_string(assigned.topic_id),
-            file.display()
-        );
-        return Err(StorageError::corrupt(&file, what));
+        return Err(lost_topic_id(path, assigned.topic_id));
     }
     Ok(Identified::Stray(topic_id))
 }
 
+/// Returns whether a partition directory has a segment that is not empty.
 fn has_records(path: &Path) -> Result<bool> {
-    let mut segments = list(path)?.into_iter().filter(|entry| {
+    let is_segment = |entry: &DirEntry| {
         entry
             .path()
             .extension()
             .is_some_and(|suffix| suffix == "log")
-    });
-    Ok(segments.any(|segment| segment.metadata().is_ok_and(|file| file.len() > 0)))
+    };
+    let has_data = |entry: DirEntry| entry.metadata().is_ok_and(|file| file.len() > 0);
+    Ok(list(path)?.into_iter().filter(is_segment).any(has_data))
 }
 
+/// Returns the error for a partition directory that has records but not the id of its topic.
+fn lost_topic_id(path: &Path, topic_id: Uuid) -> StorageError {
+    let file = path.join(partition_metadata::FILE_NAME);
+    let what = format!(
+        "the topic id is lost, and this may be the only replica with all records. Start again \
+         when another replica is the leader. Or, unless the directory is left from a deleted \
+         topic of the same name, run: printf 'version: 0\\ntopic_id: {}' >'{}'",
+        ids::uuid_to_string(topic_id),
+        file.display()
+    );
+    StorageError::corrupt(&file, what)
+}
+
+/// Returns the error for a partition that has a directory in two log directories.
 pub(super) fn in_two_directories(
     partition: &TopicPartition,
     first: &Path,

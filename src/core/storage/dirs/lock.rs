@@ -34,11 +34,17 @@ fn holder(file: &File, mut wanted: libc::flock) -> String {
 /// Describes the process that uses a log directory. Returns `None` if there is none.
 pub fn lock_holder(dir: &Path) -> Option<String> {
     let file = File::open(dir.join(FILE_NAME)).ok()?;
+
+    // The kernel replaces the request by the conflicting lock, or sets its type to `F_UNLCK`.
     let mut lock = whole_file();
     fcntl(&file, FcntlArg::F_GETLK(&mut lock)).ok()?;
-    (lock.l_type != libc::F_UNLCK as libc::c_short).then(|| holder(&file, whole_file()))
+    if lock.l_type == libc::F_UNLCK as libc::c_short {
+        return None;
+    }
+    Some(holder(&file, whole_file()))
 }
 
+/// Returns the request for an exclusive lock. A length of 0 covers the file at any size.
 fn whole_file() -> libc::flock {
     libc::flock {
         l_type: libc::F_WRLCK as libc::c_short,
@@ -50,9 +56,11 @@ fn whole_file() -> libc::flock {
 }
 
 impl DirLock {
+    /// Locks the log directory of `disk`. Fails without waiting if another process has the lock.
     pub fn acquire(disk: &Disk) -> Result<Self> {
         let path = disk.root().join(FILE_NAME);
         let file = disk.create(&path)?;
+
         let whole_file = whole_file();
         match fcntl(&file, FcntlArg::F_SETLK(&whole_file)) {
             Ok(_) => Ok(Self {

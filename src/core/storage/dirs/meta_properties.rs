@@ -4,6 +4,7 @@
 //! that were migrated may still have it.
 
 use std::collections::HashMap;
+use std::path::Path;
 
 use ottla_base::{Uuid, ids};
 use ottla_config::properties;
@@ -24,6 +25,7 @@ pub struct ClusterIdentity {
     pub node_id: i32,
 }
 
+/// The content of `meta.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
     pub identity: ClusterIdentity,
@@ -41,7 +43,7 @@ pub struct Owner {
 
 impl Owner {
     /// Reads the file without changing anything. Returns `None` if the directory is not formatted.
-    pub fn read(dir: &std::path::Path) -> Result<Option<Self>> {
+    pub fn read(dir: &Path) -> Result<Option<Self>> {
         Ok(read_fields(dir)?.map(|fields| Self {
             node_id: fields.meta.identity.node_id,
             is_of_zookeeper: fields.is_of_zookeeper,
@@ -51,7 +53,7 @@ impl Owner {
 
 impl MetaProperties {
     /// Reads the file. Returns `None` if the directory is not formatted.
-    pub fn read(dir: &std::path::Path) -> Result<Option<Self>> {
+    pub fn read(dir: &Path) -> Result<Option<Self>> {
         Ok(read_fields(dir)?.map(|fields| fields.meta))
     }
 
@@ -64,6 +66,7 @@ impl MetaProperties {
                 dir.display()
             )));
         };
+
         if !fields.has_directory_id {
             // A broker in a migration may return to ZooKeeper, which requires version 0.
             fields.meta.write_version(disk, fields.is_of_zookeeper)?;
@@ -88,6 +91,7 @@ impl MetaProperties {
             ids::uuid_to_string(self.directory_id),
             self.identity.node_id
         );
+
         disk.replace(&disk.root().join(FILE_NAME), text.as_bytes())
     }
 }
@@ -97,6 +101,7 @@ pub fn new_directory_id() -> Uuid {
     ids::random_id()
 }
 
+/// The parsed file, with the details that [`MetaProperties`] omits.
 struct Fields {
     /// Has a new directory id if the file has none.
     meta: MetaProperties,
@@ -104,23 +109,23 @@ struct Fields {
     is_of_zookeeper: bool,
 }
 
-fn read_fields(dir: &std::path::Path) -> Result<Option<Fields>> {
+/// Parses the file. Returns `None` if it does not exist.
+fn read_fields(dir: &Path) -> Result<Option<Fields>> {
     let path = dir.join(FILE_NAME);
     let text = match std::fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(StorageError::io("read", &path)(error)),
     };
-    let invalid = |what: &str| StorageError::Corrupt {
-        path: path.clone(),
-        what: what.to_owned(),
-    };
+
+    let invalid = |what: &str| StorageError::corrupt(&path, what);
     let fields: HashMap<String, String> = properties::parse(&text)
         .map_err(|error| invalid(&error.to_string()))?
         .into_iter()
         .map(|property| (property.key, property.value))
         .collect();
     let field = |key: &str| fields.get(key).map(|value| value.trim());
+
     let node_key = match field("version") {
         Some("1") => "node.id",
         Some("0") => "broker.id",
@@ -131,12 +136,14 @@ fn read_fields(dir: &std::path::Path) -> Result<Option<Fields>> {
         .and_then(|text| text.parse().ok())
         .ok_or_else(|| invalid("it names no node.id"))?;
     let cluster_id = field("cluster.id").ok_or_else(|| invalid("it names no cluster.id"))?;
+
     let directory_id = match field("directory.id") {
         None => new_directory_id(),
         Some(text) => {
             ids::uuid_from_string(text).ok_or_else(|| invalid("its directory.id is not an id"))?
         }
     };
+
     let identity = ClusterIdentity {
         cluster_id: cluster_id.to_owned(),
         node_id,
@@ -160,12 +167,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::new(dir.path());
         assert_eq!(MetaProperties::read(dir.path()).unwrap(), None);
+
         let text = "#\n#Sat Nov 21 12:00:00 UTC 2026\ncluster.id=MkU3OEVBNTcwNTJENDM2Qk\n\
                     directory.id=pfQHabDoSveVs1T3RkUQXg\nnode.id=1\nversion=1\n";
         std::fs::write(dir.path().join(FILE_NAME), text).unwrap();
         let meta = MetaProperties::read(dir.path()).unwrap().unwrap();
         assert_eq!(meta.identity.node_id, 1);
         assert_eq!(meta.identity.cluster_id, "MkU3OEVBNTcwNTJENDM2Qk");
+
         meta.write(&disk).unwrap();
         assert_eq!(MetaProperties::read(dir.path()).unwrap().unwrap(), meta);
     }
@@ -179,6 +188,7 @@ mod tests {
             "version=0\nbroker.id=3\ncluster.id=x\n",
         )
         .unwrap();
+
         let meta = MetaProperties::read_or_complete(&disk).unwrap();
         assert_eq!(meta.identity.node_id, 3);
         assert_eq!(MetaProperties::read_or_complete(&disk).unwrap(), meta);

@@ -1,7 +1,9 @@
 //! The log directories of a process: their identity, logs and checkpoints.
 //!
 //! ```text
-//! /data                         .lock  meta.properties  .kafka_cleanshutdown (after a clean shutdown)
+//! /data
+//!   .lock  meta.properties
+//!   .kafka_cleanshutdown        only after a clean shutdown
 //!   recovery-point-offset-checkpoint  replication-offset-checkpoint  log-start-offset-checkpoint
 //!   topic-0/                    partition.metadata  leader-epoch-checkpoint  segments
 //!   topic-1.<hex>-delete/       to be deleted (-future, -stray: see names.rs)
@@ -10,6 +12,18 @@
 //! [`LogDirs::open`] locks the directories and reads their identity. [`LogDirs::load_all`] removes
 //! the clean-shutdown files and loads all logs. [`LogDirs::close_cleanly`] leaves everything in the
 //! state that Apache Kafka expects.
+//!
+//! This file opens the directories, and finds and removes logs. The other methods of [`LogDirs`]
+//! are in:
+//!
+//! ```text
+//! load_all        loading at startup
+//! crashes         comparison with the previous run after a crash
+//! creation        new logs, and the choice of their directory
+//! checkpointing   checkpoint files
+//! future          moves between directories
+//! closing         clean shutdown
+//! ```
 
 mod checkpoint_file;
 mod checkpointing;
@@ -54,18 +68,24 @@ pub use meta_properties::{
     ClusterIdentity, IMPORT_JOURNAL, MetaProperties, Owner, new_directory_id,
 };
 
+/// All log directories of a process and the logs in them, like Kafka's `LogManager` without its
+/// threads.
 pub struct LogDirs {
     dirs: Vec<Arc<LogDir>>,
     logs: Arc<Logs>,
+
+    // The logs that periodic jobs apply to.
     compacted: Subset,
     flushed_by_time: Subset,
     damaged: Subset,
+
     /// Copies that will replace logs in other directories (future replicas).
     futures: RwLock<HashMap<TopicPartition, Arc<Log>>>,
     /// Moves between log directories that were in progress when the last process ended.
     interrupted_moves: Mutex<Vec<(TopicPartition, Uuid)>>,
     /// Directories that an operator has selected for logs that do not exist yet.
     preferred_dirs: Mutex<HashMap<TopicPartition, Uuid>>,
+
     deferred_io: Arc<DeferredIo>,
 }
 
@@ -96,6 +116,8 @@ impl LogDirs {
         Self::open_where(paths, None, disk, |path| Some(path) == needed)
     }
 
+    /// Opens all directories. One that is unreadable or damaged is taken offline, unless
+    /// `is_needed` returns true for it.
     fn open_where(
         paths: &[PathBuf],
         identity: Option<&ClusterIdentity>,
@@ -103,22 +125,27 @@ impl LogDirs {
         is_needed: impl Fn(&Path) -> bool,
     ) -> Result<Self> {
         let logs = Arc::<Logs>::default();
+
         let mut opened = Vec::new();
         for path in paths {
             let disk = disk(path);
             disk.on_exhausted(release_idle(&logs));
             let disk = Arc::new(disk);
+
             match LogDir::open(disk.clone(), is_needed(path)) {
+                Ok(dir) => opened.push(Ok(Arc::new(dir))),
                 Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. }))
                     if !is_needed(path) =>
                 {
-                    opened.push(Err((disk, error)))
+                    opened.push(Err((disk, error)));
                 }
-                dir => opened.push(Ok(Arc::new(dir?))),
+                Err(error) => return Err(error),
             }
         }
+
         let dirs = with_failed(opened)?;
         check_identities(&dirs, identity)?;
+
         Ok(Self {
             dirs,
             logs,
@@ -161,6 +188,13 @@ impl LogDirs {
         self.logs.read().values().cloned().collect()
     }
 
+    /// Returns the logs in `dir`, in the order of their names.
+    fn logs_in(&self, dir: &LogDir) -> Vec<Arc<Log>> {
+        let mut logs = self.logs();
+        logs.retain(|log| log.dir_id() == dir.id());
+        logs
+    }
+
     /// Returns the logs whose `cleanup.policy` contains `compact`.
     pub fn compacted_logs(&self) -> Vec<Arc<Log>> {
         self.compacted
@@ -181,19 +215,23 @@ impl LogDirs {
         })
     }
 
+    /// Adds a log to the list. Returns the log of the same partition that it replaces, if there is
+    /// one.
     fn register_log(&self, log: &Arc<Log>) -> Option<Arc<Log>> {
         if let Some(dir) = self.dir(log.dir_id()) {
             self.register_checkpoints(dir, log);
         }
-        let other = self
+
+        let replaced = self
             .logs
             .write()
             .insert(log.topic_partition().clone(), Arc::clone(log));
+
         self.record_added_or_removed(log, 1);
-        if let Some(other) = &other {
-            self.record_added_or_removed(other, -1);
+        if let Some(replaced) = &replaced {
+            self.record_added_or_removed(replaced, -1);
         }
-        other
+        replaced
     }
 
     fn unregister(&self, partition: &TopicPartition) {
@@ -202,6 +240,8 @@ impl LogDirs {
         }
     }
 
+    /// Adds `change` to the number of logs in the directory of `log`, and marks its subsets and its
+    /// high watermark checkpoint as outdated.
     fn record_added_or_removed(&self, log: &Log, change: isize) {
         if let Some(dir) = self.dir(log.dir_id()) {
             dir.log_count.fetch_add(change, Ordering::Relaxed);
@@ -210,7 +250,8 @@ impl LogDirs {
         }
     }
 
-    /// Returns the log of a partition if it exists and has this topic id.
+    /// Returns the log of a partition if it exists and has this topic id, and applies `config` to
+    /// it.
     pub fn load(
         &self,
         partition: &TopicPartition,
@@ -235,6 +276,7 @@ impl LogDirs {
         let name = TopicPartition::new(ottla_base::ids::METADATA_TOPIC, 0).to_string();
         let is_elsewhere =
             |dir: &&Arc<LogDir>| dir.path() != expected && dir.path().join(&name).exists();
+
         match dirs.iter().find(is_elsewhere) {
             None => Ok(()),
             Some(dir) => Err(StorageError::Directory(format!(
@@ -263,6 +305,7 @@ impl LogDirs {
     pub fn delete_logs(&self, logs: &[Arc<Log>], now_ms: i64) -> Result<()> {
         let mut result = Ok(());
         let mut renamed = Vec::new();
+
         for log in logs {
             self.retire(log);
             let outcome = log
@@ -271,15 +314,25 @@ impl LogDirs {
             match &outcome {
                 Ok(()) => renamed.push(log),
                 Err(error) => {
-                    tracing::warn!(partition = %log.topic_partition(), %error, "log of a deleted partition remains")
+                    tracing::warn!(
+                        partition = %log.topic_partition(),
+                        %error,
+                        "log of a deleted partition remains"
+                    );
                 }
             }
             result = result.and(outcome);
         }
-        let disks = BTreeMap::from_iter(renamed.iter().map(|log| (log.disk().root(), log.disk())));
+
+        // One sync of a log directory makes all renames in it durable.
+        let disks: BTreeMap<_, _> = renamed
+            .iter()
+            .map(|log| (log.disk().root(), log.disk()))
+            .collect();
         for (root, disk) in disks {
             result = result.and(disk.sync_dir(root));
         }
+
         for log in renamed {
             let delay_ms = log.config().file_delete_delay_ms;
             self.deferred_io.unlink_log_later(log, now_ms, delay_ms);
@@ -295,6 +348,7 @@ impl LogDirs {
         log.partition_dir().rename(&suffixed_path(log, "stray"))
     }
 
+    /// Rejects further appends to a log, and removes it from the list.
     fn retire(&self, log: &Log) {
         log.close_for_appends();
         self.unregister(log.topic_partition());
@@ -303,11 +357,8 @@ impl LogDirs {
 
 /// Returns a new, unique path for the directory of a log.
 fn suffixed_path(log: &Log, suffix: &str) -> PathBuf {
-    log.path().with_file_name(suffixed_dir_name(
-        log.topic_partition(),
-        Uuid::new_v4(),
-        suffix,
-    ))
+    let name = suffixed_dir_name(log.topic_partition(), Uuid::new_v4(), suffix);
+    log.path().with_file_name(name)
 }
 
 /// Like [`parallel::try_for_each`], but a panic becomes an error.
@@ -316,12 +367,13 @@ fn in_parallel<T: Sync>(
     threads: usize,
     work: impl Fn(&T) -> Result<()> + Sync,
 ) -> Result<()> {
-    catch_unwind(AssertUnwindSafe(|| {
-        parallel::try_for_each(items, threads, work)
-    }))
-    .map_err(|_| {
-        StorageError::Directory("a thread that loads or closes logs has failed".to_owned())
-    })?
+    let run = AssertUnwindSafe(|| parallel::try_for_each(items, threads, work));
+    match catch_unwind(run) {
+        Ok(result) => result,
+        Err(_) => Err(StorageError::Directory(
+            "a thread that loads or closes logs has failed".to_owned(),
+        )),
+    }
 }
 
 /// Returns a callback for the case that the file descriptor limit is reached. It closes the files
@@ -329,19 +381,26 @@ fn in_parallel<T: Sync>(
 fn release_idle(logs: &Arc<Logs>) -> impl Fn() + Send + Sync + use<> {
     let logs = Arc::downgrade(logs);
     move || {
+        let Some(logs) = logs.upgrade() else {
+            return;
+        };
+
         // Do not block on the list of logs: the thread that has locked it may be waiting for a file
-        // descriptor. Copy it, because closing a file may wait for the disk, and heartbeats read
-        // the list.
-        if let Some(logs) = logs.upgrade()
-            && let Some(logs) = logs
-                .try_read()
-                .map(|logs| Vec::from_iter(logs.values().cloned()))
-        {
-            tracing::debug!(
-                logs = logs.len(),
-                "open file limit reached; closing idle segment files"
-            );
-            logs.iter().for_each(|log| log.release_if_idle());
+        // descriptor.
+        let Some(locked) = logs.try_read() else {
+            return;
+        };
+        // Copy the list, because closing a file may wait for the disk, and heartbeats read the
+        // list.
+        let copied: Vec<_> = locked.values().cloned().collect();
+        drop(locked);
+
+        tracing::debug!(
+            logs = copied.len(),
+            "open file limit reached; closing idle segment files"
+        );
+        for log in &copied {
+            log.release_if_idle();
         }
     }
 }
@@ -351,18 +410,24 @@ type Opened = std::result::Result<Arc<LogDir>, (Arc<Disk>, StorageError)>;
 
 /// Returns all directories, with the failed ones offline, or an error if none could be opened.
 fn with_failed(opened: Vec<Opened>) -> Result<Vec<Arc<LogDir>>> {
-    let first = opened.iter().flatten().next();
-    let identity = first.map(|dir| dir.identity().clone());
-    let dirs = opened.into_iter().map(|dir| match (dir, &identity) {
-        (Ok(dir), _) => Ok(dir),
-        (Err((disk, cause)), Some(identity)) => {
-            Ok(Arc::new(LogDir::failed(disk, identity.clone(), &cause)))
-        }
-        (Err((_, cause)), None) => Err(cause),
-    });
-    dirs.collect()
+    // A failed directory whose `meta.properties` is unreadable gets the identity of a working one.
+    let first_working = opened.iter().flatten().next();
+    let identity = first_working.map(|dir| dir.identity().clone());
+
+    opened
+        .into_iter()
+        .map(|dir| match (dir, &identity) {
+            (Ok(dir), _) => Ok(dir),
+            (Err((disk, cause)), Some(identity)) => {
+                Ok(Arc::new(LogDir::failed(disk, identity.clone(), &cause)))
+            }
+            (Err((_, cause)), None) => Err(cause),
+        })
+        .collect()
 }
 
+/// Checks that the directory ids are unique, and that all directories have `identity`, or else that
+/// of the first one.
 fn check_identities(dirs: &[Arc<LogDir>], identity: Option<&ClusterIdentity>) -> Result<()> {
     let mut ids = HashSet::new();
     for dir in dirs {
@@ -374,22 +439,24 @@ fn check_identities(dirs: &[Arc<LogDir>], identity: Option<&ClusterIdentity>) ->
             return Err(StorageError::Directory(what));
         }
     }
-    let first = dirs.first().map(|dir| dir.identity().clone());
-    let Some(wanted) = identity.cloned().or(first) else {
+
+    let first = dirs.first().map(|dir| dir.identity());
+    let Some(expected) = identity.or(first) else {
         return Err(StorageError::Directory(
             "there is no log directory".to_owned(),
         ));
     };
+
     for dir in dirs {
-        let found = dir.identity();
-        if *found != wanted {
+        let actual = dir.identity();
+        if actual != expected {
             return Err(StorageError::Directory(format!(
                 "{} belongs to node {} of cluster {}, not to node {} of cluster {}",
                 dir.path().display(),
-                found.node_id,
-                found.cluster_id,
-                wanted.node_id,
-                wanted.cluster_id
+                actual.node_id,
+                actual.cluster_id,
+                expected.node_id,
+                expected.cluster_id
             )));
         }
     }
@@ -398,22 +465,24 @@ fn check_identities(dirs: &[Arc<LogDir>], identity: Option<&ClusterIdentity>) ->
 
 /// Returns the partition directories. As in Apache Kafka, any other subdirectory is a fatal error.
 fn partition_dirs(dir: &LogDir) -> Result<Vec<(PathBuf, PartitionDirName)>> {
-    let mut found = Vec::new();
+    let mut dirs = Vec::new();
     for entry in list(dir.path())? {
         let path = entry.path();
         // The type of an entry needs no system call, but does not follow symbolic links.
-        if !entry.file_type().is_ok_and(|kind| kind.is_dir()) && !path.is_dir() {
+        let is_dir = entry.file_type().is_ok_and(|kind| kind.is_dir()) || path.is_dir();
+        if !is_dir {
             continue;
         }
+
         let Some(name) = PartitionDirName::parse(file_name(&path)) else {
             return Err(StorageError::Directory(format!(
                 "{} is not in the form of topic-partition: it does not belong in a log directory",
                 path.display()
             )));
         };
-        found.push((path, name));
+        dirs.push((path, name));
     }
-    Ok(found)
+    Ok(dirs)
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use ottla_base::background;
 /// Buffer size for decompressed data.
 pub(super) const BUFFER_BYTES: usize = 32 << 10;
 
-/// Background work may yield its core after each `piece_bytes`.
+/// Writes the rest of `from` to `to`, and returns `to`. Background work may yield its core after
+/// each `piece_bytes`.
 pub(super) fn copy_into<W: Write>(
     from: &mut dyn BufRead,
     mut to: W,

@@ -7,11 +7,11 @@ use ottla_base::background;
 /// Background work may yield its core whenever this many bytes have been read.
 const YIELD_INTERVAL_BYTES: usize = 8 << 10;
 
-/// Reads up to `left` bytes of `inner`. If `inner` contains more, reading returns an error instead
-/// of the end of the stream.
+/// Reads up to `bytes_max` bytes of `inner`. If `inner` contains more, reading returns an error
+/// instead of the end of the stream.
 pub(super) struct Limited<R> {
     inner: R,
-    left: usize,
+    remaining_bytes: usize,
     bytes_max: usize,
     /// The lz4 decoder reports an end after each frame, and then continues. All readers must see
     /// the same records, so the first end is final.
@@ -22,9 +22,9 @@ impl<R: BufRead> Limited<R> {
     pub fn new(inner: R, bytes_max: usize) -> Self {
         Self {
             inner,
-            left: bytes_max,
-            has_ended: false,
+            remaining_bytes: bytes_max,
             bytes_max,
+            has_ended: false,
         }
     }
 }
@@ -43,22 +43,27 @@ impl<R: BufRead> BufRead for Limited<R> {
         if self.has_ended {
             return Ok(&[]);
         }
+
         let available = self.inner.fill_buf()?;
         if available.is_empty() {
             self.has_ended = true;
             return Ok(available);
         }
-        match available.get(..available.len().min(self.left)) {
-            Some(within) if !within.is_empty() => Ok(within),
+
+        let allowed_bytes = available.len().min(self.remaining_bytes);
+        match available.get(..allowed_bytes) {
+            Some(allowed) if !allowed.is_empty() => Ok(allowed),
             _ => Err(io::Error::other(OverLimit(self.bytes_max))),
         }
     }
 
     fn consume(&mut self, read: usize) {
-        if read > self.left % YIELD_INTERVAL_BYTES {
+        let crosses_interval = read > self.remaining_bytes % YIELD_INTERVAL_BYTES;
+        if crosses_interval {
             background::yield_if_due();
         }
-        self.left = self.left.saturating_sub(read);
+
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(read);
         self.inner.consume(read);
     }
 }

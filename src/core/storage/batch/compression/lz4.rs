@@ -1,6 +1,11 @@
 //! LZ4 frames. Kafka's clients only read independent blocks, so the encoder writes 64 KB blocks
 //! without checksums. Kafka's levels select a high-compression encoder that the library lacks; they
 //! are accepted without effect.
+//!
+//! ```text
+//! magic | flags | maximum block size | [content size] | header checksum
+//! { u32 block size | block | [block checksum] } | u32 end mark = 0 | [content checksum]
+//! ```
 
 use std::io::{self, BufRead};
 
@@ -13,13 +18,17 @@ const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 const DESCRIPTOR_BYTES: usize = 2;
 const CONTENT_SIZE_BYTES: usize = 8;
 const CHECKSUM_BYTES: usize = 4;
+
+// The flags of the frame descriptor.
 const CONTENT_CHECKSUM_FLAG: u8 = 0x04;
 const CONTENT_SIZE_FLAG: u8 = 0x08;
 const BLOCK_CHECKSUM_FLAG: u8 = 0x10;
 const INDEPENDENT_BLOCKS_FLAG: u8 = 0x20;
+
 /// Flag in the block size that marks an uncompressed block.
 const UNCOMPRESSED: u32 = 1 << 31;
 
+/// Size of the offset with which a match refers to earlier data.
 const OFFSET_BYTES: usize = 2;
 const MATCH_BYTES_MIN: usize = 4;
 /// Minimum number of literals at the end of a block that has a match.
@@ -30,26 +39,29 @@ const LAST_MATCH_BYTES: usize = 12;
 /// Rejects the frames that [`decoder`] accepts and the Java consumer cannot read. Like Kafka, it
 /// ignores the bytes after the end mark.
 pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
-    let Some(&[flags, sizes, ..]) = blob.strip_prefix(&MAGIC) else {
+    let Some(&[flags, block_descriptor, ..]) = blob.strip_prefix(&MAGIC) else {
         return Err("the records are not in the lz4 frame format");
     };
     if flags & INDEPENDENT_BLOCKS_FLAG == 0 {
         return Err("the blocks of the lz4 frame are not independent");
     }
+
     let checksum_bytes = if flags & BLOCK_CHECKSUM_FLAG == 0 {
         0
     } else {
         CHECKSUM_BYTES
     };
-    let block_bytes_max = 1 << (8 + 2 * (sizes >> 4 & 0x07));
+    // The codes 4 to 7 stand for 64 KiB, 256 KiB, 1 MiB and 4 MiB.
+    let block_size_code = (block_descriptor >> 4) & 0x07;
+    let block_bytes_max = 1 << (8 + 2 * block_size_code);
 
     let mut blocks = blob.get(descriptor_end(flags) + 1..);
     while let Some((size, rest)) = blocks.and_then(<[u8]>::split_first_chunk) {
         let size = u32::from_le_bytes(*size);
         let len = (size & !UNCOMPRESSED) as usize;
         if len == 0 {
-            // The decoder takes an end mark with the flag for an empty block, and does not read the
-            // checksum after it.
+            // This is the end mark. If it has the flag `UNCOMPRESSED`, the decoder treats it as an
+            // empty block and does not notice a missing content checksum.
             let lacks_checksum = flags & CONTENT_CHECKSUM_FLAG != 0 && rest.len() < CHECKSUM_BYTES;
             return if lacks_checksum {
                 Err("the lz4 frame has no content checksum")
@@ -70,7 +82,7 @@ pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
 }
 
 /// Checks the rules for the end of a compressed block, which liblz4 and lz4-java enforce and
-/// [`decoder`] does not.
+/// [`decoder`] does not. Returns `None` if the block violates them.
 ///
 /// A block is a series of sequences: a token, literals, and except in the last sequence a match.
 fn check_block(block: &[u8], bytes_max: usize) -> Option<()> {
@@ -100,8 +112,8 @@ fn check_block(block: &[u8], bytes_max: usize) -> Option<()> {
     }
 }
 
-/// Returns a length that starts in a token. If it has the maximum value there, it continues at
-/// `at`.
+/// Returns the length of literals or of a match, whose first four bits are in the token. If they
+/// are all set, the bytes from `at` on are added, up to the first one below 255.
 #[inline]
 fn read_length(in_token: u8, block: &[u8], at: &mut usize) -> Option<usize> {
     let mut len = usize::from(in_token);
@@ -117,13 +129,12 @@ fn read_length(in_token: u8, block: &[u8], at: &mut usize) -> Option<usize> {
 
 /// Returns the position of the header checksum.
 fn descriptor_end(flags: u8) -> usize {
-    MAGIC.len()
-        + DESCRIPTOR_BYTES
-        + if flags & CONTENT_SIZE_FLAG == 0 {
-            0
-        } else {
-            CONTENT_SIZE_BYTES
-        }
+    let content_size_bytes = if flags & CONTENT_SIZE_FLAG == 0 {
+        0
+    } else {
+        CONTENT_SIZE_BYTES
+    };
+    MAGIC.len() + DESCRIPTOR_BYTES + content_size_bytes
 }
 
 pub(super) fn decoder(blob: &[u8]) -> impl BufRead + '_ {
@@ -135,6 +146,7 @@ pub(super) fn encode(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
         .block_size(BlockSize::Max64KB)
         .block_mode(BlockMode::Independent);
     let encoder = FrameEncoder::with_frame_info(frame, Vec::new());
+
     copy_into(from, encoder, BUFFER_BYTES)?
         .finish()
         .map_err(io::Error::other)
@@ -143,10 +155,14 @@ pub(super) fn encode(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
 /// Corrects the header checksum of a frame. Clients before Kafka 0.10 included the magic number in
 /// it, and message sets of magic 0 still contain it.
 pub(crate) fn repair_descriptor(blob: &[u8]) -> Vec<u8> {
+    let flags = blob.get(MAGIC.len()).copied().unwrap_or_default();
+    let checksum_at = descriptor_end(flags);
+
     let mut repaired = blob.to_vec();
-    let end = descriptor_end(blob.get(MAGIC.len()).copied().unwrap_or_default());
-    if let (Some(descriptor), Some(checksum)) = (blob.get(MAGIC.len()..end), repaired.get_mut(end))
+    if let Some(descriptor) = blob.get(MAGIC.len()..checksum_at)
+        && let Some(checksum) = repaired.get_mut(checksum_at)
     {
+        // The format uses the second byte of the hash.
         *checksum = (twox_hash::XxHash32::oneshot(0, descriptor) >> 8) as u8;
     }
     repaired
@@ -174,6 +190,7 @@ mod tests {
             let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
             io::copy(&mut plain.as_slice(), &mut encoder).unwrap();
             let packed = encoder.finish().unwrap();
+
             assert_eq!(check_frame(&packed), Ok(()));
             assert!((0..packed.len()).all(|len| check_frame(&packed[..len]).is_err()));
         }

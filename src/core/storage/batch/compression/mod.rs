@@ -70,9 +70,8 @@ pub(crate) fn decoder(
 
 /// Decompresses all of `blob`.
 pub fn decompress(codec: Codec, blob: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
-    decoder(codec, blob, bytes_max)
-        .and_then(|mut stream| copy_into(&mut stream, Vec::new(), usize::MAX))
-        .map_err(|error| stream_error(&error))
+    let mut stream = decoder(codec, blob, bytes_max).map_err(|error| stream_error(&error))?;
+    copy_into(&mut stream, Vec::new(), usize::MAX).map_err(|error| stream_error(&error))
 }
 
 /// Compresses everything in `from`.
@@ -104,7 +103,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_codec_round_trips(seed in proptest::collection::vec(any::<u8>(), 0..2000), repeat in 1usize..120) {
+        fn every_codec_round_trips(
+            seed in proptest::collection::vec(any::<u8>(), 0..2000),
+            repeat in 1usize..120,
+        ) {
             let plain = seed.repeat(repeat);
             for codec in CODECS {
                 let packed = compress(Compression::of(codec), &mut plain.as_slice()).unwrap();
@@ -121,11 +123,13 @@ mod tests {
 
         #[test]
         fn damaged_streams_never_panic(at in 0usize..200, flip in 1u8.., cut in 0usize..200) {
+            let plain = b"some records ".repeat(40);
             for codec in CODECS {
-                let mut packed = compress(Compression::of(codec), &mut b"some records ".repeat(40).as_slice()).unwrap();
+                let mut packed = compress(Compression::of(codec), &mut plain.as_slice()).unwrap();
                 let len = packed.len();
                 packed[at % len] ^= flip;
                 packed.truncate(len - cut % len);
+
                 let _ = decompress(codec, &packed, 1 << 20);
             }
         }
@@ -153,14 +157,11 @@ mod tests {
             (Codec::Zstd, 19),
             (Codec::Lz4, 17),
         ] {
-            let packed = compress(
-                Compression {
-                    codec,
-                    level: Some(level),
-                },
-                &mut text.as_slice(),
-            )
-            .unwrap();
+            let target = Compression {
+                codec,
+                level: Some(level),
+            };
+            let packed = compress(target, &mut text.as_slice()).unwrap();
             assert_eq!(decompress(codec, &packed, text.len()).unwrap(), text);
         }
     }

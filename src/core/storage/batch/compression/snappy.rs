@@ -14,32 +14,41 @@ const HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const HEADER_MARK: u32 = 0x8253_4e41;
 const MAGIC_BYTES: usize = 8;
 const HEADER_BYTES: usize = 16;
+/// Size of the length before each block.
+const LENGTH_BYTES: usize = 4;
 /// Block size of snappy-java and Kafka's clients.
 const BLOCK_BYTES: usize = 32 << 10;
 /// Maximum expansion of a snappy block (64 bytes from 3). Blocks that claim a larger decompressed
 /// size are rejected before memory is allocated.
 const EXPANSION_MAX: usize = 22;
 
+/// Decompresses one block at a time.
 pub(super) struct Decoder<'a> {
+    /// The compressed input after the current block.
     rest: &'a [u8],
+    /// Whether the input is a snappy-java stream and not a single raw block.
     is_framed: bool,
+    /// The current block, decompressed.
     block: Vec<u8>,
-    read: usize,
+    /// Number of bytes of `block` that the caller has consumed.
+    consumed: usize,
 }
 
 impl<'a> Decoder<'a> {
     pub fn new(blob: &'a [u8]) -> Self {
         let is_framed =
             blob.len() >= HEADER_BYTES && blob.get(..MAGIC_BYTES) == HEADER.get(..MAGIC_BYTES);
+        let rest = if is_framed {
+            blob.get(HEADER_BYTES..).unwrap_or_default()
+        } else {
+            blob
+        };
+
         Self {
-            rest: if is_framed {
-                blob.get(HEADER_BYTES..).unwrap_or_default()
-            } else {
-                blob
-            },
+            rest,
             is_framed,
             block: Vec::new(),
-            read: 0,
+            consumed: 0,
         }
     }
 
@@ -51,17 +60,20 @@ impl<'a> Decoder<'a> {
         if !self.is_framed {
             return Ok(Some(std::mem::take(&mut self.rest)));
         }
-        let mut len = self.length()?;
+
+        let mut len = self.read_length()?;
         while len == HEADER_MARK {
+            // Another stream starts here, so skip the rest of its header.
             self.rest = self
                 .rest
-                .get(HEADER_BYTES - 4..)
+                .get(HEADER_BYTES - LENGTH_BYTES..)
                 .ok_or(io::ErrorKind::UnexpectedEof)?;
             if self.rest.is_empty() {
                 return Ok(None);
             }
-            len = self.length()?;
+            len = self.read_length()?;
         }
+
         let (block, rest) = usize::try_from(len)
             .ok()
             .and_then(|len| self.rest.split_at_checked(len))
@@ -70,10 +82,10 @@ impl<'a> Decoder<'a> {
         Ok(Some(block))
     }
 
-    fn length(&mut self) -> io::Result<u32> {
+    fn read_length(&mut self) -> io::Result<u32> {
         let (len, rest) = self
             .rest
-            .split_first_chunk::<4>()
+            .split_first_chunk::<LENGTH_BYTES>()
             .ok_or(io::ErrorKind::UnexpectedEof)?;
         self.rest = rest;
         Ok(u32::from_be_bytes(*len))
@@ -82,27 +94,30 @@ impl<'a> Decoder<'a> {
 
 impl BufRead for Decoder<'_> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        // Blocks can be empty.
-        while self.read >= self.block.len() {
+        // This is a loop because a block can be empty.
+        while self.consumed >= self.block.len() {
             let Some(block) = self.next_block()? else {
                 return Ok(&[]);
             };
+
             let len = snap::raw::decompress_len(block)?;
             if len > block.len().saturating_mul(EXPANSION_MAX) {
                 return Err(io::Error::other(
                     "a snappy block announces more than it can hold",
                 ));
             }
+
             self.block.resize(len, 0);
             let written = snap::raw::Decoder::new().decompress(block, &mut self.block)?;
             self.block.truncate(written);
-            self.read = 0;
+            self.consumed = 0;
         }
-        Ok(self.block.get(self.read..).unwrap_or_default())
+
+        Ok(self.block.get(self.consumed..).unwrap_or_default())
     }
 
     fn consume(&mut self, read: usize) {
-        self.read = self.read.saturating_add(read);
+        self.consumed = self.consumed.saturating_add(read);
     }
 }
 
@@ -115,16 +130,19 @@ impl Read for Decoder<'_> {
     }
 }
 
+/// Compresses `from` into a snappy-java stream.
 pub(super) fn encode(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
     let mut out = HEADER.to_vec();
     let mut encoder = snap::raw::Encoder::new();
     let mut block = Vec::with_capacity(BLOCK_BYTES);
+
     loop {
         block.clear();
         Read::take(&mut *from, BLOCK_BYTES as u64).read_to_end(&mut block)?;
         if block.is_empty() {
             return Ok(out);
         }
+
         let packed = encoder.compress_vec(&block)?;
         out.extend_from_slice(&(packed.len() as u32).to_be_bytes());
         out.extend_from_slice(&packed);

@@ -18,11 +18,12 @@ use super::copy::{BUFFER_BYTES, copy_into};
 /// decompressed size also limits memory use.
 const WINDOW_LOG_MAX: u32 = 27;
 const LEVEL_DEFAULT: i32 = 3;
-/// The largest block of the format.
+/// Maximum size of a stream that counts as short. It is the size of the largest block of the
+/// format.
 const SHORT_BYTES_MAX: usize = 128 << 10;
 
-/// Maximum size of a context that is kept. It has room for the default window of 2 MiB.
-const KEPT_BYTES_MAX: usize = 3 << 20;
+/// Maximum size of a context that is kept for reuse. It has room for the default window of 2 MiB.
+const CONTEXT_BYTES_MAX: usize = 3 << 20;
 
 thread_local! {
     static DECODER: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
@@ -31,13 +32,15 @@ thread_local! {
 
 pub(super) fn decoder(blob: &[u8]) -> io::Result<impl BufRead + '_> {
     reject_legacy_frames(blob)?;
+
     let mut context = DECODER
         .take()
         .or_else(DCtx::try_create)
         .ok_or(io::ErrorKind::OutOfMemory)?;
     context
         .set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))
-        .map_err(failed)?;
+        .map_err(io_error)?;
+
     let decoder = Decoder {
         context: Some(context),
         input: InBuffer::around(blob),
@@ -51,25 +54,31 @@ struct Decoder<'a> {
     /// remains.
     context: Option<DCtx<'static>>,
     input: InBuffer<'a>,
+    /// Number of bytes decompressed so far.
     output_bytes: usize,
 }
 
 impl Read for Decoder<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut output = OutBuffer::around(buffer);
-        while let Some(context) = self.context.as_mut().filter(|_| output.pos() == 0) {
-            let is_frame_complete = context
+        while let Some(context) = self.context.as_mut()
+            && output.pos() == 0
+        {
+            let next_input_hint = context
                 .decompress_stream(&mut output, &mut self.input)
-                .map_err(failed)?
-                == 0;
+                .map_err(io_error)?;
+            let is_frame_complete = next_input_hint == 0;
             self.output_bytes += output.pos();
             if self.input.pos() < self.input.src.len() {
                 continue;
             }
+
+            // The input has ended. Unless the frame is complete, the context must still have
+            // output.
             if is_frame_complete {
                 // Only the used part of the window occupies memory.
                 let is_small =
-                    self.output_bytes <= SHORT_BYTES_MAX && context.sizeof() <= KEPT_BYTES_MAX;
+                    self.output_bytes <= SHORT_BYTES_MAX && context.sizeof() <= CONTEXT_BYTES_MAX;
                 DECODER.set(self.context.take().filter(|_| is_small));
             } else if output.pos() == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
@@ -79,7 +88,8 @@ impl Read for Decoder<'_> {
     }
 }
 
-fn failed(code: usize) -> io::Error {
+/// Converts an error code of libzstd.
+fn io_error(code: usize) -> io::Error {
     io::Error::other(get_error_name(code))
 }
 
@@ -87,10 +97,12 @@ fn failed(code: usize) -> io::Error {
 /// formats, but libzstd accepts them if any crate of the build enables its feature `legacy`.
 pub fn reject_legacy_frames(mut blob: &[u8]) -> io::Result<()> {
     while let Some(magic) = blob.first_chunk().copied().map(u32::from_le_bytes) {
-        if magic != MAGICNUMBER && magic & MAGIC_SKIPPABLE_MASK != MAGIC_SKIPPABLE_START {
+        let is_skippable = magic & MAGIC_SKIPPABLE_MASK == MAGIC_SKIPPABLE_START;
+        if magic != MAGICNUMBER && !is_skippable {
             return Err(io::Error::other("unknown format of a zstd frame"));
         }
-        // The decoder reports a damaged frame.
+
+        // A damaged frame ends this check, and the decoder reports it.
         let rest = find_frame_compressed_size(blob)
             .ok()
             .and_then(|size| blob.get(size..));
@@ -106,15 +118,20 @@ pub(super) fn encode(level: Option<i32>, from: &mut dyn BufRead) -> io::Result<V
         .ok_or(io::ErrorKind::OutOfMemory)?;
     let mut encoder = Encoder::with_context(Vec::new(), &mut context);
     encoder.set_parameter(CParameter::CompressionLevel(level.unwrap_or(LEVEL_DEFAULT)))?;
+
     // For a stream of unknown size, the encoder clears tables for megabytes, which takes longer
     // than compressing a typical batch.
-    let mut start = Vec::with_capacity(SHORT_BYTES_MAX);
-    if Read::take(&mut *from, SHORT_BYTES_MAX as u64).read_to_end(&mut start)? < SHORT_BYTES_MAX {
-        encoder.set_pledged_src_size(Some(start.len() as u64))?;
+    let mut prefix = Vec::with_capacity(SHORT_BYTES_MAX);
+    let prefix_bytes = Read::take(&mut *from, SHORT_BYTES_MAX as u64).read_to_end(&mut prefix)?;
+    if prefix_bytes < SHORT_BYTES_MAX {
+        encoder.set_pledged_src_size(Some(prefix.len() as u64))?;
     }
-    encoder.write_all(&start)?;
+
+    encoder.write_all(&prefix)?;
     let compressed = copy_into(from, encoder, BUFFER_BYTES)?.finish()?;
-    ENCODER.set(Some(context).filter(|context| context.sizeof() <= KEPT_BYTES_MAX));
+
+    let is_small = context.sizeof() <= CONTEXT_BYTES_MAX;
+    ENCODER.set(is_small.then_some(context));
     Ok(compressed)
 }
 
@@ -128,6 +145,7 @@ mod tests {
             let mut plain = Vec::new();
             decoder(blob)?.read_to_end(&mut plain).map(|_| plain)
         };
+
         for (level, len) in [
             (1, 100),
             (3, SHORT_BYTES_MAX),
@@ -137,6 +155,7 @@ mod tests {
         ] {
             let plain: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
             let frame = encode(Some(level), &mut plain.as_slice()).unwrap();
+
             assert_eq!(::zstd::decode_all(frame.as_slice()).unwrap(), plain);
             assert_eq!(decode(&frame).unwrap(), plain);
             assert!(decode(&frame[..frame.len() - 1]).is_err());
@@ -152,6 +171,7 @@ mod tests {
         let skippable = [0x53, 0x2a, 0x4d, 0x18, 1, 0, 0, 0, 7];
         // Version 0.7: the header, an uncompressed block, and the end mark.
         let legacy = [0x27, 0xb5, 0x2f, 0xfd, 0, 0, 0x40, 0, 1, b'b', 0xc0, 0, 0];
+
         assert_eq!(
             read(&[&current, &skippable, &current]).as_deref(),
             Some("aa")
