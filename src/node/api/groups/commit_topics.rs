@@ -11,7 +11,10 @@ use crate::Ctx;
 use crate::authorizer::{Operation, Resource};
 
 /// Result of each partition of a request, in request order.
-pub struct CommitResults(Vec<TopicErrors>);
+pub struct CommitResults {
+    /// Partitions that were passed to the coordinator have [`ErrorCode::None`] until it responds.
+    topics: Vec<TopicErrors>,
+}
 
 impl CommitResults {
     /// Resolves the topics by id or by name, and checks the permissions and the partitions.
@@ -24,28 +27,38 @@ impl CommitResults {
         refusal: Option<ErrorCode>,
     ) -> (Self, Vec<CommitTopic>) {
         let image = ctx.node.image.load();
-        let (mut results, mut valid) = (Vec::new(), Vec::new());
+        let mut results = Vec::new();
+        let mut valid = Vec::new();
+
         for mut topic in topics {
-            let known = if by_id {
+            let topic_image = if by_id {
                 image.topics.by_id(topic.topic_id)
             } else {
                 image.topics.by_name(&topic.name)
             };
-            if let Some(known) = known {
-                (topic.topic_id, topic.name) = (known.id, known.name.to_string());
+            if let Some(topic_image) = topic_image {
+                topic.topic_id = topic_image.id;
+                topic.name = topic_image.name.to_string();
             }
-            let topic_error = refusal.or_else(|| {
-                if by_id && known.is_none() {
-                    return Some(ErrorCode::UnknownTopicId);
-                }
-                let may_read = ctx.authorize(Operation::Read, Resource::Topic, &topic.name);
-                (!may_read).then_some(ErrorCode::TopicAuthorizationFailed)
-            });
+
+            let topic_error = if refusal.is_some() {
+                refusal
+            } else if by_id && topic_image.is_none() {
+                Some(ErrorCode::UnknownTopicId)
+            } else if !ctx.authorize(Operation::Read, Resource::Topic, &topic.name) {
+                Some(ErrorCode::TopicAuthorizationFailed)
+            } else {
+                None
+            };
+
             let mut errors = Vec::with_capacity(topic.partitions.len());
             topic.partitions.retain(|commit| {
-                let exists =
-                    known.is_some_and(|known| known.partitions.contains_key(&commit.partition));
-                let error = topic_error.or((!exists).then_some(ErrorCode::UnknownTopicOrPartition));
+                let exists = topic_image
+                    .is_some_and(|topic| topic.partitions.contains_key(&commit.partition));
+                let error = match topic_error {
+                    None if !exists => Some(ErrorCode::UnknownTopicOrPartition),
+                    error => error,
+                };
                 errors.push((commit.partition, error.unwrap_or(ErrorCode::None)));
                 error.is_none()
             });
@@ -54,6 +67,7 @@ impl CommitResults {
                 name: topic.name.clone(),
                 partitions: errors,
             });
+
             if !image.features.metadata_version().has_topic_ids_in_offsets() {
                 topic.topic_id = Uuid::nil();
             }
@@ -61,7 +75,8 @@ impl CommitResults {
                 valid.push(topic);
             }
         }
-        (Self(results), valid)
+
+        (Self { topics: results }, valid)
     }
 
     /// Returns the results of all partitions, with the coordinator's response for the valid ones.
@@ -70,11 +85,12 @@ impl CommitResults {
             Ok(committed) => committed,
             Err(error) => return self.fail(error),
         };
+
+        // The coordinator returns the partitions in the order in which it received them.
         let mut committed = committed.into_iter().flat_map(|topic| topic.partitions);
-        self.set_valid(|| {
-            committed
-                .next()
-                .map_or(ErrorCode::UnknownServerError, |(_, error)| error)
+        self.set_valid(|| match committed.next() {
+            Some((_, error)) => error,
+            None => ErrorCode::UnknownServerError,
         })
     }
 
@@ -85,15 +101,20 @@ impl CommitResults {
 
     /// Returns the results of a request without valid partitions.
     pub fn into_errors(self) -> Vec<TopicErrors> {
-        self.0
+        self.topics
     }
 
-    fn set_valid(mut self, mut next: impl FnMut() -> ErrorCode) -> Vec<TopicErrors> {
-        for (_, error) in self.0.iter_mut().flat_map(|topic| &mut topic.partitions) {
+    /// Sets the result of each valid partition, in request order.
+    fn set_valid(mut self, mut next_result: impl FnMut() -> ErrorCode) -> Vec<TopicErrors> {
+        for (_, error) in self
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
             if *error == ErrorCode::None {
-                *error = next();
+                *error = next_result();
             }
         }
-        self.0
+        self.topics
     }
 }

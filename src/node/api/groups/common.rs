@@ -19,10 +19,8 @@ use crate::authorizer::{Operation, Resource};
 
 /// Returns the client address in Java's notation, which Kafka uses in group metadata records.
 pub fn client_host(ctx: &Ctx) -> String {
-    format!(
-        "/{}",
-        java_text(ctx.connection.peer_addr.ip().to_canonical())
-    )
+    let address = ctx.connection.peer_addr.ip().to_canonical();
+    format!("/{}", java_text(address))
 }
 
 /// Returns the topics that the client may describe, against which the group's regular expressions
@@ -31,6 +29,7 @@ pub fn visible_topics(ctx: &Ctx) -> VisibleTopics {
     if ctx.node.authorizer.is_none() {
         return VisibleTopics::default();
     }
+
     let ctx = ctx.clone();
     VisibleTopics::filtered(move |topic| ctx.allows(Operation::Describe, Resource::Topic, topic))
 }
@@ -63,35 +62,39 @@ pub fn is_streams_protocol_enabled(ctx: &Ctx) -> bool {
         && ctx.node.image.load().features.level(STREAMS_VERSION) >= 1
 }
 
+/// Converts the tasks of a Kafka Streams member to the format of responses.
 pub fn task_ids(tasks: &Tasks) -> Vec<TaskIds> {
-    let ids = tasks::to_record(tasks).into_iter().map(|ids| TaskIds {
-        subtopology_id: ids.subtopology_id,
-        partitions: ids.partitions,
-    });
-    ids.collect()
+    tasks::to_record(tasks)
+        .into_iter()
+        .map(|ids| TaskIds {
+            subtopology_id: ids.subtopology_id,
+            partitions: ids.partitions,
+        })
+        .collect()
 }
 
 /// The ids of the groups of one coordinator partition, and its response.
-type ForGroups<T> = (Vec<String>, Result<T, ErrorCode>);
+type PartitionResult<T> = (Vec<String>, Result<T, ErrorCode>);
 
 /// Sends one command per coordinator partition for all of its groups. Returns the groups and the
-/// response of each partition.
+/// response of each partition. Duplicate ids are sent once.
 pub fn submit_by_partition<R: Request<Command, Response>>(
     ctx: &Ctx,
     group_ids: Vec<String>,
     command: fn(Vec<String>) -> R,
-) -> impl Future<Output = Vec<ForGroups<R::Response>>> + Send + use<R> {
+) -> impl Future<Output = Vec<PartitionResult<R::Response>>> + Send + use<R> {
     let mut by_partition: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     let mut seen = HashSet::new();
-    for id in group_ids.into_iter().filter(|id| seen.insert(id.clone())) {
-        by_partition
-            .entry(ctx.node.groups.partition_for(&id))
-            .or_default()
-            .push(id);
+    for id in group_ids {
+        if seen.insert(id.clone()) {
+            let partition = ctx.node.groups.partition_for(&id);
+            by_partition.entry(partition).or_default().push(id);
+        }
     }
-    let requests = by_partition.into_iter().map(|(partition, ids)| {
+
+    let responses = by_partition.into_iter().map(|(partition, ids)| {
         let response = ctx.node.groups.submit_to(partition, command(ids.clone()));
         async move { (ids, response.await) }
     });
-    join_all(requests.collect::<Vec<_>>())
+    join_all(responses.collect::<Vec<_>>())
 }

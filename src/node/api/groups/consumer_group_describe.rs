@@ -30,38 +30,29 @@ pub fn handle(
             .map(|id| failed(id, ErrorCode::UnsupportedVersion));
         return MaybeReady::Now(response(groups.collect()));
     }
-    let (ids, refused): (Vec<String>, Vec<String>) = ids
+
+    // The response lists the groups that fail these checks first.
+    let mut groups = Vec::new();
+    let (ids, unauthorized): (Vec<String>, Vec<String>) = ids
         .into_iter()
         .partition(|id| ctx.authorize(Operation::Describe, Resource::Group, id));
-    let refused = refused
-        .into_iter()
-        .map(|id| failed(id, ErrorCode::GroupAuthorizationFailed));
-    let (nameless, ids): (Vec<String>, Vec<String>) = ids.into_iter().partition(String::is_empty);
-    let nameless = nameless
-        .into_iter()
-        .map(|id| failed(id, ErrorCode::InvalidGroupId));
-    let mut groups: Vec<DescribedGroup> = refused.chain(nameless).collect();
-    let version = ctx.api_version;
+    for id in unauthorized {
+        groups.push(failed(id, ErrorCode::GroupAuthorizationFailed));
+    }
+    let (empty_ids, ids): (Vec<String>, Vec<String>) = ids.into_iter().partition(String::is_empty);
+    for id in empty_ids {
+        groups.push(failed(id, ErrorCode::InvalidGroupId));
+    }
+
     let with_operations = request.include_authorized_operations;
     let by_partition = submit_by_partition(ctx, ids, DescribeConsumerGroups);
     let ctx = ctx.clone();
+
     MaybeReady::later(async move {
+        let describe = |(id, result)| group_response(&ctx, id, result, with_operations);
         for (group_ids, result) in by_partition.await {
             match result {
-                Ok(described) => {
-                    let responses = described
-                        .into_iter()
-                        .map(|(id, described)| match described {
-                            Ok(one) => {
-                                let operations =
-                                    operations::group_operations(&ctx, with_operations, &id);
-                                without_secrets(&ctx, group(one, version, operations))
-                            }
-                            Err(message) => failed(id, ErrorCode::GroupIdNotFound)
-                                .with_error_message(Some(text(message))),
-                        });
-                    groups.extend(responses);
-                }
+                Ok(described) => groups.extend(described.into_iter().map(describe)),
                 Err(error) => groups.extend(group_ids.into_iter().map(|id| failed(id, error))),
             }
         }
@@ -73,11 +64,34 @@ fn response(groups: Vec<DescribedGroup>) -> ConsumerGroupDescribeResponse {
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
+/// Converts the coordinator's result for one group. Its error says why the group was not found.
+fn group_response(
+    ctx: &Ctx,
+    group_id: String,
+    result: Result<DescribedConsumerGroup, String>,
+    with_operations: bool,
+) -> DescribedGroup {
+    match result {
+        Ok(described) => {
+            let operations = operations::group_operations(ctx, with_operations, &group_id);
+            let group = group(described, ctx.api_version, operations);
+            check_topic_access(ctx, group)
+        }
+        Err(message) => {
+            failed(group_id, ErrorCode::GroupIdNotFound).with_error_message(Some(text(message)))
+        }
+    }
+}
+
 fn group(mut group: DescribedConsumerGroup, version: i16, operations: i32) -> DescribedGroup {
     group
         .members
         .sort_by_cached_key(|member| listing_order(&member.member_id));
-    let members = group.members.into_iter().map(|one| member(one, version));
+    let members = group
+        .members
+        .into_iter()
+        .map(|described| member(described, version));
+
     DescribedGroup::default()
         .with_group_id(GroupId(text(group.group_id)))
         .with_group_state(text(group.state))
@@ -89,36 +103,42 @@ fn group(mut group: DescribedConsumerGroup, version: i16, operations: i32) -> De
 }
 
 /// Replaces the description by an error if the members use topics that the client may not describe.
-fn without_secrets(ctx: &Ctx, group: DescribedGroup) -> DescribedGroup {
-    let assignments = group
+fn check_topic_access(ctx: &Ctx, group: DescribedGroup) -> DescribedGroup {
+    let topics: BTreeSet<&str> = group
         .members
         .iter()
-        .flat_map(|member| [&member.assignment, &member.target_assignment]);
-    let topics: BTreeSet<&str> = assignments
+        .flat_map(|member| [&member.assignment, &member.target_assignment])
         .flat_map(|assignment| &assignment.topic_partitions)
         .map(|topic| topic.topic_name.as_str())
         .collect();
+
     let may_describe = |topic: &&str| ctx.authorize(Operation::Describe, Resource::Topic, topic);
     if topics.iter().all(may_describe) {
-        group
-    } else {
-        DescribedGroup::default()
-            .with_group_id(group.group_id)
-            .with_error_code(ErrorCode::TopicAuthorizationFailed.code())
-            .with_error_message(Some(text(
-                "The group subscribes to topics that the client is not authorized to describe.",
-            )))
+        return group;
     }
+
+    let message = "The group subscribes to topics that the client is not authorized to describe.";
+    DescribedGroup::default()
+        .with_group_id(group.group_id)
+        .with_error_code(ErrorCode::TopicAuthorizationFailed.code())
+        .with_error_message(Some(text(message)))
 }
 
 fn member(member: DescribedConsumerMember, version: i16) -> Member {
     const CLASSIC: i8 = 0;
     const CONSUMER: i8 = 1;
     const UNKNOWN: i8 = -1;
+
+    let member_type = match version {
+        0 => UNKNOWN,
+        _ if member.is_classic => CLASSIC,
+        _ => CONSUMER,
+    };
     let names = member
         .topic_names
         .into_iter()
         .map(|name| TopicName(text(name)));
+
     Member::default()
         .with_member_id(text(member.member_id))
         .with_instance_id(member.instance_id.map(text))
@@ -130,11 +150,7 @@ fn member(member: DescribedConsumerMember, version: i16) -> Member {
         .with_subscribed_topic_regex(member.topic_regex.map(text))
         .with_assignment(assignment(member.assignment))
         .with_target_assignment(assignment(member.target_assignment))
-        .with_member_type(match (version, member.is_classic) {
-            (0, _) => UNKNOWN,
-            (_, true) => CLASSIC,
-            (_, false) => CONSUMER,
-        })
+        .with_member_type(member_type)
 }
 
 fn assignment(topics: Vec<DescribedTopic>) -> Assignment {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions as RequestedPartitions;
+use kafka_protocol::messages::consumer_group_heartbeat_request as heartbeat_request;
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use ottla_base::ids::uuid_to_string;
@@ -20,6 +20,11 @@ use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, MaybeReady};
 
+/// Member epoch of a member that joins the group.
+const JOIN_EPOCH: i32 = 0;
+/// Member epoch of a static member that leaves the group and intends to rejoin.
+const STATIC_LEAVE_EPOCH: i32 = -2;
+
 pub fn handle(
     ctx: &Ctx,
     request: ConsumerGroupHeartbeatRequest,
@@ -30,18 +35,24 @@ pub fn handle(
     if !ctx.authorize_member(&request.group_id) {
         return MaybeReady::Now(failed(ErrorCode::GroupAuthorizationFailed, None));
     }
-    let topics = request.subscribed_topic_names.iter().flatten();
+
     // Check every topic, so that the log contains all denied ones.
-    let refused =
-        topics.filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic));
-    if refused.count() > 0 {
+    let denied_topics = request
+        .subscribed_topic_names
+        .iter()
+        .flatten()
+        .filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic))
+        .count();
+    if denied_topics > 0 {
         return MaybeReady::Now(failed(ErrorCode::TopicAuthorizationFailed, None));
     }
+
     let heartbeat = command(ctx, &request);
     let assignors = &ctx.node.groups.options().assignors;
     if let Err(rejected) = heartbeat.validate(assignors) {
         return MaybeReady::Now(failed(rejected.error, Some(rejected.message)));
     }
+
     let result = ctx.node.groups.submit(&request.group_id, heartbeat);
     MaybeReady::later(async move {
         match result.await {
@@ -53,16 +64,15 @@ pub fn handle(
 }
 
 fn command(ctx: &Ctx, request: &ConsumerGroupHeartbeatRequest) -> ConsumerHeartbeat {
-    const JOINS: i32 = 0;
-    const LEAVES_FOR_A_WHILE: i32 = -2;
-    let may_lack_id =
-        ctx.api_version == 0 && matches!(request.member_epoch, JOINS | LEAVES_FOR_A_WHILE);
-    let member_id = if request.member_id.is_empty() && may_lack_id {
+    let may_omit_id =
+        ctx.api_version == 0 && matches!(request.member_epoch, JOIN_EPOCH | STATIC_LEAVE_EPOCH);
+    let member_id = if request.member_id.is_empty() && may_omit_id {
         uuid_to_string(ottla_base::ids::random_id())
     } else {
         owned(&request.member_id)
     };
     let names = request.subscribed_topic_names.as_ref();
+
     ConsumerHeartbeat {
         group_id: owned(&request.group_id),
         member_id,
@@ -80,7 +90,10 @@ fn command(ctx: &Ctx, request: &ConsumerGroupHeartbeatRequest) -> ConsumerHeartb
     }
 }
 
-fn owned_partitions(topics: &[RequestedPartitions]) -> BTreeMap<Uuid, BTreeSet<i32>> {
+/// Returns the partitions that the member reports as its current assignment, by topic id.
+fn owned_partitions(
+    topics: &[heartbeat_request::TopicPartitions],
+) -> BTreeMap<Uuid, BTreeSet<i32>> {
     let mut owned: BTreeMap<Uuid, BTreeSet<i32>> = BTreeMap::new();
     for topic in topics {
         owned
@@ -92,19 +105,20 @@ fn owned_partitions(topics: &[RequestedPartitions]) -> BTreeMap<Uuid, BTreeSet<i
 }
 
 fn response(accepted: ConsumerHeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
-    let assignment = accepted.assignment.map(|partitions| {
-        let topic = |(topic_id, partitions): (Uuid, BTreeSet<i32>)| {
-            TopicPartitions::default()
-                .with_topic_id(topic_id)
-                .with_partitions(partitions.into_iter().collect())
-        };
-        Assignment::default().with_topic_partitions(partitions.into_iter().map(topic).collect())
-    });
     ConsumerGroupHeartbeatResponse::default()
         .with_member_id(Some(text(accepted.member_id)))
         .with_member_epoch(accepted.member_epoch)
         .with_heartbeat_interval_ms(accepted.heartbeat_interval_ms)
-        .with_assignment(assignment)
+        .with_assignment(accepted.assignment.map(assignment))
+}
+
+fn assignment(topics: BTreeMap<Uuid, BTreeSet<i32>>) -> Assignment {
+    let topics = topics.into_iter().map(|(topic_id, partitions)| {
+        TopicPartitions::default()
+            .with_topic_id(topic_id)
+            .with_partitions(partitions.into_iter().collect())
+    });
+    Assignment::default().with_topic_partitions(topics.collect())
 }
 
 fn failed(error: ErrorCode, message: Option<String>) -> ConsumerGroupHeartbeatResponse {

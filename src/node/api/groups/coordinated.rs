@@ -41,8 +41,10 @@ pub struct Coordinated {
 
 /// Returns all groups on this node with their committed offsets, without checking permissions.
 pub async fn coordinated(node: &Node) -> Coordinated {
-    let (mut all, mut offsets) = (Coordinated::default(), 0);
-    let mut shared = Vec::new();
+    let mut all = Coordinated::default();
+    let mut reported_offsets = 0;
+    let mut share_queries = Vec::new();
+
     for partition in node.groups.led_partitions() {
         let list = Arc::new(ListGroups::default());
         let listed = node.groups.submit_to(partition, list).await;
@@ -55,59 +57,66 @@ pub async fn coordinated(node: &Node) -> Coordinated {
         };
         *all.partitions.entry(state).or_default() += 1;
         let Ok(groups) = listed else { continue };
-        let members = member_counts(node, partition, &groups).await;
+
+        let member_counts = member_counts(node, partition, &groups).await;
         if let Ok(count) = node.groups.submit_to(partition, CountOffsets).await {
             all.offset_count += count;
         }
+
         for group in groups {
             *all.states
                 .entry((group.group_type, group.state))
                 .or_default() += 1;
-            if offsets >= OFFSETS_MAX {
+            if reported_offsets >= OFFSETS_MAX {
                 all.left_out += 1;
                 continue;
             }
-            let members = members.get(&group.group_id).copied().unwrap_or(0);
+
+            let members = member_counts.get(&group.group_id).copied().unwrap_or(0);
             if is_share(group.group_type) {
                 let partitions = group_lag::read_by(node, &group.group_id)
                     .await
                     .unwrap_or_default();
-                offsets += partitions.values().map(BTreeSet::len).sum::<usize>();
-                shared.push(of_share_group(node, group, members, partitions));
+                reported_offsets += partitions.values().map(BTreeSet::len).sum::<usize>();
+                share_queries.push(query_share_group(node, group, members, partitions));
                 continue;
             }
+
             let fetch = all_offsets(&group.group_id);
             let Ok(topics) = node.groups.submit_to(partition, fetch).await else {
                 continue;
             };
-            let positions = group_lag::committed(topics);
-            offsets += positions.len();
+            let offsets = group_lag::committed(topics);
+            reported_offsets += offsets.len();
             all.groups.push(Committed {
                 group,
                 members,
-                offsets: positions,
+                offsets,
             });
         }
     }
+
     // Query all share groups concurrently, because each query may wait for other nodes.
-    all.groups.extend(join_all(shared).await);
+    all.groups.extend(join_all(share_queries).await);
     all
 }
 
-async fn of_share_group(
+/// Reads the offsets of a share group from the share coordinators.
+async fn query_share_group(
     node: &Node,
     group: ListedGroup,
     members: usize,
     partitions: Partitions,
 ) -> Committed {
-    let positions = group_lag::shared(node, &group.group_id, partitions).await;
+    let offsets = group_lag::shared(node, &group.group_id, partitions).await;
     Committed {
         group,
         members,
-        offsets: positions,
+        offsets,
     }
 }
 
+/// Returns the command that fetches all committed offsets of a group.
 pub(crate) fn all_offsets(group_id: &str) -> FetchOffsets {
     FetchOffsets {
         group_id: group_id.to_owned(),
@@ -118,46 +127,41 @@ pub(crate) fn all_offsets(group_id: &str) -> FetchOffsets {
     }
 }
 
+/// Returns the number of members of each group, by group id.
 async fn member_counts(
     node: &Node,
     partition: i32,
     groups: &[ListedGroup],
 ) -> HashMap<String, usize> {
+    // Each command finds only the groups of its own type, so all four receive every id.
     let ids = || groups.iter().map(|group| group.group_id.clone()).collect();
-    let classic = node.groups.submit_to(partition, DescribeGroups(ids()));
-    let consumer = node
-        .groups
-        .submit_to(partition, DescribeConsumerGroups(ids()));
-    let streams = node
-        .groups
-        .submit_to(partition, DescribeStreamsGroups(ids()));
-    let share = node.groups.submit_to(partition, DescribeShareGroups(ids()));
+    let coordinator = &node.groups;
+    let classic = coordinator.submit_to(partition, DescribeGroups(ids()));
+    let consumer = coordinator.submit_to(partition, DescribeConsumerGroups(ids()));
+    let streams = coordinator.submit_to(partition, DescribeStreamsGroups(ids()));
+    let share = coordinator.submit_to(partition, DescribeShareGroups(ids()));
+
     let mut counts = HashMap::new();
-    // The type of the group is unknown, so four commands were sent. Each finds only groups of its
-    // own type.
-    if let Ok(groups) = classic.await {
-        let described = groups
-            .into_iter()
-            .filter(|group| group.error == ErrorCode::None);
-        counts.extend(described.map(|group| (group.group_id, group.members.len())));
+    for group in classic.await.unwrap_or_default() {
+        if group.error == ErrorCode::None {
+            counts.insert(group.group_id, group.members.len());
+        }
     }
-    if let Ok(groups) = consumer.await {
-        let described = groups
-            .into_iter()
-            .filter_map(|(id, group)| Some((id, group.ok()?.members.len())));
-        counts.extend(described);
+    for (id, group) in consumer.await.unwrap_or_default() {
+        if let Ok(group) = group {
+            counts.insert(id, group.members.len());
+        }
     }
-    if let Ok(groups) = streams.await {
-        let described = groups
-            .into_iter()
-            .filter_map(|(id, group)| Some((id, group.ok()?.members.len())));
-        counts.extend(described);
+    for (id, group) in streams.await.unwrap_or_default() {
+        if let Ok(group) = group {
+            counts.insert(id, group.members.len());
+        }
     }
-    if let Ok(groups) = share.await {
-        let described = groups
-            .into_iter()
-            .filter_map(|(id, group)| Some((id, group.ok()?.members.len())));
-        counts.extend(described);
+    for (id, group) in share.await.unwrap_or_default() {
+        if let Ok(group) = group {
+            counts.insert(id, group.members.len());
+        }
     }
+
     counts
 }

@@ -16,25 +16,31 @@ use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: DeleteGroupsRequest) -> MaybeReady<DeleteGroupsResponse> {
     let mut seen = HashSet::new();
-    let named = request.groups_names.iter();
-    let (ids, refused): (Vec<String>, Vec<String>) = named
+    let (ids, unauthorized): (Vec<String>, Vec<String>) = request
+        .groups_names
+        .iter()
         .filter(|id| seen.insert(id.as_str()))
         .map(|id| owned(id))
         .partition(|id| ctx.authorize(Operation::Delete, Resource::Group, id));
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let prepared = ids.into_iter().map(|id| async {
-            let prepared = delete_group_states(&ctx.node, &id).await;
-            (id, prepared)
+        let mut results = Vec::new();
+
+        // A group is deleted only if its state on the share coordinators, if any, is gone.
+        let state_deletions = ids.into_iter().map(|id| async {
+            let deleted = delete_group_states(&ctx.node, &id).await;
+            (id, deleted)
         });
-        let (mut results, mut ready) = (Vec::new(), Vec::new());
-        for (id, prepared) in join_all(prepared).await {
-            match prepared {
-                Ok(()) => ready.push(id),
+        let mut deletable = Vec::new();
+        for (id, deleted) in join_all(state_deletions).await {
+            match deleted {
+                Ok(()) => deletable.push(id),
                 Err(error) => results.push(result(id, error)),
             }
         }
-        for (group_ids, deleted) in submit_by_partition(&ctx, ready, DeleteGroups).await {
+
+        for (group_ids, deleted) in submit_by_partition(&ctx, deletable, DeleteGroups).await {
             match deleted {
                 Ok(groups) => {
                     results.extend(groups.into_iter().map(|(id, error)| result(id, error)))
@@ -42,10 +48,11 @@ pub fn handle(ctx: &Ctx, request: DeleteGroupsRequest) -> MaybeReady<DeleteGroup
                 Err(error) => results.extend(group_ids.into_iter().map(|id| result(id, error))),
             }
         }
-        let refused = refused
-            .into_iter()
-            .map(|id| result(id, ErrorCode::GroupAuthorizationFailed));
-        results.extend(refused);
+
+        for id in unauthorized {
+            results.push(result(id, ErrorCode::GroupAuthorizationFailed));
+        }
+
         DeleteGroupsResponse {
             throttle_time_ms: 0,
             results,

@@ -18,49 +18,59 @@ pub fn handle(ctx: &Ctx, request: DescribeGroupsRequest) -> MaybeReady<DescribeG
     let version = ctx.api_version;
     let with_operations = request.include_authorized_operations;
     let ids: Vec<String> = request.groups.iter().map(|id| owned(id)).collect();
-    let (allowed, refused): (Vec<String>, Vec<String>) = ids
+
+    let (allowed, unauthorized): (Vec<String>, Vec<String>) = ids
         .iter()
         .cloned()
         .partition(|id| ctx.authorize(Operation::Describe, Resource::Group, id));
-    let refused = refused
+    let mut by_id: HashMap<String, DescribedGroup> = unauthorized
         .into_iter()
-        .map(|id| (id.clone(), failed(id, ErrorCode::GroupAuthorizationFailed)));
-    let mut described: HashMap<String, DescribedGroup> = refused.collect();
+        .map(|id| (id.clone(), failed(id, ErrorCode::GroupAuthorizationFailed)))
+        .collect();
+
     let by_partition = submit_by_partition(ctx, allowed, DescribeGroups);
     let ctx = ctx.clone();
+
     MaybeReady::later(async move {
         for (group_ids, result) in by_partition.await {
             match result {
                 Ok(groups) => {
-                    described.extend(groups.into_iter().map(|one| {
-                        let operations =
-                            operations::group_operations(&ctx, with_operations, &one.group_id);
-                        (one.group_id.clone(), group(one, version, operations))
-                    }));
+                    for described in groups {
+                        let id = described.group_id.clone();
+                        let operations = operations::group_operations(&ctx, with_operations, &id);
+                        by_id.insert(id, group(described, version, operations));
+                    }
                 }
                 Err(error) => {
-                    described.extend(
-                        group_ids
-                            .into_iter()
-                            .map(|id| (id.clone(), failed(id, error))),
-                    );
+                    for id in group_ids {
+                        by_id.insert(id.clone(), failed(id, error));
+                    }
                 }
             }
         }
-        // Duplicate ids are described once.
-        let groups = ids.iter().filter_map(|id| described.remove(id)).collect();
+
+        // The response is in request order. Duplicate ids are described once.
+        let groups = ids.iter().filter_map(|id| by_id.remove(id)).collect();
         DescribeGroupsResponse::default().with_groups(groups)
     })
 }
 
 fn group(group: command::DescribedGroup, version: i16, operations: i32) -> DescribedGroup {
-    let is_missing = group.error == ErrorCode::GroupIdNotFound;
-    let message = group.message.filter(|_| version >= 6).map(text);
-    let error = if is_missing && version < 6 {
-        ErrorCode::None
-    } else {
-        group.error
+    let error = match group.error {
+        ErrorCode::GroupIdNotFound if version < 6 => ErrorCode::None,
+        error => error,
     };
+    let message = if version >= 6 {
+        group.message.map(text)
+    } else {
+        None
+    };
+    let operations = if error == ErrorCode::None {
+        operations
+    } else {
+        operations::NOT_REQUESTED
+    };
+
     DescribedGroup::default()
         .with_error_code(error.code())
         .with_error_message(message)
@@ -69,11 +79,7 @@ fn group(group: command::DescribedGroup, version: i16, operations: i32) -> Descr
         .with_protocol_type(text(group.protocol_type))
         .with_protocol_data(text(group.protocol_data))
         .with_members(group.members.into_iter().map(member).collect())
-        .with_authorized_operations(if error == ErrorCode::None {
-            operations
-        } else {
-            operations::NOT_REQUESTED
-        })
+        .with_authorized_operations(operations)
 }
 
 fn member(member: DescribedMember) -> DescribedGroupMember {

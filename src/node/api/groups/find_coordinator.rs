@@ -18,6 +18,7 @@ use crate::conversions::text;
 use crate::endpoints::{self, Endpoint};
 use crate::{Ctx, MaybeReady, client_failover};
 
+// Key types.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
@@ -25,13 +26,16 @@ const SHARE: i8 = 2;
 pub fn handle(ctx: &Ctx, request: FindCoordinatorRequest) -> MaybeReady<FindCoordinatorResponse> {
     let ctx = ctx.clone();
     MaybeReady::later(async move {
+        // If a broker has just exited, wait for the new leaders. Any broker may be the coordinator.
         if let Some(fencing) = client_failover::fencing(&ctx, &|_, _| true) {
             fencing.await;
         }
+
         if ctx.api_version < 4 {
             let endpoint = find(&ctx, request.key_type, &request.key).await;
-            return one(endpoint, ctx.api_version);
+            return single_key_response(endpoint, ctx.api_version);
         }
+
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
             let endpoint = find(&ctx, request.key_type, &key).await;
@@ -41,6 +45,7 @@ pub fn handle(ctx: &Ctx, request: FindCoordinatorRequest) -> MaybeReady<FindCoor
     })
 }
 
+/// Returns the endpoint of the leader of the internal partition to which `key` belongs.
 async fn find(ctx: &Ctx, key_type: i8, key: &str) -> Result<Endpoint, ErrorCode> {
     let may_describe = |resource| ctx.authorize(Operation::Describe, resource, key);
     let topic = match key_type {
@@ -56,40 +61,52 @@ async fn find(ctx: &Ctx, key_type: i8, key: &str) -> Result<Endpoint, ErrorCode>
         SHARE if ctx.api_version >= 6 && is_share_key(key) => InternalTopic::ShareGroupState,
         _ => return Err(ErrorCode::InvalidRequest),
     };
+
     let config = &*ctx.node.config;
     if ctx.image().topics.by_name(topic.name()).is_none() {
-        let ensured = topic.ensure(config, &ctx.node.controller).await;
-        ensured.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
+        topic
+            .ensure(config, &ctx.node.controller)
+            .await
+            .map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     }
+
     let image = ctx.image();
     let index = match topic {
         InternalTopic::ConsumerOffsets => ctx.node.groups.partition_for(key),
         InternalTopic::TransactionState => ctx.node.transactions.partition_for(key),
         InternalTopic::ShareGroupState => ctx.node.share_persister.local.partition_for_text(key),
     };
-    let partition = image.partition(topic.name(), index);
-    let leader = partition
+    let partition = image
+        .partition(topic.name(), index)
         .filter(|partition| partition.has_leader())
         .ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    let broker = endpoints::broker(ctx, &image, leader.leader).filter(|broker| !broker.fenced);
-    broker.ok_or(ErrorCode::CoordinatorNotAvailable)
+
+    endpoints::broker(ctx, &image, partition.leader)
+        .filter(|broker| !broker.fenced)
+        .ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
-/// Format: `group:topic id:partition`.
+/// Returns whether `key` has the format `group:topic id:partition`.
 fn is_share_key(key: &str) -> bool {
+    // Split from the right, because the group id may contain colons.
     let mut parts = key.rsplitn(3, ':');
     let partition = parts
         .next()
         .and_then(|partition| partition.parse::<u32>().ok());
     let topic_id = parts.next().and_then(uuid_from_string);
     let group = parts.next().filter(|group| !group.is_empty());
+
     partition.is_some() && topic_id.is_some() && group.is_some()
 }
 
 /// Response for versions 0 to 3.
-fn one(endpoint: Result<Endpoint, ErrorCode>, version: i16) -> FindCoordinatorResponse {
+fn single_key_response(
+    endpoint: Result<Endpoint, ErrorCode>,
+    version: i16,
+) -> FindCoordinatorResponse {
     let error = endpoint.as_ref().err().copied().unwrap_or(ErrorCode::None);
     let (node_id, host, port) = address(endpoint);
+
     let response = FindCoordinatorResponse::default()
         .with_error_code(error.code())
         .with_node_id(node_id)
@@ -101,15 +118,18 @@ fn one(endpoint: Result<Endpoint, ErrorCode>, version: i16) -> FindCoordinatorRe
     }
 }
 
+/// Result of one key, from version 4 on.
 fn coordinator(key_type: i8, key: StrBytes, endpoint: Result<Endpoint, ErrorCode>) -> Coordinator {
     let error = endpoint.as_ref().err().copied().unwrap_or(ErrorCode::None);
     let (node_id, host, port) = address(endpoint);
+
     // Kafka sends a message for these errors only.
     let message = match error {
         ErrorCode::ClusterAuthorizationFailed => error.message(),
         ErrorCode::InvalidRequest if key_type != SHARE => error.message(),
         _ => "",
     };
+
     Coordinator::default()
         .with_key(key)
         .with_error_code(error.code())
@@ -119,6 +139,7 @@ fn coordinator(key_type: i8, key: StrBytes, endpoint: Result<Endpoint, ErrorCode
         .with_port(port)
 }
 
+/// Returns the node id, host and port for a response, or placeholders after an error.
 fn address(endpoint: Result<Endpoint, ErrorCode>) -> (BrokerId, StrBytes, i32) {
     match endpoint {
         Ok(endpoint) => (BrokerId(endpoint.id), endpoint.host, endpoint.port),

@@ -6,6 +6,7 @@ use ottla_base::{ErrorCode, TopicIdPartition, TopicPartition};
 use ottla_coordinator::command::{FetchedTopic, Partitions};
 use ottla_coordinator::request::ListShareStates;
 use ottla_coordinator::share_state::command::StateSummary;
+use ottla_metadata::Image;
 
 use crate::ctx::Node;
 
@@ -45,6 +46,7 @@ pub async fn add_log_ends(node: &Node, offsets: Vec<&mut GroupOffset>) {
         .end_offsets
         .of(&node.image.load_full(), partitions)
         .await;
+
     for offset in offsets {
         offset.log_end = ends.get(&offset.topic_partition()).copied();
     }
@@ -56,22 +58,25 @@ pub fn is_share(kind: &str) -> bool {
     kind.eq_ignore_ascii_case("share")
 }
 
-/// Omits negative offsets. Clients may commit -1, which means that the group has no offset.
+/// Converts the committed offsets of a group. Omits negative offsets: clients may commit -1, which
+/// means that the group has no offset.
 pub fn committed(topics: Vec<FetchedTopic>) -> Vec<GroupOffset> {
-    let of_topic = |topic: FetchedTopic| {
+    let topic_offsets = |topic: FetchedTopic| {
         let name: Arc<str> = topic.name.into();
-        let partitions = topic.partitions.into_iter();
-        let partitions = partitions.filter(|committed| committed.offset >= 0);
-        partitions.map(move |committed| GroupOffset {
-            topic: name.clone(),
-            partition: committed.partition,
-            offset: committed.offset,
-            done_ahead: Some(0),
-            metadata: committed.metadata,
-            log_end: None,
-        })
+        topic
+            .partitions
+            .into_iter()
+            .filter(|committed| committed.offset >= 0)
+            .map(move |committed| GroupOffset {
+                topic: name.clone(),
+                partition: committed.partition,
+                offset: committed.offset,
+                done_ahead: Some(0),
+                metadata: committed.metadata,
+                log_end: None,
+            })
     };
-    topics.into_iter().flat_map(of_topic).collect()
+    topics.into_iter().flat_map(topic_offsets).collect()
 }
 
 /// Returns the partitions that a share group reads.
@@ -85,25 +90,36 @@ pub async fn read_by(node: &Node, group_id: &str) -> Result<Partitions, ErrorCod
 pub async fn shared(node: &Node, group_id: &str, partitions: Partitions) -> Vec<GroupOffset> {
     let image = node.image.load_full();
     let partitions = partitions.into_iter().flat_map(|(topic_id, partitions)| {
-        let of_topic = partitions.into_iter();
-        of_topic.map(move |partition| TopicIdPartition {
-            topic_id,
-            partition,
-        })
+        partitions
+            .into_iter()
+            .map(move |partition| TopicIdPartition {
+                topic_id,
+                partition,
+            })
     });
+
     let summaries = node.share_persister.summaries(group_id, partitions).await;
-    let to_group_offset = |(id, summary): (TopicIdPartition, StateSummary)| {
-        let topic = image.topics.by_id(id.topic_id)?;
-        let done = i64::from(summary.delivery_complete_count);
-        // Without a start offset, the group has not read the partition yet.
-        (summary.start_offset >= 0).then(|| GroupOffset {
-            topic: topic.name.clone(),
-            partition: id.partition,
-            offset: summary.start_offset,
-            done_ahead: (done >= 0).then_some(done),
-            metadata: String::new(),
-            log_end: None,
-        })
-    };
-    summaries.into_iter().filter_map(to_group_offset).collect()
+    summaries
+        .into_iter()
+        .filter_map(|(id, summary)| share_offset(&image, id, summary))
+        .collect()
+}
+
+/// Returns the offset of a share group in one partition; `None` if the topic no longer exists or
+/// the group has not read the partition yet.
+fn share_offset(image: &Image, id: TopicIdPartition, summary: StateSummary) -> Option<GroupOffset> {
+    let topic = image.topics.by_id(id.topic_id)?;
+    if summary.start_offset < 0 {
+        return None;
+    }
+
+    let done = i64::from(summary.delivery_complete_count);
+    Some(GroupOffset {
+        topic: topic.name.clone(),
+        partition: id.partition,
+        offset: summary.start_offset,
+        done_ahead: (done >= 0).then_some(done),
+        metadata: String::new(),
+        log_end: None,
+    })
 }

@@ -15,6 +15,7 @@ pub fn handle(ctx: &Ctx, request: HeartbeatRequest) -> MaybeReady<HeartbeatRespo
     if request.group_id.is_empty() {
         return MaybeReady::Now(response(ErrorCode::InvalidGroupId));
     }
+
     let heartbeat = Heartbeat {
         group_id: owned(&request.group_id),
         member_id: owned(&request.member_id),
@@ -22,13 +23,15 @@ pub fn handle(ctx: &Ctx, request: HeartbeatRequest) -> MaybeReady<HeartbeatRespo
         generation_id: request.generation_id,
     };
     let result = ctx.node.groups.submit(&request.group_id, heartbeat);
+
     MaybeReady::later(async move {
-        response(match result.await {
+        let error = match result.await {
             Ok(error) => error,
             // Session timeouts do not run while the group is loading, so the heartbeat succeeds.
             Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::None,
             Err(error) => error,
-        })
+        };
+        response(error)
     })
 }
 

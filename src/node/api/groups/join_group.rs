@@ -26,14 +26,16 @@ pub fn handle(ctx: &Ctx, request: JoinGroupRequest) -> MaybeReady<JoinGroupRespo
         let joined = Joined::error(&request.member_id, ErrorCode::InvalidGroupId);
         return MaybeReady::Now(response(joined, version));
     }
-    // As in Kafka, a broker that is not the coordinator also rejects this.
+
+    // As in Kafka, the session timeout is checked even if this broker is not the coordinator.
     let config = &ctx.node.config;
-    let timeouts = config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS)
-        ..=config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS);
-    if !timeouts.contains(&request.session_timeout_ms) {
+    let timeout_min_ms = config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS);
+    let timeout_max_ms = config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS);
+    if !(timeout_min_ms..=timeout_max_ms).contains(&request.session_timeout_ms) {
         let joined = Joined::error(&request.member_id, ErrorCode::InvalidSessionTimeout);
         return MaybeReady::Now(response(joined, version));
     }
+
     let join = command(ctx, &request);
     let result = ctx.node.groups.submit(&request.group_id, join);
     MaybeReady::later(async move {
@@ -49,6 +51,19 @@ fn command(ctx: &Ctx, request: &JoinGroupRequest) -> JoinGroup {
         name: owned(&protocol.name),
         metadata: copied(&protocol.metadata),
     };
+    let rebalance_timeout_ms = match ctx.api_version {
+        0 => request.session_timeout_ms,
+        _ => request.rebalance_timeout_ms,
+    };
+
+    // Generate an id only for new members, because random numbers from the operating system are
+    // expensive.
+    let fresh_id = if request.member_id.is_empty() {
+        Uuid::new_v4()
+    } else {
+        Uuid::nil()
+    };
+
     JoinGroup {
         group_id: owned(&request.group_id),
         member_id: owned(&request.member_id),
@@ -58,20 +73,11 @@ fn command(ctx: &Ctx, request: &JoinGroupRequest) -> JoinGroup {
         protocol_type: owned(&request.protocol_type),
         protocols: request.protocols.iter().map(protocol).collect(),
         session_timeout_ms: request.session_timeout_ms,
-        rebalance_timeout_ms: match ctx.api_version {
-            0 => request.session_timeout_ms,
-            _ => request.rebalance_timeout_ms,
-        },
+        rebalance_timeout_ms,
         reason: owned_option(&request.reason),
         requires_known_member_id: ctx.api_version >= 4,
         supports_skipping_assignment: ctx.api_version >= 9,
-        // Generate an id only for new members, because random numbers from the operating system are
-        // expensive.
-        fresh_id: if request.member_id.is_empty() {
-            Uuid::new_v4()
-        } else {
-            Uuid::nil()
-        },
+        fresh_id,
     }
 }
 
@@ -82,15 +88,19 @@ fn response(joined: Joined, version: i16) -> JoinGroupResponse {
             .with_group_instance_id(member.group_instance_id.map(text))
             .with_metadata(member.metadata)
     };
+
+    // The protocol name is nullable from version 7 on.
+    let protocol_name = if version >= 7 {
+        joined.protocol_name.filter(|name| !name.is_empty())
+    } else {
+        Some(joined.protocol_name.unwrap_or_default())
+    };
+
     JoinGroupResponse::default()
         .with_error_code(joined.error.code())
         .with_generation_id(joined.generation_id)
         .with_protocol_type(joined.protocol_type.map(text))
-        .with_protocol_name(match joined.protocol_name {
-            // The protocol name is nullable from version 7 on.
-            name if version < 7 => Some(text(name.unwrap_or_default())),
-            name => name.filter(|name| !name.is_empty()).map(text),
-        })
+        .with_protocol_name(protocol_name.map(text))
         .with_leader(text(joined.leader))
         .with_skip_assignment(joined.skip_assignment)
         .with_member_id(text(joined.member_id))

@@ -19,9 +19,10 @@ pub fn handle(ctx: &Ctx, request: LeaveGroupRequest) -> MaybeReady<LeaveGroupRes
     if request.group_id.is_empty() {
         return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
     }
-    let has_members = ctx.api_version >= 3;
-    let members = if has_members {
-        request.members.iter().map(leaving).collect()
+
+    let is_batched = ctx.api_version >= 3;
+    let members = if is_batched {
+        request.members.iter().map(leaving_member).collect()
     } else {
         vec![LeavingMember {
             member_id: owned(&request.member_id),
@@ -34,24 +35,26 @@ pub fn handle(ctx: &Ctx, request: LeaveGroupRequest) -> MaybeReady<LeaveGroupRes
         members,
     };
     let result = ctx.node.groups.submit(&request.group_id, leave);
+
     MaybeReady::later(async move {
         match result.await {
-            Ok(members) if has_members => {
-                LeaveGroupResponse::default().with_members(members.into_iter().map(left).collect())
+            Ok(members) if is_batched => {
+                let members = members.into_iter().map(member_response).collect();
+                LeaveGroupResponse::default().with_members(members)
             }
             Ok(members) => {
-                let first = members
+                let first_error = members
                     .into_iter()
                     .map(|member| member.error)
                     .find(|error| *error != ErrorCode::None);
-                failed(first.unwrap_or(ErrorCode::None))
+                failed(first_error.unwrap_or(ErrorCode::None))
             }
             Err(error) => failed(error),
         }
     })
 }
 
-fn leaving(member: &MemberIdentity) -> LeavingMember {
+fn leaving_member(member: &MemberIdentity) -> LeavingMember {
     LeavingMember {
         member_id: owned(&member.member_id),
         group_instance_id: owned_option(&member.group_instance_id),
@@ -59,7 +62,7 @@ fn leaving(member: &MemberIdentity) -> LeavingMember {
     }
 }
 
-fn left(member: LeftMember) -> MemberResponse {
+fn member_response(member: LeftMember) -> MemberResponse {
     MemberResponse::default()
         .with_member_id(text(member.member_id))
         .with_group_instance_id(member.group_instance_id.map(text))

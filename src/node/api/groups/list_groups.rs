@@ -17,8 +17,9 @@ use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: ListGroupsRequest) -> MaybeReady<ListGroupsResponse> {
     let states = request.states_filter.iter().map(|state| state.as_str());
-    let types = request.types_filter.iter().map(|one| one.as_str());
-    let listed = listed(ctx, ListGroups::new(states, types));
+    let types = request.types_filter.iter().map(|kind| kind.as_str());
+    let listed = list_visible(ctx, ListGroups::new(states, types));
+
     MaybeReady::later(async move {
         match listed.await {
             Ok(groups) => {
@@ -30,28 +31,34 @@ pub fn handle(ctx: &Ctx, request: ListGroupsRequest) -> MaybeReady<ListGroupsRes
 }
 
 /// Returns the groups that match the filter and that the client may describe.
-fn listed(
+fn list_visible(
     ctx: &Ctx,
     filter: ListGroups,
 ) -> impl Future<Output = Result<Vec<command::ListedGroup>, ErrorCode>> + Send + use<> {
     let filter = Arc::new(filter);
-    let sees_all = ctx.allows_on_cluster(Operation::Describe);
+    let may_describe_cluster = ctx.allows_on_cluster(Operation::Describe);
+
     let groups = &ctx.node.groups;
-    let partitions = groups.led_partitions().into_iter();
-    let by_partition = partitions.map(|partition| groups.submit_to(partition, filter.clone()));
-    let by_partition = join_all(by_partition.collect::<Vec<_>>());
+    let responses: Vec<_> = groups
+        .led_partitions()
+        .into_iter()
+        .map(|partition| groups.submit_to(partition, filter.clone()))
+        .collect();
+    let by_partition = join_all(responses);
+
     let ctx = ctx.clone();
     async move {
+        let is_visible = |group: &command::ListedGroup| {
+            may_describe_cluster
+                || ctx.allows(Operation::Describe, Resource::Group, &group.group_id)
+        };
+
         let mut listed = Vec::new();
         for result in by_partition.await {
             match result {
                 Ok(mut groups) => {
                     groups.sort_by_cached_key(|group| listing_order(&group.group_id));
-                    let is_seen = |group: &command::ListedGroup| {
-                        sees_all
-                            || ctx.allows(Operation::Describe, Resource::Group, &group.group_id)
-                    };
-                    listed.extend(groups.into_iter().filter(is_seen));
+                    listed.extend(groups.into_iter().filter(is_visible));
                 }
                 // The partition has moved to another broker, which lists its groups.
                 Err(ErrorCode::NotCoordinator) => {}

@@ -17,24 +17,28 @@ pub fn handle(ctx: &Ctx, request: OffsetCommitRequest) -> MaybeReady<OffsetCommi
     let may_commit = ctx.authorize_member(&request.group_id);
     let refusal = (!may_commit).then_some(ErrorCode::GroupAuthorizationFailed);
     let topics = request.topics.into_iter().map(commit_topic);
-    let (results, topics) = CommitResults::check(ctx, topics, ctx.api_version >= 10, refusal);
+    let by_id = ctx.api_version >= 10;
+    let (results, topics) = CommitResults::check(ctx, topics, by_id, refusal);
     if topics.is_empty() {
         return MaybeReady::Now(response(results.into_errors()));
     }
+
+    let retention_ms = if ctx.api_version <= 4 {
+        request.retention_time_ms
+    } else {
+        -1
+    };
     let commit = CommitOffsets {
         group_id: request.group_id.clone(),
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         generation_id: request.generation_id_or_member_epoch,
         supports_epoch_errors: ctx.api_version >= 9,
-        retention_ms: if ctx.api_version <= 4 {
-            request.retention_time_ms
-        } else {
-            -1
-        },
+        retention_ms,
         is_transactional: false,
         topics,
     };
+
     let result = ctx.node.groups.submit(&request.group_id, commit);
     MaybeReady::later(async move { response(results.complete(result.await)) })
 }
@@ -49,6 +53,7 @@ fn commit_topic(topic: OffsetCommitRequestTopic) -> CommitTopic {
             leader_epoch: partition.committed_leader_epoch,
             metadata: partition.committed_metadata,
         });
+
     CommitTopic {
         topic_id: topic.topic_id,
         name: topic.name,
@@ -68,5 +73,6 @@ fn response(results: Vec<TopicErrors>) -> OffsetCommitResponse {
             .with_topic_id(topic.topic_id)
             .with_partitions(topic.partitions.into_iter().map(partition).collect())
     });
+
     OffsetCommitResponse::default().with_topics(topics.collect())
 }

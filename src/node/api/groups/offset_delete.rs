@@ -23,53 +23,67 @@ pub fn handle(ctx: &Ctx, request: OffsetDeleteRequest) -> MaybeReady<OffsetDelet
     if request.group_id.is_empty() {
         return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
     }
+
     let image = ctx.image();
-    let names = request.topics.iter().map(|topic| topic.name.clone());
-    let refused: HashSet<TopicName> = names
-        .filter(|name| !ctx.authorize(Operation::Read, Resource::Topic, name))
-        .collect();
-    // Duplicate partitions are deleted once.
-    let mut existing: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
-    for topic in request
+    let unauthorized: HashSet<TopicName> = request
         .topics
         .iter()
-        .filter(|topic| !refused.contains(&topic.name))
-    {
-        let partitions = topic
-            .partitions
-            .iter()
-            .map(|partition| partition.partition_index);
-        let mut partitions = partitions
-            .filter(|index| exists(&image, &topic.name, *index))
-            .peekable();
-        if partitions.peek().is_some() {
-            existing
-                .entry(owned(&topic.name))
-                .or_default()
-                .extend(partitions);
-        }
-    }
-    let existing = existing.into_iter();
+        .map(|topic| topic.name.clone())
+        .filter(|name| !ctx.authorize(Operation::Read, Resource::Topic, name))
+        .collect();
+
     // Send the command even if there is nothing to delete, because the group may not exist or may
     // reject it.
     let delete = DeleteOffsets {
         group_id: owned(&request.group_id),
-        topics: existing
-            .map(|(topic, partitions)| (topic, partitions.into_iter().collect()))
-            .collect(),
+        topics: deletable_partitions(&image, &request, &unauthorized),
     };
     let result = ctx.node.groups.submit(&request.group_id, delete);
+
     MaybeReady::later(async move {
         match result.await {
             Ok(results) => {
                 let errors = results
                     .into_iter()
-                    .map(|topic| (topic.name, HashMap::from_iter(topic.partitions)));
-                response(&request, &refused, &errors.collect())
+                    .map(|topic| (topic.name, HashMap::from_iter(topic.partitions)))
+                    .collect();
+                response(&request, &unauthorized, &errors)
             }
             Err(error) => failed(error),
         }
     })
+}
+
+/// Returns the existing partitions of the authorized topics, without duplicates.
+fn deletable_partitions(
+    image: &Image,
+    request: &OffsetDeleteRequest,
+    unauthorized: &HashSet<TopicName>,
+) -> Vec<(String, Vec<i32>)> {
+    let mut by_topic: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+    for topic in &request.topics {
+        if unauthorized.contains(&topic.name) {
+            continue;
+        }
+
+        let mut partitions = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.partition_index)
+            .filter(|index| exists(image, &topic.name, *index))
+            .peekable();
+        if partitions.peek().is_some() {
+            by_topic
+                .entry(owned(&topic.name))
+                .or_default()
+                .extend(partitions);
+        }
+    }
+
+    by_topic
+        .into_iter()
+        .map(|(topic, partitions)| (topic, partitions.into_iter().collect()))
+        .collect()
 }
 
 fn exists(image: &Image, topic: &str, partition: i32) -> bool {
@@ -79,35 +93,40 @@ fn exists(image: &Image, topic: &str, partition: i32) -> bool {
         .is_some_and(|topic| topic.partitions.contains_key(&partition))
 }
 
-/// Builds the response in request order. Partitions that were not sent to the group are unknown or,
-/// if their topic is in `refused`, not authorized.
+/// Builds the response in request order. Partitions that were not sent to the group are unknown,
+/// unless their topic is in `unauthorized`.
 fn response(
     request: &OffsetDeleteRequest,
-    refused: &HashSet<TopicName>,
+    unauthorized: &HashSet<TopicName>,
     errors: &HashMap<String, HashMap<i32, ErrorCode>>,
 ) -> OffsetDeleteResponse {
-    let topic = |topic: &OffsetDeleteRequestTopic| {
-        let missing = if refused.contains(&topic.name) {
+    let topics = request.topics.iter().map(|topic| {
+        let default_error = if unauthorized.contains(&topic.name) {
             ErrorCode::TopicAuthorizationFailed
         } else {
             ErrorCode::UnknownTopicOrPartition
         };
-        let errors = errors.get(topic.name.as_str());
-        let partition = |index: i32| {
-            let error = errors.and_then(|errors| errors.get(&index)).copied();
-            OffsetDeleteResponsePartition::default()
-                .with_partition_index(index)
-                .with_error_code(error.unwrap_or(missing).code())
-        };
-        let partitions = topic
-            .partitions
-            .iter()
-            .map(|one| partition(one.partition_index));
-        OffsetDeleteResponseTopic::default()
-            .with_name(topic.name.clone())
-            .with_partitions(partitions.collect())
-    };
-    OffsetDeleteResponse::default().with_topics(request.topics.iter().map(topic).collect())
+        topic_response(topic, errors.get(topic.name.as_str()), default_error)
+    });
+    OffsetDeleteResponse::default().with_topics(topics.collect())
+}
+
+fn topic_response(
+    topic: &OffsetDeleteRequestTopic,
+    errors: Option<&HashMap<i32, ErrorCode>>,
+    default_error: ErrorCode,
+) -> OffsetDeleteResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| {
+        let index = partition.partition_index;
+        let error = errors.and_then(|errors| errors.get(&index)).copied();
+        OffsetDeleteResponsePartition::default()
+            .with_partition_index(index)
+            .with_error_code(error.unwrap_or(default_error).code())
+    });
+
+    OffsetDeleteResponseTopic::default()
+        .with_name(topic.name.clone())
+        .with_partitions(partitions.collect())
 }
 
 fn failed(error: ErrorCode) -> OffsetDeleteResponse {

@@ -30,6 +30,9 @@ pub fn handle(ctx: &Ctx, request: OffsetFetchRequest) -> MaybeReady<EncodedRespo
     if !returns_all {
         return MaybeReady::later(respond(ctx, groups, request.require_stable));
     }
+
+    // All offsets of a group can make a large response, so the coordinator is queried only when a
+    // permit is available.
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let response = async { respond(&ctx, groups, request.require_stable).await };
@@ -37,71 +40,73 @@ pub fn handle(ctx: &Ctx, request: OffsetFetchRequest) -> MaybeReady<EncodedRespo
     })
 }
 
-/// Sends the requests to the coordinators before it returns.
+/// Sends the commands to the coordinators at once. The returned future builds the response.
 fn respond(
     ctx: &Ctx,
     groups: Vec<RequestedGroup>,
     require_stable: bool,
 ) -> impl Future<Output = EncodedResponse> + Send + use<> {
-    let (node, key, version) = (ctx.node.clone(), ctx.api_key, ctx.api_version);
-    let groups = groups
+    let node = ctx.node.clone();
+    let api_key = ctx.api_key;
+    let version = ctx.api_version;
+
+    let fetches: Vec<_> = groups
         .into_iter()
-        .map(|group| fetch(ctx, group, require_stable));
-    let fetched = join_all(groups.collect::<Vec<_>>());
+        .map(|group| fetch(ctx, group, require_stable))
+        .collect();
+    let fetched = join_all(fetches);
+
     async move {
         let mut groups = fetched.await;
         let codes = groups.iter().flat_map(|group| group.error_codes(version));
-        node.meters.failures.record_codes(key, codes);
-        let response = match version {
-            8.. => OffsetFetchResponse::default()
-                .with_groups(groups.into_iter().map(group_response).collect()),
-            _ => groups
-                .pop()
-                .map_or_else(OffsetFetchResponse::default, |group| {
-                    old_response(group, version)
-                }),
+        node.meters.failures.record_codes(api_key, codes);
+
+        let response = if version >= 8 {
+            let groups = groups.into_iter().map(group_response).collect();
+            OffsetFetchResponse::default().with_groups(groups)
+        } else if let Some(group) = groups.pop() {
+            single_group_response(group, version)
+        } else {
+            OffsetFetchResponse::default()
         };
-        EncodedResponse(ottla_wire::encode(key, version, response))
+        EncodedResponse(ottla_wire::encode(api_key, version, response))
     }
 }
 
 /// A group of the request.
 struct RequestedGroup {
     group_id: String,
+    /// `None` selects all topics.
     topics: Option<Vec<FetchTopic>>,
     /// Members of consumer groups send their id and epoch from version 9 on.
     member_id: Option<String>,
     member_epoch: i32,
 }
 
-struct Fetched {
+/// Result of one group.
+struct FetchedGroup {
     group_id: String,
     error: ErrorCode,
     topics: Vec<FetchedTopic>,
 }
 
-impl Fetched {
+impl FetchedGroup {
     /// Returns the error codes that a response of this version contains.
     fn error_codes(&self, version: i16) -> impl Iterator<Item = i16> {
         let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        let of_group = (version >= 2).then_some(self.error.code());
-        partitions.map(|offset| offset.error.code()).chain(of_group)
+        let group_error = (version >= 2).then_some(self.error.code());
+        partitions
+            .map(|offset| offset.error.code())
+            .chain(group_error)
     }
 }
 
 fn requested_groups(request: &OffsetFetchRequest, version: i16) -> Vec<RequestedGroup> {
     if version >= 8 {
-        return merged(&request.groups);
+        return merge_duplicate_groups(&request.groups);
     }
-    let topic = |topic: &OffsetFetchRequestTopic| FetchTopic {
-        topic_id: Uuid::nil(),
-        name: topic.name.clone(),
-        partitions: topic.partition_indexes.clone(),
-    };
-    let topics = request
-        .topics
-        .as_ref()
-        .map(|topics| topics.iter().map(topic).collect());
+
+    let topics = request.topics.as_deref().map(fetch_topics);
     vec![RequestedGroup {
         group_id: request.group_id.clone(),
         topics,
@@ -110,34 +115,50 @@ fn requested_groups(request: &OffsetFetchRequest, version: i16) -> Vec<Requested
     }]
 }
 
+fn fetch_topics(topics: &[OffsetFetchRequestTopic]) -> Vec<FetchTopic> {
+    let topic = |topic: &OffsetFetchRequestTopic| FetchTopic {
+        topic_id: Uuid::nil(),
+        name: topic.name.clone(),
+        partitions: topic.partition_indexes.clone(),
+    };
+    topics.iter().map(topic).collect()
+}
+
 /// Returns each group once, with the topics of all its entries.
-fn merged(entries: &[OffsetFetchRequestGroup]) -> Vec<RequestedGroup> {
-    let (mut groups, mut positions) = (Vec::<RequestedGroup>::new(), HashMap::new());
+fn merge_duplicate_groups(entries: &[OffsetFetchRequestGroup]) -> Vec<RequestedGroup> {
+    let mut groups: Vec<RequestedGroup> = Vec::new();
+    let mut positions = HashMap::new();
+
     for entry in entries {
-        let (group, position) = (
-            requested_group(entry),
-            *positions.entry(&entry.group_id).or_insert(groups.len()),
-        );
-        match groups.get_mut(position) {
-            None => groups.push(group),
-            Some(first) => match (&mut first.topics, group.topics) {
-                (Some(topics), Some(more)) => topics.extend(more),
-                (topics, _) => *topics = None,
-            },
+        let group = requested_group(entry);
+        let position = *positions.entry(&entry.group_id).or_insert(groups.len());
+        let Some(first) = groups.get_mut(position) else {
+            groups.push(group);
+            continue;
+        };
+
+        match (&mut first.topics, group.topics) {
+            (Some(topics), Some(more)) => topics.extend(more),
+            // One of the entries selects all topics.
+            (topics, _) => *topics = None,
         }
     }
+
     groups
 }
 
 fn requested_group(group: &OffsetFetchRequestGroup) -> RequestedGroup {
     let topics = group.topics.as_ref().map(|topics| {
-        let topic = topics.iter().map(|topic| FetchTopic {
-            topic_id: topic.topic_id,
-            name: topic.name.clone(),
-            partitions: topic.partition_indexes.clone(),
-        });
-        topic.collect()
+        topics
+            .iter()
+            .map(|topic| FetchTopic {
+                topic_id: topic.topic_id,
+                name: topic.name.clone(),
+                partitions: topic.partition_indexes.clone(),
+            })
+            .collect()
     });
+
     RequestedGroup {
         group_id: group.group_id.clone(),
         topics,
@@ -148,12 +169,13 @@ fn requested_group(group: &OffsetFetchRequestGroup) -> RequestedGroup {
 
 /// Removes duplicate partitions, because the metadata of an offset can make the response a thousand
 /// times larger than the request.
-fn distinct(mut topics: Vec<FetchTopic>) -> Vec<FetchTopic> {
+fn without_duplicates(mut topics: Vec<FetchTopic>) -> Vec<FetchTopic> {
     if let [topic] = &*topics
         && topic.partitions.len() == 1
     {
         return topics;
     }
+
     let mut seen: HashMap<(String, Uuid), HashSet<i32>> = HashMap::new();
     for topic in &mut topics {
         let seen = seen
@@ -164,11 +186,13 @@ fn distinct(mut topics: Vec<FetchTopic>) -> Vec<FetchTopic> {
     topics
 }
 
+/// Checks the permissions for one group and its topics, and sends the command to the coordinator at
+/// once. The returned future adds the errors of the rejected topics to the coordinator's response.
 fn fetch(
     ctx: &Ctx,
     requested: RequestedGroup,
     require_stable: bool,
-) -> impl Future<Output = Fetched> + Send + use<> {
+) -> impl Future<Output = FetchedGroup> + Send + use<> {
     let version = ctx.api_version;
     let image = ctx.image();
     let RequestedGroup {
@@ -177,20 +201,27 @@ fn fetch(
         member_id,
         member_epoch,
     } = requested;
-    let may_describe = ctx.authorize(Operation::Describe, Resource::Group, &group_id);
-    let topics = topics.map(distinct);
-    let of_all = topics.is_none();
+    let may_describe_group = ctx.authorize(Operation::Describe, Resource::Group, &group_id);
+
+    let topics = topics.map(without_duplicates);
+    let is_all_topics = topics.is_none();
     // Version 1 has no field for group errors, so each partition gets the error.
-    let requested_topics = topics.clone().filter(|_| version < 2).unwrap_or_default();
-    let (topics, unknown) = match topics {
-        Some(topics) if version >= 10 => named(&image, topics),
-        Some(topics) => (Some(topics), Vec::new()),
-        None => (None, Vec::new()),
+    let topics_for_group_error = match &topics {
+        Some(topics) if version < 2 => topics.clone(),
+        _ => Vec::new(),
     };
-    let (topics, refused) = match topics {
-        Some(topics) if may_describe => described(ctx, topics),
-        topics => (topics, Vec::new()),
-    };
+
+    let mut rejected = Vec::new();
+    let topics = topics.map(|mut topics| {
+        if version >= 10 {
+            topics = resolve_topic_ids(&image, topics, &mut rejected);
+        }
+        if may_describe_group {
+            topics = authorize_topics(ctx, topics, &mut rejected);
+        }
+        topics
+    });
+
     let command = FetchOffsets {
         group_id: group_id.clone(),
         topics,
@@ -198,39 +229,39 @@ fn fetch(
         member_id,
         member_epoch,
     };
-    let groups = &ctx.node.groups;
-    let result = may_describe.then(|| groups.submit(&group_id, command));
+    let response = may_describe_group.then(|| ctx.node.groups.submit(&group_id, command));
+
     let ctx = ctx.clone();
     async move {
-        let result = match result {
-            Some(result) => result.await,
+        let result = match response {
+            Some(response) => response.await,
             None => Err(ErrorCode::GroupAuthorizationFailed),
         };
-        match result {
-            Ok(mut topics) => {
-                if of_all {
-                    topics.retain(|topic| {
-                        ctx.audit(Operation::Describe, Resource::Topic, &topic.name)
-                    });
-                }
-                if of_all && version >= 10 {
-                    set_topic_ids(&image, &mut topics);
-                }
-                topics.extend(unknown.into_iter().chain(refused));
-                Fetched {
-                    group_id,
-                    error: ErrorCode::None,
-                    topics,
-                }
-            }
+        let mut topics = match result {
+            Ok(topics) => topics,
             Err(error) => {
                 let error = consumer_error(error);
-                Fetched {
+                let topics = failed_topics(topics_for_group_error, error);
+                return FetchedGroup {
                     group_id,
                     error,
-                    topics: every_partition(requested_topics, error),
-                }
+                    topics,
+                };
             }
+        };
+
+        if is_all_topics {
+            topics.retain(|topic| ctx.audit(Operation::Describe, Resource::Topic, &topic.name));
+            if version >= 10 {
+                set_topic_ids(&image, &mut topics);
+            }
+        }
+        topics.extend(rejected);
+
+        FetchedGroup {
+            group_id,
+            error: ErrorCode::None,
+            topics,
         }
     }
 }
@@ -244,19 +275,29 @@ fn consumer_error(error: ErrorCode) -> ErrorCode {
     }
 }
 
-/// Returns the topics that the client may describe, and the error responses for the others.
-fn described(ctx: &Ctx, topics: Vec<FetchTopic>) -> (Option<Vec<FetchTopic>>, Vec<FetchedTopic>) {
+/// Returns the topics that the client may describe, and adds the others to `rejected`.
+fn authorize_topics(
+    ctx: &Ctx,
+    topics: Vec<FetchTopic>,
+    rejected: &mut Vec<FetchedTopic>,
+) -> Vec<FetchTopic> {
     let may_describe =
         |topic: &FetchTopic| ctx.authorize(Operation::Describe, Resource::Topic, &topic.name);
-    let (topics, refused) = topics.into_iter().partition(may_describe);
-    (
-        Some(topics),
-        every_partition(refused, ErrorCode::TopicAuthorizationFailed),
-    )
+    let (allowed, unauthorized) = topics.into_iter().partition(may_describe);
+
+    rejected.extend(failed_topics(
+        unauthorized,
+        ErrorCode::TopicAuthorizationFailed,
+    ));
+    allowed
 }
 
-/// Resolves topic ids to names. Returns the known topics, and the error responses for unknown ids.
-fn named(image: &Image, topics: Vec<FetchTopic>) -> (Option<Vec<FetchTopic>>, Vec<FetchedTopic>) {
+/// Resolves topic ids to names. Returns the known topics, and adds the others to `rejected`.
+fn resolve_topic_ids(
+    image: &Image,
+    topics: Vec<FetchTopic>,
+    rejected: &mut Vec<FetchedTopic>,
+) -> Vec<FetchTopic> {
     let mut known = Vec::with_capacity(topics.len());
     let mut unknown = Vec::new();
     for topic in topics {
@@ -268,23 +309,24 @@ fn named(image: &Image, topics: Vec<FetchTopic>) -> (Option<Vec<FetchTopic>>, Ve
             None => unknown.push(topic),
         }
     }
-    (
-        Some(known),
-        every_partition(unknown, ErrorCode::UnknownTopicId),
-    )
+
+    rejected.extend(failed_topics(unknown, ErrorCode::UnknownTopicId));
+    known
 }
 
 /// Sets the topic ids, because the coordinator returns names. Topics without an id no longer exist
 /// and are left out.
 fn set_topic_ids(image: &Image, topics: &mut Vec<FetchedTopic>) {
     topics.retain_mut(|topic| {
-        let topic_image = image.topics.by_name(&topic.name);
-        topic.topic_id = topic_image.map_or(topic.topic_id, |topic_image| topic_image.id);
+        if let Some(topic_image) = image.topics.by_name(&topic.name) {
+            topic.topic_id = topic_image.id;
+        }
         !topic.topic_id.is_nil()
     });
 }
 
-fn every_partition(topics: Vec<FetchTopic>, error: ErrorCode) -> Vec<FetchedTopic> {
+/// Returns the topics with `error` for each of their partitions.
+fn failed_topics(topics: Vec<FetchTopic>, error: ErrorCode) -> Vec<FetchedTopic> {
     let failed = |partition: i32| FetchedOffset {
         partition,
         offset: -1,
@@ -297,10 +339,12 @@ fn every_partition(topics: Vec<FetchTopic>, error: ErrorCode) -> Vec<FetchedTopi
         name: topic.name,
         partitions: topic.partitions.into_iter().map(failed).collect(),
     };
+
     topics.into_iter().map(topic).collect()
 }
 
-fn group_response(group: Fetched) -> OffsetFetchResponseGroup {
+/// Result of one group, from version 8 on.
+fn group_response(group: FetchedGroup) -> OffsetFetchResponseGroup {
     let partition = |offset: FetchedOffset| {
         OffsetFetchResponsePartitions::default()
             .with_partition_index(offset.partition)
@@ -309,12 +353,14 @@ fn group_response(group: Fetched) -> OffsetFetchResponseGroup {
             .with_metadata(Some(text(offset.metadata)))
             .with_error_code(offset.error.code())
     };
+
     let topic = |topic: FetchedTopic| {
         OffsetFetchResponseTopics::default()
             .with_name(topic_name(&topic.name))
             .with_topic_id(topic.topic_id)
             .with_partitions(topic.partitions.into_iter().map(partition).collect())
     };
+
     OffsetFetchResponseGroup::default()
         .with_group_id(GroupId(text(group.group_id)))
         .with_error_code(group.error.code())
@@ -322,7 +368,7 @@ fn group_response(group: Fetched) -> OffsetFetchResponseGroup {
 }
 
 /// Response for versions 1 to 7.
-fn old_response(group: Fetched, version: i16) -> OffsetFetchResponse {
+fn single_group_response(group: FetchedGroup, version: i16) -> OffsetFetchResponse {
     let partition = |offset: FetchedOffset| {
         OffsetFetchResponsePartition::default()
             .with_partition_index(offset.partition)
@@ -331,12 +377,15 @@ fn old_response(group: Fetched, version: i16) -> OffsetFetchResponse {
             .with_metadata(Some(text(offset.metadata)))
             .with_error_code(offset.error.code())
     };
+
     let topic = |topic: FetchedTopic| {
         OffsetFetchResponseTopic::default()
             .with_name(topic_name(&topic.name))
             .with_partitions(topic.partitions.into_iter().map(partition).collect())
     };
+
+    let error_code = if version >= 2 { group.error.code() } else { 0 };
     OffsetFetchResponse::default()
-        .with_error_code(if version >= 2 { group.error.code() } else { 0 })
+        .with_error_code(error_code)
         .with_topics(group.topics.into_iter().map(topic).collect())
 }

@@ -36,6 +36,7 @@ pub fn handle(
             .map(|id| failed(id, ErrorCode::UnsupportedVersion));
         return MaybeReady::Now(response(groups.collect()));
     }
+
     let mut groups = Vec::new();
     let mut allowed = Vec::new();
     for id in ids {
@@ -47,6 +48,7 @@ pub fn handle(
             allowed.push(id);
         }
     }
+
     let with_operations = request.include_authorized_operations;
     let description_status = if request.include_topology_description {
         DESCRIPTION_NOT_STORED
@@ -55,22 +57,19 @@ pub fn handle(
     };
     let by_partition = submit_by_partition(ctx, allowed, DescribeStreamsGroups);
     let ctx = ctx.clone();
+
     MaybeReady::later(async move {
+        let describe = |(id, result): (String, Result<_, String>)| match result {
+            Ok(described) => {
+                let operations = operations::group_operations(&ctx, with_operations, &id);
+                check_topic_access(&ctx, group(described, operations, description_status))
+            }
+            Err(message) => not_found(id, message),
+        };
+
         for (group_ids, result) in by_partition.await {
             match result {
-                Ok(described) => {
-                    let responses = described
-                        .into_iter()
-                        .map(|(id, described)| match described {
-                            Err(message) => not_found(id, message),
-                            Ok(one) => {
-                                let operations =
-                                    operations::group_operations(&ctx, with_operations, &id);
-                                without_secrets(&ctx, group(one, operations, description_status))
-                            }
-                        });
-                    groups.extend(responses);
-                }
+                Ok(described) => groups.extend(described.into_iter().map(describe)),
                 Err(error) => groups.extend(group_ids.into_iter().map(|id| failed(id, error))),
             }
         }
@@ -102,30 +101,35 @@ fn not_found(group_id: String, message: String) -> DescribedGroup {
 
 /// Replaces the description by an error if the topology contains topics that the client may not
 /// describe.
-fn without_secrets(ctx: &Ctx, group: DescribedGroup) -> DescribedGroup {
-    let subtopologies = group
+fn check_topic_access(ctx: &Ctx, group: DescribedGroup) -> DescribedGroup {
+    let may_describe_all = group
         .topology
         .iter()
-        .flat_map(|topology| &topology.subtopologies);
-    let mut topics = subtopologies.flatten().flat_map(|one| {
-        let internal = one
-            .state_changelog_topics
-            .iter()
-            .chain(&one.repartition_source_topics);
-        let named = one.source_topics.iter().chain(&one.repartition_sink_topics);
-        named.chain(internal.map(|topic| &topic.name))
-    });
-    if topics.all(|topic| ctx.authorize(Operation::Describe, Resource::Topic, topic)) {
-        group
-    } else {
-        DescribedGroup {
-            error_message: Some(
-                "The group subscribes to topics that the client is not authorized to describe."
-                    .to_owned(),
-            ),
-            ..failed(group.group_id, ErrorCode::TopicAuthorizationFailed)
-        }
+        .flat_map(|topology| &topology.subtopologies)
+        .flatten()
+        .flat_map(topic_names)
+        .all(|topic| ctx.authorize(Operation::Describe, Resource::Topic, topic));
+    if may_describe_all {
+        return group;
     }
+
+    let message = "The group subscribes to topics that the client is not authorized to describe.";
+    DescribedGroup {
+        error_message: Some(message.to_owned()),
+        ..failed(group.group_id, ErrorCode::TopicAuthorizationFailed)
+    }
+}
+
+fn topic_names(subtopology: &Subtopology) -> impl Iterator<Item = &String> {
+    let internal_topics = subtopology
+        .state_changelog_topics
+        .iter()
+        .chain(&subtopology.repartition_source_topics);
+    subtopology
+        .source_topics
+        .iter()
+        .chain(&subtopology.repartition_sink_topics)
+        .chain(internal_topics.map(|topic| &topic.name))
 }
 
 fn group(
@@ -136,6 +140,7 @@ fn group(
     group
         .members
         .sort_by_cached_key(|member| listing_order(&member.member_id));
+
     DescribedGroup {
         error_code: ErrorCode::None.code(),
         error_message: None,
@@ -153,23 +158,21 @@ fn group(
 }
 
 fn topology(topology: DescribedTopology) -> Topology {
-    let internal = |topics: Vec<InternalTopic>| topics.into_iter().map(topic_info).collect();
-    let subtopology = |one: records::Subtopology| Subtopology {
-        subtopology_id: one.subtopology_id,
-        source_topics: one.source_topics,
-        repartition_sink_topics: one.repartition_sink_topics,
-        state_changelog_topics: internal(one.state_changelog_topics),
-        repartition_source_topics: internal(one.repartition_source_topics),
-    };
+    let subtopologies = topology.subtopologies.into_iter().map(subtopology);
     Topology {
         epoch: topology.epoch,
-        subtopologies: Some(
-            topology
-                .subtopologies
-                .into_iter()
-                .map(subtopology)
-                .collect(),
-        ),
+        subtopologies: Some(subtopologies.collect()),
+    }
+}
+
+fn subtopology(record: records::Subtopology) -> Subtopology {
+    let topic_infos = |topics: Vec<InternalTopic>| topics.into_iter().map(topic_info).collect();
+    Subtopology {
+        subtopology_id: record.subtopology_id,
+        source_topics: record.source_topics,
+        repartition_sink_topics: record.repartition_sink_topics,
+        state_changelog_topics: topic_infos(record.state_changelog_topics),
+        repartition_source_topics: topic_infos(record.repartition_source_topics),
     }
 }
 
@@ -178,11 +181,11 @@ fn topic_info(topic: InternalTopic) -> TopicInfo {
         name: topic.name,
         partitions: topic.partitions,
         replication_factor: topic.replication_factor,
-        topic_configs: topic.topic_configs.into_iter().map(pair).collect(),
+        topic_configs: topic.topic_configs.into_iter().map(key_value).collect(),
     }
 }
 
-fn pair(pair: records::KeyValue) -> KeyValue {
+fn key_value(pair: records::KeyValue) -> KeyValue {
     KeyValue {
         key: pair.key,
         value: pair.value,
@@ -203,7 +206,7 @@ fn member(member: DescribedStreamsMember) -> Member {
             host: endpoint.host,
             port: endpoint.port,
         }),
-        client_tags: member.client_tags.into_iter().map(pair).collect(),
+        client_tags: member.client_tags.into_iter().map(key_value).collect(),
         task_offsets: task_offsets(member.offsets.offsets),
         task_end_offsets: task_offsets(member.offsets.end_offsets),
         assignment: assignment(&member.assignment),

@@ -33,6 +33,9 @@ use crate::{Ctx, MaybeReady};
 /// Longer than a normal topic creation, and much shorter than the session timeout of a member.
 const CREATION_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// Error code and message of a request that does not reach the group.
+type Rejection = (ErrorCode, Option<String>);
+
 pub fn handle(
     ctx: &Ctx,
     request: StreamsGroupHeartbeatRequest,
@@ -40,106 +43,123 @@ pub fn handle(
     if let Err((error, message)) = admit(ctx, &request) {
         return MaybeReady::Now(failed(error, message));
     }
+
     let heartbeat = command(ctx, request);
     if let Err(refusal) = heartbeat.validate() {
         return MaybeReady::Now(failed(refusal.error, Some(refusal.message)));
     }
-    let (group_id, member_id) = (heartbeat.group_id.clone(), heartbeat.member_id.clone());
+
+    let group_id = heartbeat.group_id.clone();
+    let member_id = heartbeat.member_id.clone();
     let result = ctx.node.groups.submit(&group_id, heartbeat);
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        match result.await {
-            Ok(Ok(mut accepted)) => {
-                let missing = std::mem::take(&mut accepted.missing_topics);
-                if let Some(problem) = create_missing(&ctx, missing).await {
-                    explain(&mut accepted.status, &problem);
-                }
-                if ctx.api_version == 0 {
-                    // This status code was added in version 1.
-                    accepted
-                        .status
-                        .retain(|status| status.code != StreamsStatusCode::MissingClientTags);
-                }
-                response(member_id, *accepted)
-            }
-            Ok(Err(refusal)) => failed(refusal.error, Some(refusal.message)),
-            Err(error) => failed(error, None),
+        let mut accepted = match result.await {
+            Ok(Ok(accepted)) => accepted,
+            Ok(Err(refusal)) => return failed(refusal.error, Some(refusal.message)),
+            Err(error) => return failed(error, None),
+        };
+
+        let missing = std::mem::take(&mut accepted.missing_topics);
+        if let Some(problem) = create_missing(&ctx, missing).await {
+            explain_missing_topics(&mut accepted.status, &problem);
         }
+
+        if ctx.api_version == 0 {
+            // This status code was added in version 1.
+            accepted
+                .status
+                .retain(|status| status.code != StreamsStatusCode::MissingClientTags);
+        }
+        response(member_id, *accepted)
     })
 }
 
 /// Rejects invalid requests before they reach the group.
-fn admit(
-    ctx: &Ctx,
-    request: &StreamsGroupHeartbeatRequest,
-) -> Result<(), (ErrorCode, Option<String>)> {
+fn admit(ctx: &Ctx, request: &StreamsGroupHeartbeatRequest) -> Result<(), Rejection> {
     if !is_streams_protocol_enabled(ctx) {
         return Err((ErrorCode::UnsupportedVersion, None));
     }
     if !ctx.authorize_member(&request.group_id) {
         return Err((ErrorCode::GroupAuthorizationFailed, None));
     }
+
     if let Some(topology) = &request.topology {
         admit_topics(ctx, topology)?;
+        if has_regex(topology) {
+            let message = "Regular expressions for source topics are not supported yet.";
+            return Err((ErrorCode::InvalidRequest, Some(message.to_owned())));
+        }
     }
-    if has_regex(request.topology.as_ref()) {
-        let message = "Regular expressions for source topics are not supported yet.";
-        return Err((ErrorCode::InvalidRequest, Some(message.to_owned())));
-    }
-    let roles = [
+
+    let task_lists = [
         &request.active_tasks,
         &request.standby_tasks,
         &request.warmup_tasks,
     ];
-    match roles.iter().filter(|tasks| tasks.is_some()).count() {
-        0 | 3 => Ok(()),
-        _ => {
-            let message = "If one task-type is non-null, all must be non-null.".to_owned();
-            Err((ErrorCode::InvalidRequest, Some(message)))
-        }
+    let present = task_lists.iter().filter(|tasks| tasks.is_some()).count();
+    if present != 0 && present != task_lists.len() {
+        let message = "If one task-type is non-null, all must be non-null.";
+        return Err((ErrorCode::InvalidRequest, Some(message.to_owned())));
     }
+
+    Ok(())
 }
 
-fn has_regex(topology: Option<&Topology>) -> bool {
-    let subtopologies = topology.map(|topology| &topology.subtopologies);
-    let mut subtopologies = subtopologies.into_iter().flatten();
-    subtopologies.any(|one| !one.source_topic_regex.is_empty())
+fn has_regex(topology: &Topology) -> bool {
+    topology
+        .subtopologies
+        .iter()
+        .any(|subtopology| !subtopology.source_topic_regex.is_empty())
 }
 
-fn admit_topics(ctx: &Ctx, topology: &Topology) -> Result<(), (ErrorCode, Option<String>)> {
-    let refuse = |message: String| Err((ErrorCode::StreamsInvalidTopology, Some(message)));
-    let topics: Vec<&str> = topology.subtopologies.iter().flat_map(topics).collect();
+/// Checks that the topics of the topology have valid names and that the client may describe them.
+fn admit_topics(ctx: &Ctx, topology: &Topology) -> Result<(), Rejection> {
+    let topics: Vec<&str> = topology
+        .subtopologies
+        .iter()
+        .flat_map(topic_names)
+        .collect();
+
     if let Some(topic) = topics.iter().find(|topic| is_internal_topic(topic)) {
-        return refuse(format!(
-            "Internal topic {topic} cannot be part of a topology."
-        ));
+        let message = format!("Internal topic {topic} cannot be part of a topology.");
+        return Err((ErrorCode::StreamsInvalidTopology, Some(message)));
     }
     if let Some(problem) = topics.iter().find_map(|topic| topic_name::problem(topic)) {
-        return refuse(problem);
+        return Err((ErrorCode::StreamsInvalidTopology, Some(problem)));
     }
+
     // Check every topic, so that the log contains all denied ones.
-    let refused = topics
+    let denied_topics = topics
         .iter()
-        .filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic));
-    match refused.count() {
-        0 => Ok(()),
-        _ => Err((ErrorCode::TopicAuthorizationFailed, None)),
+        .filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic))
+        .count();
+    if denied_topics > 0 {
+        return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
+
+    Ok(())
 }
 
-fn topics(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
-    let changelogs = subtopology.state_changelog_topics.iter();
-    let internal = changelogs.chain(&subtopology.repartition_source_topics);
-    let named = subtopology.source_topics.iter();
-    named
+fn topic_names(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
+    let internal_topics = subtopology
+        .state_changelog_topics
+        .iter()
+        .chain(&subtopology.repartition_source_topics);
+    subtopology
+        .source_topics
+        .iter()
         .chain(&subtopology.repartition_sink_topics)
-        .chain(internal.map(|topic| &topic.name))
+        .chain(internal_topics.map(|topic| &topic.name))
         .map(String::as_str)
 }
 
 fn command(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> StreamsHeartbeat {
+    // `admit` has checked that the request has either all three task lists or none.
     let reports_tasks = request.active_tasks.is_some();
     let tags = request.client_tags;
+
     StreamsHeartbeat {
         group_id: request.group_id,
         member_id: request.member_id,
@@ -169,12 +189,12 @@ fn command(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> StreamsHeartbeat
 }
 
 fn task_offsets(offsets: Vec<TaskOffset>) -> Vec<(TaskId, i64)> {
-    let pair = |one: TaskOffset| {
+    let pair = |reported: TaskOffset| {
         let task = TaskId {
-            subtopology: one.subtopology_id.into(),
-            partition: one.partition,
+            subtopology: reported.subtopology_id.into(),
+            partition: reported.partition,
         };
-        (task, one.offset)
+        (task, reported.offset)
     };
     offsets.into_iter().map(pair).collect()
 }
@@ -188,31 +208,33 @@ fn owned_tasks(tasks: Option<Vec<TaskIds>>) -> Tasks {
 }
 
 fn topology(topology: Topology) -> StreamsGroupTopologyValue {
-    let internal = |topics: Vec<TopicInfo>| topics.into_iter().map(internal_topic).collect();
-    let subtopology = |one: Subtopology| records::Subtopology {
-        subtopology_id: one.subtopology_id,
-        source_topics: one.source_topics,
-        source_topic_regex: one.source_topic_regex,
-        state_changelog_topics: internal(one.state_changelog_topics),
-        repartition_sink_topics: one.repartition_sink_topics,
-        repartition_source_topics: internal(one.repartition_source_topics),
-        copartition_groups: one
+    let subtopologies = topology.subtopologies.into_iter().map(subtopology);
+    StreamsGroupTopologyValue {
+        epoch: topology.epoch,
+        subtopologies: subtopologies.collect(),
+    }
+}
+
+fn subtopology(subtopology: Subtopology) -> records::Subtopology {
+    let internal_topics = |topics: Vec<TopicInfo>| topics.into_iter().map(internal_topic).collect();
+    let copartition_groups =
+        subtopology
             .copartition_groups
             .into_iter()
             .map(|group| records::CopartitionGroup {
                 source_topics: group.source_topics,
                 source_topic_regex: group.source_topic_regex,
                 repartition_source_topics: group.repartition_source_topics,
-            })
-            .collect(),
-    };
-    StreamsGroupTopologyValue {
-        epoch: topology.epoch,
-        subtopologies: topology
-            .subtopologies
-            .into_iter()
-            .map(subtopology)
-            .collect(),
+            });
+
+    records::Subtopology {
+        subtopology_id: subtopology.subtopology_id,
+        source_topics: subtopology.source_topics,
+        source_topic_regex: subtopology.source_topic_regex,
+        state_changelog_topics: internal_topics(subtopology.state_changelog_topics),
+        repartition_sink_topics: subtopology.repartition_sink_topics,
+        repartition_source_topics: internal_topics(subtopology.repartition_source_topics),
+        copartition_groups: copartition_groups.collect(),
     }
 }
 
@@ -234,60 +256,68 @@ async fn create_missing(ctx: &Ctx, topics: Vec<InternalTopic>) -> Option<String>
     if topics.is_empty() {
         return None;
     }
+
     let may_create_any = ctx.allows_on_cluster(Operation::Create);
     let may_create =
         |name: &str| may_create_any || ctx.audit(Operation::Create, Resource::Topic, name);
-    let refused: Vec<&str> = topics
+    let unauthorized: Vec<&str> = topics
         .iter()
         .map(|topic| topic.name.as_str())
         .filter(|name| !may_create(name))
         .collect();
-    if !refused.is_empty() {
-        return Some(format!(
-            "Unauthorized to CREATE on topics {}.",
-            refused.join(", ")
-        ));
+    if !unauthorized.is_empty() {
+        let names = unauthorized.join(", ");
+        return Some(format!("Unauthorized to CREATE on topics {names}."));
     }
-    let created = create_for_client(ctx, topics.into_iter().map(topic_to_create).collect());
-    let results = match tokio::time::timeout(CREATION_WAIT_MAX, created).await {
+
+    let creation = create_for_client(ctx, topics.into_iter().map(topic_to_create).collect());
+    let results = match tokio::time::timeout(CREATION_WAIT_MAX, creation).await {
+        Ok(Ok(results)) => results,
+        Ok(Err(error)) => return Some(format!("Creation failed: {error}.")),
         // A timeout is not reported as an error, because the topics may still be created.
         Err(_) => return None,
-        Ok(Err(error)) => return Some(format!("Creation failed: {error}.")),
-        Ok(Ok(results)) => results,
     };
-    let problems: Vec<String> = results
-        .into_iter()
-        .filter_map(|(name, result)| match result.err() {
-            Some(problem) if problem.code != ErrorCode::TopicAlreadyExists => {
-                Some(format!("{name} ({problem})"))
-            }
-            _ => None,
-        })
-        .collect();
-    (!problems.is_empty()).then(|| format!("Creation failed: {}.", problems.join(", ")))
+
+    let mut problems = Vec::new();
+    for (name, result) in results {
+        if let Err(problem) = result
+            && problem.code != ErrorCode::TopicAlreadyExists
+        {
+            problems.push(format!("{name} ({problem})"));
+        }
+    }
+    if problems.is_empty() {
+        return None;
+    }
+    Some(format!("Creation failed: {}.", problems.join(", ")))
 }
 
 fn topic_to_create(topic: InternalTopic) -> CreateTopic {
-    let configs = topic.topic_configs.into_iter();
+    // The default replication factor is 0 in a topology, and -1 in CreateTopics.
+    let replication_factor = match topic.replication_factor {
+        0 => -1,
+        factor => factor,
+    };
+    let configs = topic
+        .topic_configs
+        .into_iter()
+        .map(|config| (config.key, Some(config.value)));
+
     CreateTopic {
         name: topic.name,
         partitions: topic.partitions,
-        replication_factor: match topic.replication_factor {
-            0 => -1,
-            factor => factor,
-        },
-        configs: configs
-            .map(|config| (config.key, Some(config.value)))
-            .collect(),
+        replication_factor,
+        configs: configs.collect(),
         ..CreateTopic::default()
     }
 }
 
-fn explain(status: &mut [StreamsStatus], problem: &str) {
-    let mut missing = status.iter_mut();
-    if let Some(status) =
-        missing.find(|status| status.code == StreamsStatusCode::MissingInternalTopics)
-    {
+/// Appends the reason why the creation failed to the status MISSING_INTERNAL_TOPICS.
+fn explain_missing_topics(statuses: &mut [StreamsStatus], problem: &str) {
+    let missing = statuses
+        .iter_mut()
+        .find(|status| status.code == StreamsStatusCode::MissingInternalTopics);
+    if let Some(status) = missing {
         status.detail = format!("{}; {problem}", status.detail);
     }
 }
@@ -302,6 +332,7 @@ fn response(
     };
     let tasks = accepted.tasks.as_ref();
     let endpoints = accepted.endpoints;
+
     StreamsGroupHeartbeatResponse {
         member_id,
         member_epoch: accepted.member_epoch,

@@ -15,16 +15,18 @@ use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: Request) -> MaybeReady<Response> {
-    let (error, message) = if !is_streams_protocol_enabled(ctx) {
-        (ErrorCode::UnsupportedVersion, None)
-    } else if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
-        (ErrorCode::GroupAuthorizationFailed, None)
-    } else {
-        (
-            ErrorCode::UnsupportedVersion,
-            Some("The broker has no streams group topology description plugin configured."),
-        )
-    };
+    if !is_streams_protocol_enabled(ctx) {
+        return failed(ErrorCode::UnsupportedVersion, None);
+    }
+    if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
+        return failed(ErrorCode::GroupAuthorizationFailed, None);
+    }
+
+    let message = "The broker has no streams group topology description plugin configured.";
+    failed(ErrorCode::UnsupportedVersion, Some(message))
+}
+
+fn failed(error: ErrorCode, message: Option<&str>) -> MaybeReady<Response> {
     MaybeReady::Now(Response {
         throttle_time_ms: 0,
         error_code: error.code(),

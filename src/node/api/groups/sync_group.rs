@@ -13,19 +13,21 @@ use crate::conversions::text;
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: SyncGroupRequest) -> MaybeReady<SyncGroupResponse> {
-    let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
-    if ctx.api_version >= 5 && !names_protocol {
-        return MaybeReady::Now(response(Synced::error(
-            ErrorCode::InconsistentGroupProtocol,
-        )));
+    let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
+    if ctx.api_version >= 5 && !has_protocol {
+        return MaybeReady::Now(failed(ErrorCode::InconsistentGroupProtocol));
     }
     if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
-        return MaybeReady::Now(response(Synced::error(ErrorCode::GroupAuthorizationFailed)));
+        return MaybeReady::Now(failed(ErrorCode::GroupAuthorizationFailed));
     }
     if request.group_id.is_empty() {
-        return MaybeReady::Now(response(Synced::error(ErrorCode::InvalidGroupId)));
+        return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
     }
-    let assignments = request.assignments.iter();
+
+    let assignments = request
+        .assignments
+        .iter()
+        .map(|member| (owned(&member.member_id), copied(&member.assignment)));
     let sync = SyncGroup {
         group_id: owned(&request.group_id),
         member_id: owned(&request.member_id),
@@ -33,15 +35,14 @@ pub fn handle(ctx: &Ctx, request: SyncGroupRequest) -> MaybeReady<SyncGroupRespo
         generation_id: request.generation_id,
         protocol_type: owned_option(&request.protocol_type),
         protocol_name: owned_option(&request.protocol_name),
-        assignments: assignments
-            .map(|one| (owned(&one.member_id), copied(&one.assignment)))
-            .collect(),
+        assignments: assignments.collect(),
     };
     let result = ctx.node.groups.submit(&request.group_id, sync);
+
     MaybeReady::later(async move {
         match result.await {
             Ok(synced) => response(synced),
-            Err(error) => response(Synced::error(error)),
+            Err(error) => failed(error),
         }
     })
 }
@@ -52,4 +53,8 @@ fn response(synced: Synced) -> SyncGroupResponse {
         .with_protocol_type(synced.protocol_type.map(text))
         .with_protocol_name(synced.protocol_name.map(text))
         .with_assignment(synced.assignment)
+}
+
+fn failed(error: ErrorCode) -> SyncGroupResponse {
+    response(Synced::error(error))
 }

@@ -27,14 +27,19 @@ pub fn handle(ctx: &Ctx, request: AddRaftVoterRequest) -> MaybeReady<AddRaftVote
 
 async fn add(ctx: &Ctx, request: AddRaftVoterRequest) -> Result<(), Problem> {
     check_operator(ctx, request.cluster_id.as_deref())?;
-    let endpoints = request.listeners.into_iter();
+
+    let endpoints = request
+        .listeners
+        .into_iter()
+        .map(|listener| (listener.name, listener.host, listener.port));
     let voter = Voter {
         id: request.voter_id,
         directory_id: request.voter_directory_id,
-        endpoints: endpoints.map(|at| (at.name, at.host, at.port)).collect(),
+        endpoints: endpoints.collect(),
         // Not known yet: the controller queries the new voter for its supported versions.
         kraft_versions: (0, 0),
     };
+
     let controller = ctx.node.controller.local_handle()?;
     controller
         .add_voter(voter, request.ack_when_committed)

@@ -10,7 +10,7 @@ use ottla_base::ErrorCode;
 use ottla_kraft::ControllerHandle;
 use ottla_metadata::raft::{LeaderAnnouncement, PartitionResponse};
 
-use super::{address_in, meant, reject_other_leader, respond};
+use super::{address_in, addressed_voter, reject_other_leader, respond};
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: BeginQuorumEpochRequest) -> MaybeReady<BeginQuorumEpochResponse> {
@@ -33,11 +33,12 @@ async fn begin(
     if let Some(refused) = reject_other_leader(controller, partition.leader_epoch) {
         return Ok(refused);
     }
-    let claim = LeaderAnnouncement {
+
+    let announcement = LeaderAnnouncement {
         epoch: partition.leader_epoch,
         leader_id: partition.leader_id.0,
         address: address_in!(ctx, request.leader_endpoints),
-        voter: meant(request.voter_id, partition.voter_directory_id),
+        voter: addressed_voter(request.voter_id, partition.voter_directory_id),
     };
-    controller.begin_quorum_epoch(claim).await
+    controller.begin_quorum_epoch(announcement).await
 }

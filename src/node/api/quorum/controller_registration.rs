@@ -18,10 +18,11 @@ pub fn handle(
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let own_id = ctx.node.config.node_id;
-        let registered = run_on_controller(&ctx, move |c, image, _| {
-            check(image, own_id, request.controller_id)?;
-            Ok(c.register_controller(image, record(request)))
+        let registered = run_on_controller(&ctx, move |controller, image, _| {
+            validate(image, own_id, request.controller_id)?;
+            Ok(controller.register_controller(image, record(request)))
         });
+
         match registered.await {
             Ok(()) => ControllerRegistrationResponse::default(),
             Err(problem) => ControllerRegistrationResponse::default()
@@ -31,23 +32,19 @@ pub fn handle(
     })
 }
 
-fn check(image: &Image, own_id: i32, id: i32) -> Result<(), Problem> {
+fn validate(image: &Image, own_id: i32, id: i32) -> Result<(), Problem> {
     if id == own_id {
         let message = "The active controller itself has that id.";
         return Err(Problem::new(ErrorCode::InvalidRegistration, message));
     }
-    if image
-        .features
-        .metadata_version()
-        .has_controller_registration()
-    {
-        Ok(())
-    } else {
-        Err(Problem::new(
-            ErrorCode::UnsupportedVersion,
-            "The current MetadataVersion is too old to support controller registrations.",
-        ))
+
+    let metadata_version = image.features.metadata_version();
+    if !metadata_version.has_controller_registration() {
+        let message = "The current MetadataVersion is too old to support controller registrations.";
+        return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
     }
+
+    Ok(())
 }
 
 fn record(request: ControllerRegistrationRequest) -> RegisterControllerRecord {
@@ -62,6 +59,7 @@ fn record(request: ControllerRegistrationRequest) -> RegisterControllerRecord {
         min_supported_version: feature.min_supported_version,
         max_supported_version: feature.max_supported_version,
     });
+
     RegisterControllerRecord {
         controller_id: request.controller_id,
         incarnation_id: request.incarnation_id,

@@ -34,29 +34,34 @@ async fn end(
     if let Some(refused) = reject_other_leader(controller, partition.leader_epoch) {
         return Ok(refused);
     }
-    let claim = LeaderAnnouncement {
+
+    let announcement = LeaderAnnouncement {
         epoch: partition.leader_epoch,
         leader_id: partition.leader_id.0,
         address: address_in!(ctx, request.leader_endpoints),
         voter: None,
     };
-    controller
-        .end_quorum_epoch(claim, preferred(partition))
-        .await
+    let successors = preferred_successors(partition);
+    controller.end_quorum_epoch(announcement, successors).await
 }
 
 /// Returns the preferred successors in the order in which they should start an election.
-fn preferred(partition: RequestPartition) -> Vec<ReplicaKey> {
-    let key = |id, directory_id| ReplicaKey { id, directory_id };
-    let by_id = partition
+fn preferred_successors(partition: RequestPartition) -> Vec<ReplicaKey> {
+    // Version 0 has the first list, and version 1 the second.
+    let successors = partition
         .preferred_successors
         .into_iter()
-        .map(|id| key(id, Uuid::nil()));
-    let candidates = partition.preferred_candidates.into_iter();
-    by_id
-        .chain(
-            candidates
-                .map(|candidate| key(candidate.candidate_id.0, candidate.candidate_directory_id)),
-        )
-        .collect()
+        .map(|id| ReplicaKey {
+            id,
+            directory_id: Uuid::nil(),
+        });
+    let candidates = partition
+        .preferred_candidates
+        .into_iter()
+        .map(|candidate| ReplicaKey {
+            id: candidate.candidate_id.0,
+            directory_id: candidate.candidate_directory_id,
+        });
+
+    successors.chain(candidates).collect()
 }

@@ -13,7 +13,7 @@ use ottla_kraft::metadata_log::leading::Piece;
 use ottla_kraft::metadata_log::snapshot_file::SnapshotId;
 use ottla_metadata::raft::ReplicaKey;
 
-use super::{Leader, check, is_metadata, led, only, with_endpoint};
+use super::{Leader, check_replica, is_metadata, leader_log, only, with_endpoint};
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: FetchSnapshotRequest) -> MaybeReady<FetchSnapshotResponse> {
@@ -25,50 +25,55 @@ pub fn handle(ctx: &Ctx, request: FetchSnapshotRequest) -> MaybeReady<FetchSnaps
             return MaybeReady::Now(FetchSnapshotResponse::default().with_error_code(error.code()));
         }
     };
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let piece = if is_metadata(&topic, requested.partition) {
-            piece(&ctx, replica_id, &requested, max_bytes).await
+            read_piece(&ctx, replica_id, &requested, max_bytes).await
         } else {
             Err(ErrorCode::UnknownTopicOrPartition)
         };
-        let leader = Leader::of(&ctx, replica_id, piece.is_err());
+
+        let leader = Leader::for_requester(&ctx, replica_id, piece.is_err());
         partition_response(&ctx, leader, topic, &requested, piece)
     })
 }
 
+/// Checks the sender, and returns the only topic and partition of the request.
 fn parse_request(
     ctx: &Ctx,
     request: FetchSnapshotRequest,
 ) -> Result<(TopicName, RequestedSnapshot), ErrorCode> {
-    check(ctx, request.cluster_id.as_ref())?;
+    check_replica(ctx, request.cluster_id.as_ref())?;
+
     let topic = only(request.topics)?;
-    Ok((topic.name, only(topic.partitions)?))
+    let partition = only(topic.partitions)?;
+    Ok((topic.name, partition))
 }
 
-async fn piece(
+async fn read_piece(
     ctx: &Ctx,
     replica_id: BrokerId,
     requested: &RequestedSnapshot,
     max_bytes: usize,
 ) -> Result<Piece, ErrorCode> {
-    let log = led(ctx, requested.current_leader_epoch)?;
+    let epoch = requested.current_leader_epoch;
+    let log = leader_log(ctx, epoch)?;
     log.record_snapshot_fetch(ReplicaKey {
         id: replica_id.0,
         directory_id: requested.replica_directory_id,
     });
+
     let id = SnapshotId {
         end_offset: requested.snapshot_id.end_offset,
         epoch: requested.snapshot_id.epoch,
     };
-    let piece = log.snapshot_piece(
-        requested.current_leader_epoch,
-        id,
-        requested.position,
-        max_bytes,
-    );
-    let piece = piece.await?;
-    led(ctx, requested.current_leader_epoch)?;
+    let piece = log
+        .snapshot_piece(epoch, id, requested.position, max_bytes)
+        .await?;
+
+    // The leadership may have changed during the read.
+    leader_log(ctx, epoch)?;
     Ok(piece)
 }
 
@@ -79,12 +84,13 @@ fn partition_response(
     requested: &RequestedSnapshot,
     piece: Result<Piece, ErrorCode>,
 ) -> FetchSnapshotResponse {
-    let current = LeaderIdAndEpoch::default()
+    let current_leader = LeaderIdAndEpoch::default()
         .with_leader_id(leader.id)
         .with_leader_epoch(leader.epoch);
     let partition = PartitionSnapshot::default()
         .with_index(requested.partition)
-        .with_current_leader(current);
+        .with_current_leader(current_leader);
+
     let partition = match piece {
         Ok(piece) => {
             let id = ResponseSnapshotId::default()
@@ -98,6 +104,7 @@ fn partition_response(
         }
         Err(error) => partition.with_error_code(error.code()),
     };
+
     let topic = TopicSnapshot::default()
         .with_name(topic)
         .with_partitions(vec![partition]);

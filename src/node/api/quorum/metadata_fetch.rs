@@ -23,7 +23,7 @@ use ottla_wire::TopicKey;
 use ottla_wire::messages::{FetchPartition, FetchRequest};
 use tracing::error;
 
-use super::{Leader, check, is_metadata, led, only};
+use super::{Leader, check_replica, is_metadata, leader_log, only};
 use crate::{Ctx, MaybeReady, Response};
 
 /// First version with the last fetched epoch in the request and the current leader in the response.
@@ -34,6 +34,7 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
     let wait_ms = request.max_wait_ms;
     let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
     let replica_id = request.replica_id;
+
     let (topic, requested) = match parse_request(ctx, request) {
         Ok(requested) => requested,
         Err(error) => {
@@ -41,30 +42,33 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
             return MaybeReady::Now(encoded(ctx, response));
         }
     };
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let key = ReplicaKey {
             id: replica_id,
             directory_id: requested.replica_directory_id,
         };
-        let stretch = match to_raft_fetch(&requested, key, wait_ms, max_bytes) {
+        let fetched = match to_raft_fetch(&requested, key, wait_ms, max_bytes) {
             Some(follower_fetch) => fetch(&ctx, key, follower_fetch).await,
             None => Err(ErrorCode::InvalidRequest),
         };
-        let leader = Leader::of(&ctx, BrokerId(replica_id), stretch.is_err());
-        let topic = topic.with_partitions(vec![partition_response(&ctx, &leader, stretch)]);
+
+        let leader = Leader::for_requester(&ctx, BrokerId(replica_id), fetched.is_err());
+        let topic = topic.with_partitions(vec![partition_response(&ctx, &leader, fetched)]);
         let response = FetchResponse::default().with_responses(vec![topic]);
         encoded(&ctx, with_endpoint(&ctx, leader, response))
     })
 }
 
-/// Returns the requested partition, and the topic entry for the response.
+/// Checks the sender. Returns the topic entry for the response, and the requested partition.
 fn parse_request(
     ctx: &Ctx,
     request: FetchRequest,
 ) -> Result<(FetchableTopicResponse, FetchPartition), ErrorCode> {
-    check(ctx, request.cluster_id.as_ref())?;
+    check_replica(ctx, request.cluster_id.as_ref())?;
     let partition = only(request.partitions)?;
+
     let response = FetchableTopicResponse::default();
     let response = match &partition.key.topic {
         TopicKey::Id(id) if *id == METADATA_TOPIC_ID && partition.key.index == 0 => {
@@ -75,6 +79,7 @@ fn parse_request(
         }
         _ => return Err(ErrorCode::InvalidRequest),
     };
+
     Ok((response, partition))
 }
 
@@ -85,10 +90,14 @@ fn to_raft_fetch(
     wait_ms: i32,
     max_bytes: usize,
 ) -> Option<FollowerFetch> {
-    let is_sane = requested.fetch_offset >= 0
+    let is_valid_position = requested.fetch_offset >= 0
         && requested.last_fetched_epoch >= 0
         && requested.last_fetched_epoch <= requested.current_leader_epoch;
-    let wait_ms = u64::try_from(wait_ms).ok().filter(|_| is_sane)?;
+    if !is_valid_position {
+        return None;
+    }
+    let wait_ms = u64::try_from(wait_ms).ok()?;
+
     Some(FollowerFetch {
         leader_epoch: requested.current_leader_epoch,
         offset: requested.fetch_offset,
@@ -105,34 +114,32 @@ async fn fetch(
     key: ReplicaKey,
     follower_fetch: FollowerFetch,
 ) -> Result<BatchRange, ErrorCode> {
-    let log = led(ctx, follower_fetch.leader_epoch)?;
+    let log = leader_log(ctx, follower_fetch.leader_epoch)?;
     log.record_follower(key, follower_fetch.offset, ctx.now_ms());
-    let stretch = log.fetch(follower_fetch).await?;
+    let range = log.fetch(follower_fetch).await?;
+
     // The response contains the current leader. The records are only valid if this node still leads
     // in the same epoch.
-    led(ctx, follower_fetch.leader_epoch)?;
-    Ok(stretch)
+    leader_log(ctx, follower_fetch.leader_epoch)?;
+    Ok(range)
 }
 
 fn partition_response(
     ctx: &Ctx,
     leader: &Leader,
-    stretch: Result<BatchRange, ErrorCode>,
+    fetched: Result<BatchRange, ErrorCode>,
 ) -> PartitionData {
-    let partition = PartitionData::default()
+    let mut partition = PartitionData::default()
         .with_last_stable_offset(-1)
         .with_records(Some(bytes::Bytes::new()));
-    let partition = match ctx.api_version {
-        EPOCHS_FROM.. => {
-            let leader = LeaderIdAndEpoch::default()
-                .with_leader_id(leader.id)
-                .with_leader_epoch(leader.epoch);
-            partition.with_current_leader(leader)
-        }
-        _ => partition,
-    };
-    let stretch = match stretch {
-        Ok(stretch) => stretch,
+    if ctx.api_version >= EPOCHS_FROM {
+        partition.current_leader = LeaderIdAndEpoch::default()
+            .with_leader_id(leader.id)
+            .with_leader_epoch(leader.epoch);
+    }
+
+    let range = match fetched {
+        Ok(range) => range,
         Err(error) => {
             return partition
                 .with_error_code(error.code())
@@ -140,10 +147,11 @@ fn partition_response(
                 .with_log_start_offset(-1);
         }
     };
+
     let partition = partition
-        .with_high_watermark(stretch.high_watermark)
-        .with_log_start_offset(stretch.log_start_offset);
-    match stretch.result {
+        .with_high_watermark(range.high_watermark)
+        .with_log_start_offset(range.log_start_offset);
+    match range.result {
         FetchResult::Records(records) => partition.with_records(Some(records)),
         FetchResult::Diverging { epoch, end_offset } => {
             let diverging = EpochEndOffset::default()
@@ -161,7 +169,7 @@ fn partition_response(
 }
 
 fn with_endpoint(ctx: &Ctx, leader: Leader, response: FetchResponse) -> FetchResponse {
-    match leader.at {
+    match leader.endpoint {
         Some((host, port)) if ctx.api_version >= ENDPOINTS_FROM => {
             let endpoint = NodeEndpoint::default()
                 .with_node_id(leader.id)

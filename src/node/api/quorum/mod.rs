@@ -44,14 +44,14 @@ struct Leader {
     id: BrokerId,
     epoch: i32,
     /// Endpoint of the leader, if known.
-    at: Option<(StrBytes, u16)>,
+    endpoint: Option<(StrBytes, u16)>,
 }
 
 impl Leader {
     /// Returns the leader for a response to `requester`. If the request is rejected, the response
     /// does not name `requester` itself as the leader, because it may have resigned in the
     /// meantime.
-    fn of(ctx: &Ctx, requester: BrokerId, is_refused: bool) -> Self {
+    fn for_requester(ctx: &Ctx, requester: BrokerId, is_refused: bool) -> Self {
         let known_leader = ctx
             .node
             .controller
@@ -63,7 +63,11 @@ impl Leader {
             address,
             ..
         } = known_leader.unwrap_or_default();
-        let leader_id = leader_id.filter(|id| !(is_refused && *id == requester.0));
+
+        let leader_id = match leader_id {
+            Some(id) if is_refused && id == requester.0 => None,
+            id => id,
+        };
         Self::new(ctx, leader_id, epoch, address)
     }
 
@@ -78,49 +82,59 @@ impl Leader {
 
     /// A leader without a known endpoint is left out, because the client could not connect to it.
     fn new(ctx: &Ctx, id: Option<i32>, epoch: i32, address: Option<Address>) -> Self {
-        let is_here = id == Some(ctx.node.config.node_id);
-        let at = if is_here {
-            Some(endpoints::own_controller(ctx))
-        } else {
-            let address = id.and_then(|id| address_for_listener(ctx, id, address));
-            address.map(|at| (StrBytes::from_string(at.host), at.port))
+        let endpoint = match id {
+            Some(id) if id == ctx.node.config.node_id => Some(endpoints::own_controller(ctx)),
+            Some(id) => address_for_listener(ctx, id, address)
+                .map(|address| (StrBytes::from_string(address.host), address.port)),
+            None => None,
         };
-        let id = id.filter(|_| at.is_some());
+        let id = match id {
+            Some(id) if endpoint.is_some() => BrokerId(id),
+            _ => BrokerId(-1),
+        };
+
         Self {
-            id: BrokerId(id.unwrap_or(-1)),
+            id,
             epoch,
-            at: at.filter(|_| id.is_some()),
+            endpoint,
         }
     }
 }
 
-/// Returns the address of another controller on the listener of the request. `followed` is its
+/// Returns the address of another controller on the listener of the request. `first_address` is its
 /// address on the first controller listener, which this node connects to.
-fn address_for_listener(ctx: &Ctx, id: i32, followed: Option<Address>) -> Option<Address> {
+fn address_for_listener(ctx: &Ctx, id: i32, first_address: Option<Address>) -> Option<Address> {
     let listener = &ctx.connection.listener.name;
     if ctx.node.config.listeners.controller_names.first() == Some(listener) {
-        return followed;
+        return first_address;
     }
+
     let image = ctx.image();
     let voter = image.voters.iter().find(|voter| voter.id == id);
-    voter.and_then(|voter| voter.address(listener)).or_else(|| {
-        let mut endpoints = image.controllers.get(&id)?.endpoints.iter();
-        let endpoint = endpoints.find(|endpoint| endpoint.name == *listener)?;
-        Some(Address {
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-        })
+    if let Some(address) = voter.and_then(|voter| voter.address(listener)) {
+        return Some(address);
+    }
+
+    let registration = image.controllers.get(&id)?;
+    let endpoint = registration
+        .endpoints
+        .iter()
+        .find(|endpoint| endpoint.name == *listener)?;
+    Some(Address {
+        host: endpoint.host.clone(),
+        port: endpoint.port,
     })
 }
 
 /// Returns the log if this node is the leader in `epoch`.
-fn led(ctx: &Ctx, epoch: i32) -> Result<Arc<LeaderLog>, ErrorCode> {
+fn leader_log(ctx: &Ctx, epoch: i32) -> Result<Arc<LeaderLog>, ErrorCode> {
     let controller = ctx
         .node
         .controller
         .local_handle()
         .map_err(|problem| problem.code)?;
     let known_leader = controller.known_leader();
+
     match (epoch.cmp(&known_leader.epoch), known_leader.led) {
         (Ordering::Less, _) => Err(ErrorCode::FencedLeaderEpoch),
         (Ordering::Greater, _) => Err(ErrorCode::UnknownLeaderEpoch),
@@ -133,12 +147,16 @@ fn led(ctx: &Ctx, epoch: i32) -> Result<Arc<LeaderLog>, ErrorCode> {
 /// sender then belongs to another quorum.
 fn reject_other_leader(controller: &ControllerHandle, epoch: i32) -> Option<PartitionResponse> {
     let known_leader = controller.known_leader();
+    if !known_leader.is_only_voter {
+        return None;
+    }
+
     let error = if epoch < known_leader.epoch {
         ErrorCode::FencedLeaderEpoch
     } else {
         ErrorCode::InconsistentVoterSet
     };
-    known_leader.is_only_voter.then_some(PartitionResponse {
+    Some(PartitionResponse {
         error,
         epoch: known_leader.epoch,
         leader_id: known_leader.leader_id,
@@ -148,7 +166,7 @@ fn reject_other_leader(controller: &ControllerHandle, epoch: i32) -> Option<Part
 }
 
 /// Returns the replica to which the request is addressed, if it is specified.
-fn meant(id: BrokerId, directory_id: ottla_base::Uuid) -> Option<ReplicaKey> {
+fn addressed_voter(id: BrokerId, directory_id: ottla_base::Uuid) -> Option<ReplicaKey> {
     let id = id.0;
     (id >= 0).then_some(ReplicaKey { id, directory_id })
 }
@@ -160,8 +178,9 @@ const ENDPOINTS_FROM: i16 = 1;
 /// API has its own but identical types.
 macro_rules! with_endpoint {
     ($ctx:expr, $leader:expr, $response:expr, $endpoint:ty) => {{
-        let (leader, response) = ($leader, $response);
-        match leader.at {
+        let leader = $leader;
+        let response = $response;
+        match leader.endpoint {
             Some((host, port)) if $ctx.api_version >= super::ENDPOINTS_FROM => {
                 let endpoint = <$endpoint>::default()
                     .with_node_id(leader.id)
@@ -175,41 +194,48 @@ macro_rules! with_endpoint {
 }
 use with_endpoint;
 
-/// Handles a leadership request. `$ask` passes the data of its only partition to the controller.
-/// `$finish` adds the fields of the partition that are specific to the API.
+/// Handles Vote, BeginQuorumEpoch or EndQuorumEpoch, whose messages have the same structure but
+/// different types.
+///
+/// `$response` is the type of the response, and `$parts` the module of its nested types. `$submit`
+/// passes the only partition of the request to the controller. `$finish` adds the fields of the
+/// partition that are specific to the API.
 macro_rules! respond {
-    ($ctx:expr, $request:expr, $response:ident, $parts:ident, $ask:expr, $finish:expr) => {{
+    ($ctx:expr, $request:expr, $response:ident, $parts:ident, $submit:expr, $finish:expr) => {{
         let ctx = $ctx.clone();
         let mut request = $request;
         $crate::MaybeReady::later(async move {
             let refused = |error: ErrorCode| $response::default().with_error_code(error.code());
-            if let Err(error) = super::check(&ctx, request.cluster_id.as_ref()) {
+            if let Err(error) = super::check_replica(&ctx, request.cluster_id.as_ref()) {
                 return refused(error);
             }
-            let topic = super::only(std::mem::take(&mut request.topics));
-            let parts =
-                topic.and_then(|topic| Ok((topic.topic_name, super::only(topic.partitions)?)));
-            let (topic, partition) = match parts {
-                Ok((topic, partition)) if super::is_metadata(&topic, partition.partition_index) => {
-                    (topic, partition)
-                }
-                _ => return refused(ErrorCode::InvalidRequest),
+
+            let Ok(topic) = super::only(std::mem::take(&mut request.topics)) else {
+                return refused(ErrorCode::InvalidRequest);
             };
+            let Ok(partition) = super::only(topic.partitions) else {
+                return refused(ErrorCode::InvalidRequest);
+            };
+            if !super::is_metadata(&topic.topic_name, partition.partition_index) {
+                return refused(ErrorCode::InvalidRequest);
+            }
+
             let controller = match ctx.node.controller.local_handle() {
                 Ok(controller) => controller,
                 Err(problem) => return refused(problem.code),
             };
-            let result: PartitionResponse = match $ask(&ctx, controller, request, partition).await {
+            let result = match $submit(&ctx, controller, request, partition).await {
                 Ok(result) => result,
                 Err(error) => return refused(error),
             };
+
             let leader = super::Leader::from_response(&ctx, &result);
             let partition = $parts::PartitionData::default()
                 .with_error_code(result.error.code())
                 .with_leader_id(leader.id)
                 .with_leader_epoch(leader.epoch);
             let topic = $parts::TopicData::default()
-                .with_topic_name(topic)
+                .with_topic_name(topic.topic_name)
                 .with_partitions(vec![$finish(partition, &result)]);
             let response = $response::default().with_topics(vec![topic]);
             super::with_endpoint!(ctx, leader, response, $parts::NodeEndpoint)
@@ -234,18 +260,20 @@ macro_rules! address_in {
 }
 use address_in;
 
-/// Checks the permission for quorum requests and the cluster id.
-fn check(ctx: &Ctx, cluster_id: Option<&StrBytes>) -> Result<(), ErrorCode> {
+/// Checks the permission and the cluster id of a request from another replica of the metadata log.
+fn check_replica(ctx: &Ctx, cluster_id: Option<&StrBytes>) -> Result<(), ErrorCode> {
     if !ctx.authorize_cluster(Operation::ClusterAction) {
         // Apache Kafka's nodes terminate on an authorization error. Until this node has loaded the
         // ACLs from the metadata log, it therefore returns BROKER_NOT_AVAILABLE, which can be
         // retried.
-        return Err(if ctx.image().offset >= 0 {
+        let has_loaded_acls = ctx.image().offset >= 0;
+        return Err(if has_loaded_acls {
             ErrorCode::ClusterAuthorizationFailed
         } else {
             ErrorCode::BrokerNotAvailable
         });
     }
+
     match cluster_id {
         Some(id) if **id != *ctx.node.cluster_id => Err(ErrorCode::InconsistentClusterId),
         _ => Ok(()),
@@ -255,6 +283,7 @@ fn check(ctx: &Ctx, cluster_id: Option<&StrBytes>) -> Result<(), ErrorCode> {
 /// Checks the permission for changes of the voters and the cluster id.
 fn check_operator(ctx: &Ctx, cluster_id: Option<&str>) -> Result<(), Problem> {
     ctx.check_cluster(Operation::Alter)?;
+
     match cluster_id {
         Some(id) if *id != *ctx.node.cluster_id => {
             let message = format!(
@@ -275,7 +304,7 @@ fn is_metadata(topic: &str, partition: i32) -> bool {
 /// Returns the element of a list that must have exactly one.
 fn only<T>(mut list: Vec<T>) -> Result<T, ErrorCode> {
     match (list.pop(), list.is_empty()) {
-        (Some(one), true) => Ok(one),
+        (Some(element), true) => Ok(element),
         _ => Err(ErrorCode::InvalidRequest),
     }
 }

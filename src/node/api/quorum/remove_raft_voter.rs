@@ -23,13 +23,11 @@ pub fn handle(ctx: &Ctx, request: RemoveRaftVoterRequest) -> MaybeReady<RemoveRa
 
 async fn remove(ctx: &Ctx, request: RemoveRaftVoterRequest) -> Result<(), Problem> {
     check_operator(ctx, request.cluster_id.as_deref())?;
+
     let voter = ReplicaKey {
         id: request.voter_id,
         directory_id: request.voter_directory_id,
     };
-    ctx.node
-        .controller
-        .local_handle()?
-        .remove_voter(voter)
-        .await
+    let controller = ctx.node.controller.local_handle()?;
+    controller.remove_voter(voter).await
 }

@@ -6,11 +6,10 @@
 
 use kafka_protocol::messages::update_raft_voter_response::CurrentLeader;
 use kafka_protocol::messages::{BrokerId, UpdateRaftVoterRequest, UpdateRaftVoterResponse};
-use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_metadata::image::Voter;
 
-use super::{Leader, check};
+use super::{Leader, check_replica};
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: UpdateRaftVoterRequest) -> MaybeReady<UpdateRaftVoterResponse> {
@@ -19,9 +18,10 @@ pub fn handle(ctx: &Ctx, request: UpdateRaftVoterRequest) -> MaybeReady<UpdateRa
     MaybeReady::later(async move {
         let (error, leader) = match update(&ctx, request).await {
             Ok((error, leader)) => (error, leader),
-            Err(error) => (error, Leader::of(&ctx, voter_id, true)),
+            Err(error) => (error, Leader::for_requester(&ctx, voter_id, true)),
         };
-        let (host, port) = leader.at.unwrap_or((StrBytes::default(), 0));
+
+        let (host, port) = leader.endpoint.unwrap_or_default();
         let leader = CurrentLeader::default()
             .with_leader_id(leader.id)
             .with_leader_epoch(leader.epoch)
@@ -33,30 +33,39 @@ pub fn handle(ctx: &Ctx, request: UpdateRaftVoterRequest) -> MaybeReady<UpdateRa
     })
 }
 
+/// Returns the controller's result and the leader that it names, or an error if the request did not
+/// get a result.
 async fn update(
     ctx: &Ctx,
     request: UpdateRaftVoterRequest,
 ) -> Result<(ErrorCode, Leader), ErrorCode> {
-    check(ctx, request.cluster_id.as_ref())?;
+    check_replica(ctx, request.cluster_id.as_ref())?;
     let controller = ctx
         .node
         .controller
         .local_handle()
         .map_err(|problem| problem.code)?;
-    let levels = &request.k_raft_version_feature;
-    let (min, max) = (levels.min_supported_version, levels.max_supported_version);
-    if min < 0 || max < min {
+
+    let version_min = request.k_raft_version_feature.min_supported_version;
+    let version_max = request.k_raft_version_feature.max_supported_version;
+    if version_min < 0 || version_max < version_min {
         return Err(ErrorCode::InvalidRequest);
     }
-    let endpoints = request.listeners.iter();
+
+    let endpoints = request.listeners.iter().map(|listener| {
+        (
+            listener.name.to_string(),
+            listener.host.to_string(),
+            listener.port,
+        )
+    });
     let voter = Voter {
         id: request.voter_id,
         directory_id: request.voter_directory_id,
-        endpoints: endpoints
-            .map(|e| (e.name.to_string(), e.host.to_string(), e.port))
-            .collect(),
-        kraft_versions: (min, max),
+        endpoints: endpoints.collect(),
+        kraft_versions: (version_min, version_max),
     };
+
     let response = controller
         .update_voter(request.current_leader_epoch, voter)
         .await?;

@@ -9,7 +9,7 @@ use ottla_base::ErrorCode;
 use ottla_kraft::ControllerHandle;
 use ottla_metadata::raft::{PartitionResponse, ReplicaKey, VoteRequest as Candidacy};
 
-use super::{meant, reject_other_leader, respond};
+use super::{addressed_voter, reject_other_leader, respond};
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: VoteRequest) -> MaybeReady<VoteResponse> {
@@ -33,13 +33,14 @@ async fn vote(
         };
         return Ok(PartitionResponse { error, ..refused });
     }
+
     let candidacy = Candidacy {
         epoch: partition.replica_epoch,
         candidate: ReplicaKey {
             id: partition.replica_id.0,
             directory_id: partition.replica_directory_id,
         },
-        voter: meant(request.voter_id, partition.voter_directory_id),
+        voter: addressed_voter(request.voter_id, partition.voter_directory_id),
         last_epoch: partition.last_offset_epoch,
         end_offset: partition.last_offset,
         pre_vote: partition.pre_vote,

@@ -24,15 +24,20 @@ pub fn handle(
     if let Err(problem) = ctx.check_cluster(Operation::AlterConfigs) {
         return MaybeReady::Now(refused(&request.entries, &problem));
     }
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
+        // Host names are resolved in advance, because the controller cannot wait for DNS.
         let unknown = unknown_hosts(&changes).await;
         let is_host = move |name: &str| !unknown.contains(name);
-        let controller = &ctx.node.controller;
 
-        let written = controller.write(move |c, image, _now_ms| {
-            c.alter_client_quotas(image, changes, is_host, request.validate_only)
-        });
+        let written = ctx
+            .node
+            .controller
+            .write(move |controller, image, _now_ms| {
+                controller.alter_client_quotas(image, changes, is_host, request.validate_only)
+            });
+
         match written.await {
             Ok(results) => {
                 let results = results
@@ -45,7 +50,8 @@ pub fn handle(
     })
 }
 
-fn parts(entry: &EntryData) -> impl Iterator<Item = (String, Option<String>)> {
+/// Returns the type and name of each part of the entity. The default entity of a type has no name.
+fn entity_parts(entry: &EntryData) -> impl Iterator<Item = (String, Option<String>)> {
     entry.entity.iter().map(|part| {
         let name = part.entity_name.as_ref().map(|name| name.to_string());
         (part.entity_type.to_string(), name)
@@ -54,9 +60,12 @@ fn parts(entry: &EntryData) -> impl Iterator<Item = (String, Option<String>)> {
 
 /// If an entity type occurs twice, the last one is used, as in Kafka.
 fn change(entry: &EntryData) -> QuotaChange {
-    let parts: BTreeMap<String, Option<String>> = parts(entry).collect();
-    let quotas = entry.ops.iter();
-    let quotas = quotas.map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
+    let parts: BTreeMap<String, Option<String>> = entity_parts(entry).collect();
+    let quotas = entry.ops.iter().map(|op| {
+        let value = if op.remove { None } else { Some(op.value) };
+        (op.key.to_string(), value)
+    });
+
     QuotaChange {
         entity: QuotaEntity::new(parts.into_iter().collect()),
         quotas: quotas.collect(),
@@ -65,8 +74,12 @@ fn change(entry: &EntryData) -> QuotaChange {
 
 /// Returns the host names of `ip` entities that cannot be resolved.
 async fn unknown_hosts(changes: &[QuotaChange]) -> BTreeSet<String> {
-    let parts = changes.iter().flat_map(|change| change.entity.parts());
-    let hosts = parts.filter_map(|(kind, name)| name.as_deref().filter(|_| kind == "ip"));
+    let hosts = changes
+        .iter()
+        .flat_map(|change| change.entity.parts())
+        .filter(|(kind, _)| kind == "ip")
+        .filter_map(|(_, name)| name.as_deref());
+
     let mut unknown = BTreeSet::new();
     for host in hosts {
         let is_known = match lookup_host((host, 0)).await {
@@ -80,10 +93,12 @@ async fn unknown_hosts(changes: &[QuotaChange]) -> BTreeSet<String> {
     unknown
 }
 
+/// Returns a response in which every entry has the same error.
 fn refused(entries: &[EntryData], problem: &Problem) -> AlterClientQuotasResponse {
-    let responses = entries
-        .iter()
-        .map(|entry| response_entry(&parts(entry).collect::<Vec<_>>(), Err(problem.clone())));
+    let responses = entries.iter().map(|entry| {
+        let entity: Vec<_> = entity_parts(entry).collect();
+        response_entry(&entity, Err(problem.clone()))
+    });
     AlterClientQuotasResponse::default().with_entries(responses.collect())
 }
 
@@ -99,6 +114,7 @@ fn response_entry(
     let response = ResponseEntry::default()
         .with_entity(parts.collect())
         .with_error_message(None);
+
     match result {
         Ok(()) => response,
         Err(problem) => response

@@ -14,52 +14,73 @@ use crate::authorizer::Operation;
 use crate::conversions::{message, text};
 use crate::{Ctx, MaybeReady};
 
-const TYPES: [&str; 3] = ["user", "client-id", "ip"];
+const ENTITY_TYPES: [&str; 3] = ["user", "client-id", "ip"];
+
+// Match types of a filter component.
+const MATCH_EXACT: i8 = 0;
+const MATCH_DEFAULT: i8 = 1;
+const MATCH_ANY: i8 = 2;
 
 pub fn handle(
     ctx: &Ctx,
     request: DescribeClientQuotasRequest,
 ) -> MaybeReady<DescribeClientQuotasResponse> {
-    let allowed = ctx.check_cluster(Operation::DescribeConfigs);
-    let filter = allowed.and_then(|()| filter(&request.components));
-    MaybeReady::Now(match filter {
-        Ok(filter) => {
-            let entries = entries(&ctx.image().client_quotas, &filter, request.strict);
-            DescribeClientQuotasResponse::default().with_entries(Some(entries))
-        }
-        Err(problem) => DescribeClientQuotasResponse::default()
-            .with_error_code(problem.code.code())
-            .with_error_message(
-                message(&problem.message)
-                    .filter(|_| problem.code != ErrorCode::ClusterAuthorizationFailed),
-            )
-            .with_entries(None),
+    MaybeReady::Now(match describe(ctx, &request) {
+        Ok(entries) => DescribeClientQuotasResponse::default().with_entries(Some(entries)),
+        Err(problem) => failed(&problem),
     })
 }
 
-fn entries(quotas: &ClientQuotas, filter: &Filter<'_>, is_strict: bool) -> Vec<EntryData> {
-    let fits = |entity: &QuotaEntity| {
-        let parts = entity.parts();
-        let has = |(kind, name_filter): (&&str, &NameFilter)| {
-            let fits = |(part, name): &(String, Option<String>)| {
-                part == kind && name_filter.is_met_by(name.as_deref())
-            };
-            parts.iter().any(fits)
-        };
-        (!is_strict || parts.len() == filter.len()) && filter.iter().all(has)
+fn describe(ctx: &Ctx, request: &DescribeClientQuotasRequest) -> Result<Vec<EntryData>, Problem> {
+    ctx.check_cluster(Operation::DescribeConfigs)?;
+
+    let filter = parse_filter(&request.components)?;
+    Ok(entries(&ctx.image().client_quotas, &filter, request.strict))
+}
+
+fn failed(problem: &Problem) -> DescribeClientQuotasResponse {
+    let message = match problem.code {
+        ErrorCode::ClusterAuthorizationFailed => None,
+        _ => message(&problem.message),
     };
-    let matching = quotas.iter().filter(|(entity, _)| fits(entity));
-    let entries = matching.map(|(entity, values)| {
-        let value = |(key, value): (&String, &f64)| {
-            ValueData::default()
-                .with_key(text(key.as_str()))
-                .with_value(*value)
-        };
-        EntryData::default()
-            .with_entity(parts(entity))
-            .with_values(in_kafka_order(values.iter().map(value).collect()))
-    });
-    entries.collect()
+
+    DescribeClientQuotasResponse::default()
+        .with_error_code(problem.code.code())
+        .with_error_message(message)
+        .with_entries(None)
+}
+
+fn entries(quotas: &ClientQuotas, filter: &Filter<'_>, is_strict: bool) -> Vec<EntryData> {
+    let value = |(key, value): (&String, &f64)| {
+        ValueData::default()
+            .with_key(text(key.as_str()))
+            .with_value(*value)
+    };
+
+    quotas
+        .iter()
+        .filter(|(entity, _)| matches_filter(entity, filter, is_strict))
+        .map(|(entity, values)| {
+            EntryData::default()
+                .with_entity(entity_data(entity))
+                .with_values(in_kafka_order(values.iter().map(value).collect()))
+        })
+        .collect()
+}
+
+/// Returns whether the entity has a matching part for each component of the filter. With
+/// `is_strict`, it must have no other parts.
+fn matches_filter(entity: &QuotaEntity, filter: &Filter<'_>, is_strict: bool) -> bool {
+    let parts = entity.parts();
+    if is_strict && parts.len() != filter.len() {
+        return false;
+    }
+
+    filter.iter().all(|(filter_kind, name_filter)| {
+        parts
+            .iter()
+            .any(|(kind, name)| kind == filter_kind && name_filter.matches(name.as_deref()))
+    })
 }
 
 /// Sorts the quota values of an entity in the iteration order of Apache Kafka's hash map. The tests
@@ -75,10 +96,12 @@ fn in_kafka_order(mut values: Vec<ValueData>) -> Vec<ValueData> {
     if values.len() == order.len() {
         order.rotate_right(1);
     }
+
     values.sort_by_key(|value| order.iter().position(|key| *key == value.key.as_str()));
     values
 }
 
+/// Filter for the name of each entity type.
 type Filter<'a> = BTreeMap<&'a str, NameFilter>;
 
 /// Filter for the name of an entity; `None` is the default entity of its type.
@@ -88,7 +111,7 @@ enum NameFilter {
 }
 
 impl NameFilter {
-    fn is_met_by(&self, name: Option<&str>) -> bool {
+    fn matches(&self, name: Option<&str>) -> bool {
         match self {
             Self::Exactly(expected) => expected.as_deref() == name,
             Self::Anything => true,
@@ -96,8 +119,9 @@ impl NameFilter {
     }
 }
 
-fn filter(components: &[ComponentData]) -> Result<Filter<'_>, Problem> {
-    let invalid = |why: String| Err(Problem::new(ErrorCode::InvalidRequest, why));
+fn parse_filter(components: &[ComponentData]) -> Result<Filter<'_>, Problem> {
+    let invalid = |message: String| Err(Problem::new(ErrorCode::InvalidRequest, message));
+
     let mut filter = BTreeMap::new();
     for component in components {
         let kind = &*component.entity_type;
@@ -109,17 +133,18 @@ fn filter(components: &[ComponentData]) -> Result<Filter<'_>, Problem> {
                 "Entity type {kind} cannot appear more than once in the filter."
             ));
         }
-        if !TYPES.contains(&kind) {
+        if !ENTITY_TYPES.contains(&kind) {
             return Err(Problem::new(
                 ErrorCode::UnsupportedVersion,
                 format!("Unsupported entity type {kind}"),
             ));
         }
+
         let name_filter = match (component.match_type, &component._match) {
-            (0, Some(name)) => NameFilter::Exactly(Some(name.to_string())),
-            (1, None) => NameFilter::Exactly(None),
-            (2, None) => NameFilter::Anything,
-            (0..=2, _) => {
+            (MATCH_EXACT, Some(name)) => NameFilter::Exactly(Some(name.to_string())),
+            (MATCH_DEFAULT, None) => NameFilter::Exactly(None),
+            (MATCH_ANY, None) => NameFilter::Anything,
+            (MATCH_EXACT | MATCH_DEFAULT | MATCH_ANY, _) => {
                 return invalid(format!(
                     "The match of {kind} does not correspond to its match type."
                 ));
@@ -128,18 +153,21 @@ fn filter(components: &[ComponentData]) -> Result<Filter<'_>, Problem> {
         };
         filter.insert(kind, name_filter);
     }
+
     if filter.contains_key("ip") && filter.len() > 1 {
         let message = "Invalid entity filter component combination. IP filter component should \
                        not be used with user or clientId filter component.";
         return invalid(message.to_owned());
     }
+
     Ok(filter)
 }
 
-fn parts(entity: &QuotaEntity) -> Vec<EntityData> {
+fn entity_data(entity: &QuotaEntity) -> Vec<EntityData> {
     let part = |(kind, name): &(String, Option<String>)| {
-        let data = EntityData::default().with_entity_type(text(kind.as_str()));
-        data.with_entity_name(name.as_deref().map(text))
+        EntityData::default()
+            .with_entity_type(text(kind.as_str()))
+            .with_entity_name(name.as_deref().map(text))
     };
     entity.parts().iter().map(part).collect()
 }
@@ -169,6 +197,7 @@ mod tests {
                 let record = entity.to_record(key, Some(1.0)).into();
                 image.apply(&record, offset, &mut Delta::default()).unwrap();
             }
+
             let entries = entries(&image.client_quotas, &Filter::new(), false);
             let keys: Vec<&str> = entries[0]
                 .values
@@ -182,15 +211,13 @@ mod tests {
     #[test]
     fn filters_match_entities() {
         let mut image = Image::empty();
-        for (offset, parts) in [
+        let entities = [
             vec![("user", Some("alice"))],
             vec![("user", Some("alice")), ("client-id", Some("app"))],
             vec![("user", None)],
             vec![("ip", Some("10.0.0.1"))],
-        ]
-        .into_iter()
-        .enumerate()
-        {
+        ];
+        for (offset, parts) in entities.into_iter().enumerate() {
             let parts = parts
                 .into_iter()
                 .map(|(kind, name)| (kind.to_owned(), name.map(str::to_owned)));
@@ -200,16 +227,18 @@ mod tests {
                 .apply(&record.into(), offset as i64, &mut Delta::default())
                 .unwrap();
         }
+
         let found = |components: &[ComponentData], is_strict| {
             let entries = entries(
                 &image.client_quotas,
-                &filter(components).unwrap(),
+                &parse_filter(components).unwrap(),
                 is_strict,
             );
             let mut values: Vec<f64> = entries.iter().map(|entry| entry.values[0].value).collect();
             values.sort_by(f64::total_cmp);
             values
         };
+
         let alice = component("user", 0, Some("alice"));
         assert_eq!(found(&[], false), [0.0, 1.0, 2.0, 3.0]);
         assert_eq!(found(std::slice::from_ref(&alice), false), [0.0, 1.0]);
@@ -220,6 +249,7 @@ mod tests {
             found(&[alice.clone(), component("client-id", 2, None)], true),
             [1.0]
         );
+
         for (components, code) in [
             (vec![component("", 0, Some("x"))], ErrorCode::InvalidRequest),
             (
@@ -238,7 +268,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                filter(&components).err().map(|problem| problem.code),
+                parse_filter(&components).err().map(|problem| problem.code),
                 Some(code)
             );
         }

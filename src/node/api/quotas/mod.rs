@@ -16,7 +16,7 @@ pub fn limits(quotas: &ClientQuotas) -> AllLimits {
             continue;
         };
         for (key, limit) in values {
-            if let Some(limits) = of_kind(&mut all, key) {
+            if let Some(limits) = limits_for_key(&mut all, key) {
                 limits.set(entity, *limit);
             }
         }
@@ -39,7 +39,7 @@ fn client_entity(entity: &QuotaEntity) -> Option<Entity<'_>> {
     }
 }
 
-fn of_kind<'a>(all: &'a mut AllLimits, key: &str) -> Option<&'a mut Limits> {
+fn limits_for_key<'a>(all: &'a mut AllLimits, key: &str) -> Option<&'a mut Limits> {
     match key {
         "producer_byte_rate" => Some(&mut all.produced_bytes),
         "consumer_byte_rate" => Some(&mut all.fetched_bytes),
@@ -68,6 +68,7 @@ mod tests {
                 .apply(&record.into(), offset, &mut Delta::default())
                 .unwrap();
         };
+
         set(
             &[("user", Some("u")), ("client-id", None)],
             "producer_byte_rate",
@@ -77,6 +78,7 @@ mod tests {
         set(&[("client-id", Some("c"))], "request_percentage", 3.0);
         set(&[("client-id", None)], "controller_mutation_rate", 4.0);
         set(&[("ip", None)], "connection_creation_rate", 5.0);
+
         let all = limits(&image.client_quotas);
         let found = |limits: &Limits| limits.find("u", "c").map(|found| found.limit);
         assert_eq!(found(&all.produced_bytes), Some(1.0));

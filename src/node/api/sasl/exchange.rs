@@ -21,23 +21,34 @@ use crate::Node;
 
 /// State of a SASL exchange that waits for the next client message.
 pub enum Exchange {
+    /// PLAIN: the client sends its user name and password.
     Plain,
-    Scram(Mechanism),
-    /// The client must send its SCRAM proof. The second value is the expiry time of the delegation
-    /// token, if the client uses one.
-    ScramProof(scram::Exchange, Option<i64>),
+
+    /// SCRAM: the client sends its first message.
+    ScramFirst(Mechanism),
+    /// SCRAM: the client sends its proof.
+    ScramProof {
+        exchange: scram::Exchange,
+        /// Expiry time of the delegation token, if the client uses one.
+        token_end_ms: Option<i64>,
+    },
+
+    /// OAUTHBEARER: the client sends its token.
     Bearer,
+    /// OAUTHBEARER: the client has received the token error and must acknowledge it with a dummy
+    /// message.
+    BearerRefused(Failure),
+
+    /// GSSAPI: the client sends its Kerberos ticket.
     Ticket,
-    /// The server has proved that it has the service key; the client must send an empty message to
-    /// confirm.
+    /// GSSAPI: the server has proved that it has the service key; the client must send an empty
+    /// message to confirm.
     AwaitingConfirmation(gssapi::Context),
-    /// The client selects the security layer.
-    Layer(gssapi::Context),
-    /// The client has received the token error and must acknowledge it with a dummy message.
-    Refused(Failure),
+    /// GSSAPI: the client selects the security layer.
+    SecurityLayer(gssapi::Context),
 }
 
-/// Each variant contains the message for the client.
+/// Result of a client message. Each variant contains the response for the client.
 pub enum Step {
     Next(Exchange, Vec<u8>),
     Done(User, Vec<u8>),
@@ -71,14 +82,15 @@ impl Exchange {
     pub fn new(mechanism: SaslMechanism) -> Self {
         match mechanism {
             SaslMechanism::Plain => Self::Plain,
-            SaslMechanism::ScramSha256 => Self::Scram(Mechanism::Sha256),
-            SaslMechanism::ScramSha512 => Self::Scram(Mechanism::Sha512),
+            SaslMechanism::ScramSha256 => Self::ScramFirst(Mechanism::Sha256),
+            SaslMechanism::ScramSha512 => Self::ScramFirst(Mechanism::Sha512),
             SaslMechanism::OAuthBearer => Self::Bearer,
             SaslMechanism::Gssapi => Self::Ticket,
         }
     }
 
-    /// Obtains the data for verifying a client message if that cannot be done immediately.
+    /// Starts the slow part of verifying a client message, which must not run on a reactor thread.
+    /// Returns `None` if there is no such part. The caller passes the result to [`Self::step`].
     pub fn verification_data(
         &self,
         message: &[u8],
@@ -86,38 +98,37 @@ impl Exchange {
         listener: &Listener,
     ) -> Option<BoxFuture<'static, Option<VerificationData>>> {
         match self {
-            Self::Scram(mechanism) => {
-                let token = delegation(message, *mechanism, node)?;
-                let made =
-                    spawn_blocking(token).map(|token| token.ok().map(VerificationData::Delegation));
-                Some(made.boxed())
+            Self::ScramFirst(mechanism) => {
+                let compute_credential = delegation_token(message, *mechanism, node)?;
+                let task = spawn_blocking(compute_credential);
+                let data = task.map(|token| token.ok().map(VerificationData::Delegation));
+                Some(data.boxed())
             }
             Self::Bearer => {
                 let token = bearer::ClientFirst::read(message).ok()?.token.to_owned();
-                let bearers = node.logins.offer(listener)?.bearers.clone()?;
+                let oauth = node.logins.for_listener(listener)?.oauth.clone()?;
                 let now_ms = node.clock.now_ms();
-                let verification_data = async move {
-                    bearers
-                        .check_token(token, now_ms)
-                        .await
-                        .map(VerificationData::Bearer)
+
+                let data = async move {
+                    let result = oauth.check_token(token, now_ms).await?;
+                    Some(VerificationData::Bearer(result))
                 };
-                Some(verification_data.boxed())
+                Some(data.boxed())
             }
             Self::Ticket => {
-                let (tickets, token) = (tickets(node, listener)?, message.to_vec());
+                let kerberos = kerberos_listener(node, listener)?;
+                let token = message.to_vec();
                 let now_ms = node.clock.now_ms();
-                let task = spawn_blocking(move || tickets.accept(&token, now_ms));
-                Some(
-                    task.map(|result| result.ok()?.map(VerificationData::Ticket))
-                        .boxed(),
-                )
+
+                let task = spawn_blocking(move || kerberos.accept(&token, now_ms));
+                let data = task.map(|result| result.ok()?.map(VerificationData::Ticket));
+                Some(data.boxed())
             }
             _ => None,
         }
     }
 
-    /// Processes a client message with its evidence.
+    /// Processes a client message, with the result of [`Self::verification_data`] for it.
     pub fn step(
         self,
         message: &[u8],
@@ -127,64 +138,76 @@ impl Exchange {
     ) -> Result<Step, Failure> {
         match self {
             Self::Plain => {
-                let offer = node.logins.offer(listener).ok_or(Failure::Password)?;
-                let name = offer.plain_users.check(message)?;
+                let sasl = node
+                    .logins
+                    .for_listener(listener)
+                    .ok_or(Failure::Password)?;
+                let name = sasl.plain_users.check(message)?;
                 Ok(Step::Done(User::named(name), Vec::new()))
             }
-            Self::Scram(mechanism) => {
+
+            Self::ScramFirst(mechanism) => {
                 let first = scram::ClientFirst::read(message)?;
                 let (credential, token_end_ms) = match verification_data {
                     Some(VerificationData::Delegation(token)) => {
                         (token.credential, Some(token.end_ms))
                     }
-                    _ => (credential(node, &first, mechanism), None),
+                    _ => (scram_credential(node, &first, mechanism), None),
                 };
+
                 let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
                 let (exchange, response) = first.challenge(credential, &nonce);
-                Ok(Step::Next(
-                    Self::ScramProof(exchange, token_end_ms),
-                    response,
-                ))
+                let next = Self::ScramProof {
+                    exchange,
+                    token_end_ms,
+                };
+                Ok(Step::Next(next, response))
             }
-            Self::ScramProof(exchange, token_end_ms) => {
+            Self::ScramProof {
+                exchange,
+                token_end_ms,
+            } => {
                 let name = exchange.user().to_owned();
                 let response = exchange.finish(message)?;
                 let user = User {
+                    name,
                     token_end_ms,
                     is_by_delegation: token_end_ms.is_some(),
-                    ..User::named(name)
                 };
                 Ok(Step::Done(user, response))
             }
+
             Self::Bearer => {
                 let first = bearer::ClientFirst::read(message)?;
                 match verification_data {
-                    Some(VerificationData::Bearer(result)) => by_bearer(&first, result),
+                    Some(VerificationData::Bearer(result)) => bearer_step(&first, result),
                     _ => Err(Failure::Undecided),
                 }
             }
+            Self::BearerRefused(failure) => Err(failure),
+
             Self::Ticket => {
                 let Some(VerificationData::Ticket(result)) = verification_data else {
                     return Err(Failure::Undecided);
                 };
-                Ok(match result? {
-                    (context, Some(response)) => {
-                        Step::Next(Self::AwaitingConfirmation(context), response)
-                    }
-                    (context, None) => offer(context),
-                })
+                let (context, response) = result?;
+                match response {
+                    Some(response) => Ok(Step::Next(Self::AwaitingConfirmation(context), response)),
+                    None => Ok(offer_security_layer(context)),
+                }
             }
-            Self::AwaitingConfirmation(context) if message.is_empty() => Ok(offer(context)),
+            Self::AwaitingConfirmation(context) if message.is_empty() => {
+                Ok(offer_security_layer(context))
+            }
             Self::AwaitingConfirmation(_) => {
                 Err(kerberos::AcceptError::Message("unexpected SASL response").into())
             }
-            Self::Layer(context) => {
+            Self::SecurityLayer(context) => {
                 let principal = context.finish(message)?;
-                let tickets = tickets(node, listener).ok_or(Failure::Undecided)?;
-                let name = tickets.rules.short_name(&principal)?;
+                let kerberos = kerberos_listener(node, listener).ok_or(Failure::Undecided)?;
+                let name = kerberos.rules.short_name(&principal)?;
                 Ok(Step::Done(User::named(name), Vec::new()))
             }
-            Self::Refused(failure) => Err(failure),
         }
     }
 }
@@ -201,30 +224,31 @@ impl User {
     }
 }
 
-fn tickets(node: &Node, listener: &Listener) -> Option<Arc<KerberosListener>> {
-    node.logins.offer(listener)?.tickets.clone()
+fn kerberos_listener(node: &Node, listener: &Listener) -> Option<Arc<KerberosListener>> {
+    node.logins.for_listener(listener)?.kerberos.clone()
 }
 
-fn offer(context: gssapi::Context) -> Step {
+fn offer_security_layer(context: gssapi::Context) -> Step {
     let offer = context.offer();
-    Step::Next(Exchange::Layer(context), offer)
+    Step::Next(Exchange::SecurityLayer(context), offer)
 }
 
 /// Looks up the delegation token that the client message refers to, if any. The returned closure
 /// computes its credential, which takes milliseconds.
-fn delegation(
+fn delegation_token(
     message: &[u8],
     mechanism: Mechanism,
     node: &Node,
 ) -> Option<impl FnOnce() -> Token + Send + use<>> {
     let first = scram::ClientFirst::read(message).ok()?;
+    if !first.is_token() {
+        return None;
+    }
+
     let key = node.logins.token_key.clone()?;
     let image = node.image.load();
-    let token = image
-        .delegation_tokens
-        .get(first.user())
-        .filter(|_| first.is_token())?;
-    let token = token.clone();
+    let token = image.delegation_tokens.get(first.user())?.clone();
+
     Some(move || {
         let owner = token.owner.split_once(':').map_or("", |(_, name)| name);
         let salt = Uuid::new_v4().simple().to_string().into_bytes();
@@ -235,7 +259,9 @@ fn delegation(
     })
 }
 
-fn by_bearer(
+/// Completes an OAUTHBEARER login. If the token is invalid, the client first receives the error as
+/// a challenge (RFC 7628).
+fn bearer_step(
     first: &bearer::ClientFirst<'_>,
     result: Result<Bearer, BearerError>,
 ) -> Result<Step, Failure> {
@@ -249,28 +275,33 @@ fn by_bearer(
             Ok(Step::Done(user, Vec::new()))
         }
         Err(refusal) => {
-            let (response, why) = (refusal.error_response(), refusal.to_string());
-            let bytes = response.clone().into_bytes();
-            Ok(Step::Next(
-                Exchange::Refused(Failure::Token { response, why }),
-                bytes,
-            ))
+            let response = refusal.error_response();
+            let why = refusal.to_string();
+            let challenge = response.clone().into_bytes();
+
+            let next = Exchange::BearerRefused(Failure::Token { response, why });
+            Ok(Step::Next(next, challenge))
         }
     }
 }
 
 /// Returns the SCRAM credential of the user, or a decoy for unknown users. Both are always
 /// computed, so that the duration does not reveal whether the user exists.
-fn credential(node: &Node, first: &scram::ClientFirst, mechanism: Mechanism) -> Credential {
+fn scram_credential(node: &Node, first: &scram::ClientFirst, mechanism: Mechanism) -> Credential {
     let user = first.user();
     let decoy = Credential::unknown_user_credential(user, mechanism, &node.logins.decoy_secret);
+
     let image = node.image.load();
     let stored = match mechanism {
         Mechanism::Sha256 => image.scram.get(ScramMechanism::Sha256, user),
         Mechanism::Sha512 => image.scram.get(ScramMechanism::Sha512, user),
     };
+
     // An unknown token id must not match a user with the same name.
-    let stored = stored.filter(|_| !first.is_token());
-    let stored = stored.and_then(|stored| password::usable(user, mechanism, stored));
-    stored.unwrap_or(decoy)
+    match stored {
+        Some(stored) if !first.is_token() => {
+            password::usable(user, mechanism, stored).unwrap_or(decoy)
+        }
+        _ => decoy,
+    }
 }

@@ -15,8 +15,10 @@ use ottla_security::kerberos::rules::Rules;
 use ottla_security::sasl::gssapi::{Context, Service};
 use ottla_security::tls::random;
 
+/// Validates the Kerberos tickets of one listener.
 pub struct KerberosListener {
     keytab: WatchedFile<Keytab>,
+    /// Maps Kerberos principals to user names.
     pub rules: Rules,
     clock_skew_ms: i64,
     replays: Arc<ReplayCache>,
@@ -38,16 +40,21 @@ impl KerberosListener {
             permitted_ciphers,
             ..
         } = settings;
+
         let parse = move |file: &[u8]| {
             Keytab::parse(file, &principal)
                 .map(|keytab| keytab.permitting(permitted_ciphers.clone()))
         };
-        let keytab = WatchedFile::open(settings.keytab, "GSSAPI keytab", parse);
+        let keytab = WatchedFile::open(settings.keytab, "GSSAPI keytab", parse)
+            .map_err(|error| SettingError::new(key, error))?;
+
         let (rules_key, rules) = settings.rules;
+        let rules = Rules::parse(&rules, settings.default_realm)
+            .map_err(|error| SettingError::new(rules_key, error))?;
+
         Ok(Self {
-            keytab: keytab.map_err(|error| SettingError::new(key, error))?,
-            rules: Rules::parse(&rules, settings.default_realm)
-                .map_err(|error| SettingError::new(rules_key, error))?,
+            keytab,
+            rules,
             clock_skew_ms: settings.clock_skew_ms,
             replays,
         })
@@ -62,11 +69,14 @@ impl KerberosListener {
             now_ms,
             skew_ms: self.clock_skew_ms,
         };
-        Some(Context::accept(token, &service, &fresh()?))
+
+        let random = reply_random()?;
+        Some(Context::accept(token, &service, &random))
     }
 }
 
-fn fresh() -> Option<ApReplyRandom> {
+/// Generates the random values of an AP-REP message.
+fn reply_random() -> Option<ApReplyRandom> {
     Some(ApReplyRandom {
         key: random()?,
         confounder: random()?,

@@ -1,4 +1,8 @@
 //! Authentication state of a connection.
+//!
+//! [`Login`] decides which frames are allowed, passes the client's tokens to the [`Exchange`] of
+//! its mechanism, and tracks the end of the session. A reauthentication (KIP-368) runs through the
+//! same stages again.
 
 use std::time::Duration;
 
@@ -11,7 +15,7 @@ use ottla_wire::service::ConnectionInfo;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::exchange::{self, Exchange, VerificationData};
+use super::exchange::{self, Exchange, User, VerificationData};
 use crate::Node;
 
 /// Minimum interval between reauthentications.
@@ -24,17 +28,19 @@ pub struct Login {
     /// Mechanism of the first login. A reauthentication must use the same one.
     mechanism: Option<SaslMechanism>,
     /// End of the session, if it is limited.
-    ends: Option<Instant>,
+    session_end: Option<Instant>,
     /// Start of the last reauthentication.
-    renewed: Option<Instant>,
+    last_renewal: Option<Instant>,
     /// Whether the client used a delegation token.
     pub is_by_token: bool,
 }
 
 #[derive(Default)]
 enum Stage {
+    /// The client has not sent SaslHandshake yet.
     #[default]
     New,
+    /// The client has selected a mechanism and sends its tokens.
     Tokens {
         mechanism: SaslMechanism,
         /// `None` if the client has changed its mechanism. The error is returned for its next
@@ -52,18 +58,19 @@ pub enum Admission {
     Request,
     Token,
     /// The frame is not allowed in this state. The string is the reason.
-    Never(&'static str),
+    Rejected(&'static str),
     /// The session has ended, and the frame does not start a reauthentication.
     Expired,
 }
 
 /// Result of a SaslHandshake request.
 pub enum Handshake {
-    GoOn,
+    /// The handshake is allowed in this state.
+    Started,
     /// The client is already authenticated, and a reauthentication is not allowed yet.
     LoggedIn,
     /// The client has sent a second SaslHandshake before the first token.
-    Again,
+    Repeated,
 }
 
 /// Result of processing a token.
@@ -84,53 +91,64 @@ pub struct FailedLogin {
 
 impl Login {
     /// Determines the type of a frame that starts with this API key.
-    pub fn admit(&self, key: Option<i16>) -> Admission {
-        let is = |api_key: ApiKey| key == Some(api_key as i16);
-        let (is_handshake, is_token) = (is(ApiKey::SaslHandshake), is(ApiKey::SaslAuthenticate));
+    pub fn admit(&self, api_key: Option<i16>) -> Admission {
+        let is_api_versions = api_key == Some(ApiKey::ApiVersions as i16);
+        let is_handshake = api_key == Some(ApiKey::SaslHandshake as i16);
+        let is_authenticate = api_key == Some(ApiKey::SaslAuthenticate as i16);
+
         match &self.stage {
-            Stage::New if is_handshake || is(ApiKey::ApiVersions) => Admission::Request,
-            Stage::New => Admission::Never("request before authentication"),
+            Stage::New if is_handshake || is_api_versions => Admission::Request,
+            Stage::New => Admission::Rejected("request before authentication"),
+
             Stage::Tokens { are_bare: true, .. } => Admission::Token,
-            Stage::Tokens { .. } if is_handshake || is_token || is(ApiKey::ApiVersions) => {
+            Stage::Tokens { .. } if is_handshake || is_authenticate || is_api_versions => {
                 Admission::Request
             }
-            Stage::Tokens { .. } => Admission::Never("request during authentication"),
-            Stage::LoggedIn => match self.ends {
-                Some(ends) if ends < Instant::now() && !(is_handshake && self.may_renew()) => {
-                    Admission::Expired
-                }
-                _ => Admission::Request,
-            },
-            Stage::Failed => Admission::Never("request after failed authentication"),
+            Stage::Tokens { .. } => Admission::Rejected("request during authentication"),
+
+            Stage::LoggedIn if !self.is_expired() => Admission::Request,
+            Stage::LoggedIn if is_handshake && self.may_renew() => Admission::Request,
+            Stage::LoggedIn => Admission::Expired,
+
+            Stage::Failed => Admission::Rejected("request after failed authentication"),
         }
     }
 
+    fn is_expired(&self) -> bool {
+        self.session_end.is_some_and(|end| end < Instant::now())
+    }
+
+    /// Returns whether the client may reauthenticate now. Only limited sessions can be renewed.
     fn may_renew(&self) -> bool {
-        let is_early = |at: Instant| at.elapsed() < RENEWAL_INTERVAL;
-        self.ends.is_some() && !self.renewed.is_some_and(is_early)
+        let is_recent = |renewal: Instant| renewal.elapsed() < RENEWAL_INTERVAL;
+        self.session_end.is_some() && !self.last_renewal.is_some_and(is_recent)
     }
 
     /// Starts a login with `mechanism`; `None` if the listener does not support the requested one.
     pub fn start(&mut self, mechanism: Option<SaslMechanism>, are_bare: bool) -> Handshake {
         match &self.stage {
             Stage::New => {}
-            Stage::LoggedIn if self.may_renew() => self.renewed = Some(Instant::now()),
+            Stage::LoggedIn if self.may_renew() => self.last_renewal = Some(Instant::now()),
             Stage::LoggedIn => return Handshake::LoggedIn,
             Stage::Tokens { .. } | Stage::Failed => {
                 self.stage = Stage::Failed;
-                return Handshake::Again;
+                return Handshake::Repeated;
             }
         }
+
         self.stage = match mechanism {
-            Some(mechanism) => Stage::Tokens {
-                mechanism,
-                exchange: (*self.mechanism.get_or_insert(mechanism) == mechanism)
-                    .then(|| Exchange::new(mechanism)),
-                are_bare,
-            },
+            Some(mechanism) => {
+                let first_mechanism = *self.mechanism.get_or_insert(mechanism);
+                let exchange = (mechanism == first_mechanism).then(|| Exchange::new(mechanism));
+                Stage::Tokens {
+                    mechanism,
+                    exchange,
+                    are_bare,
+                }
+            }
             None => Stage::Failed,
         };
-        Handshake::GoOn
+        Handshake::Started
     }
 
     /// See [`Exchange::verification_data`].
@@ -148,7 +166,8 @@ impl Login {
         }
     }
 
-    /// Processes the next client message with its evidence.
+    /// Processes the next client message, with the result of [`Self::verification_data`] for it.
+    /// After a failure, the connection accepts no more frames.
     pub fn process(
         &mut self,
         message: &[u8],
@@ -183,11 +202,18 @@ impl Login {
                 "SaslAuthenticate without SaslHandshake",
             ));
         };
-        let another = || FailedLogin::silent("SASL mechanism changed during re-authentication");
-        let exchange = exchange.ok_or_else(another)?;
+        let Some(exchange) = exchange else {
+            return Err(FailedLogin::silent(
+                "SASL mechanism changed during re-authentication",
+            ));
+        };
+
         let is_renewal = connection.principal.is_known();
-        let step = exchange.step(message, verification_data, node, &connection.listener);
-        match step.map_err(|failure| FailedLogin::of(failure, mechanism, is_renewal))? {
+        let step = exchange
+            .step(message, verification_data, node, &connection.listener)
+            .map_err(|failure| FailedLogin::from_failure(failure, mechanism, is_renewal))?;
+
+        match step {
             exchange::Step::Next(exchange, response) => {
                 self.stage = Stage::Tokens {
                     mechanism,
@@ -200,44 +226,62 @@ impl Login {
                 })
             }
             exchange::Step::Done(user, response) => {
-                let principal = format!("User:{}", user.name);
-                if !connection.principal.prove(&principal) {
-                    return Err(FailedLogin::other_principal(
-                        &connection.principal,
-                        &principal,
-                    ));
-                }
-                let session_ms = node.logins.session_ms(&connection.listener, mechanism);
-                let token_ms = user
-                    .token_end_ms
-                    .map(|end_ms| u64::try_from(end_ms - node.clock.now_ms()).unwrap_or(0));
-                let session_ms = (session_ms > 0).then_some(session_ms);
-                // If the token has already expired, the response contains no session lifetime, and
-                // the next request closes the connection.
-                let session_ms = session_ms.into_iter().chain(token_ms).min();
-                self.ends =
-                    session_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
-                self.is_by_token = user.is_by_delegation;
-                self.stage = Stage::LoggedIn;
-                node.meters.events.record_login(connection, |counts| {
-                    if is_renewal {
-                        counts.successful_renewals += 1;
-                    } else {
-                        counts.successful += 1;
-                    }
-                });
-                debug!(
-                    ?connection,
-                    mechanism = mechanism.name(),
-                    "client authenticated"
-                );
-                let session_ms = session_ms.unwrap_or(0);
+                let session_ms =
+                    self.start_session(&user, mechanism, is_renewal, node, connection)?;
                 Ok(Step {
                     response,
                     session_ms,
                 })
             }
         }
+    }
+
+    /// Sets the principal of the connection and starts its session. Returns the lifetime for
+    /// [`Step::session_ms`].
+    fn start_session(
+        &mut self,
+        user: &User,
+        mechanism: SaslMechanism,
+        is_renewal: bool,
+        node: &Node,
+        connection: &ConnectionInfo,
+    ) -> Result<u64, FailedLogin> {
+        let principal = format!("User:{}", user.name);
+        if !connection.principal.prove(&principal) {
+            return Err(FailedLogin::other_principal(
+                &connection.principal,
+                &principal,
+            ));
+        }
+
+        // The session ends at the limit of the listener or when the token expires, whichever is
+        // earlier. If the token has already expired, the response contains no session lifetime, and
+        // the next request closes the connection.
+        let listener_ms = node.logins.session_ms(&connection.listener, mechanism);
+        let token_ms = user
+            .token_end_ms
+            .map(|end_ms| u64::try_from(end_ms - node.clock.now_ms()).unwrap_or(0));
+        let session_ms = [listener_ms, token_ms].into_iter().flatten().min();
+
+        self.session_end =
+            session_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
+        self.is_by_token = user.is_by_delegation;
+        self.stage = Stage::LoggedIn;
+
+        node.meters.events.record_login(connection, |counts| {
+            if is_renewal {
+                counts.successful_renewals += 1;
+            } else {
+                counts.successful += 1;
+            }
+        });
+        debug!(
+            ?connection,
+            mechanism = mechanism.name(),
+            "client authenticated"
+        );
+
+        Ok(session_ms.unwrap_or(0))
     }
 
     /// Returns whether the next frame must be a token.
@@ -247,6 +291,7 @@ impl Login {
 }
 
 impl FailedLogin {
+    /// A failure that closes the connection without a response.
     fn silent(reason: &'static str) -> Self {
         Self {
             message: None,
@@ -255,18 +300,20 @@ impl FailedLogin {
         }
     }
 
-    pub fn of(failure: Failure, mechanism: SaslMechanism, is_renewal: bool) -> Self {
-        let invalid = || {
+    fn from_failure(failure: Failure, mechanism: SaslMechanism, is_renewal: bool) -> Self {
+        let phase = if is_renewal {
+            "re-authentication"
+        } else {
+            "authentication"
+        };
+        let invalid_credentials = || {
             format!(
-                "Authentication failed during {} due to invalid credentials with SASL mechanism {}",
-                if is_renewal {
-                    "re-authentication"
-                } else {
-                    "authentication"
-                },
+                "Authentication failed during {phase} due to invalid credentials with SASL \
+                 mechanism {}",
                 mechanism.name()
             )
         };
+
         let (message, details) = match failure {
             Failure::Undecided => {
                 return Self::silent("OAUTHBEARER signature keys are not loaded yet");
@@ -277,11 +324,12 @@ impl FailedLogin {
                     ..Self::silent("authentication without a principal name")
                 };
             }
-            Failure::Kerberos(refusal) => (invalid(), Some(refusal.to_string())),
+            Failure::Kerberos(refusal) => (invalid_credentials(), Some(refusal.to_string())),
             Failure::Token { response, why } => (response, Some(why)),
-            Failure::Scram | Failure::Bearer => (invalid(), None),
+            Failure::Scram | Failure::Bearer => (invalid_credentials(), None),
             failure => (failure.to_string(), None),
         };
+
         Self {
             message: Some(message),
             reason: "authentication failed",

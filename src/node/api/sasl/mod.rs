@@ -25,6 +25,7 @@ use bytes::Bytes;
 use futures::future::OptionFuture;
 use ottla_activity::Cause;
 use ottla_config::{BrokerConfig, Listener, SaslMechanism, SettingError, Settings, keys};
+use ottla_security::kerberos::replay_cache::ReplayCache;
 use ottla_security::sasl::plain::Users;
 use ottla_security::tokens::TokenKey;
 use ottla_wire::Body;
@@ -48,50 +49,72 @@ pub struct Logins {
     pub token_key: Option<TokenKey>,
 }
 
+/// SASL configuration of one listener.
 #[derive(Default)]
 struct ListenerMechanisms {
     /// Mechanisms with the maximum session lifetime in milliseconds; 0 for unlimited.
     mechanisms: Vec<(SaslMechanism, u64)>,
     plain_users: Users,
-    bearers: Option<Arc<OauthListener>>,
-    tickets: Option<Arc<KerberosListener>>,
+    oauth: Option<Arc<OauthListener>>,
+    kerberos: Option<Arc<KerberosListener>>,
+    /// Maximum frame size before authentication.
     bytes_max: usize,
+}
+
+impl ListenerMechanisms {
+    fn open(
+        config: &BrokerConfig,
+        listener: &Listener,
+        replays: &Arc<ReplayCache>,
+    ) -> Result<Self, SettingError> {
+        let settings = config.sasl(listener);
+        let mechanisms = settings
+            .mechanisms
+            .iter()
+            .map(|enabled| (enabled.mechanism, enabled.session_ms_max));
+
+        let oauth = settings
+            .tokens
+            .map(OauthListener::open)
+            .transpose()
+            .map_err(|error| config.locate(error))?;
+        let kerberos = settings
+            .kerberos
+            .map(|kerberos| KerberosListener::open(kerberos, Arc::clone(replays)))
+            .transpose()
+            .map_err(|error| config.locate(error))?;
+
+        Ok(Self {
+            mechanisms: mechanisms.collect(),
+            plain_users: settings.plain_users.into_iter().collect(),
+            oauth: oauth.map(Arc::new),
+            kerberos: kerberos.map(Arc::new),
+            bytes_max: settings.message_bytes_max,
+        })
+    }
 }
 
 impl Logins {
     /// Opens the SASL configuration of all listeners. Blocks, and must be called within a Tokio
     /// runtime.
     pub fn open(config: &BrokerConfig) -> Result<Self, SettingError> {
-        let replays = Arc::default();
-        let offer = |listener: &Listener| -> Result<ListenerMechanisms, SettingError> {
-            let settings = config.sasl(listener);
-            let mechanisms = settings.mechanisms.iter();
-            let bearers = settings.tokens.map(OauthListener::open).transpose();
-            let bearers = bearers.map_err(|error| config.locate(error))?;
-            let tickets = settings
-                .kerberos
-                .map(|kerberos| KerberosListener::open(kerberos, Arc::clone(&replays)));
-            let tickets = tickets.transpose().map_err(|error| config.locate(error))?;
-            Ok(ListenerMechanisms {
-                mechanisms: mechanisms
-                    .map(|offer| (offer.mechanism, offer.session_ms_max))
-                    .collect(),
-                plain_users: settings.plain_users.into_iter().collect(),
-                bearers: bearers.map(Arc::new),
-                tickets: tickets.map(Arc::new),
-                bytes_max: settings.message_bytes_max,
-            })
-        };
-        let listeners = config.listeners.all.iter();
         let delay_ms = config.get(keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
         let mut decoy_secret = [0; 32];
         for half in decoy_secret.chunks_exact_mut(16) {
             half.copy_from_slice(Uuid::new_v4().as_bytes());
         }
+
+        // The listeners share one cache, so that a Kerberos authenticator cannot be replayed on
+        // another listener.
+        let replays = Arc::default();
+        let mut by_listener = HashMap::new();
+        for listener in &config.listeners.all {
+            let mechanisms = ListenerMechanisms::open(config, listener, &replays)?;
+            by_listener.insert(listener.name.clone(), mechanisms);
+        }
+
         Ok(Self {
-            by_listener: listeners
-                .map(|listener| Ok((listener.name.clone(), offer(listener)?)))
-                .collect::<Result<_, SettingError>>()?,
+            by_listener,
             failure_delay: Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0)),
             decoy_secret,
             token_key: config
@@ -102,27 +125,38 @@ impl Logins {
 
     /// Returns the maximum frame size before authentication.
     pub fn bytes_max(&self, listener: &Listener) -> usize {
-        self.offer(listener).map_or(0, |offer| offer.bytes_max)
+        self.for_listener(listener).map_or(0, |sasl| sasl.bytes_max)
     }
 
     /// Returns whether the listener supports GSSAPI. Clients then need the host name of the broker.
     pub fn supports_gssapi(&self, listener: &Listener) -> bool {
-        self.offer(listener)
-            .is_some_and(|offer| offer.tickets.is_some())
+        self.for_listener(listener)
+            .is_some_and(|sasl| sasl.kerberos.is_some())
     }
 
-    fn offer(&self, listener: &Listener) -> Option<&ListenerMechanisms> {
+    fn for_listener(&self, listener: &Listener) -> Option<&ListenerMechanisms> {
         self.by_listener.get(&listener.name)
     }
 
-    /// Returns the session lifetime for this mechanism in milliseconds; 0 for unlimited.
-    fn session_ms(&self, listener: &Listener, mechanism: SaslMechanism) -> u64 {
-        let offered = self
-            .offer(listener)
-            .into_iter()
-            .flat_map(|offer| &offer.mechanisms);
-        let mut sessions = offered.filter(|(offered, _)| *offered == mechanism);
-        sessions.next().map_or(0, |(_, session_ms)| *session_ms)
+    /// Returns the mechanisms that the listener enables; none if it does not use SASL.
+    fn enabled_mechanisms(&self, listener: &Listener) -> Vec<SaslMechanism> {
+        match self.for_listener(listener) {
+            Some(sasl) => sasl
+                .mechanisms
+                .iter()
+                .map(|(mechanism, _)| *mechanism)
+                .collect(),
+            None => Vec::new(),
+        }
+    }
+
+    /// Returns the session lifetime for this mechanism in milliseconds; `None` if it is unlimited.
+    fn session_ms(&self, listener: &Listener, mechanism: SaslMechanism) -> Option<u64> {
+        let mechanisms = &self.for_listener(listener)?.mechanisms;
+        let &(_, session_ms) = mechanisms
+            .iter()
+            .find(|(enabled, _)| *enabled == mechanism)?;
+        (session_ms > 0).then_some(session_ms)
     }
 }
 
@@ -144,7 +178,7 @@ pub fn admit(
     connection: &Arc<ConnectionInfo>,
     frame: &Bytes,
 ) -> Option<MaybeReady<Response>> {
-    let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
+    let api_key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
     let close = |reason: &'static str| {
         let cause = Cause::Sasl {
             reason: reason.to_owned(),
@@ -152,9 +186,13 @@ pub fn admit(
         node.record_refusal(connection.refused_client(), cause);
         Some(MaybeReady::Now(Response::close(reason)))
     };
-    match connection.state.with(|login: &mut Login| login.admit(key)) {
+
+    let admission = connection
+        .state
+        .with(|login: &mut Login| login.admit(api_key));
+    match admission {
         Admission::Request => None,
-        Admission::Never(reason) => close(reason),
+        Admission::Rejected(reason) => close(reason),
         Admission::Expired => {
             node.meters
                 .events
@@ -187,6 +225,7 @@ pub(crate) fn refuse<R: Send + 'static>(
     ctx.record_refusal(Cause::Sasl {
         reason: reason.to_owned(),
     });
+
     let delay = ctx.node.logins.failure_delay;
     MaybeReady::exclusive(async move {
         sleep(delay).await;
@@ -197,12 +236,13 @@ pub(crate) fn refuse<R: Send + 'static>(
 /// Handles a token without a request header. The response has no header either.
 async fn respond_bare(node: Arc<Node>, connection: Arc<ConnectionInfo>, token: Bytes) -> Response {
     let state = &connection.state;
-    let verification_data = state
+    let pending = state
         .with(|login: &mut Login| login.verification_data(&token, &node, &connection.listener));
-    let verification_data = OptionFuture::from(verification_data).await.flatten();
-    match state
-        .with(|login: &mut Login| login.process(&token, verification_data, &node, &connection))
-    {
+    let verification_data = OptionFuture::from(pending).await.flatten();
+
+    let result = state
+        .with(|login: &mut Login| login.process(&token, verification_data, &node, &connection));
+    match result {
         Ok(step) => Body::from(Bytes::from(step.response)).into(),
         Err(refusal) => {
             sleep(node.logins.failure_delay).await;

@@ -14,6 +14,7 @@ use ottla_tasks::spawn_blocking;
 /// in milliseconds.
 type Validator = Arc<dyn Fn(&str, &KeySet, i64) -> Result<Bearer, BearerError> + Send + Sync>;
 
+/// Validates the OAUTHBEARER tokens of one listener.
 pub enum OauthListener {
     Unsigned(UnsignedRules),
     Signed(Validator, OauthKeys),
@@ -46,9 +47,12 @@ impl OauthListener {
             Self::Unsigned(rules) => return Some(unsigned::check(&token, rules, now_ms)),
             Self::Signed(validate, provider) => (validate.clone(), provider),
         };
+
         let keys = provider.current().await?;
-        let result = spawn_blocking(move || validate(&token, &keys, now_ms)).await;
-        let result = result.ok()?;
+        let task = spawn_blocking(move || validate(&token, &keys, now_ms));
+        let result = task.await.ok()?;
+
+        // The identity provider may have rotated its keys.
         if let Err(BearerError::UnknownKey(_)) = result {
             provider.refresh();
         }

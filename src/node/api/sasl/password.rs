@@ -10,6 +10,8 @@ use ottla_security::scram::{Credential, ITERATIONS_MIN, Mechanism};
 
 use super::{ListenerMechanisms, Logins};
 
+/// The SCRAM mechanisms, each as the configuration, the security crate and the metadata log name
+/// it.
 const SCRAM: [(SaslMechanism, Mechanism, ScramMechanism); 2] = [
     (
         SaslMechanism::ScramSha256,
@@ -77,38 +79,43 @@ impl Logins {
         password: &str,
     ) -> Option<MatchedCredential> {
         let message = format!("\0{user}\0{password}");
-        let mut offers = listeners
-            .iter()
-            .filter_map(|name| self.by_listener.get(name));
-        if offers.any(|offer| {
-            offer.enables(SaslMechanism::Plain)
-                && offer.plain_users.check(message.as_bytes()).is_ok()
-        }) {
+        let is_plain_user = self.named_listeners(listeners).any(|sasl| {
+            sasl.enables(SaslMechanism::Plain) && sasl.plain_users.check(message.as_bytes()).is_ok()
+        });
+        if is_plain_user {
             return Some(MatchedCredential::Plain);
         }
-        let mut enabled = SCRAM
-            .into_iter()
-            .filter(|(name, ..)| self.is_enabled(listeners, *name));
-        enabled.find_map(|(_, hash, mechanism)| {
+
+        for (name, hash, mechanism) in SCRAM {
+            if !self.is_enabled(listeners, name) {
+                continue;
+            }
+
+            // The password is hashed even if the user does not exist.
             let stored = image.scram.get(mechanism, user);
             let credential = stored.and_then(|stored| usable(user, hash, stored));
             let decoy = Credential::unknown_user_credential(user, hash, &self.decoy_secret);
             let is_match = credential.unwrap_or(decoy).matches(password.as_bytes());
-            stored
-                .filter(|_| is_match)
-                .map(|stored| MatchedCredential::Scram {
+
+            if is_match && let Some(stored) = stored {
+                return Some(MatchedCredential::Scram {
                     user: user.to_owned(),
                     mechanism,
                     stored: stored.clone(),
-                })
-        })
+                });
+            }
+        }
+
+        None
     }
 
     fn is_enabled(&self, listeners: &[String], mechanism: SaslMechanism) -> bool {
-        let mut offers = listeners
-            .iter()
-            .filter_map(|name| self.by_listener.get(name));
-        offers.any(|offer| offer.enables(mechanism))
+        self.named_listeners(listeners)
+            .any(|sasl| sasl.enables(mechanism))
+    }
+
+    fn named_listeners(&self, names: &[String]) -> impl Iterator<Item = &ListenerMechanisms> {
+        names.iter().filter_map(|name| self.by_listener.get(name))
     }
 }
 
@@ -118,14 +125,17 @@ pub(super) fn usable(
     mechanism: Mechanism,
     stored: &ScramCredential,
 ) -> Option<Credential> {
+    let iterations = u32::try_from(stored.iterations).ok()?;
+    if iterations < ITERATIONS_MIN {
+        return None;
+    }
+
     Some(Credential {
         user: user.to_owned(),
         mechanism,
         salt: stored.salt.to_vec(),
         stored_key: stored.stored_key.to_vec(),
         server_key: stored.server_key.to_vec(),
-        iterations: u32::try_from(stored.iterations)
-            .ok()
-            .filter(|iterations| *iterations >= ITERATIONS_MIN)?,
+        iterations,
     })
 }

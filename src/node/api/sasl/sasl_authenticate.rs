@@ -27,12 +27,15 @@ pub fn handle(
         let text = "SaslAuthenticate request received after successful authentication";
         return MaybeReady::Now(refusal(ErrorCode::IllegalSaslState, text).into());
     }
+
+    // Most messages are verified at once.
     let Some(verification_data) = verification_data else {
         return match process_token(ctx, &message, None) {
             Ok(response) => MaybeReady::Now(response.into()),
             Err(refused) => MaybeReady::exclusive(refuse(refused, ctx.node.logins.failure_delay)),
         };
     };
+
     let ctx = ctx.clone();
     MaybeReady::exclusive(async move {
         match process_token(&ctx, &message, verification_data.await) {
@@ -50,12 +53,14 @@ fn process_token(
     let step = ctx.connection.state.with(|login: &mut Login| {
         login.process(message, verification_data, &ctx.node, &ctx.connection)
     })?;
+
     let response = SaslAuthenticateResponse::default()
         .with_auth_bytes(Bytes::from(step.response))
         .with_session_lifetime_ms(i64::try_from(step.session_ms).unwrap_or(i64::MAX));
     Ok(response)
 }
 
+/// Waits for `delay`, sends the error if the failure has a message, and closes the connection.
 async fn refuse(refused: FailedLogin, delay: Duration) -> Response<SaslAuthenticateResponse> {
     sleep(delay).await;
     match &refused.message {

@@ -5,7 +5,6 @@
 
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ottla_base::ErrorCode;
-use ottla_config::SaslMechanism;
 
 use super::login::{Handshake, Login};
 use crate::conversions::text;
@@ -15,44 +14,44 @@ pub fn handle(
     ctx: &Ctx,
     request: SaslHandshakeRequest,
 ) -> MaybeReady<Response<SaslHandshakeResponse>> {
-    let logins = &ctx.node.logins;
-    let offer = logins.offer(&ctx.connection.listener).into_iter();
-    let offered = offer.flat_map(|offer| offer.mechanisms.iter().map(|(mechanism, _)| *mechanism));
-    let offered: Vec<SaslMechanism> = offered.collect();
-    let refusal = |code: ErrorCode| SaslHandshakeResponse::default().with_error_code(code.code());
-    if offered.is_empty() {
+    let enabled = ctx.node.logins.enabled_mechanisms(&ctx.connection.listener);
+    if enabled.is_empty() {
         // The listener does not use SASL.
-        return MaybeReady::Now(refusal(ErrorCode::IllegalSaslState).into());
+        return MaybeReady::Now(failed(ErrorCode::IllegalSaslState).into());
     }
-    let requested = offered
+
+    let requested = enabled
         .iter()
         .copied()
         .find(|mechanism| mechanism.name() == &*request.mechanism);
     let are_bare = ctx.api_version == 0;
-    let started = ctx
+    let handshake = ctx
         .connection
         .state
         .with(|login: &mut Login| login.start(requested, are_bare));
-    let mechanisms = offered
+
+    let mechanisms = enabled
         .iter()
         .map(|mechanism| text(mechanism.name()))
         .collect();
-    let (response, reason) = match (started, requested) {
-        (Handshake::LoggedIn, _) => {
-            return MaybeReady::Now(refusal(ErrorCode::IllegalSaslState).into());
-        }
-        (Handshake::GoOn, Some(_)) => {
+    match handshake {
+        Handshake::Started if requested.is_some() => {
             let response = SaslHandshakeResponse::default().with_mechanisms(mechanisms);
-            return MaybeReady::Now(response.into());
+            MaybeReady::Now(response.into())
         }
-        (Handshake::GoOn, None) => (
-            refusal(ErrorCode::UnsupportedSaslMechanism).with_mechanisms(mechanisms),
-            "SASL mechanism is not enabled",
-        ),
-        (Handshake::Again, _) => (
-            refusal(ErrorCode::IllegalSaslState),
-            "a second SASL handshake",
-        ),
-    };
-    super::refuse(ctx, response, reason)
+        Handshake::Started => {
+            let response = failed(ErrorCode::UnsupportedSaslMechanism).with_mechanisms(mechanisms);
+            super::refuse(ctx, response, "SASL mechanism is not enabled")
+        }
+        // The connection stays open, and its session continues.
+        Handshake::LoggedIn => MaybeReady::Now(failed(ErrorCode::IllegalSaslState).into()),
+        Handshake::Repeated => {
+            let response = failed(ErrorCode::IllegalSaslState);
+            super::refuse(ctx, response, "a second SASL handshake")
+        }
+    }
+}
+
+fn failed(error: ErrorCode) -> SaslHandshakeResponse {
+    SaslHandshakeResponse::default().with_error_code(error.code())
 }

@@ -45,125 +45,159 @@ impl Acknowledger<'_> {
         let image = self.ctx.image();
         let mut outcomes = Vec::new();
         let mut has_acknowledgements = false;
+
         // As in Kafka, only the last entry of a partition counts.
         let mut seen = HashSet::new();
         for topic in topics.iter().rev() {
-            let refusal = self.refusal(&image, topic);
-            for data in topic.partitions.iter().rev() {
+            let topic_error = self.topic_error(&image, topic);
+            for partition in topic.partitions.iter().rev() {
                 let id = TopicIdPartition {
                     topic_id: topic.topic_id,
-                    partition: data.partition_index,
+                    partition: partition.partition_index,
                 };
                 if !seen.insert(id) {
                     continue;
                 }
-                let outcome = match refusal {
-                    Some(error @ ErrorCode::UnknownTopicId) => Outcome::Refused(error),
-                    _ => self.of_partition(&image, id, data, refusal),
-                };
+
+                let outcome = self.apply_partition(&image, id, partition, topic_error);
                 has_acknowledgements |= matches!(outcome, Outcome::Applied(_));
                 outcomes.push((id, outcome));
             }
         }
+
         // As in Kafka, the response includes partitions without acknowledgements only if another
         // partition has some.
-        outcomes.retain(|(_, outcome)| has_acknowledgements || !matches!(outcome, Outcome::Empty));
-        join_all(
-            outcomes
-                .into_iter()
-                .rev()
-                .map(|(id, outcome)| outcome.end_session(id)),
-        )
+        if !has_acknowledgements {
+            outcomes.retain(|(_, outcome)| !matches!(outcome, Outcome::Empty));
+        }
+
+        let in_request_order = outcomes.into_iter().rev();
+        join_all(in_request_order.map(|(id, outcome)| outcome.complete(id)))
     }
 
-    fn refusal(&self, image: &Image, topic: &FetchTopic) -> Option<ErrorCode> {
-        let Some(known) = image.topics.by_id(topic.topic_id) else {
+    /// Returns an error if the topic does not exist or the client may not read it.
+    fn topic_error(&self, image: &Image, topic: &FetchTopic) -> Option<ErrorCode> {
+        let Some(topic) = image.topics.by_id(topic.topic_id) else {
             return Some(ErrorCode::UnknownTopicId);
         };
-        let is_allowed = self
+        if !self
             .ctx
-            .authorize(Operation::Read, Resource::Topic, &known.name);
-        (!is_allowed).then_some(ErrorCode::TopicAuthorizationFailed)
+            .authorize(Operation::Read, Resource::Topic, &topic.name)
+        {
+            return Some(ErrorCode::TopicAuthorizationFailed);
+        }
+        None
     }
 
-    fn of_partition(
+    fn apply_partition(
         &self,
         image: &Image,
         id: TopicIdPartition,
-        data: &FetchPartition,
-        refusal: Option<ErrorCode>,
+        partition: &FetchPartition,
+        topic_error: Option<ErrorCode>,
     ) -> Outcome {
-        let Some(batches) = self.batches(&data.acknowledgement_batches) else {
+        // An unknown topic id takes precedence over invalid batches, and those over a missing
+        // permission.
+        if topic_error == Some(ErrorCode::UnknownTopicId) {
+            return Outcome::Refused(ErrorCode::UnknownTopicId);
+        }
+        let Some(batches) = self.parse_batches(&partition.acknowledgement_batches) else {
             return Outcome::Refused(ErrorCode::InvalidRequest);
         };
-        if let Some(error) = refusal {
+        if let Some(error) = topic_error {
             return Outcome::Refused(error);
         }
+
         let topic = image.topics.by_id(id.topic_id);
-        if !topic.is_some_and(|topic| topic.partitions.contains_key(&id.partition)) {
+        let exists = topic.is_some_and(|topic| topic.partitions.contains_key(&id.partition));
+        if !exists {
             return Outcome::Refused(ErrorCode::UnknownTopicOrPartition);
         }
         if batches.is_empty() {
             return Outcome::Empty;
         }
-        let Member {
-            group_id,
-            member_id,
-        } = self.member;
-        let unknown = AcknowledgeError::Unwritten(ErrorCode::UnknownTopicOrPartition);
-        Outcome::Applied(match self.ctx.node.shares.partitions.get(group_id, &id) {
-            Some(share) => {
-                let node = self.ctx.node.clone();
-                let applied = share.acknowledge(member_id, &batches, self.settings);
-                applied
-                    .map_ok(move |()| node.meters.events.record_acknowledged(&batches))
-                    .boxed()
+
+        let Some(share) = self
+            .ctx
+            .node
+            .shares
+            .partitions
+            .get(&self.member.group_id, &id)
+        else {
+            let error = AcknowledgeError::Unwritten(ErrorCode::UnknownTopicOrPartition);
+            return Outcome::Applied(ready(Err(error)).boxed());
+        };
+
+        let node = self.ctx.node.clone();
+        let persisted = share.acknowledge(&self.member.member_id, &batches, self.settings);
+        let counted = persisted.map_ok(move |()| node.meters.events.record_acknowledged(&batches));
+        Outcome::Applied(counted.boxed())
+    }
+
+    /// Returns `None` if the batches are invalid or out of order.
+    fn parse_batches(&self, batches: &[AcknowledgementBatch]) -> Option<Vec<AcknowledgedBatch>> {
+        let mut parsed = Vec::new();
+        let mut previous_last_offset = -1;
+
+        for batch in batches {
+            if batch.first_offset < previous_last_offset {
+                return None;
             }
-            None => ready(Err(unknown)).boxed(),
+            parsed.push(self.parse_batch(batch)?);
+            previous_last_offset = batch.last_offset;
+        }
+
+        Some(parsed)
+    }
+
+    /// Returns `None` if the batch is invalid. A batch has either one type for all of its offsets
+    /// or one type for each.
+    fn parse_batch(&self, batch: &AcknowledgementBatch) -> Option<AcknowledgedBatch> {
+        let first_offset = batch.first_offset;
+        let last_offset = batch.last_offset;
+        if first_offset > last_offset {
+            return None;
+        }
+
+        let acknowledgements: Vec<Acknowledgement> = batch
+            .acknowledge_types
+            .iter()
+            .map(|code| self.parse_type(*code))
+            .collect::<Option<_>>()?;
+
+        let offset_count = last_offset.checked_sub(first_offset)?.checked_add(1)?;
+        let type_count = i64::try_from(acknowledgements.len()).ok()?;
+        if type_count != 1 && type_count != offset_count {
+            return None;
+        }
+
+        Some(AcknowledgedBatch {
+            first_offset,
+            last_offset,
+            acknowledgements,
         })
     }
 
-    /// Returns `None` if the batches are invalid.
-    fn batches(&self, batches: &[AcknowledgementBatch]) -> Option<Vec<AcknowledgedBatch>> {
-        let mut last_before = -1;
-        let batches = batches.iter().map(|batch| {
-            let (first_offset, last_offset) = (batch.first_offset, batch.last_offset);
-            let types = batch
-                .acknowledge_types
-                .iter()
-                .map(|code| self.acknowledgement(*code));
-            let types: Vec<Acknowledgement> = types.collect::<Option<_>>()?;
-            let is_each = i64::try_from(types.len()).ok()?
-                == last_offset.checked_sub(first_offset)?.checked_add(1)?;
-            let is_valid = first_offset <= last_offset
-                && first_offset >= last_before
-                && (types.len() == 1 || (is_each && !types.is_empty()));
-            last_before = last_offset;
-            is_valid.then_some(AcknowledgedBatch {
-                first_offset,
-                last_offset,
-                acknowledgements: types,
-            })
-        });
-        batches.collect()
-    }
-
-    fn acknowledgement(&self, code: i8) -> Option<Acknowledgement> {
+    fn parse_type(&self, code: i8) -> Option<Acknowledgement> {
         let may_renew = self.is_renewal && self.ctx.api_version >= RENEWAL_FROM;
-        Acknowledgement::from_code(code)
-            .filter(|acknowledgement| may_renew || *acknowledgement != Acknowledgement::Renew)
+        match Acknowledgement::from_code(code)? {
+            Acknowledgement::Renew if !may_renew => None,
+            acknowledgement => Some(acknowledgement),
+        }
     }
 }
 
+/// State of the acknowledgements for a partition before they are persisted.
 enum Outcome {
     Refused(ErrorCode),
     /// The request has no acknowledgements for the partition.
     Empty,
+    /// The future completes when the acknowledgements are persisted or have failed.
     Applied(BoxFuture<'static, Result<(), AcknowledgeError>>),
 }
 
 impl Outcome {
-    async fn end_session(self, partition: TopicIdPartition) -> Acknowledged {
+    async fn complete(self, partition: TopicIdPartition) -> Acknowledged {
         let (error, message) = match self {
             Self::Refused(error) => (error, None),
             Self::Empty => (ErrorCode::None, None),
@@ -172,6 +206,7 @@ impl Outcome {
                 Err(error) => (error.code(), Some(error.to_string())),
             },
         };
+
         Acknowledged {
             partition,
             error,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
+use kafka_protocol::messages::alter_share_group_offsets_request as offsets_request;
 use kafka_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
@@ -11,6 +11,7 @@ use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOff
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_coordinator::command::AlterTopic;
 use ottla_coordinator::request::AlterShareStates;
+use ottla_metadata::Image;
 
 use super::common::{initialize_states, is_share_protocol_enabled};
 use crate::authorizer::{Operation, Resource};
@@ -31,42 +32,37 @@ pub fn handle(
     if request.group_id.is_empty() {
         return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
     }
+
     let image = ctx.image();
-    let id_of = move |topic: &str| {
-        image
-            .topics
-            .by_name(topic)
-            .map_or(Uuid::nil(), |topic| topic.id)
-    };
-    let (mut topics, mut altered) = (Vec::new(), Vec::new());
+    let mut responses = Vec::new();
+    let mut to_alter = Vec::new();
     for topic in request.topics {
-        let error = match id_of(&topic.topic_name) {
-            _ if !ctx.authorize(Operation::Read, Resource::Topic, &topic.topic_name) => {
-                ErrorCode::TopicAuthorizationFailed
-            }
-            id if id.is_nil() => ErrorCode::UnknownTopicOrPartition,
-            _ => {
-                altered.push(topic_to_alter(&topic));
-                continue;
-            }
-        };
-        let partitions = topic.partitions.iter();
-        let errors = partitions.map(|partition| (partition.partition_index, error));
-        topics.push(topic_response(
-            &topic.topic_name,
-            id_of(&topic.topic_name),
-            errors.collect(),
-        ));
+        let topic_id = topic_id(&image, &topic.topic_name);
+        if !ctx.authorize(Operation::Read, Resource::Topic, &topic.topic_name) {
+            responses.push(failed_topic(
+                &topic,
+                topic_id,
+                ErrorCode::TopicAuthorizationFailed,
+            ));
+        } else if topic_id.is_nil() {
+            responses.push(failed_topic(
+                &topic,
+                topic_id,
+                ErrorCode::UnknownTopicOrPartition,
+            ));
+        } else {
+            to_alter.push(topic_to_alter(&topic));
+        }
     }
+
     let group_id = owned(&request.group_id);
-    let altering = ctx
-        .node
-        .groups
-        .submit(&group_id, AlterShareStates(group_id.clone(), altered));
+    let command = AlterShareStates(group_id.clone(), to_alter);
+    let result = ctx.node.groups.submit(&group_id, command);
+
     let node = ctx.node.clone();
     MaybeReady::later(async move {
-        let (results, states) = match altering.await {
-            Ok(altering) => altering,
+        let (results, states) = match result.await {
+            Ok(accepted) => accepted,
             // A missing group is created, so this group has another type. Apache Kafka's tool
             // prints the message.
             Err(error @ ErrorCode::GroupIdNotFound) => {
@@ -75,35 +71,53 @@ pub fn handle(
             }
             Err(error) => return failed(error),
         };
-        let problems = initialize_states(&node, &group_id, states).await;
-        for (name, mut partitions) in results {
-            let topic_id = id_of(&name);
-            for (partition, error) in &mut partitions {
+
+        // Errors of the share coordinators replace the results of the group coordinator.
+        let state_errors = initialize_states(&node, &group_id, states).await;
+        for (name, partitions) in results {
+            let topic_id = topic_id(&image, &name);
+            let errors = partitions.into_iter().map(|(partition, error)| {
                 let id = TopicIdPartition {
                     topic_id,
-                    partition: *partition,
+                    partition,
                 };
-                if let Some(problem) = problems.get(&id) {
-                    *error = *problem;
-                }
-            }
-            topics.push(topic_response(
-                &name,
-                topic_id,
-                partitions.into_iter().collect(),
-            ));
+                (partition, state_errors.get(&id).copied().unwrap_or(error))
+            });
+            responses.push(topic_response(&name, topic_id, errors.collect()));
         }
-        AlterShareGroupOffsetsResponse::default().with_responses(topics)
+
+        AlterShareGroupOffsetsResponse::default().with_responses(responses)
     })
 }
 
-fn topic_to_alter(topic: &AlterShareGroupOffsetsRequestTopic) -> AlterTopic {
-    let partitions = topic.partitions.iter();
+/// Returns the nil id for an unknown topic.
+fn topic_id(image: &Image, name: &str) -> Uuid {
+    image
+        .topics
+        .by_name(name)
+        .map_or(Uuid::nil(), |topic| topic.id)
+}
+
+fn failed_topic(
+    topic: &offsets_request::AlterShareGroupOffsetsRequestTopic,
+    topic_id: Uuid,
+    error: ErrorCode,
+) -> AlterShareGroupOffsetsResponseTopic {
+    let errors = topic
+        .partitions
+        .iter()
+        .map(|partition| (partition.partition_index, error));
+    topic_response(&topic.topic_name, topic_id, errors.collect())
+}
+
+fn topic_to_alter(topic: &offsets_request::AlterShareGroupOffsetsRequestTopic) -> AlterTopic {
+    let start_offsets = topic
+        .partitions
+        .iter()
+        .map(|partition| (partition.partition_index, partition.start_offset));
     AlterTopic {
         name: owned(&topic.topic_name),
-        partitions: partitions
-            .map(|partition| (partition.partition_index, partition.start_offset))
-            .collect(),
+        partitions: start_offsets.collect(),
     }
 }
 
@@ -118,6 +132,7 @@ fn topic_response(
             .with_error_code(error.code())
             .with_error_message(error_message(error))
     };
+
     AlterShareGroupOffsetsResponseTopic::default()
         .with_topic_name(topic_name(name))
         .with_topic_id(topic_id)

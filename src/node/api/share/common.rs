@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, TopicIdPartition};
-use ottla_coordinator::command::Partitions;
-use ottla_coordinator::command::{NewStates, ShareStates, ShareStatesStep};
+use ottla_coordinator::command::{NewStates, Partitions, ShareStates, ShareStatesStep};
 use ottla_coordinator::request::{BeginShareGroupDeletion, DeleteState, InitializeState, Request};
 use ottla_coordinator::share_state::command::{Response, StateOperation};
 use ottla_metadata::features::SHARE_VERSION;
@@ -22,7 +21,7 @@ pub fn is_share_protocol_enabled(ctx: &Ctx) -> bool {
 }
 
 /// Reports the outcome of a share-partition state operation to the group coordinator.
-pub fn step(
+pub fn report_step(
     node: &Node,
     group_id: &str,
     step: ShareStatesStep,
@@ -34,102 +33,106 @@ pub fn step(
     node.groups.submit(group_id, step)
 }
 
-/// Initializes the state of partitions that a group starts to read.
+/// Initializes the state of partitions that a group starts to read, and reports the outcome to the
+/// group coordinator.
 pub async fn initialize_states(node: &Node, group_id: &str, states: NewStates) -> PartitionErrors {
-    let state_epoch = states.state_epoch;
-    let topics = states.start_offsets.into_iter();
-    let operations = topics.flat_map(|(topic_id, partitions)| {
-        partitions
-            .into_iter()
-            .map(move |(partition, start_offset)| {
-                let operation = InitializeState {
-                    state_epoch,
-                    start_offset,
-                };
-                (
-                    TopicIdPartition {
-                        topic_id,
-                        partition,
-                    },
-                    operation,
-                )
-            })
-    });
-    let (done, failed) = submit_operations(node, group_id, operations.collect()).await;
-    let given_up = group_by_topic(failed.keys());
-    for (partitions, ended) in [
-        (
-            done,
-            ShareStatesStep::Initialized as fn(Partitions) -> ShareStatesStep,
-        ),
-        (given_up, ShareStatesStep::NotInitialized),
-    ] {
-        if partitions.is_empty() {
-            continue;
-        }
-        if let Err(error) = step(node, group_id, ended(partitions)).await {
-            tracing::info!(group_id, %error, "failed to update share group after partition state change; retrying later");
+    let mut operations = Vec::new();
+    for (topic_id, start_offsets) in states.start_offsets {
+        for (partition, start_offset) in start_offsets {
+            let id = TopicIdPartition {
+                topic_id,
+                partition,
+            };
+            let operation = InitializeState {
+                state_epoch: states.state_epoch,
+                start_offset,
+            };
+            operations.push((id, operation));
         }
     }
-    failed
+    let (initialized, errors) = submit_operations(node, group_id, operations).await;
+
+    if !initialized.is_empty() {
+        report_or_log(node, group_id, ShareStatesStep::Initialized(initialized)).await;
+    }
+    if !errors.is_empty() {
+        let failed = group_by_topic(errors.keys());
+        report_or_log(node, group_id, ShareStatesStep::NotInitialized(failed)).await;
+    }
+
+    errors
+}
+
+async fn report_or_log(node: &Node, group_id: &str, step: ShareStatesStep) {
+    if let Err(error) = report_step(node, group_id, step).await {
+        tracing::info!(
+            group_id,
+            %error,
+            "failed to update share group after partition state change; retrying later"
+        );
+    }
 }
 
 /// Deletes the state of partitions.
 pub async fn delete_states(node: &Node, group_id: &str, partitions: Partitions) -> PartitionErrors {
-    let partitions = partitions.into_iter().flat_map(|(topic_id, partitions)| {
-        let of_topic = partitions.into_iter();
-        of_topic.map(move |partition| {
-            (
-                TopicIdPartition {
-                    topic_id,
-                    partition,
-                },
-                DeleteState,
-            )
-        })
-    });
-    submit_operations(node, group_id, partitions.collect())
-        .await
-        .1
+    let mut operations = Vec::new();
+    for (topic_id, indexes) in partitions {
+        for partition in indexes {
+            let id = TopicIdPartition {
+                topic_id,
+                partition,
+            };
+            operations.push((id, DeleteState));
+        }
+    }
+
+    let (_deleted, errors) = submit_operations(node, group_id, operations).await;
+    errors
 }
 
 /// Deletes the share-partition state of a group before the group itself is deleted. Does nothing
 /// for other group types.
 pub async fn delete_group_states(node: &Node, group_id: &str) -> Result<(), ErrorCode> {
-    let partitions = node
-        .groups
-        .submit(group_id, BeginShareGroupDeletion(group_id.to_owned()))
-        .await?;
-    let failed = delete_states(node, group_id, partitions).await;
-    failed.into_values().next().map_or(Ok(()), Err)
+    let begin = BeginShareGroupDeletion(group_id.to_owned());
+    let partitions = node.groups.submit(group_id, begin).await?;
+
+    let errors = delete_states(node, group_id, partitions).await;
+    match errors.into_values().next() {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
+/// Sends the operations to the share coordinators. Returns the partitions that succeeded, and the
+/// errors of the others.
 async fn submit_operations<R: Request<StateOperation, Response>>(
     node: &Node,
     group_id: &str,
     operations: Vec<(TopicIdPartition, R)>,
 ) -> (Partitions, PartitionErrors) {
     let results = node.share_persister.submit_all(group_id, operations).await;
-    let (done, failed): (Vec<_>, Vec<_>) =
-        results.into_iter().partition(|(_, result)| result.is_ok());
-    let failed: PartitionErrors = failed
-        .into_iter()
-        .filter_map(|(partition, result)| Some((partition, result.err()?)))
-        .collect();
-    if let Some((partition, error)) = failed.iter().next() {
+
+    let mut succeeded = Vec::new();
+    let mut errors = PartitionErrors::new();
+    for (partition, result) in results {
+        match result {
+            Ok(_) => succeeded.push(partition),
+            Err(error) => {
+                errors.insert(partition, error);
+            }
+        }
+    }
+
+    if let Some((partition, error)) = errors.first_key_value() {
         tracing::warn!(group_id, ?partition, %error, "failed to change share partition state");
     }
-    (
-        group_by_topic(done.iter().map(|(partition, _)| partition)),
-        failed,
-    )
+    (group_by_topic(succeeded.iter()), errors)
 }
 
 fn group_by_topic<'a>(partitions: impl Iterator<Item = &'a TopicIdPartition>) -> Partitions {
     let mut topics = Partitions::new();
-    for partition in partitions {
-        let of_topic = topics.entry(partition.topic_id).or_default();
-        of_topic.insert(partition.partition);
+    for id in partitions {
+        topics.entry(id.topic_id).or_default().insert(id.partition);
     }
     topics
 }

@@ -2,17 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
-use kafka_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
+use kafka_protocol::messages::{
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
+    delete_share_group_offsets_response,
+};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::command::{NothingToDelete, Partitions, ShareStatesStep};
 use ottla_coordinator::request::BeginShareStateDeletion;
 
-use super::common::{delete_states, is_share_protocol_enabled, step};
+use super::common::{delete_states, is_share_protocol_enabled, report_step};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{error_message, text, topic_name};
 use crate::groups::common::owned;
 use crate::{Ctx, MaybeReady, Node};
+
+type TopicResponse = delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
 
 pub fn handle(
     ctx: &Ctx,
@@ -27,76 +31,82 @@ pub fn handle(
     if request.group_id.is_empty() {
         return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
     }
-    let names = request.topics.iter().map(|topic| owned(&topic.topic_name));
-    let (names, refused): (Vec<String>, Vec<String>) =
-        names.partition(|name| ctx.authorize(Operation::Read, Resource::Topic, name));
-    let mut topics: Vec<_> = refused
+
+    let (names, unauthorized): (Vec<String>, Vec<String>) = request
+        .topics
+        .iter()
+        .map(|topic| owned(&topic.topic_name))
+        .partition(|name| ctx.authorize(Operation::Read, Resource::Topic, name));
+    let mut topics: Vec<_> = unauthorized
         .iter()
         .map(|name| topic_response(name, Uuid::nil(), ErrorCode::TopicAuthorizationFailed))
         .collect();
+
     let group_id = owned(&request.group_id);
-    let deleting = ctx
-        .node
-        .groups
-        .submit(&group_id, BeginShareStateDeletion(group_id.clone(), names));
+    let begin = BeginShareStateDeletion(group_id.clone(), names);
+    let result = ctx.node.groups.submit(&group_id, begin);
+
     let node = ctx.node.clone();
     MaybeReady::later(async move {
-        match delete(&node, &group_id, deleting.await).await {
+        let (without_offsets, partitions) = match result.await {
+            Ok(begun) => begun,
+            Err(error) => return failed(error),
+        };
+        match delete(&node, &group_id, partitions).await {
             Ok(deleted) => topics.extend(deleted),
             Err(error) => return failed(error),
         }
+
+        topics.extend(without_offsets.into_iter().map(nothing_to_delete));
         DeleteShareGroupOffsetsResponse::default().with_responses(topics)
     })
 }
 
+/// Deletes the state of the partitions, and reports the fully deleted topics to the group
+/// coordinator. Those come first in the result.
 async fn delete(
     node: &Node,
     group_id: &str,
-    started: Result<(Vec<NothingToDelete>, Partitions), ErrorCode>,
-) -> Result<Vec<DeleteShareGroupOffsetsResponseTopic>, ErrorCode> {
-    let (nothing, partitions) = started?;
-    let ids: BTreeSet<Uuid> = partitions.keys().copied().collect();
-    let problems = delete_states(node, group_id, partitions).await;
-    let problems = problems
+    partitions: Partitions,
+) -> Result<Vec<TopicResponse>, ErrorCode> {
+    let topic_ids: BTreeSet<Uuid> = partitions.keys().copied().collect();
+    let partition_errors = delete_states(node, group_id, partitions).await;
+    let topic_errors: BTreeMap<Uuid, ErrorCode> = partition_errors
         .iter()
-        .map(|(partition, error)| (partition.topic_id, *error));
-    let problems: BTreeMap<Uuid, ErrorCode> = problems.collect();
-    let problem = |id: Uuid| problems.get(&id).copied().unwrap_or(ErrorCode::None);
-    let (done, left): (BTreeSet<Uuid>, BTreeSet<Uuid>) = ids
+        .map(|(partition, error)| (partition.topic_id, *error))
+        .collect();
+    let topic_error = |id: Uuid| topic_errors.get(&id).copied().unwrap_or(ErrorCode::None);
+
+    let (deleted, remaining): (BTreeSet<Uuid>, BTreeSet<Uuid>) = topic_ids
         .into_iter()
-        .partition(|id| problem(*id) == ErrorCode::None);
-    if !done.is_empty() {
-        step(node, group_id, ShareStatesStep::Deleted(done.clone())).await?;
+        .partition(|id| topic_error(*id) == ErrorCode::None);
+    if !deleted.is_empty() {
+        report_step(node, group_id, ShareStatesStep::Deleted(deleted.clone())).await?;
     }
+
     let image = node.image.load_full();
-    let topics = done.into_iter().chain(left).map(|id| {
+    let topics = deleted.into_iter().chain(remaining).map(|id| {
         let name = image.topics.by_id(id).map(|topic| &*topic.name);
-        topic_response(name.unwrap_or_default(), id, problem(id))
+        topic_response(name.unwrap_or_default(), id, topic_error(id))
     });
-    Ok(topics
-        .chain(nothing.into_iter().map(nothing_to_delete))
-        .collect())
+    Ok(topics.collect())
 }
 
-fn nothing_to_delete(nothing: NothingToDelete) -> DeleteShareGroupOffsetsResponseTopic {
-    let topic_response = topic_response(
+fn nothing_to_delete(nothing: NothingToDelete) -> TopicResponse {
+    let response = topic_response(
         &nothing.topic,
         Uuid::nil(),
         ErrorCode::UnknownTopicOrPartition,
     );
     if nothing.is_unknown {
-        topic_response
+        response
     } else {
-        topic_response.with_error_message(Some(text("The group has no offsets for this topic.")))
+        response.with_error_message(Some(text("The group has no offsets for this topic.")))
     }
 }
 
-fn topic_response(
-    name: &str,
-    topic_id: Uuid,
-    error: ErrorCode,
-) -> DeleteShareGroupOffsetsResponseTopic {
-    DeleteShareGroupOffsetsResponseTopic::default()
+fn topic_response(name: &str, topic_id: Uuid, error: ErrorCode) -> TopicResponse {
+    TopicResponse::default()
         .with_topic_name(topic_name(name))
         .with_topic_id(topic_id)
         .with_error_code(error.code())

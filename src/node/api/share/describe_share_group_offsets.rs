@@ -32,10 +32,12 @@ pub fn handle(
     ctx: &Ctx,
     request: DescribeShareGroupOffsetsRequest,
 ) -> MaybeReady<DescribeShareGroupOffsetsResponse> {
-    let groups = merged(request.groups)
+    let descriptions: Vec<_> = merge_duplicate_groups(request.groups)
         .into_iter()
-        .map(|group| describe(ctx.clone(), group));
-    let groups = join_all(groups.collect::<Vec<_>>());
+        .map(|group| describe_group(ctx.clone(), group))
+        .collect();
+    let groups = join_all(descriptions);
+
     MaybeReady::later(async move {
         DescribeShareGroupOffsetsResponse {
             groups: groups.await,
@@ -46,7 +48,7 @@ pub fn handle(
 
 /// Returns each group once, with the topics of all its entries. An entry of a few bytes can request
 /// all offsets.
-fn merged(
+fn merge_duplicate_groups(
     entries: Vec<DescribeShareGroupOffsetsRequestGroup>,
 ) -> Vec<DescribeShareGroupOffsetsRequestGroup> {
     let mut groups: Vec<DescribeShareGroupOffsetsRequestGroup> = Vec::new();
@@ -56,27 +58,39 @@ fn merged(
         let position = *positions
             .entry(entry.group_id.clone())
             .or_insert(groups.len());
-        match groups.get_mut(position) {
-            None => groups.push(entry),
-            Some(first) => match (&mut first.topics, entry.topics) {
-                (Some(topics), Some(more)) => topics.extend(more),
-                (topics, _) => *topics = None,
-            },
+        let Some(first) = groups.get_mut(position) else {
+            groups.push(entry);
+            continue;
+        };
+
+        match (&mut first.topics, entry.topics) {
+            (Some(topics), Some(more)) => topics.extend(more),
+            // One of the entries selects all topics.
+            (topics, _) => *topics = None,
         }
     }
+
     groups
 }
 
-async fn describe(ctx: Ctx, group: DescribeShareGroupOffsetsRequestGroup) -> DescribedOffsets {
+async fn describe_group(
+    ctx: Ctx,
+    group: DescribeShareGroupOffsetsRequestGroup,
+) -> DescribedOffsets {
     let group_id = owned(&group.group_id);
-    if let Some(error) = refusal(&ctx, &group_id) {
+    if let Err(error) = admit(&ctx, &group_id) {
         return DescribedOffsets {
             group_id,
             error_code: error.code(),
             ..DescribedOffsets::default()
         };
     }
-    match topics(&ctx, &group_id, group.topics).await {
+
+    let result = match group.topics {
+        Some(requested) => Ok(describe_requested(&ctx, &group_id, requested).await),
+        None => describe_all(&ctx, &group_id).await,
+    };
+    match result {
         Ok(topics) => DescribedOffsets {
             group_id,
             topics,
@@ -91,49 +105,58 @@ async fn describe(ctx: Ctx, group: DescribeShareGroupOffsetsRequestGroup) -> Des
     }
 }
 
-fn refusal(ctx: &Ctx, group_id: &str) -> Option<ErrorCode> {
+fn admit(ctx: &Ctx, group_id: &str) -> Result<(), ErrorCode> {
     if !is_share_protocol_enabled(ctx) {
-        return Some(ErrorCode::UnsupportedVersion);
+        return Err(ErrorCode::UnsupportedVersion);
     }
-    let is_authorized = ctx.authorize(Operation::Describe, Resource::Group, group_id);
-    (!is_authorized).then_some(ErrorCode::GroupAuthorizationFailed)
+    if !ctx.authorize(Operation::Describe, Resource::Group, group_id) {
+        return Err(ErrorCode::GroupAuthorizationFailed);
+    }
+    Ok(())
 }
 
-async fn topics(
+/// Describes all topics that the group reads. Topics that the client may not describe are left out.
+async fn describe_all(ctx: &Ctx, group_id: &str) -> Result<Vec<DescribedTopic>, ErrorCode> {
+    let image = ctx.image();
+    let list = ListShareStates(group_id.to_owned());
+    let by_topic_id = ctx.node.groups.submit(group_id, list).await?;
+
+    let mut allowed = Vec::new();
+    for (topic_id, partitions) in by_topic_id {
+        if let Some(topic) = image.topics.by_id(topic_id)
+            && ctx.audit(Operation::Describe, Resource::Topic, &topic.name)
+        {
+            allowed.push((topic.name.to_string(), partitions));
+        }
+    }
+
+    Ok(describe_topics(ctx, &image, group_id, allowed).await)
+}
+
+/// Describes the topics of the request. Topics that the client may not describe get an error.
+async fn describe_requested(
     ctx: &Ctx,
     group_id: &str,
-    requested: Option<Vec<DescribeShareGroupOffsetsRequestTopic>>,
-) -> Result<Vec<DescribedTopic>, ErrorCode> {
+    requested: Vec<DescribeShareGroupOffsetsRequestTopic>,
+) -> Vec<DescribedTopic> {
     let image = ctx.image();
-    let Some(requested) = requested else {
-        let known = ctx
-            .node
-            .groups
-            .submit(group_id, ListShareStates(group_id.to_owned()))
-            .await?;
-        let named = known.into_iter().filter_map(|(id, partitions)| {
-            let name = image.topics.by_id(id)?.name.to_string();
-            Some((name, partitions))
-        });
-        let authorized =
-            named.filter(|(name, _)| ctx.audit(Operation::Describe, Resource::Topic, name));
-        return Ok(of_topics(ctx, &image, group_id, authorized.collect()).await);
-    };
-    let (allowed, refused): (Vec<_>, Vec<_>) = deduplicate(requested)
+    let (allowed, unauthorized): (Vec<_>, Vec<_>) = deduplicate(requested)
         .into_iter()
         .partition(|(name, _)| ctx.authorize(Operation::Describe, Resource::Topic, name));
-    let mut topics = of_topics(ctx, &image, group_id, allowed).await;
-    topics.extend(refused.into_iter().map(|(topic_name, partitions)| {
-        DescribedTopic {
+
+    let mut topics = describe_topics(ctx, &image, group_id, allowed).await;
+    for (topic_name, partitions) in unauthorized {
+        let partitions = partitions
+            .into_iter()
+            .map(|index| failed(index, ErrorCode::TopicAuthorizationFailed));
+        topics.push(DescribedTopic {
             topic_name,
             topic_id: Uuid::nil(),
-            partitions: partitions
-                .into_iter()
-                .map(|index| failed(index, ErrorCode::TopicAuthorizationFailed))
-                .collect(),
-        }
-    }));
-    Ok(topics)
+            partitions: partitions.collect(),
+        });
+    }
+
+    topics
 }
 
 /// Removes duplicates, because each partition costs requests to other brokers.
@@ -148,90 +171,102 @@ fn deduplicate(
     topics
 }
 
-/// Describes the offsets of a share group for these topics. In each topic, unknown partitions come
-/// last.
-async fn of_topics(
+/// Describes the offsets of a share group for these topics. Unknown topics come last.
+async fn describe_topics(
     ctx: &Ctx,
     image: &Image,
     group_id: &str,
     topics: Vec<(String, BTreeSet<i32>)>,
 ) -> Vec<DescribedTopic> {
-    let mut described: Vec<DescribedTopic> =
-        join_all(topics.into_iter().map(|(topic_name, partitions)| {
-            let topic = image.topics.by_name(&topic_name);
-            let topic_id = topic.map_or(Uuid::nil(), |topic| topic.id);
-            let exists =
-                |index: &i32| topic.is_some_and(|topic| topic.partitions.contains_key(index));
-            let (existing, unknown): (Vec<i32>, Vec<i32>) =
-                partitions.into_iter().partition(exists);
-            async move {
-                let id = |partition| {
-                    (
-                        TopicIdPartition {
-                            topic_id,
-                            partition,
-                        },
-                        SummarizeState,
-                    )
-                };
-                let persister = &ctx.node.share_persister;
-                let states = persister.submit_all(group_id, existing.into_iter().map(id).collect());
-                let known = states.await.into_iter().map(|(id, state)| {
-                    let partition = TopicPartition::new(topic_name.as_str(), id.partition);
-                    async move { of_partition(ctx, &partition, state).await }
-                });
-                let mut partitions = join_all(known).await;
-                partitions.extend(unknown.into_iter().map(without_offset));
-                DescribedTopic {
-                    topic_name,
-                    topic_id,
-                    partitions,
-                }
-            }
-        }))
-        .await;
+    let descriptions = topics
+        .into_iter()
+        .map(|(name, partitions)| describe_topic(ctx, image, group_id, name, partitions));
+    let mut described = join_all(descriptions).await;
+
     described.sort_by_key(|topic| topic.topic_id.is_nil());
     described
 }
 
-async fn of_partition(
+/// Describes the offsets of a share group for one topic. Unknown partitions come last.
+async fn describe_topic(
+    ctx: &Ctx,
+    image: &Image,
+    group_id: &str,
+    topic_name: String,
+    partitions: BTreeSet<i32>,
+) -> DescribedTopic {
+    let topic = image.topics.by_name(&topic_name);
+    let topic_id = topic.map_or(Uuid::nil(), |topic| topic.id);
+    let exists = |index: &i32| topic.is_some_and(|topic| topic.partitions.contains_key(index));
+    let (existing, unknown): (Vec<i32>, Vec<i32>) = partitions.into_iter().partition(exists);
+
+    let operations = existing.into_iter().map(|partition| {
+        let id = TopicIdPartition {
+            topic_id,
+            partition,
+        };
+        (id, SummarizeState)
+    });
+    let states = ctx
+        .node
+        .share_persister
+        .submit_all(group_id, operations.collect())
+        .await;
+
+    let descriptions = states.into_iter().map(|(id, state)| {
+        let partition = TopicPartition::new(topic_name.as_str(), id.partition);
+        async move { describe_partition(ctx, &partition, state).await }
+    });
+    let mut partitions = join_all(descriptions).await;
+    partitions.extend(unknown.into_iter().map(without_offset));
+
+    DescribedTopic {
+        topic_name,
+        topic_id,
+        partitions,
+    }
+}
+
+async fn describe_partition(
     ctx: &Ctx,
     partition: &TopicPartition,
     state: Result<StateSummary, ErrorCode>,
 ) -> DescribedPartition {
     let index = partition.partition;
-    let Ok(StateSummary {
-        leader_epoch,
-        start_offset,
-        delivery_complete_count,
-        ..
-    }) = state
-    else {
+    let Ok(summary) = state else {
         return without_offset(index);
     };
-    let is_counted = start_offset != UNKNOWN && i64::from(delivery_complete_count) != UNKNOWN;
-    let lag = if is_counted {
-        match ctx.node.share_persister.end_offset(partition).await {
-            Ok(end_offset) => end_offset
-                .saturating_sub(start_offset)
-                .saturating_sub(delivery_complete_count.into()),
-            Err(error) => {
-                return DescribedPartition {
-                    start_offset: 0,
-                    ..failed(index, error)
-                };
-            }
-        }
-    } else {
-        UNKNOWN
-    };
-    DescribedPartition {
-        partition_index: index,
-        start_offset,
-        leader_epoch,
-        lag,
-        ..DescribedPartition::default()
+
+    match lag(ctx, partition, &summary).await {
+        Ok(lag) => DescribedPartition {
+            partition_index: index,
+            start_offset: summary.start_offset,
+            leader_epoch: summary.leader_epoch,
+            lag,
+            ..DescribedPartition::default()
+        },
+        Err(error) => DescribedPartition {
+            start_offset: 0,
+            ..failed(index, error)
+        },
     }
+}
+
+/// Returns the number of records from the start offset on that the group has not processed yet.
+async fn lag(
+    ctx: &Ctx,
+    partition: &TopicPartition,
+    summary: &StateSummary,
+) -> Result<i64, ErrorCode> {
+    let processed = i64::from(summary.delivery_complete_count);
+    if summary.start_offset == UNKNOWN || processed == UNKNOWN {
+        return Ok(UNKNOWN);
+    }
+
+    let end_offset = ctx.node.share_persister.end_offset(partition).await?;
+    Ok(end_offset
+        .saturating_sub(summary.start_offset)
+        .saturating_sub(processed))
 }
 
 fn without_offset(partition_index: i32) -> DescribedPartition {
@@ -269,6 +304,7 @@ mod tests {
             topic("s", &[0]),
             topic("t", &[0, 2]),
         ];
+
         let expected = [
             ("s".to_owned(), [0].into()),
             ("t".to_owned(), [0, 1, 2].into()),

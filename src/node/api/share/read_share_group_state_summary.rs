@@ -22,6 +22,7 @@ fn result((partition, response): (i32, Result<StateSummary, ErrorCode>)) -> Part
         error_message,
         ..PartitionResult::default()
     };
+
     match response {
         Ok(summary) => PartitionResult {
             state_epoch: summary.state_epoch,

@@ -15,8 +15,9 @@ use ottla_wire::service::ConnectionInfo;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-/// Session epochs with a special meaning.
+/// Epoch of a request that opens a session.
 pub const INITIAL_EPOCH: i32 = 0;
+/// Epoch of a request that closes its session.
 pub const FINAL_EPOCH: i32 = -1;
 
 /// State shared by the share fetches and acknowledgements of all members.
@@ -53,7 +54,9 @@ struct Session {
 /// Session fields of a request.
 pub struct SessionRequest {
     pub epoch: i32,
-    pub wants: Vec<TopicIdPartition>,
+    /// Partitions to add to the session.
+    pub added: Vec<TopicIdPartition>,
+    /// Partitions to remove from the session.
     pub forgotten: Vec<TopicIdPartition>,
     pub has_acknowledgements: bool,
 }
@@ -90,35 +93,37 @@ impl ShareFetchState {
     ) -> Result<Vec<TopicIdPartition>, ErrorCode> {
         match request.epoch {
             INITIAL_EPOCH if request.has_acknowledgements => Err(ErrorCode::InvalidRequest),
-            INITIAL_EPOCH => self.open(connection, member, request.wants),
-            FINAL_EPOCH => self.check(member, FINAL_EPOCH).map(|()| Vec::new()),
-            epoch => self
-                .sessions
-                .lock()
-                .continue_session(member, epoch, |session| {
-                    for partition in request.wants {
-                        session.partitions.entry(partition).or_insert(true);
-                    }
-                    for partition in &request.forgotten {
-                        session.partitions.remove(partition);
-                    }
-                    session.partitions.keys().copied().collect()
-                }),
+            INITIAL_EPOCH => self.open(connection, member, request.added),
+            FINAL_EPOCH => {
+                self.check(member, FINAL_EPOCH)?;
+                Ok(Vec::new())
+            }
+            epoch => {
+                let mut sessions = self.sessions.lock();
+                let session = sessions.advance(member, epoch)?;
+
+                for partition in request.added {
+                    session.partitions.entry(partition).or_insert(true);
+                }
+                for partition in &request.forgotten {
+                    session.partitions.remove(partition);
+                }
+                Ok(session.partitions.keys().copied().collect())
+            }
         }
     }
 
-    /// Checks the session and epoch of a ShareAcknowledge request.
+    /// Checks the session and epoch of a ShareAcknowledge request, and advances the epoch.
     pub fn check(&self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
         let mut sessions = self.sessions.lock();
         match epoch {
-            INITIAL_EPOCH => Err(ErrorCode::InvalidShareSessionEpoch),
-            FINAL_EPOCH => {
-                let session = sessions.by_member.get_mut(member);
-                session.ok_or(ErrorCode::ShareSessionNotFound)?.epoch = FINAL_EPOCH;
-                Ok(())
+            INITIAL_EPOCH => return Err(ErrorCode::InvalidShareSessionEpoch),
+            FINAL_EPOCH => sessions.get_mut(member)?.epoch = FINAL_EPOCH,
+            epoch => {
+                sessions.advance(member, epoch)?;
             }
-            epoch => sessions.continue_session(member, epoch, |_| ()),
         }
+        Ok(())
     }
 
     /// Returns which partitions the response to a request of this epoch must include. The first
@@ -132,13 +137,16 @@ impl ShareFetchState {
         if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
             return Ok(vec![true; results.len()]);
         }
-        let mut sessions = self.sessions.lock();
-        let session = sessions.by_member.get_mut(member);
+
         // Return an error if another request has used the session in the meantime, because this
         // request is then a duplicate.
-        let session = session
+        let mut sessions = self.sessions.lock();
+        let session = sessions
+            .by_member
+            .get_mut(member)
             .filter(|session| session.epoch == next_epoch(epoch))
             .ok_or(ErrorCode::InvalidShareSessionEpoch)?;
+
         let is_included = results.iter().map(|(partition, result)| {
             let is_due = match session.partitions.get_mut(partition) {
                 // After an error, the next response includes the partition again.
@@ -162,43 +170,35 @@ impl ShareFetchState {
         }
     }
 
+    /// Opens a session that replaces the member's previous one, and returns its partitions.
     fn open(
         self: &Arc<Self>,
         connection: &ConnectionInfo,
         member: &Member,
-        wants: Vec<TopicIdPartition>,
+        added: Vec<TopicIdPartition>,
     ) -> Result<Vec<TopicIdPartition>, ErrorCode> {
-        let partitions: BTreeMap<_, _> = wants
+        let partitions: BTreeMap<_, _> = added
             .into_iter()
             .map(|partition| (partition, false))
             .collect();
         let fetched = partitions.keys().copied().collect();
-        let mut sessions = self.sessions.lock();
-        sessions.by_member.remove(member);
-        if sessions.by_member.len() >= sessions.max {
-            return Err(ErrorCode::ShareSessionLimitReached);
-        }
-        let id = sessions.next_id;
-        sessions.next_id += 1;
-        let session = Session {
-            id,
-            epoch: next_epoch(INITIAL_EPOCH),
-            partitions,
-        };
-        sessions.by_member.insert(member.clone(), session);
-        drop(sessions);
+        let id = self.sessions.lock().insert(member, partitions)?;
+
+        // The connection holds a handle that ends the session when it is dropped. Handles of
+        // earlier sessions are dropped outside the lock on the connection state.
         let opened = OpenSession {
             shares: Arc::clone(self),
             member: member.clone(),
             id,
         };
-        // Remove the member's earlier session on this connection, if there is one.
-        let _over = connection
+        let _obsolete = connection
             .state
             .with(|open: &mut HashMap<Member, OpenSession>| {
-                let over = self.remove_ended(open);
-                (over, open.insert(member.clone(), opened))
+                let ended = self.remove_ended(open);
+                let replaced = open.insert(member.clone(), opened);
+                (ended, replaced)
             });
+
         Ok(fetched)
     }
 
@@ -208,6 +208,7 @@ impl ShareFetchState {
         if !open.len().is_power_of_two() {
             return Vec::new();
         }
+
         let sessions = self.sessions.lock();
         open.extract_if(|_, opened| !sessions.contains(opened))
             .collect()
@@ -223,15 +224,17 @@ impl ShareFetchState {
             member_id,
         } = member;
         let released = self.partitions.release(&group_id, &member_id);
+
         let shares = Arc::clone(self);
         self.runtime.spawn(async move {
             released.await;
+
             let sessions = shares.sessions.lock();
-            if !sessions
+            let has_members = sessions
                 .by_member
                 .keys()
-                .any(|other| other.group_id == group_id)
-            {
+                .any(|other| other.group_id == group_id);
+            if !has_members {
                 shares.partitions.leave(&group_id);
             }
         });
@@ -239,24 +242,51 @@ impl ShareFetchState {
 }
 
 impl Sessions {
+    /// Returns whether the session has neither ended nor been replaced.
     fn contains(&self, opened: &OpenSession) -> bool {
         let session = self.by_member.get(&opened.member);
         session.is_some_and(|session| session.id == opened.id)
     }
 
-    fn continue_session<R>(
+    fn get_mut(&mut self, member: &Member) -> Result<&mut Session, ErrorCode> {
+        self.by_member
+            .get_mut(member)
+            .ok_or(ErrorCode::ShareSessionNotFound)
+    }
+
+    /// Adds a session and returns its id. The member's previous session does not count toward the
+    /// limit.
+    fn insert(
         &mut self,
         member: &Member,
-        epoch: i32,
-        change: impl FnOnce(&mut Session) -> R,
-    ) -> Result<R, ErrorCode> {
-        let session = self.by_member.get_mut(member);
-        let session = session.ok_or(ErrorCode::ShareSessionNotFound)?;
+        partitions: BTreeMap<TopicIdPartition, bool>,
+    ) -> Result<u64, ErrorCode> {
+        self.by_member.remove(member);
+        if self.by_member.len() >= self.max {
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
+
+        let id = self.next_id;
+        self.next_id += 1;
+        let session = Session {
+            id,
+            epoch: next_epoch(INITIAL_EPOCH),
+            partitions,
+        };
+        self.by_member.insert(member.clone(), session);
+
+        Ok(id)
+    }
+
+    /// Checks that `epoch` is the expected one, and moves the member's session to the next epoch.
+    fn advance(&mut self, member: &Member, epoch: i32) -> Result<&mut Session, ErrorCode> {
+        let session = self.get_mut(member)?;
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
+
         session.epoch = next_epoch(epoch);
-        Ok(change(session))
+        Ok(session)
     }
 }
 
@@ -335,6 +365,7 @@ mod tests {
             environment: &|_| None,
         };
         let config = BrokerConfig::load(&source).unwrap();
+
         let partitions = SharePartitions::new(
             Arc::new(NoStates),
             Arc::new(NoStates),
@@ -370,10 +401,10 @@ mod tests {
         }
     }
 
-    fn request(epoch: i32, wants: &[i32], forgotten: &[i32]) -> SessionRequest {
+    fn request(epoch: i32, added: &[i32], forgotten: &[i32]) -> SessionRequest {
         SessionRequest {
             epoch,
-            wants: wants.iter().copied().map(partition).collect(),
+            added: added.iter().copied().map(partition).collect(),
             forgotten: forgotten.iter().copied().map(partition).collect(),
             has_acknowledgements: false,
         }
@@ -387,8 +418,11 @@ mod tests {
 
     #[tokio::test]
     async fn session_epochs_increase_by_one() {
-        let (shares, connection, a) = (shares(10), connection(), member("a"));
+        let shares = shares(10);
+        let connection = connection();
+        let a = member("a");
         let fetch = |request| partitions(shares.fetch(&connection, &a, request));
+
         assert_eq!(
             fetch(request(1, &[0], &[])),
             Err(ErrorCode::ShareSessionNotFound)
@@ -397,32 +431,39 @@ mod tests {
             fetch(request(-1, &[], &[])),
             Err(ErrorCode::ShareSessionNotFound)
         );
+
         let invalid = SessionRequest {
             has_acknowledgements: true,
             ..request(0, &[0], &[])
         };
         assert_eq!(fetch(invalid), Err(ErrorCode::InvalidRequest));
+
         assert_eq!(fetch(request(0, &[0, 1], &[])), Ok(vec![0, 1]));
         assert_eq!(fetch(request(1, &[2], &[0])), Ok(vec![1, 2]));
         assert_eq!(
             fetch(request(1, &[], &[])),
             Err(ErrorCode::InvalidShareSessionEpoch)
         );
+
         assert_eq!(shares.check(&a, 2), Ok(()));
         assert_eq!(
             shares.check(&a, 0),
             Err(ErrorCode::InvalidShareSessionEpoch)
         );
         assert_eq!(fetch(request(3, &[], &[])), Ok(vec![1, 2]));
+
         assert_eq!(fetch(request(-1, &[], &[])), Ok(vec![]));
         shares.close(&a);
         assert_eq!(shares.check(&a, -1), Err(ErrorCode::ShareSessionNotFound));
+
         assert_eq!(next_epoch(i32::MAX), 1);
     }
 
     #[tokio::test]
     async fn members_receive_only_changes() {
-        let (shares, connection, a) = (shares(10), connection(), member("a"));
+        let shares = shares(10);
+        let connection = connection();
+        let a = member("a");
         let included = |epoch, has_records, is_error| {
             let result = PartitionResult {
                 has_records,
@@ -430,26 +471,31 @@ mod tests {
             };
             shares.included_partitions(&a, epoch, &[(partition(0), result), (partition(1), result)])
         };
-        let next = |epoch, wants: &[i32]| {
+        let next = |epoch, added: &[i32]| {
             shares
-                .fetch(&connection, &a, request(epoch, wants, &[]))
+                .fetch(&connection, &a, request(epoch, added, &[]))
                 .unwrap()
         };
+
         next(0, &[0]);
         assert_eq!(included(0, false, false), Ok(vec![true, true]));
+
         next(1, &[1]);
         // The request adds the second partition to the session, so the response includes it even
         // without data.
         assert_eq!(included(1, false, false), Ok(vec![false, true]));
+
         next(2, &[]);
         assert_eq!(included(2, false, false), Ok(vec![false, false]));
         next(3, &[]);
         assert_eq!(included(3, true, false), Ok(vec![true, true]));
+
         next(4, &[]);
         assert_eq!(included(4, false, true), Ok(vec![true, true]));
         next(5, &[]);
         // The error is gone.
         assert_eq!(included(5, false, false), Ok(vec![true, true]));
+
         assert_eq!(
             included(4, true, false),
             Err(ErrorCode::InvalidShareSessionEpoch)
@@ -459,19 +505,23 @@ mod tests {
     #[tokio::test]
     async fn sessions_are_limited_and_end_with_their_connection() {
         let shares = shares(1);
-        let (first, second) = (connection(), connection());
+        let first = connection();
+        let second = connection();
         let open = |connection: &ConnectionInfo, id| {
             let opened = shares.fetch(connection, &member(id), request(0, &[0], &[]));
             partitions(opened)
         };
+
         assert_eq!(open(&first, "a"), Ok(vec![0]));
         assert_eq!(open(&second, "b"), Err(ErrorCode::ShareSessionLimitReached));
+
         // The member can open a new session, also on another connection. Closing the first
         // connection then does not end the new session.
         assert_eq!(open(&first, "a"), Ok(vec![0]));
         assert_eq!(open(&second, "a"), Ok(vec![0]));
         drop(first);
         assert_eq!(shares.check(&member("a"), 1), Ok(()));
+
         drop(second);
         assert_eq!(
             shares.check(&member("a"), 2),
@@ -482,7 +532,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_forgets_the_sessions_that_were_closed() {
-        let (shares, connection) = (shares(10), connection());
+        let shares = shares(10);
+        let connection = connection();
+
         for id in 0..100 {
             let member = member(&id.to_string());
             shares
@@ -491,6 +543,7 @@ mod tests {
             assert_eq!(shares.check(&member, FINAL_EPOCH), Ok(()));
             shares.close(&member);
         }
+
         let known = connection
             .state
             .with(|open: &mut HashMap<Member, OpenSession>| open.len());
@@ -499,11 +552,15 @@ mod tests {
 
     #[tokio::test]
     async fn closing_a_connection_keeps_newer_sessions() {
-        let (shares, connection, a) = (shares(10), connection(), member("a"));
+        let shares = shares(10);
+        let connection = connection();
+        let a = member("a");
         let fetch = |epoch| partitions(shares.fetch(&connection, &a, request(epoch, &[0], &[])));
+
         assert_eq!(fetch(0), Ok(vec![0]));
         assert_eq!(fetch(FINAL_EPOCH), Ok(vec![]));
         assert_eq!(fetch(1), Err(ErrorCode::InvalidShareSessionEpoch));
+
         assert_eq!(fetch(0), Ok(vec![0]));
         // The first session is only closed now, after its last acknowledgements have been
         // persisted. This must not close the new session.

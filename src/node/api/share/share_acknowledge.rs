@@ -2,7 +2,6 @@
 //!
 //! Version 2 adds the renewal of acquisition locks (KIP-1222). Epoch −1 closes the session.
 
-use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_wire::TopicKey;
 use ottla_wire::messages::share_acknowledge::{
@@ -19,17 +18,14 @@ use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: ShareAcknowledgeRequest) -> MaybeReady<ShareAcknowledgeResponse> {
     let epoch = request.share_session_epoch;
-    let asks = member(ctx, request.group_id, request.member_id)
-        .and_then(|member| ctx.node.shares.check(&member, epoch).map(|()| member));
-    let member = match asks {
+    let member = match member(ctx, request.group_id, request.member_id) {
         Ok(member) => member,
-        Err(error) => {
-            return MaybeReady::Now(ShareAcknowledgeResponse {
-                error_code: error.code(),
-                ..ShareAcknowledgeResponse::default()
-            });
-        }
+        Err(error) => return MaybeReady::Now(failed(error)),
     };
+    if let Err(error) = ctx.node.shares.check(&member, epoch) {
+        return MaybeReady::Now(failed(error));
+    }
+
     let settings = settings(ctx, &member.group_id);
     let acknowledger = Acknowledger {
         ctx,
@@ -38,6 +34,7 @@ pub fn handle(ctx: &Ctx, request: ShareAcknowledgeRequest) -> MaybeReady<ShareAc
         is_renewal: request.is_renew_ack,
     };
     let acknowledged = acknowledger.apply(&request.topics);
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let acknowledged = acknowledged.await;
@@ -55,37 +52,21 @@ fn response(
 ) -> ShareAcknowledgeResponse {
     let mut endpoints = Vec::new();
     let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
-    for Acknowledged {
-        partition,
-        error,
-        message,
-    } in acknowledged
-    {
-        let mut current_leader = LeaderIdAndEpoch::default();
-        let key = TopicKey::Id(partition.topic_id);
-        if let Some(hint) = partition_lookup::hint_after(ctx, error, &key, partition.partition) {
-            current_leader = LeaderIdAndEpoch {
-                leader_id: hint.leader_id,
-                leader_epoch: hint.leader_epoch,
-            };
-            partition_lookup::add_endpoint(&mut endpoints, hint.endpoint);
-        }
-        let partition_response = PartitionData {
-            partition_index: partition.partition,
-            error_code: error.code(),
-            error_message: message,
-            current_leader,
-        };
+
+    for result in acknowledged {
+        let topic_id = result.partition.topic_id;
+        let partition = partition_response(ctx, result, &mut endpoints);
+
+        // Consecutive partitions of a topic share one entry.
         match responses.last_mut() {
-            Some(topic) if topic.topic_id == partition.topic_id => {
-                topic.partitions.push(partition_response)
-            }
+            Some(topic) if topic.topic_id == topic_id => topic.partitions.push(partition),
             _ => responses.push(ShareAcknowledgeTopicResponse {
-                topic_id: partition.topic_id,
-                partitions: vec![partition_response],
+                topic_id,
+                partitions: vec![partition],
             }),
         }
     }
+
     ShareAcknowledgeResponse {
         error_code: ErrorCode::None.code(),
         acquisition_lock_timeout_ms: lock_duration_ms,
@@ -95,12 +76,45 @@ fn response(
     }
 }
 
+/// Converts the result of a partition. If the response names the current leader, its endpoint is
+/// added to `endpoints`.
+fn partition_response(
+    ctx: &Ctx,
+    result: Acknowledged,
+    endpoints: &mut Vec<Endpoint>,
+) -> PartitionData {
+    let key = TopicKey::Id(result.partition.topic_id);
+    let index = result.partition.partition;
+
+    let mut current_leader = LeaderIdAndEpoch::default();
+    if let Some(hint) = partition_lookup::hint_after(ctx, result.error, &key, index) {
+        current_leader = LeaderIdAndEpoch {
+            leader_id: hint.leader_id,
+            leader_epoch: hint.leader_epoch,
+        };
+        partition_lookup::add_endpoint(endpoints, hint.endpoint);
+    }
+
+    PartitionData {
+        partition_index: index,
+        error_code: result.error.code(),
+        error_message: result.message,
+        current_leader,
+    }
+}
+
 fn node_endpoint(endpoint: Endpoint) -> NodeEndpoint {
-    let text = |text: &StrBytes| text.to_string();
     NodeEndpoint {
         node_id: endpoint.id,
-        host: text(&endpoint.host),
+        host: endpoint.host.to_string(),
         port: endpoint.port,
-        rack: endpoint.rack.as_ref().map(text),
+        rack: endpoint.rack.map(|rack| rack.to_string()),
+    }
+}
+
+fn failed(error: ErrorCode) -> ShareAcknowledgeResponse {
+    ShareAcknowledgeResponse {
+        error_code: error.code(),
+        ..ShareAcknowledgeResponse::default()
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use super::acknowledgements::{Acknowledged, Acknowledger};
 use super::member::{member, settings};
 use super::sessions::{FINAL_EPOCH, Member, PartitionResult, SessionRequest};
-use super::share_fetch_read::{Acquisition, Limits, Plan, RECORD_LIMIT};
+use super::share_fetch_read::{Acquisition, BATCH_OPTIMIZED, Limits, Plan, RECORD_LIMIT};
 use super::share_fetch_response::{FetchedShare, ShareFetchResponseData, encode};
 use crate::data::partition_lookup;
 use crate::{Ctx, MaybeReady};
@@ -32,6 +32,7 @@ use crate::{Ctx, MaybeReady};
 pub fn handle(ctx: &Ctx, request: ShareFetchRequest) -> MaybeReady<Body> {
     let wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0);
     let wait = Duration::from_millis(wait_ms);
+
     match Fetch::begin(ctx, request) {
         Ok(fetch) => fetch.respond(wait),
         // Delay the error, because the member retries immediately.
@@ -54,41 +55,47 @@ struct Fetch {
     epoch: i32,
     settings: ShareSettings,
     plan: Arc<Plan>,
+    /// Completes when the acknowledgements of the request are persisted; `None` if it has none.
     acknowledged: Option<BoxFuture<'static, Vec<Acknowledged>>>,
 }
 
 impl Fetch {
+    /// Validates the request, updates the session, and applies the acknowledgements.
     fn begin(ctx: &Ctx, mut request: ShareFetchRequest) -> Result<Self, ErrorCode> {
         let member = member(ctx, request.group_id.take(), request.member_id.take())?;
-        if (request.is_renew_ack && wants_records(&request))
-            || !matches!(request.share_acquire_mode, 0 | RECORD_LIMIT)
-        {
+        if request.is_renew_ack && wants_records(&request) {
             return Err(ErrorCode::InvalidRequest);
         }
+        if !matches!(request.share_acquire_mode, BATCH_OPTIMIZED | RECORD_LIMIT) {
+            return Err(ErrorCode::InvalidRequest);
+        }
+
         let epoch = request.share_session_epoch;
         let session = session_request(&request);
         let has_acknowledgements = session.has_acknowledgements;
         let partitions = ctx.node.shares.fetch(&ctx.connection, &member, session)?;
+
         let settings = settings(ctx, &member.group_id);
-        let acknowledger = Acknowledger {
-            ctx,
-            member: &member,
-            settings: &settings,
-            is_renewal: request.is_renew_ack,
+        let acknowledged = if has_acknowledgements {
+            let acknowledger = Acknowledger {
+                ctx,
+                member: &member,
+                settings: &settings,
+                is_renewal: request.is_renew_ack,
+            };
+            Some(acknowledger.apply(&request.topics).boxed())
+        } else {
+            None
         };
-        let acknowledged =
-            has_acknowledgements.then(|| acknowledger.apply(&request.topics).boxed());
+
+        // A request that renews acquisition locks fetches no records.
         let plan = if request.is_renew_ack {
             Plan::default()
         } else {
-            Plan::of(
-                ctx,
-                &member,
-                &settings,
-                &Limits::of(ctx, &request),
-                partitions,
-            )
+            let limits = Limits::of(ctx, &request);
+            Plan::new(ctx, &member, &settings, &limits, partitions)
         };
+
         Ok(Self {
             ctx: ctx.clone(),
             member,
@@ -102,16 +109,11 @@ impl Fetch {
     fn respond(mut self, wait: Duration) -> MaybeReady<Body> {
         let acknowledged = self.acknowledged.take();
         if acknowledged.is_none()
-            && let Some(pass) = self.plan.read(&self.settings, Blocking::Forbidden)
-            && let Acquisition::All(fetched) = self.plan.acquire(
-                pass,
-                &self.settings,
-                self.ctx.monotonic_ms(),
-                wait.is_zero(),
-            )
+            && let Some(fetched) = self.acquire_now(wait)
         {
             return MaybeReady::Now(self.response(fetched, Vec::new()));
         }
+
         let deadline = Instant::now() + wait;
         MaybeReady::later(async move {
             // Acquire records last, because their lock timeout starts then and persisting the
@@ -128,6 +130,22 @@ impl Fetch {
         })
     }
 
+    /// Acquires the records if that needs neither disk I/O nor waiting for more data.
+    fn acquire_now(&self, wait: Duration) -> Option<Vec<(TopicIdPartition, FetchedShare)>> {
+        let pass = self.plan.read(&self.settings, Blocking::Forbidden)?;
+
+        let now_ms = self.ctx.monotonic_ms();
+        match self
+            .plan
+            .acquire(pass, &self.settings, now_ms, wait.is_zero())
+        {
+            Acquisition::Done(fetched) => Some(fetched),
+            Acquisition::TooLittle | Acquisition::TooLate => None,
+        }
+    }
+
+    /// Builds the response from the partitions that the session includes, and closes the session
+    /// after its last request.
     fn response(
         self,
         fetched: Vec<(TopicIdPartition, FetchedShare)>,
@@ -142,27 +160,28 @@ impl Fetch {
         if self.epoch == FINAL_EPOCH {
             shares.close(&self.member);
         }
+
         let (error, is_included) = match is_included {
             Ok(is_included) => (ErrorCode::None, is_included),
             Err(error) => (error, vec![false; fetched.len()]),
         };
-        let included = fetched
-            .into_iter()
-            .zip(is_included)
-            .filter(|(_, is_included)| *is_included);
         let mut response = ShareFetchResponseData::new(error, self.settings.lock_duration_ms);
-        for ((id, partition), _) in included {
-            self.add(&mut response, id, partition);
+        for ((id, partition), is_included) in fetched.into_iter().zip(is_included) {
+            if is_included {
+                self.add_partition(&mut response, id, partition);
+            }
         }
-        acknowledged
-            .into_iter()
-            .for_each(|one| response.acknowledge(one));
+        for result in acknowledged {
+            response.acknowledge(result);
+        }
+
         let body = encode(response);
         self.ctx.record_fetched(body.len());
         body
     }
 
-    fn add(
+    /// Adds a partition to the response, and records the read in the activity of the client.
+    fn add_partition(
         &self,
         response: &mut ShareFetchResponseData,
         id: TopicIdPartition,
@@ -180,12 +199,14 @@ impl Fetch {
                 ClientFlags::SHARE_GROUP,
             );
         }
+
         if let Some(hint) =
             partition_lookup::hint_after(&self.ctx, partition.error, &key, id.partition)
         {
             partition.current_leader = (hint.leader_id, hint.leader_epoch);
             partition_lookup::add_endpoint(&mut response.node_endpoints, hint.endpoint);
         }
+
         response.add(id, partition);
     }
 }
@@ -199,13 +220,13 @@ fn partition_result(partition: &FetchedShare) -> PartitionResult {
 
 /// Returns whether the request asks for records and does not only renew acquisition locks.
 fn wants_records(request: &ShareFetchRequest) -> bool {
-    let wants = [
+    let limits = [
         request.max_bytes,
         request.min_bytes,
         request.max_records,
         request.max_wait_ms,
     ];
-    wants.iter().any(|number| *number != 0)
+    limits.iter().any(|limit| *limit != 0)
 }
 
 fn session_request(request: &ShareFetchRequest) -> SessionRequest {
@@ -213,20 +234,28 @@ fn session_request(request: &ShareFetchRequest) -> SessionRequest {
         topic_id,
         partition,
     };
-    let wants = request.topics.iter().flat_map(|topic| {
-        let partitions = topic.partitions.iter();
-        partitions.map(|partition| id(topic.topic_id, partition.partition_index))
+    let added = request.topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|partition| id(topic.topic_id, partition.partition_index))
     });
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
-        let partitions = topic.partitions.iter();
-        partitions.map(|partition| id(topic.topic_id, *partition))
+        topic
+            .partitions
+            .iter()
+            .map(|partition| id(topic.topic_id, *partition))
     });
-    let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    let has_acknowledgements = request
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .any(|partition| !partition.acknowledgement_batches.is_empty());
+
     SessionRequest {
         epoch: request.share_session_epoch,
-        wants: wants.collect(),
+        added: added.collect(),
         forgotten: forgotten.collect(),
-        has_acknowledgements: partitions
-            .any(|partition| !partition.acknowledgement_batches.is_empty()),
+        has_acknowledgements,
     }
 }

@@ -25,6 +25,8 @@ use crate::Ctx;
 use crate::authorizer::{Operation, Resource};
 use crate::data::partition_lookup;
 
+/// Acquire mode in which the member receives whole batches, even beyond its record limit.
+pub const BATCH_OPTIMIZED: i8 = 0;
 /// Acquire mode in which the limit counts records and not batches.
 pub const RECORD_LIMIT: i8 = 1;
 
@@ -47,6 +49,7 @@ impl Limits {
         let max_bytes = bytes(request.max_bytes)
             .min(ctx.node.fetch.bytes_max())
             .min(ctx.fetched_bytes_max());
+
         Self {
             min_bytes: bytes(request.min_bytes).min(max_bytes),
             max_bytes,
@@ -57,6 +60,7 @@ impl Limits {
         }
     }
 
+    /// Returns whether the limits allow no records at all.
     fn is_empty(&self) -> bool {
         self.max_records <= 0 || self.max_bytes == 0
     }
@@ -70,6 +74,7 @@ pub struct Plan {
     targets: Vec<Target>,
 }
 
+/// A partition of the session, or the reason why the member cannot read it.
 struct Target {
     id: TopicIdPartition,
     share: Result<Arc<SharePartition>, ErrorCode>,
@@ -77,12 +82,12 @@ struct Target {
 
 /// Result of the check whether there is enough data, one entry for each target.
 pub struct Pass {
-    found: Vec<Found>,
+    reads: Vec<PartitionRead>,
     /// True if there is enough data, or if the response must not wait.
     is_enough: bool,
 }
 
-enum Found {
+enum PartitionRead {
     /// No records of this partition can be acquired at the moment. The response leaves it out.
     Closed,
     /// Available data of the log, if there is any.
@@ -90,8 +95,10 @@ enum Found {
     Failed(ErrorCode),
 }
 
+/// Result of an attempt to acquire records.
 pub enum Acquisition {
-    All(Vec<(TopicIdPartition, FetchedShare)>),
+    /// The response can be sent with these partitions.
+    Done(Vec<(TopicIdPartition, FetchedShare)>),
     /// There is not enough data yet.
     TooLittle,
     /// There was enough data, but other members have acquired the records in the meantime.
@@ -99,35 +106,37 @@ pub enum Acquisition {
 }
 
 impl Plan {
-    pub fn of(
+    pub fn new(
         ctx: &Ctx,
         member: &Member,
         settings: &ShareSettings,
         limits: &Limits,
         mut partitions: Vec<TopicIdPartition>,
     ) -> Self {
-        if let Some(turns) = usize::try_from(limits.epoch)
-            .ok()
-            .filter(|_| !partitions.is_empty())
+        if let Ok(epoch) = usize::try_from(limits.epoch)
+            && !partitions.is_empty()
         {
-            let at = turns % partitions.len();
-            partitions.rotate_left(at);
+            let first = epoch % partitions.len();
+            partitions.rotate_left(first);
         }
+
         let image = ctx.image();
         let shares = &ctx.node.shares.partitions;
-        let targets = partitions.into_iter().filter_map(|id| {
+        let mut targets = Vec::new();
+        for id in partitions {
             let share = match readable(ctx, &image, id) {
-                Ok(_) if limits.is_empty() => return None,
-                found => found.and_then(|partition| {
-                    shares.get_or_load(&member.group_id, &partition, settings)
-                }),
+                // A request that asks for no records only reports the errors.
+                Ok(_) if limits.is_empty() => continue,
+                Ok(partition) => shares.get_or_load(&member.group_id, &partition, settings),
+                Err(error) => Err(error),
             };
-            Some(Target { id, share })
-        });
+            targets.push(Target { id, share });
+        }
+
         Self {
             member_id: member.member_id.clone(),
             limits: *limits,
-            targets: targets.collect(),
+            targets,
         }
     }
 
@@ -135,57 +144,79 @@ impl Plan {
     /// among the partitions with data. Returns `None` if blocking is forbidden and data is not in
     /// memory.
     pub fn read(&self, settings: &ShareSettings, blocking: Blocking) -> Option<Pass> {
-        let positions = self.targets.iter().map(|target| {
-            let share = target.share.as_ref().map_err(|error| *error)?;
-            Ok(share.next_read_offset(settings)?.map(|from| (share, from)))
-        });
-        let positions: Vec<Result<Option<_>, ErrorCode>> = positions.collect();
-        let open = positions
+        let positions: Vec<Result<Option<_>, ErrorCode>> = self
+            .targets
+            .iter()
+            .map(|target| {
+                let share = target.share.as_ref().map_err(|error| *error)?;
+                let offset = share.next_read_offset(settings)?;
+                Ok(offset.map(|offset| (share, offset)))
+            })
+            .collect();
+        let open_count = positions
             .iter()
             .filter(|position| matches!(position, Ok(Some(_))))
             .count();
-        let (mut bytes, mut is_enough) = (0, false);
-        let found = positions.into_iter().map(|position| {
-            let (share, from) = match position {
+
+        let mut reads = Vec::with_capacity(positions.len());
+        let mut total_bytes = 0;
+        let mut has_more = false;
+        for position in positions {
+            let (share, offset) = match position {
                 Ok(Some(position)) => position,
-                Ok(None) => return Some(Found::Closed),
-                Err(error) => return Some(Found::Failed(error)),
+                Ok(None) => {
+                    reads.push(PartitionRead::Closed);
+                    continue;
+                }
+                Err(error) => {
+                    reads.push(PartitionRead::Failed(error));
+                    continue;
+                }
             };
+
             let read = ShareRead {
-                max_bytes: self.limits.max_bytes / open.max(1),
-                min_one_batch: bytes == 0,
+                max_bytes: self.limits.max_bytes / open_count.max(1),
+                min_one_batch: total_bytes == 0,
                 records_max: self.limits.max_records,
-                response_bytes: bytes,
+                response_bytes: total_bytes,
                 blocking,
             };
-            let stretch = match share.read(from, read, settings) {
-                Ok(stretch) => stretch,
+            match share.read(offset, read, settings) {
+                Ok(Some(batches)) => {
+                    total_bytes += batches.len_bytes();
+                    has_more |= batches.has_more;
+                    reads.push(PartitionRead::Open(Some(batches)));
+                }
+                Ok(None) => reads.push(PartitionRead::Open(None)),
                 Err(error) if error.would_block() => return None,
-                Err(error) => return Some(Found::Failed(error.code())),
-            };
-            if let Some(stretch) = &stretch {
-                bytes += stretch.len_bytes();
-                is_enough |= stretch.has_more;
+                Err(error) => reads.push(PartitionRead::Failed(error.code())),
             }
-            Some(Found::Open(stretch))
-        });
-        let found: Vec<Found> = found.collect::<Option<_>>()?;
-        is_enough |=
-            (open > 0 && bytes >= self.limits.min_bytes) || self.needs_immediate_response(&found);
-        Some(Pass { found, is_enough })
+        }
+
+        let has_min_bytes = open_count > 0 && total_bytes >= self.limits.min_bytes;
+        let is_enough = has_more || has_min_bytes || self.needs_immediate_response(&reads);
+        Some(Pass { reads, is_enough })
     }
 
     /// Returns whether an error needs an immediate response. That is the case if a partition has
     /// become unavailable since the request arrived, or if all were unavailable from the start.
     /// Other errors are returned when the wait ends; otherwise a member without permission for one
     /// of its topics would retry in a tight loop.
-    fn needs_immediate_response(&self, found: &[Found]) -> bool {
-        let mut targets = self.targets.iter().zip(found);
-        // UNKNOWN_SERVER_ERROR is the error of a failed download from remote storage, which repeats
-        // itself.
-        let is_lost = |found: &Found| matches!(found, Found::Failed(error) if *error != ErrorCode::UnknownServerError);
-        let has_lost = targets.any(|(target, found)| target.share.is_ok() && is_lost(found));
-        has_lost || self.targets.iter().all(|target| target.share.is_err())
+    fn needs_immediate_response(&self, reads: &[PartitionRead]) -> bool {
+        let is_unavailable = |read: &PartitionRead| match read {
+            // This is the error of a failed download from remote storage, which would repeat
+            // itself.
+            PartitionRead::Failed(ErrorCode::UnknownServerError) => false,
+            PartitionRead::Failed(_) => true,
+            PartitionRead::Closed | PartitionRead::Open(_) => false,
+        };
+
+        let has_become_unavailable = self
+            .targets
+            .iter()
+            .zip(reads)
+            .any(|(target, read)| target.share.is_ok() && is_unavailable(read));
+        has_become_unavailable || self.targets.iter().all(|target| target.share.is_err())
     }
 
     /// Acquires the available records for the member. `is_last` is true if the request must not
@@ -200,6 +231,7 @@ impl Plan {
         if !pass.is_enough && !is_last {
             return Acquisition::TooLittle;
         }
+
         let mut request = AcquireRequest {
             member: self.member_id.clone(),
             records_max: self.limits.max_records,
@@ -207,27 +239,35 @@ impl Plan {
             counts_records: self.limits.counts_records,
             now_ms,
         };
-        let (mut has_found, mut has_results) = (false, false);
+        let mut has_found_records = false;
+        let mut has_results = false;
         let mut fetched = Vec::with_capacity(self.targets.len());
-        for (target, found) in self.targets.iter().zip(pass.found) {
-            has_found |= matches!(found, Found::Open(Some(_)));
-            let partition = match (&target.share, found) {
-                (_, Found::Closed) => continue,
-                (_, Found::Failed(error)) => FetchedShare::failed(target.id.partition, error),
-                (Ok(share), Found::Open(Some(stretch))) if request.records_max > 0 => {
-                    let taken = stretch.acquire(share, &request, settings);
-                    request.records_max -= taken.as_ref().map_or(0, |taken| taken.count());
-                    FetchedShare::of(target.id.partition, taken)
+
+        for (target, read) in self.targets.iter().zip(pass.reads) {
+            has_found_records |= matches!(read, PartitionRead::Open(Some(_)));
+
+            let index = target.id.partition;
+            let partition = match (&target.share, read) {
+                (_, PartitionRead::Closed) => continue,
+                (_, PartitionRead::Failed(error)) => FetchedShare::failed(index, error),
+                (Ok(share), PartitionRead::Open(Some(batches))) if request.records_max > 0 => {
+                    let acquired = batches.acquire(share, &request, settings);
+                    if let Some(acquired) = &acquired {
+                        request.records_max -= acquired.count();
+                    }
+                    FetchedShare::new(index, acquired)
                 }
-                _ => FetchedShare::of(target.id.partition, None),
+                _ => FetchedShare::new(index, None),
             };
+
             has_results |= partition.records_bytes() > 0 || partition.error != ErrorCode::None;
             fetched.push((target.id, partition));
         }
-        if has_found && !has_results && !is_last {
+
+        if has_found_records && !has_results && !is_last {
             Acquisition::TooLate
         } else {
-            Acquisition::All(fetched)
+            Acquisition::Done(fetched)
         }
     }
 
@@ -238,17 +278,20 @@ impl Plan {
         clock: &Arc<dyn Clock>,
         deadline: Instant,
     ) -> Vec<(TopicIdPartition, FetchedShare)> {
+        // Register before the first read, so that no change between a read and the wait is missed.
         let changed = Arc::new(Notify::new());
-        let shares = self
+        let _registrations: Vec<_> = self
             .targets
             .iter()
-            .filter_map(|target| target.share.as_ref().ok());
-        let _registrations: Vec<_> = shares.map(|share| share.register(&changed)).collect();
+            .filter_map(|target| target.share.as_ref().ok())
+            .map(|share| share.register(&changed))
+            .collect();
+
         loop {
             let is_last = Instant::now() >= deadline;
             let pass = self.read_or_offload(*settings).await;
             match self.acquire(pass, settings, clock.monotonic_ms(), is_last) {
-                Acquisition::All(fetched) => return fetched,
+                Acquisition::Done(fetched) => return fetched,
                 Acquisition::TooLate => yield_now().await,
                 Acquisition::TooLittle => {
                     let _ = timeout_at(deadline, changed.notified()).await;
@@ -262,18 +305,21 @@ impl Plan {
         if let Some(pass) = self.read(&settings, Blocking::Forbidden) {
             return pass;
         }
+
         let plan = Arc::clone(self);
-        let read = spawn_blocking(move || plan.read(&settings, Blocking::Allowed))
-            .await
-            .ok();
-        read.flatten().unwrap_or_else(|| Pass {
-            found: self
-                .targets
-                .iter()
-                .map(|_| Found::Failed(ErrorCode::UnknownServerError))
-                .collect(),
+        let task = spawn_blocking(move || plan.read(&settings, Blocking::Allowed));
+        if let Ok(Some(pass)) = task.await {
+            return pass;
+        }
+
+        let failures = self
+            .targets
+            .iter()
+            .map(|_| PartitionRead::Failed(ErrorCode::UnknownServerError));
+        Pass {
+            reads: failures.collect(),
             is_enough: true,
-        })
+        }
     }
 }
 
@@ -286,5 +332,6 @@ fn readable(ctx: &Ctx, image: &Image, id: TopicIdPartition) -> Result<Arc<Partit
     if !ctx.authorize(Operation::Read, Resource::Topic, &topic.name) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
+
     partition_lookup::of_topic(ctx, topic, id.partition)
 }

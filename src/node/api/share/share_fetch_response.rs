@@ -36,8 +36,12 @@ pub struct FetchedShare {
 }
 
 impl FetchedShare {
-    pub fn of(index: i32, taken: Option<AcquiredData>) -> Self {
-        let (acquired, records) = taken.map(|taken| (taken.acquired, taken.slice)).unzip();
+    pub fn new(index: i32, data: Option<AcquiredData>) -> Self {
+        let (acquired, records) = match data {
+            Some(data) => (data.acquired, Some(data.slice)),
+            None => (Vec::new(), None),
+        };
+
         Self {
             index,
             error: ErrorCode::None,
@@ -45,14 +49,14 @@ impl FetchedShare {
             acknowledge_message: None,
             current_leader: (0, 0),
             records,
-            acquired: acquired.unwrap_or_default(),
+            acquired,
         }
     }
 
     pub fn failed(index: i32, error: ErrorCode) -> Self {
         Self {
             error,
-            ..Self::of(index, None)
+            ..Self::new(index, None)
         }
     }
 
@@ -83,14 +87,17 @@ impl ShareFetchResponseData {
             error,
             message,
         } = acknowledged;
-        let known = self.partitions.entry(id);
-        let partition = known.or_insert_with(|| FetchedShare::of(id.partition, None));
+
+        let partition = self
+            .partitions
+            .entry(id)
+            .or_insert_with(|| FetchedShare::new(id.partition, None));
         partition.acknowledge_error = error;
         partition.acknowledge_message = message;
     }
 
     /// Groups the partitions by topic.
-    fn topics(self) -> BTreeMap<Uuid, Vec<FetchedShare>> {
+    fn into_topics(self) -> BTreeMap<Uuid, Vec<FetchedShare>> {
         let mut topics: BTreeMap<Uuid, Vec<FetchedShare>> = BTreeMap::new();
         for (id, partition) in self.partitions {
             topics.entry(id.topic_id).or_default().push(partition);
@@ -102,11 +109,13 @@ impl ShareFetchResponseData {
 pub fn encode(mut response: ShareFetchResponseData) -> Body {
     let node_endpoints = std::mem::take(&mut response.node_endpoints);
     let mut out = ResponseWriter::new(true);
-    out.i32(0);
+
+    out.i32(0); // ThrottleTimeMs
     out.i16(response.error.code());
-    out.text(None);
+    out.text(None); // ErrorMessage
     out.i32(response.lock_duration_ms);
-    let topics = response.topics();
+
+    let topics = response.into_topics();
     out.length(topics.len());
     for (topic_id, partitions) in topics {
         out.bytes(topic_id.as_bytes());
@@ -116,10 +125,12 @@ pub fn encode(mut response: ShareFetchResponseData) -> Body {
         }
         out.tags(0);
     }
+
     out.length(node_endpoints.len());
     for endpoint in &node_endpoints {
         write_endpoint(&mut out, endpoint);
     }
+
     out.tags(0);
     out.finish()
 }
@@ -127,18 +138,21 @@ pub fn encode(mut response: ShareFetchResponseData) -> Body {
 fn write_partition(out: &mut ResponseWriter, partition: FetchedShare) {
     out.i32(partition.index);
     out.i16(partition.error.code());
-    out.text(None);
+    out.text(None); // ErrorMessage
     out.i16(partition.acknowledge_error.code());
     out.text(partition.acknowledge_message.as_deref());
+
     let (leader_id, leader_epoch) = partition.current_leader;
     out.i32(leader_id);
     out.i32(leader_epoch);
     out.tags(0);
+
     match partition.records {
         Some(Batches::File(slice)) => write_records(out, Some(slice), None),
         Some(Batches::Downloaded(batches)) => write_downloaded(out, batches),
         None => write_records(out, None, None),
     }
+
     out.length(partition.acquired.len());
     for records in &partition.acquired {
         out.i64(records.first_offset);
@@ -146,5 +160,6 @@ fn write_partition(out: &mut ResponseWriter, partition: FetchedShare) {
         out.i16(records.delivery_count);
         out.tags(0);
     }
+
     out.tags(0);
 }

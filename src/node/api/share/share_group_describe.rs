@@ -26,7 +26,9 @@ pub fn handle(
         let groups = ids.map(|id| failed(id, ErrorCode::UnsupportedVersion));
         return MaybeReady::Now(response(groups.collect()));
     }
-    let (mut groups, mut group_ids) = (Vec::new(), Vec::new());
+
+    let mut groups = Vec::new();
+    let mut group_ids = Vec::new();
     for id in ids {
         if !ctx.authorize(Operation::Describe, Resource::Group, &id) {
             groups.push(failed(id, ErrorCode::GroupAuthorizationFailed));
@@ -36,34 +38,21 @@ pub fn handle(
             group_ids.push(id);
         }
     }
+
     let with_operations = request.include_authorized_operations;
     let by_partition = submit_by_partition(ctx, group_ids, DescribeShareGroups);
     let ctx = ctx.clone();
+
     MaybeReady::later(async move {
+        let describe = |(id, result)| group_response(&ctx, id, result, with_operations);
         for (group_ids, result) in by_partition.await {
             match result {
-                Ok(described) => {
-                    let described = described.into_iter().map(|(id, one)| match one {
-                        Ok(one) if hide_unauthorized(&ctx, &one) => {
-                            let operations =
-                                operations::group_operations(&ctx, with_operations, &one.group_id);
-                            group(one).with_authorized_operations(operations)
-                        }
-                        Ok(_) => failed(id, ErrorCode::TopicAuthorizationFailed)
-                            .with_error_message(Some(text(
-                                "The group subscribes to topics that the client is not authorized \
-                                 to describe.",
-                            ))),
-                        Err(message) => failed(id, ErrorCode::GroupIdNotFound)
-                            .with_error_message(Some(text(message))),
-                    });
-                    groups.extend(described);
+                Ok(described) => groups.extend(described.into_iter().map(describe)),
+                Err(error) => {
+                    for id in group_ids {
+                        groups.push(failed(id, error).with_error_message(error_message(error)));
+                    }
                 }
-                Err(error) => groups.extend(
-                    group_ids
-                        .into_iter()
-                        .map(|id| failed(id, error).with_error_message(error_message(error))),
-                ),
             }
         }
         response(groups)
@@ -74,17 +63,46 @@ fn response(groups: Vec<DescribedGroup>) -> ShareGroupDescribeResponse {
     ShareGroupDescribeResponse::default().with_groups(groups)
 }
 
-/// Replaces the description with an error if the members use topics that the client may not
-/// describe.
-fn hide_unauthorized(ctx: &Ctx, group: &DescribedShareGroup) -> bool {
-    let mut topics = group.members.iter().flat_map(|member| &member.assignment);
-    topics.all(|topic| ctx.authorize(Operation::Describe, Resource::Topic, &topic.name))
+/// Converts the coordinator's result for one group. Its error says why the group was not found.
+fn group_response(
+    ctx: &Ctx,
+    group_id: String,
+    result: Result<DescribedShareGroup, String>,
+    with_operations: bool,
+) -> DescribedGroup {
+    let described = match result {
+        Ok(described) => described,
+        Err(message) => {
+            return failed(group_id, ErrorCode::GroupIdNotFound)
+                .with_error_message(Some(text(message)));
+        }
+    };
+
+    if !may_describe_topics(ctx, &described) {
+        let message =
+            "The group subscribes to topics that the client is not authorized to describe.";
+        return failed(group_id, ErrorCode::TopicAuthorizationFailed)
+            .with_error_message(Some(text(message)));
+    }
+
+    let operations = operations::group_operations(ctx, with_operations, &described.group_id);
+    group(described).with_authorized_operations(operations)
+}
+
+/// Returns whether the client may describe all topics that are assigned to the members.
+fn may_describe_topics(ctx: &Ctx, group: &DescribedShareGroup) -> bool {
+    group
+        .members
+        .iter()
+        .flat_map(|member| &member.assignment)
+        .all(|topic| ctx.authorize(Operation::Describe, Resource::Topic, &topic.name))
 }
 
 fn group(mut group: DescribedShareGroup) -> DescribedGroup {
     group
         .members
         .sort_by_cached_key(|member| listing_order(&member.member_id));
+
     DescribedGroup::default()
         .with_group_id(GroupId(text(group.group_id)))
         .with_group_state(text(group.state))
@@ -106,6 +124,7 @@ fn member(member: DescribedShareMember) -> Member {
             .with_partitions(topic.partitions)
     };
     let topics = member.assignment.into_iter().map(topic);
+
     Member::default()
         .with_member_id(text(member.member_id))
         .with_rack_id(member.rack_id.map(text))

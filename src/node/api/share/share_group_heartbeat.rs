@@ -7,8 +7,7 @@
 use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ottla_base::ErrorCode;
-use ottla_coordinator::command::Partitions;
-use ottla_coordinator::command::{ShareHeartbeat, ShareHeartbeatResponse};
+use ottla_coordinator::command::{Partitions, ShareHeartbeat, ShareHeartbeatResponse};
 
 use super::common::{initialize_states, is_share_protocol_enabled};
 use crate::authorizer::{Operation, Resource};
@@ -26,12 +25,16 @@ pub fn handle(
     if let Err(error) = admit(ctx, &request) {
         return MaybeReady::Now(failed(error, None));
     }
+
     let heartbeat = command(ctx, &request);
     if let Err(rejected) = heartbeat.validate() {
         return MaybeReady::Now(failed(rejected.error, Some(rejected.message)));
     }
-    let (group_id, member_id) = (heartbeat.group_id.clone(), heartbeat.member_id.clone());
+
+    let group_id = heartbeat.group_id.clone();
+    let member_id = heartbeat.member_id.clone();
     let result = ctx.node.groups.submit(&group_id, heartbeat);
+
     let node = ctx.node.clone();
     MaybeReady::later(async move {
         let mut accepted = match result.await {
@@ -39,6 +42,7 @@ pub fn handle(
             Ok(Err(rejected)) => return failed(rejected.error, Some(rejected.message)),
             Err(error) => return failed(error, None),
         };
+
         if let Some(states) = accepted.new_states.take() {
             tokio::spawn(async move { initialize_states(&node, &group_id, states).await });
         }
@@ -54,19 +58,24 @@ fn admit(ctx: &Ctx, request: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCod
     if !ctx.authorize_member(&request.group_id) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
+
     let id_chars = request.member_id.encode_utf16().count();
     if !(1..=MEMBER_ID_CHARS_MAX).contains(&id_chars) {
         return Err(ErrorCode::InvalidRequest);
     }
-    let topics = request.subscribed_topic_names.iter().flatten();
-    // Check every topic instead of stopping at the first denied one, so that all denials are
-    // logged.
-    let refused =
-        topics.filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic));
-    match refused.count() {
-        0 => Ok(()),
-        _ => Err(ErrorCode::TopicAuthorizationFailed),
+
+    // Check every topic, so that the log contains all denied ones.
+    let denied_topics = request
+        .subscribed_topic_names
+        .iter()
+        .flatten()
+        .filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic))
+        .count();
+    if denied_topics > 0 {
+        return Err(ErrorCode::TopicAuthorizationFailed);
     }
+
+    Ok(())
 }
 
 fn command(ctx: &Ctx, request: &ShareGroupHeartbeatRequest) -> ShareHeartbeat {

@@ -41,6 +41,7 @@ macro_rules! handler {
                 (topic.topic_id, partitions.collect())
             });
             let responses = states::submit_commands(ctx, request.group_id, topics.collect());
+
             $crate::MaybeReady::later(async move {
                 let topics = responses.await.into_iter();
                 let results = topics.map(|(topic_id, partitions)| $api::TopicResult {
@@ -57,43 +58,52 @@ macro_rules! handler {
 pub(super) use handler;
 
 /// Sends the commands to their shards before it returns. As in Kafka, a request without group or
-/// partitions gets an empty response.
+/// partitions gets an empty response. Without the permission, each partition gets an error.
 pub fn submit_commands<Q: Request<StateOperation, Response>>(
     ctx: &Ctx,
     group_id: String,
-    topics: ByPartition<Q>,
+    mut topics: ByPartition<Q>,
 ) -> impl Future<Output = ByPartition<Result<Q::Response, ErrorCode>>> + Send + use<Q> {
     let is_allowed = ctx.authorize_cluster(Operation::ClusterAction);
+
     // InitializeShareGroupState alone accepts topics without partitions.
-    let is_whole = !group_id.is_empty()
-        && (ctx.api_key == ApiKey::InitializeShareGroupState as i16
-            || topics.iter().all(|(_, partitions)| !partitions.is_empty()));
+    let accepts_empty_topics = ctx.api_key == ApiKey::InitializeShareGroupState as i16;
+    let has_empty_topic = || topics.iter().any(|(_, partitions)| partitions.is_empty());
+    let is_incomplete = group_id.is_empty() || (!accepts_empty_topics && has_empty_topic());
+    if is_allowed && is_incomplete {
+        topics.clear();
+    }
 
     let coordinator = &ctx.node.share_persister.local;
     let group_hash = java_hash_code(&group_id);
     let group_id: Arc<str> = group_id.into();
 
-    let requested = topics.into_iter().filter(|_| is_whole || !is_allowed);
-    let requested = requested.map(|(topic_id, partitions)| {
-        let partitions = partitions.into_iter().map(|(partition, request)| {
-            let key = ShareStateKey {
-                group_id: group_id.clone(),
-                topic_id,
-                partition,
-            };
-            let response =
-                is_allowed.then(|| coordinator.submit(key, group_hash, request.into_command()));
-            async move {
-                match response {
-                    Some(response) => (partition, Q::response(response.await)),
-                    None => (partition, Err(ErrorCode::ClusterAuthorizationFailed)),
-                }
+    let submit = |topic_id: Uuid, partition: i32, request: Q| {
+        let key = ShareStateKey {
+            group_id: group_id.clone(),
+            topic_id,
+            partition,
+        };
+        let response =
+            is_allowed.then(|| coordinator.submit(key, group_hash, request.into_command()));
+
+        async move {
+            match response {
+                Some(response) => (partition, Q::response(response.await)),
+                None => (partition, Err(ErrorCode::ClusterAuthorizationFailed)),
             }
-        });
-        let partitions = join_all(partitions.collect::<Vec<_>>());
+        }
+    };
+
+    let topics = topics.into_iter().map(|(topic_id, partitions)| {
+        let responses: Vec<_> = partitions
+            .into_iter()
+            .map(|(partition, request)| submit(topic_id, partition, request))
+            .collect();
+        let partitions = join_all(responses);
         async move { (topic_id, partitions.await) }
     });
-    join_all(requested.collect::<Vec<_>>())
+    join_all(topics.collect::<Vec<_>>())
 }
 
 /// Returns the error code and the error message of a result; 0 and `None` on success.

@@ -6,15 +6,18 @@ use ottla_base::{ErrorCode, Uuid};
 use super::subscription::Subscription;
 use crate::Ctx;
 
-/// Stored with the connection, so a client that reconnects starts with a new state.
+/// State of a client instance. It is stored with the connection, so a client that reconnects starts
+/// with a new state.
 #[derive(Debug, Default)]
 pub struct TelemetryState {
     id: Uuid,
     subscription_id: i32,
     interval_ms: i64,
+
     last_get_ms: Option<i64>,
     last_push_ms: Option<i64>,
     last_error: Option<ErrorCode>,
+    /// Whether the client has sent its last push.
     terminating: bool,
 }
 
@@ -39,9 +42,10 @@ impl TelemetryState {
         subscription: &Subscription,
         f: impl FnOnce(&mut Self) -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
-        if (self.id, self.subscription_id) == (id, subscription.id) {
+        if self.id == id && self.subscription_id == subscription.id {
             return f(self);
         }
+
         let mut new = Self::new(id, subscription);
         let result = f(&mut new);
         if self.id == id || result.is_ok() {
@@ -66,7 +70,9 @@ impl TelemetryState {
             self.last_error,
             Some(ErrorCode::UnknownSubscriptionId | ErrorCode::UnsupportedCompressionType)
         );
-        let result = if self.is_due(self.last_get_ms.max(self.last_push_ms), now_ms) {
+        let last_request_ms = self.last_get_ms.max(self.last_push_ms);
+
+        let result = if self.is_due(last_request_ms, now_ms) {
             self.last_get_ms = Some(now_ms);
             Ok(())
         } else if must_resubscribe {
@@ -74,22 +80,24 @@ impl TelemetryState {
         } else {
             Err(ErrorCode::ThrottlingQuotaExceeded)
         };
+
         self.last_error = result.err();
         result
     }
 
-    /// Checks whether the client may push now, and whether `content` is valid. It may push once
-    /// after it has requested the subscription, then once per interval, and a last time when it
-    /// terminates.
+    /// Checks whether the client may push now, and if so calls `process` to validate and store the
+    /// metrics. The client may push once after it has requested the subscription, then once per
+    /// interval, and a last time when it terminates.
     pub fn push(
         &mut self,
         now_ms: i64,
         terminating: bool,
-        content: impl FnOnce() -> Result<(), ErrorCode>,
+        process: impl FnOnce() -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
         let result = self
             .admit_push(now_ms, terminating)
-            .and_then(|()| content());
+            .and_then(|()| process());
+
         self.last_error = result.err();
         self.terminating |= terminating;
         result
@@ -99,11 +107,13 @@ impl TelemetryState {
         if self.terminating {
             return Err(ErrorCode::InvalidRequest);
         }
+
         let is_first_push_after_get = self.last_get_ms.is_some() && !self.pushed_since_get();
         if is_first_push_after_get || self.is_due(self.last_push_ms, now_ms) {
             self.last_push_ms = Some(now_ms);
             return Ok(());
         }
+
         if terminating {
             Ok(())
         } else {
@@ -112,7 +122,7 @@ impl TelemetryState {
     }
 
     fn pushed_since_get(&self) -> bool {
-        self.last_push_ms >= self.last_get_ms && self.last_push_ms.is_some()
+        self.last_push_ms.is_some() && self.last_push_ms >= self.last_get_ms
     }
 
     fn is_due(&self, last_ms: Option<i64>, now_ms: i64) -> bool {
@@ -155,6 +165,7 @@ mod tests {
     fn clients_may_retry_immediately_after_an_error() {
         let mut client = instance();
         let wrong = || Err(ErrorCode::UnknownSubscriptionId);
+
         assert_eq!(
             client.push(10, false, wrong),
             Err(ErrorCode::UnknownSubscriptionId)
@@ -171,15 +182,20 @@ mod tests {
             metrics: Vec::new(),
             interval_ms: 1000,
         };
-        let (own, other) = (Uuid::from_u128(1), Uuid::from_u128(2));
+        let own = Uuid::from_u128(1);
+        let other = Uuid::from_u128(2);
+
         let mut client = TelemetryState::default();
         let mut call = |id, f: &dyn Fn(&mut TelemetryState) -> Result<(), ErrorCode>| {
             client.for_subscription(id, &subscription, f)
         };
+
         assert_eq!(call(own, &|client| client.get(10)), Ok(()));
+
         let wrong = || Err(ErrorCode::UnknownSubscriptionId);
         let pushed = call(other, &|client| client.push(11, false, wrong));
         assert_eq!(pushed, Err(ErrorCode::UnknownSubscriptionId));
+
         assert_eq!(call(own, &|client| client.get(12)), THROTTLED);
         assert_eq!(call(other, &|client| client.get(13)), Ok(()));
     }

@@ -10,28 +10,39 @@ use parking_lot::Mutex;
 /// Maximum number of cached patterns. The size of each is limited, too.
 const PATTERNS_MAX: usize = 256;
 
-/// Patterns by their text; `None` for invalid ones.
+/// Compiled patterns, shared by all connections.
 #[derive(Default)]
-pub struct PatternCache(Mutex<HashMap<String, Option<JavaPattern>>>);
+pub struct PatternCache {
+    /// Patterns by their text; `None` for invalid ones.
+    patterns: Mutex<HashMap<String, Option<JavaPattern>>>,
+}
 
 impl PatternCache {
     /// Removes all patterns. Called when subscriptions have changed.
     pub fn clear(&self) {
-        self.0.lock().clear();
+        self.patterns.lock().clear();
     }
 
     /// Returns whether the pattern matches the whole value. Invalid patterns match nothing, and
     /// neither do patterns that exceed the backtracking limit.
     pub fn is_match(&self, pattern: &str, value: &str) -> bool {
-        let cached = self.0.lock().get(pattern).cloned();
-        let compiled = cached.unwrap_or_else(|| {
-            let compiled = pattern_of(pattern);
-            let mut patterns = self.0.lock();
-            if patterns.len() < PATTERNS_MAX {
-                patterns.insert(pattern.to_owned(), compiled.clone());
-            }
-            compiled
-        });
-        compiled.is_some_and(|compiled| compiled.is_match(value) == Ok(true))
+        self.get_or_compile(pattern)
+            .is_some_and(|compiled| compiled.is_match(value) == Ok(true))
+    }
+
+    fn get_or_compile(&self, pattern: &str) -> Option<JavaPattern> {
+        let cached = self.patterns.lock().get(pattern).cloned();
+        if let Some(compiled) = cached {
+            return compiled;
+        }
+
+        // Compile without the lock, so that other requests need not wait.
+        let compiled = pattern_of(pattern);
+
+        let mut patterns = self.patterns.lock();
+        if patterns.len() < PATTERNS_MAX {
+            patterns.insert(pattern.to_owned(), compiled.clone());
+        }
+        compiled
     }
 }

@@ -24,30 +24,44 @@ fn push(ctx: &Ctx, request: &PushTelemetryRequest) -> Result<(), ErrorCode> {
     if id.is_nil() {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let subscription = Subscription::of_client(ctx, id);
-    let bytes_max = usize::try_from(ctx.node.config.get(keys::TELEMETRY_MAX_BYTES)).unwrap_or(0);
-    let content = || {
-        let codec = request.compression_type;
-        if request.subscription_id != subscription.id {
-            Err(ErrorCode::UnknownSubscriptionId)
-        } else if codec != UNCOMPRESSED && !ACCEPTED_CODECS.contains(&codec) {
-            Err(ErrorCode::UnsupportedCompressionType)
-        } else if request.metrics.len() > bytes_max {
-            Err(ErrorCode::TelemetryTooLarge)
-        } else {
-            let metrics = decompress(codec, &request.metrics, bytes_max)?;
-            if ctx.node.config.get(keys::OTTLA_CLIENT_TELEMETRY_ENABLE)
-                && let Some(counters) = ctx.counters().filter(|_| !metrics.is_empty())
-            {
-                counters.record_telemetry(id, &metrics);
-            }
-            Ok(())
-        }
-    };
     let now_ms = ctx.monotonic_ms();
     TelemetryState::with(ctx, id, &subscription, |instance| {
-        instance.push(now_ms, request.terminating, content)
+        instance.push(now_ms, request.terminating, || {
+            process_metrics(ctx, request, &subscription)
+        })
     })
+}
+
+/// Validates the metrics, and stores them if client telemetry is enabled.
+fn process_metrics(
+    ctx: &Ctx,
+    request: &PushTelemetryRequest,
+    subscription: &Subscription,
+) -> Result<(), ErrorCode> {
+    let config = &ctx.node.config;
+    let bytes_max = usize::try_from(config.get(keys::TELEMETRY_MAX_BYTES)).unwrap_or(0);
+    let codec = request.compression_type;
+
+    if request.subscription_id != subscription.id {
+        return Err(ErrorCode::UnknownSubscriptionId);
+    }
+    if codec != UNCOMPRESSED && !ACCEPTED_CODECS.contains(&codec) {
+        return Err(ErrorCode::UnsupportedCompressionType);
+    }
+    if request.metrics.len() > bytes_max {
+        return Err(ErrorCode::TelemetryTooLarge);
+    }
+
+    let metrics = decompress(codec, &request.metrics, bytes_max)?;
+    if config.get(keys::OTTLA_CLIENT_TELEMETRY_ENABLE)
+        && let Some(counters) = ctx.counters()
+        && !metrics.is_empty()
+    {
+        counters.record_telemetry(request.client_instance_id, &metrics);
+    }
+    Ok(())
 }
 
 /// Rejects metrics with INVALID_RECORD if they cannot be decompressed or have more than `bytes_max`
@@ -56,6 +70,7 @@ fn decompress(codec: i8, metrics: &[u8], bytes_max: usize) -> Result<Vec<u8>, Er
     if metrics.is_empty() {
         return Ok(Vec::new());
     }
+
     let codec =
         Codec::from_attributes(codec.into()).map_err(|_| ErrorCode::UnsupportedCompressionType)?;
     compression::decompress(codec, metrics, bytes_max).map_err(|_| ErrorCode::InvalidRecord)
@@ -74,6 +89,7 @@ mod tests {
             let id = i8::try_from(codec.bits()).unwrap();
             let metrics =
                 compression::compress(Compression::of(codec), &mut &[0; 1000][..]).unwrap();
+
             assert_eq!(
                 decompress(id, &metrics, 1000),
                 Ok(vec![0; 1000]),
@@ -91,6 +107,7 @@ mod tests {
                 "{codec:?}"
             );
         }
+
         assert_eq!(decompress(UNCOMPRESSED, b"abc", 1000), Ok(b"abc".to_vec()));
     }
 }

@@ -54,33 +54,39 @@ impl Subscription {
             source_address: ctx.connection.peer_addr.ip().to_canonical().to_string(),
             source_port: ctx.connection.peer_addr.port().to_string(),
         };
+
         Self::collect(&ctx.image().configs, &client, &ctx.node.telemetry_patterns)
     }
 
+    /// Merges the client-metrics resources that match the client.
     fn collect(configs: &Configs, client: &Client, patterns: &PatternCache) -> Self {
         let mut metrics = BTreeSet::new();
-        let mut interval_ms = None;
+        let mut interval_ms: Option<i32> = None;
+
         for (_, values) in configs.of_kind(ConfigKind::ClientMetrics) {
-            let own = values
+            let values = values
                 .iter()
                 .map(|(key, value)| (key.as_str(), value.as_str()));
-            let settings = ClientMetricsSettings::new(own);
-            if !settings
-                .get(keys::client_metrics::MATCH)
-                .iter()
-                .all(|pair| client.matches(pair, patterns))
-            {
+            let settings = ClientMetricsSettings::new(values);
+
+            let conditions = settings.get(keys::client_metrics::MATCH);
+            if !conditions.iter().all(|pair| client.matches(pair, patterns)) {
                 continue;
             }
+
             metrics.extend(settings.get(keys::client_metrics::METRICS));
-            let own_ms = settings.get(keys::client_metrics::INTERVAL_MS);
-            interval_ms = Some(interval_ms.map_or(own_ms, |least: i32| least.min(own_ms)));
+            let resource_ms = settings.get(keys::client_metrics::INTERVAL_MS);
+            if interval_ms.is_none_or(|shortest_ms| resource_ms < shortest_ms) {
+                interval_ms = Some(resource_ms);
+            }
         }
+
         if metrics.contains(ALL_METRICS) {
             metrics = BTreeSet::from([ALL_METRICS.to_owned()]);
         }
         let metrics: Vec<String> = metrics.into_iter().collect();
         let interval_ms = interval_ms.unwrap_or(INTERVAL_DEFAULT_MS);
+
         Self {
             id: subscription_id(&metrics, interval_ms, client.instance_id),
             metrics,
@@ -96,6 +102,7 @@ impl Client {
         let Some((property, pattern)) = pair.split_once('=') else {
             return false;
         };
+
         let instance_id;
         let value = match property.trim() {
             "client_instance_id" => {
@@ -117,11 +124,12 @@ impl Client {
 /// of the client instance id.
 fn subscription_id(metrics: &[String], interval_ms: i32, instance: Uuid) -> i32 {
     let content = format!("[{}]{interval_ms}", metrics.join(", "));
+
     let (most, least) = instance.as_u64_pair();
-    let [_, _, _, _, low @ ..] = (most ^ least).to_be_bytes();
-    let [high @ .., _, _, _, _] = (most ^ least).to_be_bytes();
-    let hash = u32::from_be_bytes(low) ^ u32::from_be_bytes(high);
-    (crc_fast::crc32_iscsi(content.as_bytes()) ^ hash).cast_signed()
+    let folded = most ^ least;
+    let instance_hash = (folded >> 32) as u32 ^ folded as u32;
+
+    (crc_fast::crc32_iscsi(content.as_bytes()) ^ instance_hash).cast_signed()
 }
 
 #[cfg(test)]
@@ -190,15 +198,19 @@ mod tests {
             ("sub3", "interval.ms", "30000"),
             ("sub3", "match", "client_id=zzz,client_software_name=q.*"),
         ]);
+
         let of = |client_id, software| {
             let client = client(client_id, software);
             let subscription =
                 Subscription::collect(&image.configs, &client, &PatternCache::default());
             (subscription.metrics.join(" "), subscription.interval_ms)
         };
-        let (consumer, producer) = ("org.apache.kafka.consumer.", "org.apache.kafka.producer");
+
+        let consumer = "org.apache.kafka.consumer.";
+        let producer = "org.apache.kafka.producer";
         let two = format!("{consumer} {producer}");
         let four = format!("{two} {producer}.a org.x");
+
         assert_eq!(of("client-a", ""), (four, 60_000));
         assert_eq!(of("xclient-a", ""), (two.clone(), 60_000));
         assert_eq!(of("zzz", "aa"), (two, 60_000));

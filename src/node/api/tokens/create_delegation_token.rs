@@ -6,7 +6,7 @@ use ottla_base::ErrorCode;
 use ottla_metadata::controller::CreateToken;
 use ottla_metadata::records::DelegationTokenRecord;
 
-use super::{NO_TIME_MS, check_requester, parts, principal};
+use super::{NO_TIME_MS, check_requester, principal, split_principal};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, MaybeReady, forwarding};
@@ -16,16 +16,18 @@ pub fn handle(
     request: CreateDelegationTokenRequest,
 ) -> MaybeReady<CreateDelegationTokenResponse> {
     let new_token = token_to_create(ctx, &request);
-    let blank = blank(ctx, &new_token);
+    let blank = blank_response(ctx, &new_token);
     if let Err(code) = check(ctx, &request, &new_token) {
         return MaybeReady::Now(refused(blank, code));
     }
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         if let Some(controllers) = ctx.controllers() {
             let response = forwarding::call_controller(&ctx, controllers, &request).await;
             return response.unwrap_or_else(|code| refused(blank, code));
         }
+
         match create(&ctx, new_token).await {
             Ok((token, secret)) => blank
                 .with_issue_timestamp_ms(token.issue_timestamp)
@@ -40,41 +42,52 @@ pub fn handle(
 
 fn token_to_create(ctx: &Ctx, request: &CreateDelegationTokenRequest) -> CreateToken {
     let requester = ctx.connection.principal.to_string();
-    let owner = request.owner_principal_name.as_deref();
-    let owner = owner.filter(|name| !name.is_empty()).map(|name| {
-        let kind = request.owner_principal_type.as_deref();
-        principal(kind.unwrap_or_default(), name)
-    });
-    let renewers = request.renewers.iter();
+    let owner = match request.owner_principal_name.as_deref() {
+        Some(name) if !name.is_empty() => {
+            let kind = request.owner_principal_type.as_deref().unwrap_or_default();
+            principal(kind, name)
+        }
+        _ => requester.clone(),
+    };
+    let renewers = request
+        .renewers
+        .iter()
+        .map(|renewer| principal(&renewer.principal_type, &renewer.principal_name));
+
     CreateToken {
-        owner: owner.unwrap_or_else(|| requester.clone()),
+        owner,
         requester,
-        renewers: renewers
-            .map(|renewer| principal(&renewer.principal_type, &renewer.principal_name))
-            .collect(),
+        renewers: renewers.collect(),
         lifetime_ms: request.max_lifetime_ms,
     }
 }
 
+/// Checks that the client may create a token for this owner, and that the principal types are
+/// valid.
 fn check(
     ctx: &Ctx,
     request: &CreateDelegationTokenRequest,
     new_token: &CreateToken,
 ) -> Result<(), ErrorCode> {
     check_requester(ctx)?;
+
     let CreateToken {
         owner, requester, ..
     } = new_token;
     if owner != requester && !ctx.authorize(Operation::CreateTokens, Resource::User, owner) {
         return Err(ErrorCode::DelegationTokenAuthorizationFailed);
     }
-    let mut renewers = request.renewers.iter();
-    let lacks_type = request.owner_principal_type.is_none() && owner != requester;
-    if !lacks_type && renewers.all(|renewer| &*renewer.principal_type == "User") {
-        Ok(())
-    } else {
-        Err(ErrorCode::InvalidPrincipalType)
+
+    let lacks_owner_type = request.owner_principal_type.is_none() && owner != requester;
+    let are_renewers_users = request
+        .renewers
+        .iter()
+        .all(|renewer| &*renewer.principal_type == "User");
+    if lacks_owner_type || !are_renewers_users {
+        return Err(ErrorCode::InvalidPrincipalType);
     }
+
+    Ok(())
 }
 
 /// Creates a token and returns it with its secret.
@@ -82,29 +95,36 @@ async fn create(
     ctx: &Ctx,
     new_token: CreateToken,
 ) -> Result<(DelegationTokenRecord, Vec<u8>), ErrorCode> {
-    let key = ctx.node.logins.token_key.as_ref();
-    let key = key.ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
-    let controller = &ctx.node.controller;
-    let created =
-        controller.try_write(move |c, image, now_ms| c.create_token(image, new_token, now_ms));
+    let Some(key) = &ctx.node.logins.token_key else {
+        return Err(ErrorCode::DelegationTokenAuthDisabled);
+    };
+
+    let created = ctx
+        .node
+        .controller
+        .try_write(move |controller, image, now_ms| {
+            controller.create_token(image, new_token, now_ms)
+        });
     let token = created.await.map_err(|problem| problem.code)?;
+
     let secret = key.secret(&token.token_id);
     Ok((token, secret))
 }
 
 /// Returns a response with only the owner and the requester.
-fn blank(ctx: &Ctx, new_token: &CreateToken) -> CreateDelegationTokenResponse {
-    let (kind, name) = parts(&new_token.owner);
+fn blank_response(ctx: &Ctx, new_token: &CreateToken) -> CreateDelegationTokenResponse {
+    let (kind, name) = split_principal(&new_token.owner);
     let response = CreateDelegationTokenResponse::default()
         .with_principal_type(kind)
         .with_principal_name(name);
-    let (kind, name) = parts(&new_token.requester);
-    match ctx.api_version {
-        ..3 => response,
-        _ => response
-            .with_token_requester_principal_type(kind)
-            .with_token_requester_principal_name(name),
+    if ctx.api_version < 3 {
+        return response;
     }
+
+    let (kind, name) = split_principal(&new_token.requester);
+    response
+        .with_token_requester_principal_type(kind)
+        .with_token_requester_principal_name(name)
 }
 
 fn refused(blank: CreateDelegationTokenResponse, code: ErrorCode) -> CreateDelegationTokenResponse {

@@ -12,7 +12,7 @@ use ottla_base::ErrorCode;
 use ottla_metadata::records::DelegationTokenRecord;
 use ottla_security::tokens::TokenKey;
 
-use super::{check_requester, parts, principal};
+use super::{check_requester, principal, split_principal};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::cpu_permits::Pool;
@@ -22,52 +22,61 @@ pub fn handle(
     ctx: &Ctx,
     request: DescribeDelegationTokenRequest,
 ) -> MaybeReady<DescribeDelegationTokenResponse> {
-    let key = check_requester(ctx).and_then(|()| {
-        let key = ctx.node.logins.token_key.clone();
-        key.ok_or(ErrorCode::DelegationTokenAuthDisabled)
-    });
-    let key = match key {
-        Ok(key) => key,
-        Err(code) => {
-            return MaybeReady::Now(
-                DescribeDelegationTokenResponse::default().with_error_code(code.code()),
-            );
-        }
+    if let Err(code) = check_requester(ctx) {
+        return MaybeReady::Now(failed(code));
+    }
+    let Some(key) = ctx.node.logins.token_key.clone() else {
+        return MaybeReady::Now(failed(ErrorCode::DelegationTokenAuthDisabled));
     };
+
     // A null list selects the tokens of all owners, an empty one none.
-    let owners = request.owners.map(|owners| {
-        let owners = owners.iter();
-        let owners = owners.map(|owner| principal(&owner.principal_type, &owner.principal_name));
-        owners.collect::<HashSet<String>>()
+    let owners: Option<HashSet<String>> = request.owners.map(|owners| {
+        owners
+            .iter()
+            .map(|owner| principal(&owner.principal_type, &owner.principal_name))
+            .collect()
     });
+
     let ctx = ctx.clone();
-    // Runs on a blocking thread, because the secret of each token must be computed.
     MaybeReady::later(async move {
+        // Runs on a blocking thread, because the secret of each token must be computed.
         let described = ctx.run_with_permit(Pool::General, move |ctx| {
-            let image = ctx.image();
-            let tokens = image.delegation_tokens.values();
-            tokens
-                .filter(|token| is_shown(ctx, owners.as_ref(), token))
+            ctx.image()
+                .delegation_tokens
+                .values()
+                .filter(|token| is_selected(owners.as_ref(), token) && may_describe(ctx, token))
                 .map(|token| describe(ctx, &key, token))
                 .collect()
         });
+
         match described.await {
             Some(tokens) => DescribeDelegationTokenResponse::default().with_tokens(tokens),
-            None => DescribeDelegationTokenResponse::default()
-                .with_error_code(ErrorCode::UnknownServerError.code()),
+            None => failed(ErrorCode::UnknownServerError),
         }
     })
 }
 
-fn is_shown(ctx: &Ctx, owners: Option<&HashSet<String>>, token: &DelegationTokenRecord) -> bool {
-    let principals = || {
-        let renewers = token.renewers.iter().map(String::as_str);
-        renewers.chain([&*token.owner, &*token.requester])
-    };
-    if owners.is_some_and(|owners| !principals().any(|principal| owners.contains(principal))) {
-        return false;
+fn failed(code: ErrorCode) -> DescribeDelegationTokenResponse {
+    DescribeDelegationTokenResponse::default().with_error_code(code.code())
+}
+
+/// Returns the renewers, the owner and the requester of a token.
+fn principals(token: &DelegationTokenRecord) -> impl Iterator<Item = &str> {
+    let renewers = token.renewers.iter().map(String::as_str);
+    renewers.chain([&*token.owner, &*token.requester])
+}
+
+/// Returns whether the token passes the filter of the request. Despite its name, the filter also
+/// matches requesters and renewers.
+fn is_selected(owners: Option<&HashSet<String>>, token: &DelegationTokenRecord) -> bool {
+    match owners {
+        Some(owners) => principals(token).any(|principal| owners.contains(principal)),
+        None => true,
     }
-    principals().any(|principal| principal == &**ctx.connection.principal)
+}
+
+fn may_describe(ctx: &Ctx, token: &DelegationTokenRecord) -> bool {
+    principals(token).any(|principal| principal == &**ctx.connection.principal)
         || ctx.audit(
             Operation::Describe,
             Resource::DelegationToken,
@@ -78,12 +87,13 @@ fn is_shown(ctx: &Ctx, owners: Option<&HashSet<String>>, token: &DelegationToken
 
 fn describe(ctx: &Ctx, key: &TokenKey, token: &DelegationTokenRecord) -> DescribedDelegationToken {
     let renewer = |renewer: &String| {
-        let (kind, name) = parts(renewer);
+        let (kind, name) = split_principal(renewer);
         DescribedDelegationTokenRenewer::default()
             .with_principal_type(kind)
             .with_principal_name(name)
     };
-    let (kind, name) = parts(&token.owner);
+
+    let (kind, name) = split_principal(&token.owner);
     let described = DescribedDelegationToken::default()
         .with_principal_type(kind)
         .with_principal_name(name)
@@ -93,11 +103,12 @@ fn describe(ctx: &Ctx, key: &TokenKey, token: &DelegationTokenRecord) -> Describ
         .with_token_id(text(&*token.token_id))
         .with_hmac(key.secret(&token.token_id).into())
         .with_renewers(token.renewers.iter().map(renewer).collect());
-    let (kind, name) = parts(&token.requester);
-    match ctx.api_version {
-        ..3 => described,
-        _ => described
-            .with_token_requester_principal_type(kind)
-            .with_token_requester_principal_name(name),
+    if ctx.api_version < 3 {
+        return described;
     }
+
+    let (kind, name) = split_principal(&token.requester);
+    described
+        .with_token_requester_principal_type(kind)
+        .with_token_requester_principal_name(name)
 }

@@ -33,23 +33,26 @@ fn check_requester(ctx: &Ctx) -> Result<(), ErrorCode> {
     }
 }
 
+/// Returns whether the client is authenticated, and not with a delegation token.
 pub(super) fn may_manage_tokens(connection: &ConnectionInfo) -> bool {
     let protocol = connection.listener.protocol;
     let has_certificate = || protocol.has_tls() && **connection.principal != *ANONYMOUS;
-    let is_known = protocol.has_sasl() || has_certificate() || connection.is_forwarded;
-    is_known && !sasl::is_by_token(connection)
+    let is_authenticated = protocol.has_sasl() || has_certificate() || connection.is_forwarded;
+    is_authenticated && !sasl::is_by_token(connection)
 }
 
-/// Controller operation that changes a token.
-type Change = fn(&Controller, &Image, &TokenChange, i64) -> Result<Outcome<i64>, Problem>;
+/// Controller operation that changes a token. The last argument is the current time, and the result
+/// is the new expiry time.
+type TokenOperation = fn(&Controller, &Image, &TokenChange, i64) -> Result<Outcome<i64>, Problem>;
 
 /// Handles a request that changes the expiry time of a token, locally or on the active controller.
-/// `response` builds the response from error and expiry time.
+/// `fields` extracts the secret and the period from the request. `response` builds the response
+/// from error and expiry time.
 fn respond_to_change<Q>(
     ctx: &Ctx,
     request: Q,
     fields: fn(Q) -> (Bytes, i64),
-    how: Change,
+    operation: TokenOperation,
     response: fn(ErrorCode, i64) -> Q::Response,
 ) -> MaybeReady<Q::Response>
 where
@@ -59,14 +62,16 @@ where
     if let Err(code) = check_requester(ctx) {
         return MaybeReady::Now(response(code, NO_TIME_MS));
     }
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         if let Some(controllers) = ctx.controllers() {
             let forwarded = forwarding::call_controller(&ctx, controllers, &request).await;
             return forwarded.unwrap_or_else(|code| response(code, NO_TIME_MS));
         }
+
         let (secret, period_ms) = fields(request);
-        match change(&ctx, secret, period_ms, how).await {
+        match change_token(&ctx, secret, period_ms, operation).await {
             Ok(end_ms) => response(ErrorCode::None, end_ms),
             Err(code) => response(code, 0),
         }
@@ -74,20 +79,29 @@ where
 }
 
 /// Changes the token with this secret on the local controller. Returns the new expiry time.
-async fn change(
+async fn change_token(
     ctx: &Ctx,
     secret: Bytes,
     period_ms: i64,
-    change: Change,
+    operation: TokenOperation,
 ) -> Result<i64, ErrorCode> {
-    let key = ctx.node.logins.token_key.clone();
-    let key = key.ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
-    let find = move |ctx: &Ctx| {
-        let image = ctx.image();
-        let mut ids = image.delegation_tokens.keys();
-        ids.find(|id| key.is_secret_of(id, &secret)).cloned()
+    let Some(key) = ctx.node.logins.token_key.clone() else {
+        return Err(ErrorCode::DelegationTokenAuthDisabled);
     };
-    let token_id = ctx.run_with_permit(Pool::General, find).await.flatten();
+
+    // Secrets are not stored, so the search computes the secret of each token.
+    let find_token = move |ctx: &Ctx| {
+        ctx.image()
+            .delegation_tokens
+            .keys()
+            .find(|id| key.is_secret_of(id, &secret))
+            .cloned()
+    };
+    let token_id = ctx
+        .run_with_permit(Pool::General, find_token)
+        .await
+        .flatten();
+
     let token_change = TokenChange {
         // An unknown secret results in an empty id, for which the controller reports an unknown
         // token.
@@ -95,9 +109,12 @@ async fn change(
         principal: ctx.connection.principal.to_string(),
         period_ms,
     };
-    let controller = &ctx.node.controller;
-    let changed =
-        controller.try_write(move |c, image, now_ms| change(c, image, &token_change, now_ms));
+    let changed = ctx
+        .node
+        .controller
+        .try_write(move |controller, image, now_ms| {
+            operation(controller, image, &token_change, now_ms)
+        });
     changed.await.map_err(|problem| problem.code)
 }
 
@@ -106,7 +123,7 @@ fn principal(kind: &str, name: &str) -> String {
 }
 
 /// Splits a principal into type and name.
-fn parts(principal: &str) -> (StrBytes, StrBytes) {
+fn split_principal(principal: &str) -> (StrBytes, StrBytes) {
     let (kind, name) = principal.split_once(':').unwrap_or(("", principal));
     (text(kind), text(name))
 }

@@ -26,74 +26,79 @@ pub fn handle(
     ctx: &Ctx,
     request: AlterPartitionReassignmentsRequest,
 ) -> MaybeReady<AlterPartitionReassignmentsResponse> {
-    // In version 0, the field has its default: the replication factor may change.
-    let allow_factor_change = request.allow_replication_factor_change;
-    let moves = moves(&request);
+    let reassignments = reassignments(&request);
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
-        let refused = moves
+        let results = reassignments
             .into_iter()
             .map(|reassignment| (reassignment.partition, Err(problem.clone())));
-        let response = AlterPartitionReassignmentsResponse::default()
-            .with_error_code(problem.code.code())
-            .with_error_message(message(&problem.message))
-            .with_responses(by_topic(refused.collect()));
+        let response = failed(&problem).with_responses(by_topic(results.collect()));
         return MaybeReady::Now(response);
     }
+
     if request.topics.is_empty() {
         return MaybeReady::Now(AlterPartitionReassignmentsResponse::default());
     }
-    let requested = request
-        .topics
-        .iter()
-        .map(|topic| topic.partitions.len())
-        .sum();
-    if let Err(problem) = check_partition_count(&ctx.image(), requested) {
-        let response = AlterPartitionReassignmentsResponse::default()
-            .with_error_code(problem.code.code())
-            .with_error_message(message(&problem.message));
-        return MaybeReady::Now(response);
+    if let Err(problem) = check_partition_count(&ctx.image(), reassignments.len()) {
+        return MaybeReady::Now(failed(&problem));
     }
+
+    // In version 0, the field has its default: the replication factor may change.
+    let allow_factor_change = request.allow_replication_factor_change;
     let ctx = ctx.clone();
+
     MaybeReady::later(async move {
-        let controller = &ctx.node.controller;
-        let write = controller.write(move |c, image, _now_ms| {
-            c.alter_reassignments(image, &moves, allow_factor_change)
-        });
+        let written = ctx
+            .node
+            .controller
+            .write(move |controller, image, _now_ms| {
+                controller.alter_reassignments(image, &reassignments, allow_factor_change)
+            });
+
         let response = AlterPartitionReassignmentsResponse::default()
             .with_error_message(None)
             .with_allow_replication_factor_change(allow_factor_change);
-        match write.await {
+        match written.await {
             Ok(results) => response.with_responses(by_topic(results)),
             Err(error) => response.with_error_code(error.code()),
         }
     })
 }
 
-fn moves(request: &AlterPartitionReassignmentsRequest) -> Vec<Reassignment> {
-    let moves = request.topics.iter().flat_map(|topic| {
+/// Returns one reassignment for each partition of the request.
+fn reassignments(request: &AlterPartitionReassignmentsRequest) -> Vec<Reassignment> {
+    let mut reassignments = Vec::new();
+    for topic in &request.topics {
         let name: Arc<str> = topic.name.as_str().into();
-        topic.partitions.iter().map(move |partition| Reassignment {
-            partition: TopicPartition::new(name.clone(), partition.partition_index),
-            replicas: partition.replicas.as_deref().map(plain_ids),
+        for partition in &topic.partitions {
             // A malformed field becomes an empty list, which matches no partition.
-            expected: partition
-                .unknown_tagged_fields
-                .get(&TAG)
-                .map(|field| decode_replicas(field).unwrap_or_default()),
-        })
-    });
-    moves.collect()
+            let field = partition.unknown_tagged_fields.get(&TAG);
+            let expected = field.map(|field| decode_replicas(field).unwrap_or_default());
+
+            reassignments.push(Reassignment {
+                partition: TopicPartition::new(name.clone(), partition.partition_index),
+                replicas: partition.replicas.as_deref().map(plain_ids),
+                expected,
+            });
+        }
+    }
+    reassignments
+}
+
+fn failed(problem: &Problem) -> AlterPartitionReassignmentsResponse {
+    AlterPartitionReassignmentsResponse::default()
+        .with_error_code(problem.code.code())
+        .with_error_message(message(&problem.message))
 }
 
 fn by_topic(results: Vec<(TopicPartition, Result<(), Problem>)>) -> Vec<ReassignableTopicResponse> {
-    let topics = group_by_topic(results)
+    group_by_topic(results)
         .into_iter()
         .map(|(name, partitions)| {
             ReassignableTopicResponse::default()
                 .with_name(topic_name(&name))
                 .with_partitions(partitions.into_iter().map(partition_response).collect())
-        });
-    topics.collect()
+        })
+        .collect()
 }
 
 fn partition_response(

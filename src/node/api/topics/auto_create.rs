@@ -29,23 +29,28 @@ pub struct AutoCreations {
     /// The topics of one creation share a channel without messages, which closes when the creation
     /// ends.
     topics: HashMap<String, watch::Sender<()>>,
+    /// Number of creations in flight.
     count: usize,
 }
 
 impl AutoCreations {
-    /// Returns the topics to create, if there are any.
+    /// Registers a creation of the topics that are not in flight yet, and returns those; `None` if
+    /// there are none or a limit is reached.
     fn begin(&mut self, mut names: Vec<String>) -> Option<Vec<String>> {
         if self.count == CREATIONS_MAX {
             return None;
         }
+
         names.retain(|name| !self.topics.contains_key(name));
         if names.is_empty() || self.topics.len() + names.len() > TOPICS_MAX {
             return None;
         }
+
         let channel = watch::Sender::new(());
         names.retain(|name| self.topics.insert(name.clone(), channel.clone()).is_none());
         names.shrink_to_fit();
         self.count += 1;
+
         Some(names)
     }
 
@@ -59,8 +64,11 @@ impl AutoCreations {
     /// Returns a future that resolves when the current creations of these topics have ended, or
     /// after [`WAIT_MAX`].
     pub fn wait(&self, names: &[String]) -> impl Future<Output = ()> + use<> {
-        let channels = names.iter().filter_map(|name| self.topics.get(name));
-        let receivers: Vec<_> = channels.map(watch::Sender::subscribe).collect();
+        let receivers: Vec<_> = names
+            .iter()
+            .filter_map(|name| self.topics.get(name))
+            .map(watch::Sender::subscribe)
+            .collect();
         let deadline = Instant::now() + WAIT_MAX;
 
         async move {
@@ -77,9 +85,11 @@ pub fn start(ctx: &Ctx, mut names: Vec<String>) {
     if names.is_empty() {
         return;
     }
+
     let Some(names) = ctx.node.auto_creations.lock().begin(names) else {
         return;
     };
+
     let creation = tokio::spawn(create(ctx.clone(), names.clone()));
     let node = ctx.node.clone();
     tokio::spawn(async move {
@@ -96,23 +106,29 @@ pub fn start(ctx: &Ctx, mut names: Vec<String>) {
 /// retries, which succeeds once enough brokers and the controller are available.
 async fn create(ctx: Ctx, names: Vec<String>) {
     let config = &*ctx.node.config;
-    let topics = names.into_iter().map(|name| topic(name, config)).collect();
-    match create_for_client(&ctx, topics).await {
-        Err(error) => info!(
-            ?error,
-            "no controller creates topics for a Metadata request"
-        ),
-        Ok(results) => {
-            let failed = results
-                .into_iter()
-                .filter_map(|(topic, result)| Some((topic, result.err()?)));
-            let mut failed =
-                failed.filter(|(_, problem)| problem.code != ErrorCode::TopicAlreadyExists);
-            if let Some((topic, problem)) = failed.next() {
-                let others = failed.count();
-                info!(topic, %problem, others, "failed to create topics for a Metadata request");
-            }
+    let topics = names
+        .into_iter()
+        .map(|name| topic_to_create(name, config))
+        .collect();
+
+    let results = match create_for_client(&ctx, topics).await {
+        Ok(results) => results,
+        Err(error) => {
+            info!(
+                ?error,
+                "no controller creates topics for a Metadata request"
+            );
+            return;
         }
+    };
+
+    let mut failures = results
+        .into_iter()
+        .filter_map(|(topic, result)| Some((topic, result.err()?)))
+        .filter(|(_, problem)| problem.code != ErrorCode::TopicAlreadyExists);
+    if let Some((topic, problem)) = failures.next() {
+        let others = failures.count();
+        info!(topic, %problem, others, "failed to create topics for a Metadata request");
     }
 }
 
@@ -126,40 +142,42 @@ pub async fn create_for_client(
         address: ctx.connection.peer_addr.ip(),
         id: ctx.client_id.clone(),
     };
+
     let quota = ctx.clone();
     let permit = move |partitions| {
-        let permit = quota.change_partitions(partitions);
-        permit.map_err(|_| {
+        quota.change_partitions(partitions).map_err(|_| {
             Problem::new(
                 ErrorCode::ThrottlingQuotaExceeded,
                 "the client's quota is used up",
             )
         })
     };
-    ctx.node
-        .controller
-        .create_topics(topics, Some(client), permit)
-        .await
+
+    let controller = &ctx.node.controller;
+    controller.create_topics(topics, Some(client), permit).await
 }
 
-fn topic(name: String, config: &BrokerConfig) -> CreateTopic {
+fn topic_to_create(name: String, config: &BrokerConfig) -> CreateTopic {
+    if let Some(internal) = InternalTopic::by_name(&name) {
+        return internal.create(config);
+    }
+
     // Unless this broker sets the key, send -1 so that the controller's default applies (KIP-1211).
-    let own = |key: Key<i32>| {
+    let explicit_value = |key: Key<i32>| {
         if config.is_set(key.name()) {
             config.get(key)
         } else {
             -1
         }
     };
-    match InternalTopic::by_name(&name) {
-        Some(internal) => internal.create(config),
-        None => CreateTopic {
-            name,
-            partitions: own(keys::NUM_PARTITIONS),
-            replication_factor: i16::try_from(own(keys::DEFAULT_REPLICATION_FACTOR))
-                .unwrap_or(i16::MAX),
-            ..CreateTopic::default()
-        },
+    let partitions = explicit_value(keys::NUM_PARTITIONS);
+    let replication_factor = explicit_value(keys::DEFAULT_REPLICATION_FACTOR);
+
+    CreateTopic {
+        name,
+        partitions,
+        replication_factor: i16::try_from(replication_factor).unwrap_or(i16::MAX),
+        ..CreateTopic::default()
     }
 }
 
@@ -192,7 +210,9 @@ mod tests {
             assert_eq!(creations.begin(topic(number)), Some(topic(number)));
             assert_eq!(creations.begin(topic(number)), None);
         }
+
         assert_eq!(creations.begin(topic(CREATIONS_MAX)), None);
+
         creations.end(&topic(0));
         assert_eq!(
             creations.begin((0..=TOPICS_MAX).flat_map(topic).collect()),

@@ -16,6 +16,7 @@ use crate::authorizer::{Operation, Resource};
 use crate::conversions::{message, plain_ids, topic_name};
 use crate::{Ctx, MaybeReady};
 
+/// First version in which a request that exceeds the quota is rejected instead of throttled.
 const STRICT_QUOTA_FROM: i16 = 3;
 
 pub fn handle(ctx: &Ctx, request: CreatePartitionsRequest) -> MaybeReady<CreatePartitionsResponse> {
@@ -27,41 +28,50 @@ pub fn handle(ctx: &Ctx, request: CreatePartitionsRequest) -> MaybeReady<CreateP
     })
 }
 
+/// Splits the topics into those that already have a result and those that go to the controller.
 fn split_request(
     ctx: &Ctx,
     topics: &[CreatePartitionsTopic],
 ) -> (Vec<CreatePartitionsTopicResult>, Vec<CreatePartitions>) {
-    let mut times: HashMap<&TopicName, usize> = HashMap::new();
+    let mut occurrences: HashMap<&TopicName, usize> = HashMap::new();
     for topic in topics {
-        *times.entry(&topic.name).or_default() += 1;
+        *occurrences.entry(&topic.name).or_default() += 1;
     }
-    let (mut refused, mut accepted) = (Vec::new(), Vec::new());
+
+    let mut refused = Vec::new();
+    let mut accepted = Vec::new();
     for topic in topics {
-        match times.remove(&topic.name) {
-            Some(1) if ctx.authorize(Operation::Alter, Resource::Topic, &topic.name) => {
-                accepted.push(partitions_to_create(topic));
-            }
-            Some(1) => {
-                let problem = Problem::new(ErrorCode::TopicAuthorizationFailed, "");
-                refused.push(result(&topic.name, Err(problem)));
-            }
-            Some(_) => {
-                let problem = Problem::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
-                refused.push(result(&topic.name, Err(problem)));
-            }
-            None => {}
+        // A repeated name has a single result, at its first occurrence.
+        let Some(count) = occurrences.remove(&topic.name) else {
+            continue;
+        };
+
+        if count > 1 {
+            let problem = Problem::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
+            refused.push(result(&topic.name, Err(problem)));
+        } else if !ctx.authorize(Operation::Alter, Resource::Topic, &topic.name) {
+            let problem = Problem::new(ErrorCode::TopicAuthorizationFailed, "");
+            refused.push(result(&topic.name, Err(problem)));
+        } else {
+            accepted.push(partitions_to_create(topic));
         }
     }
+
     (refused, accepted)
 }
 
 fn partitions_to_create(topic: &CreatePartitionsTopic) -> CreatePartitions {
-    let assignments = topic.assignments.as_ref();
+    let assignments = topic.assignments.as_ref().map(|assignments| {
+        assignments
+            .iter()
+            .map(|assignment| plain_ids(&assignment.broker_ids))
+            .collect()
+    });
+
     CreatePartitions {
         topic: topic.name.to_string(),
         count: topic.count,
-        assignments: assignments
-            .map(|list| list.iter().map(|a| plain_ids(&a.broker_ids)).collect()),
+        assignments,
     }
 }
 
@@ -73,20 +83,21 @@ async fn create(
     if topics.is_empty() {
         return Vec::new();
     }
+
     let names: Vec<TopicName> = topics
         .iter()
         .map(|topic| topic_name(&topic.topic))
         .collect();
-    let (controller, quota) = (
-        &ctx.node.controller,
-        ctx.partition_changes(STRICT_QUOTA_FROM),
-    );
-    let write = controller.write(move |c, image, _now_ms| {
-        c.create_partitions(image, &topics, validate_only, &mut |partitions| {
-            quota.permit(partitions)
-        })
-    });
-    match write.await {
+    let quota = ctx.partition_changes(STRICT_QUOTA_FROM);
+    let written = ctx
+        .node
+        .controller
+        .write(move |controller, image, _now_ms| {
+            let mut permit = |partitions| quota.permit(partitions);
+            controller.create_partitions(image, &topics, validate_only, &mut permit)
+        });
+
+    match written.await {
         Ok(results) => names
             .iter()
             .zip(results)

@@ -31,25 +31,27 @@ use crate::configs::effective;
 use crate::conversions::{message, plain_ids, text, topic_name};
 use crate::{Ctx, MaybeReady};
 
+/// First version in which a request that exceeds the quota is rejected instead of throttled.
 const STRICT_QUOTA_FROM: i16 = 6;
 
 pub fn handle(ctx: &Ctx, request: CreateTopicsRequest) -> MaybeReady<EncodedResponse> {
     let (refused, accepted) = split_request(ctx, &request.topics);
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let results = create(&ctx, accepted.clone(), request.validate_only).await;
+
         let defaults = effective(&ctx, &ctx.image());
         let results = accepted
             .iter()
             .zip(results)
             .map(|(topic, result)| match result {
-                Ok(created) => made(&ctx, topic, &created, &defaults),
+                Ok(created) => succeeded(&ctx, topic, &created, &defaults),
                 Err(problem) => failed(&topic_name(&topic.name), &problem),
             });
-        let (count, results) = (
-            refused.len() + results.len(),
-            refused.into_iter().chain(results),
-        );
+
+        let count = refused.len() + results.len();
+        let results = refused.into_iter().chain(results);
         EncodedResponse(encode_results(ctx.api_key, ctx.api_version, count, results))
     })
 }
@@ -60,27 +62,34 @@ fn split_request(
     ctx: &Ctx,
     topics: &[CreatableTopic],
 ) -> (Vec<CreatableTopicResult>, Vec<CreateTopic>) {
-    let mut times: HashMap<&TopicName, usize> = HashMap::new();
+    let mut occurrences: HashMap<&TopicName, usize> = HashMap::new();
     for topic in topics {
-        *times.entry(&topic.name).or_default() += 1;
+        *occurrences.entry(&topic.name).or_default() += 1;
     }
+
     let may_create_any = ctx.allows_on_cluster(Operation::Create);
     let may_create =
         |name: &str| may_create_any || ctx.authorize(Operation::Create, Resource::Topic, name);
+
     let mut refused = Vec::new();
     let mut accepted = Vec::new();
     for topic in topics {
-        match times.remove(&topic.name) {
-            Some(1) if topic.name.as_str() == METADATA_TOPIC => {
-                refused.push(failed(&topic.name, &prohibited()));
-            }
-            Some(1) if may_create(&topic.name) => accepted.push(topic_to_create(topic)),
-            Some(1) => refused.push(failed(&topic.name, &unauthorized())),
-            Some(_) => refused.push(failed(&topic.name, &duplicate())),
-            // Repeated topic name. The result was already determined at its first occurrence.
-            None => {}
+        // A repeated name has a single result, at its first occurrence.
+        let Some(count) = occurrences.remove(&topic.name) else {
+            continue;
+        };
+
+        if count > 1 {
+            refused.push(failed(&topic.name, &duplicate()));
+        } else if topic.name.as_str() == METADATA_TOPIC {
+            refused.push(failed(&topic.name, &prohibited()));
+        } else if !may_create(&topic.name) {
+            refused.push(failed(&topic.name, &unauthorized()));
+        } else {
+            accepted.push(topic_to_create(topic));
         }
     }
+
     (refused, accepted)
 }
 
@@ -100,17 +109,17 @@ fn prohibited() -> Problem {
 }
 
 fn topic_to_create(topic: &CreatableTopic) -> CreateTopic {
-    let assignments = topic
-        .assignments
-        .iter()
-        .map(|a| (a.partition_index, plain_ids(&a.broker_ids)));
-    let configs = topic.configs.iter();
-    let configs = configs.map(|c| {
+    let assignments = topic.assignments.iter().map(|assignment| {
         (
-            c.name.to_string(),
-            c.value.as_ref().map(|value| value.to_string()),
+            assignment.partition_index,
+            plain_ids(&assignment.broker_ids),
         )
     });
+    let configs = topic.configs.iter().map(|config| {
+        let value = config.value.as_ref().map(|value| value.to_string());
+        (config.name.to_string(), value)
+    });
+
     CreateTopic {
         name: topic.name.to_string(),
         partitions: topic.num_partitions,
@@ -120,6 +129,7 @@ fn topic_to_create(topic: &CreatableTopic) -> CreateTopic {
     }
 }
 
+/// Creates the topics on the controller, and returns their results in the same order.
 async fn create(
     ctx: &Ctx,
     topics: Vec<CreateTopic>,
@@ -128,25 +138,24 @@ async fn create(
     if topics.is_empty() {
         return Vec::new();
     }
+
     let count = topics.len();
-    let (controller, quota) = (
-        &ctx.node.controller,
-        ctx.partition_changes(STRICT_QUOTA_FROM),
-    );
-    let written = controller
-        .write(move |c, image, _now_ms| {
-            c.create_topics(image, &topics, validate_only, &mut |partitions| {
-                quota.permit(partitions)
-            })
-        })
-        .await;
-    match written {
+    let quota = ctx.partition_changes(STRICT_QUOTA_FROM);
+    let written = ctx
+        .node
+        .controller
+        .write(move |controller, image, _now_ms| {
+            let mut permit = |partitions| quota.permit(partitions);
+            controller.create_topics(image, &topics, validate_only, &mut permit)
+        });
+
+    match written.await {
         Ok(results) => results.into_iter().map(|(_, result)| result).collect(),
         Err(error) => vec![Err(Problem::new(error, "")); count],
     }
 }
 
-fn made(
+fn succeeded(
     ctx: &Ctx,
     topic: &CreateTopic,
     created: &CreatedTopic,
@@ -162,29 +171,33 @@ fn made(
             .with_replication_factor(-1)
             .with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code());
     }
+
     result
         .with_num_partitions(created.partitions)
         .with_replication_factor(created.replication_factor)
         .with_configs(Some(configs(topic, defaults)))
 }
 
+/// Returns the effective configuration of a new topic.
 fn configs(topic: &CreateTopic, defaults: &EffectiveConfig) -> Vec<CreatableTopicConfigs> {
-    let own: BTreeMap<&str, &str> = topic
+    let overrides: BTreeMap<&str, &str> = topic
         .configs
         .iter()
         .filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)))
         .collect();
-    let entries = describe::topic(defaults, &own).into_iter();
-    let entries = entries.map(|entry| {
-        let origin = origin(&entry, defaults);
-        CreatableTopicConfigs::default()
-            .with_name(text(entry.name))
-            .with_value(entry.value.map(text))
-            .with_read_only(entry.is_read_only)
-            .with_config_source(origin as i8)
-            .with_is_sensitive(entry.is_sensitive)
-    });
-    entries.collect()
+
+    describe::topic(defaults, &overrides)
+        .into_iter()
+        .map(|entry| {
+            let origin = origin(&entry, defaults);
+            CreatableTopicConfigs::default()
+                .with_name(text(entry.name))
+                .with_value(entry.value.map(text))
+                .with_read_only(entry.is_read_only)
+                .with_config_source(origin as i8)
+                .with_is_sensitive(entry.is_sensitive)
+        })
+        .collect()
 }
 
 /// Unlike DescribeConfigs, Kafka's controller also reports the fallback keys in its file as the
@@ -197,6 +210,7 @@ fn origin(entry: &describe::Entry, defaults: &EffectiveConfig) -> Origin {
         "flush.ms" => &["log.flush.scheduler.interval.ms"],
         _ => &[],
     };
+
     match entry.origin {
         Origin::Default if fallback_keys.iter().any(|key| defaults.node().is_set(key)) => {
             Origin::StaticBroker

@@ -26,22 +26,31 @@ use crate::authorizer::{Operation, Resource};
 use crate::conversions::{message, topic_name};
 use crate::{Ctx, MaybeReady};
 
+/// First version in which a request that exceeds the quota is rejected instead of throttled.
 const STRICT_QUOTA_FROM: i16 = 5;
+
+const UNKNOWN_NAME: &str = "This server does not host this topic-partition.";
+const UNKNOWN_ID: &str = "This server does not host this topic ID.";
 
 pub fn handle(ctx: &Ctx, request: DeleteTopicsRequest) -> MaybeReady<DeleteTopicsResponse> {
     let requested = requested_topics(request);
     if !ctx.node.config.get(keys::DELETE_TOPIC_ENABLE) {
         return MaybeReady::Now(response(disabled(ctx, &requested)));
     }
-    let resolved = resolve(&Permissions::of(ctx), &ctx.image(), &requested);
+
+    let permissions = Permissions::of(ctx);
+    let resolved = resolve(&permissions, &ctx.image(), &requested);
+
     let ctx = ctx.clone();
     MaybeReady::later(async move { response(delete(&ctx, resolved).await) })
 }
 
 /// Converts the topics of a request to the format of version 6.
 fn requested_topics(request: DeleteTopicsRequest) -> Vec<DeleteTopicState> {
-    let names = request.topic_names.into_iter();
-    let names = names.map(|name| DeleteTopicState::default().with_name(Some(name)));
+    let names = request
+        .topic_names
+        .into_iter()
+        .map(|name| DeleteTopicState::default().with_name(Some(name)));
     request.topics.into_iter().chain(names).collect()
 }
 
@@ -51,6 +60,7 @@ fn disabled(ctx: &Ctx, requested: &[DeleteTopicState]) -> Vec<DeletableTopicResu
         _ => ErrorCode::TopicDeletionDisabled,
     };
     let problem = Problem::new(code, "");
+
     requested
         .iter()
         .map(|topic| failed(topic.name.clone(), topic.topic_id, &problem))
@@ -63,25 +73,36 @@ type Resolved = Result<(TopicName, Uuid), DeletableTopicResult>;
 /// Topic permissions of the client. DELETE on the cluster covers all topics.
 struct Permissions<'a> {
     ctx: &'a Ctx,
-    on_all: bool,
+    may_delete_any: bool,
+}
+
+/// Permissions of the client for one topic.
+struct TopicPermissions {
+    may_describe: bool,
+    may_delete: bool,
 }
 
 impl<'a> Permissions<'a> {
     fn of(ctx: &'a Ctx) -> Self {
-        let on_all = ctx.allows_on_cluster(Operation::Delete);
-        Self { ctx, on_all }
+        let may_delete_any = ctx.allows_on_cluster(Operation::Delete);
+        Self {
+            ctx,
+            may_delete_any,
+        }
     }
 
-    /// Returns whether the client may describe the topic, and whether it may delete it. Checks
-    /// both, so that the log has the same denials as in Kafka.
-    fn on(&self, topic: &str) -> (bool, bool) {
-        let may_describe =
-            self.on_all || self.ctx.audit(Operation::Describe, Resource::Topic, topic);
-        let may_delete = self.on_all
-            || self
-                .ctx
-                .authorize(Operation::Delete, Resource::Topic, topic);
-        (may_describe, may_delete)
+    /// Always checks both permissions, so that the log has the same denials as in Kafka.
+    fn for_topic(&self, topic: &str) -> TopicPermissions {
+        let Self {
+            ctx,
+            may_delete_any,
+        } = *self;
+        let may_describe = may_delete_any || ctx.audit(Operation::Describe, Resource::Topic, topic);
+        let may_delete = may_delete_any || ctx.authorize(Operation::Delete, Resource::Topic, topic);
+        TopicPermissions {
+            may_describe,
+            may_delete,
+        }
     }
 }
 
@@ -93,122 +114,135 @@ fn resolve(
 ) -> Vec<Resolved> {
     let mut resolved: Vec<Resolved> = Vec::with_capacity(requested.len());
     let mut positions = HashMap::new();
+
     for topic in requested {
-        let one = resolve_one(permissions, image, topic);
+        let result = resolve_topic(permissions, image, topic);
+
         // A name and an id can refer to the same topic.
-        let key = match &one {
+        let key = match &result {
             Ok((_, id)) => (None, *id),
             Err(_) => (topic.name.clone(), topic.topic_id),
         };
         let (position, earlier) = *positions.entry(key).or_insert((resolved.len(), topic));
         match resolved.get_mut(position) {
-            Some(first) => *first = Err(repeated(topic, earlier, one)),
-            None => resolved.push(one),
+            None => resolved.push(result),
+            Some(first) => *first = Err(duplicate(topic, earlier, result)),
         }
     }
+
     resolved
 }
 
-fn repeated(
+/// Returns the error for a topic that the `earlier` entry of the request already specifies.
+fn duplicate(
     requested: &DeleteTopicState,
     earlier: &DeleteTopicState,
     resolved: Resolved,
 ) -> DeletableTopicResult {
-    match resolved {
-        Ok((name, id)) if requested.name != earlier.name => failed(
-            Some(name),
-            id,
-            &invalid("The provided topic name maps to an ID that was already supplied."),
-        ),
-        _ if requested.name.is_none() => {
-            failed(None, requested.topic_id, &invalid("Duplicate topic id."))
-        }
-        _ => failed(
-            requested.name.clone(),
-            requested.topic_id,
-            &invalid("Duplicate topic name."),
-        ),
+    if let Ok((name, id)) = resolved
+        && requested.name != earlier.name
+    {
+        let problem = invalid("The provided topic name maps to an ID that was already supplied.");
+        return failed(Some(name), id, &problem);
     }
+
+    let problem = match requested.name {
+        Some(_) => invalid("Duplicate topic name."),
+        None => invalid("Duplicate topic id."),
+    };
+    failed(requested.name.clone(), requested.topic_id, &problem)
 }
 
-fn resolve_one(
+fn resolve_topic(
     permissions: &Permissions<'_>,
     image: &Image,
     requested: &DeleteTopicState,
 ) -> Resolved {
-    let (name, id) = (requested.name.clone(), requested.topic_id);
-    match (&name, id.is_nil()) {
-        (Some(_), false) => Err(failed(
-            name,
-            id,
-            &invalid("You may not specify both topic name and topic id."),
-        )),
-        (None, true) => Err(failed(
-            name,
-            id,
-            &invalid("Neither topic name nor id were specified."),
-        )),
-        (Some(topic_name), true) => {
-            match (image.topics.by_name(topic_name), permissions.on(topic_name)) {
-                (Some(topic), (true, true)) => Ok((topic_name.clone(), topic.id)),
-                (Some(_), _) | (None, (false, _)) => Err(failed(name, id, &unauthorized())),
-                (None, _) => Err(failed(
-                    name,
-                    id,
-                    &Problem::new(ErrorCode::UnknownTopicOrPartition, UNKNOWN_NAME),
-                )),
-            }
-        }
-        (None, false) => match image.topics.by_id(id) {
-            Some(topic) => match permissions.on(&topic.name) {
-                (_, true) => Ok((topic_name(&topic.name), id)),
-                (may_describe, false) => {
-                    let name = may_describe.then(|| topic_name(&topic.name));
-                    Err(failed(name, id, &unauthorized()))
-                }
-            },
-            None => Err(failed(
-                name,
-                id,
-                &Problem::new(ErrorCode::UnknownTopicId, UNKNOWN_ID),
-            )),
-        },
-    }
+    let id = requested.topic_id;
+    let problem = match &requested.name {
+        Some(name) if id.is_nil() => return resolve_name(permissions, image, name),
+        None if !id.is_nil() => return resolve_id(permissions, image, id),
+        Some(_) => invalid("You may not specify both topic name and topic id."),
+        None => invalid("Neither topic name nor id were specified."),
+    };
+    Err(failed(requested.name.clone(), id, &problem))
 }
 
+fn resolve_name(permissions: &Permissions<'_>, image: &Image, name: &TopicName) -> Resolved {
+    let refuse = |problem: Problem| Err(failed(Some(name.clone()), Uuid::nil(), &problem));
+    let permissions = permissions.for_topic(name);
+
+    // This check comes first, so that the error does not reveal whether the topic exists.
+    if !permissions.may_describe {
+        return refuse(unauthorized());
+    }
+    let Some(topic) = image.topics.by_name(name) else {
+        return refuse(Problem::new(
+            ErrorCode::UnknownTopicOrPartition,
+            UNKNOWN_NAME,
+        ));
+    };
+    if !permissions.may_delete {
+        return refuse(unauthorized());
+    }
+
+    Ok((name.clone(), topic.id))
+}
+
+fn resolve_id(permissions: &Permissions<'_>, image: &Image, id: Uuid) -> Resolved {
+    let Some(topic) = image.topics.by_id(id) else {
+        let problem = Problem::new(ErrorCode::UnknownTopicId, UNKNOWN_ID);
+        return Err(failed(None, id, &problem));
+    };
+
+    let permissions = permissions.for_topic(&topic.name);
+    if !permissions.may_delete {
+        let visible_name = permissions.may_describe.then(|| topic_name(&topic.name));
+        return Err(failed(visible_name, id, &unauthorized()));
+    }
+
+    Ok((topic_name(&topic.name), id))
+}
+
+/// Deletes the resolved topics, and returns the results of all topics in request order.
 async fn delete(ctx: &Ctx, resolved: Vec<Resolved>) -> Vec<DeletableTopicResult> {
     let ids: Vec<Uuid> = resolved.iter().flatten().map(|(_, id)| *id).collect();
-    let outcomes: HashMap<Uuid, Result<(), Problem>> = if ids.is_empty() {
-        HashMap::new()
-    } else {
-        let (controller, quota) = (
-            &ctx.node.controller,
-            ctx.partition_changes(STRICT_QUOTA_FROM),
-        );
-        let topic_ids = ids.clone();
-        let written = controller.write(move |c, image, _now_ms| {
-            c.delete_topics(image, &topic_ids, &mut |partitions| {
-                quota.permit(partitions)
-            })
-        });
-        match written.await {
-            Ok(results) => results.into_iter().collect(),
-            Err(error) => ids
-                .iter()
-                .map(|id| (*id, Err(Problem::new(error, ""))))
-                .collect(),
-        }
-    };
+    let outcomes = delete_on_controller(ctx, ids).await;
+
     let result = |resolved: Resolved| match resolved {
-        Err(refused) => refused,
         Ok((name, id)) => match outcomes.get(&id) {
             Some(Err(problem)) => failed(Some(name), id, problem),
             _ => DeletableTopicResult::default()
                 .with_name(Some(name))
                 .with_topic_id(id),
         },
+        Err(refused) => refused,
     };
     resolved.into_iter().map(result).collect()
+}
+
+async fn delete_on_controller(ctx: &Ctx, ids: Vec<Uuid>) -> HashMap<Uuid, Result<(), Problem>> {
+    if ids.is_empty() {
+        return HashMap::new();
+    }
+
+    let quota = ctx.partition_changes(STRICT_QUOTA_FROM);
+    let topic_ids = ids.clone();
+    let written = ctx
+        .node
+        .controller
+        .write(move |controller, image, _now_ms| {
+            let mut permit = |partitions| quota.permit(partitions);
+            controller.delete_topics(image, &topic_ids, &mut permit)
+        });
+
+    match written.await {
+        Ok(results) => results.into_iter().collect(),
+        Err(error) => ids
+            .iter()
+            .map(|id| (*id, Err(Problem::new(error, ""))))
+            .collect(),
+    }
 }
 
 fn response(responses: Vec<DeletableTopicResult>) -> DeleteTopicsResponse {
@@ -231,6 +265,3 @@ fn failed(name: Option<TopicName>, id: Uuid, problem: &Problem) -> DeletableTopi
         .with_error_code(problem.code.code())
         .with_error_message(message(&problem.message))
 }
-
-const UNKNOWN_NAME: &str = "This server does not host this topic-partition.";
-const UNKNOWN_ID: &str = "This server does not host this topic ID.";

@@ -33,16 +33,17 @@ pub fn handle(
     request: DescribeTopicPartitionsRequest,
 ) -> MaybeReady<DescribeTopicPartitionsResponse> {
     let image = ctx.image();
-    let first = request
-        .cursor
-        .as_ref()
-        .map(|cursor| (cursor.topic_name.to_string(), cursor.partition_index));
-    if first
-        .as_ref()
-        .is_some_and(|cursor| !is_possible(&request, cursor))
+    let start = request.cursor.as_ref().map(|cursor| Start {
+        topic: cursor.topic_name.as_str(),
+        partition: cursor.partition_index,
+    });
+    if let Some(start) = start
+        && !is_valid_cursor(&request, start)
     {
         return MaybeReady::Now(refused(&request));
     }
+    let start = start.unwrap_or_default();
+
     let limit_max = ctx.node.config.get(keys::MAX_REQUEST_PARTITION_SIZE_LIMIT);
     let limit = request.response_partition_limit.min(limit_max);
     let mut page = Page {
@@ -51,33 +52,43 @@ pub fn handle(
         partitions_left: usize::try_from(limit).unwrap_or(0).max(1),
         response: Default::default(),
     };
+
     if request.topics.is_empty() {
-        // Reads only as many topics as fit on the page.
-        let topics = image
+        // The iterator is lazy, so it reads only as many topics as fit on the page.
+        let names = image
             .topics
-            .from(first.as_ref().map_or("", |(name, _)| name));
-        let names = topics.map(|topic| &*topic.name);
-        let may_describe = |name: &&str| ctx.audit(Operation::Describe, Resource::Topic, name);
-        page.fill(names.filter(may_describe), first.as_ref());
+            .from(start.topic)
+            .map(|topic| &*topic.name)
+            .filter(|name| ctx.audit(Operation::Describe, Resource::Topic, name));
+        page.fill(names, start);
     } else {
-        let may_describe = |name: &&str| ctx.authorize(Operation::Describe, Resource::Topic, name);
-        let names = names(&request, first.as_ref().map(|(name, _)| name.as_str()));
-        let (names, hidden): (Vec<&str>, Vec<&str>) = names.into_iter().partition(may_describe);
-        page.fill(names.into_iter(), first.as_ref());
+        let (allowed, hidden): (Vec<&str>, Vec<&str>) = requested_names(&request, start.topic)
+            .into_iter()
+            .partition(|name| ctx.authorize(Operation::Describe, Resource::Topic, name));
+        page.fill(allowed.into_iter(), start);
         page.response
             .topics
             .extend(hidden.into_iter().map(unauthorized));
     }
+
     MaybeReady::Now(page.response)
 }
 
+/// First partition of a page. The default comes before all topics.
+#[derive(Clone, Copy, Default)]
+struct Start<'a> {
+    topic: &'a str,
+    partition: i32,
+}
+
 /// Returns whether the cursor points to a partition of a requested topic.
-fn is_possible(
-    request: &DescribeTopicPartitionsRequest,
-    (name, partition): &(String, i32),
-) -> bool {
+fn is_valid_cursor(request: &DescribeTopicPartitionsRequest, start: Start<'_>) -> bool {
     let topics = &request.topics;
-    *partition >= 0 && (topics.is_empty() || topics.iter().any(|topic| topic.name.as_str() == name))
+    let is_requested = topics.is_empty()
+        || topics
+            .iter()
+            .any(|topic| topic.name.as_str() == start.topic);
+    is_requested && start.partition >= 0
 }
 
 fn refused(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
@@ -90,13 +101,19 @@ fn refused(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsR
 }
 
 /// Returns the requested topics from the cursor on, sorted by name.
-fn names<'a>(request: &'a DescribeTopicPartitionsRequest, from: Option<&str>) -> BTreeSet<&'a str> {
-    let names = request.topics.iter().map(|topic| topic.name.as_str());
-    names
-        .filter(|name| from.is_none_or(|from| *name >= from))
+fn requested_names<'a>(
+    request: &'a DescribeTopicPartitionsRequest,
+    first_topic: &str,
+) -> BTreeSet<&'a str> {
+    request
+        .topics
+        .iter()
+        .map(|topic| topic.name.as_str())
+        .filter(|name| *name >= first_topic)
         .collect()
 }
 
+/// A response under construction.
 struct Page<'a> {
     ctx: &'a Ctx,
     image: &'a Image,
@@ -107,11 +124,12 @@ struct Page<'a> {
 
 impl Page<'_> {
     /// Adds topics until the page is full. The first topic starts at the partition in the cursor.
-    fn fill<'n>(&mut self, names: impl Iterator<Item = &'n str>, first: Option<&(String, i32)>) {
+    fn fill<'n>(&mut self, names: impl Iterator<Item = &'n str>, start: Start<'_>) {
         for name in names {
-            let from = match first {
-                Some((topic, partition)) if topic == name => *partition,
-                _ => 0,
+            let from = if name == start.topic {
+                start.partition
+            } else {
+                0
             };
             if !self.add(name, from) {
                 return;
@@ -129,7 +147,8 @@ impl Page<'_> {
             self.response.topics.push(unknown(self.ctx, name));
             return true;
         };
-        let mut entry = header(self.ctx, topic);
+
+        let mut entry = without_partitions(self.ctx, topic);
         for (index, partition) in topic.partitions.range(from..) {
             if self.partitions_left == 0 {
                 self.response.next_cursor = Some(cursor(name, *index));
@@ -138,6 +157,7 @@ impl Page<'_> {
             self.partitions_left -= 1;
             entry.partitions.push(self.partition(*index, partition));
         }
+
         self.response.topics.push(entry);
         self.response.next_cursor.is_none()
     }
@@ -161,7 +181,7 @@ impl Page<'_> {
     }
 }
 
-fn header(ctx: &Ctx, topic: &Topic) -> DescribeTopicPartitionsResponseTopic {
+fn without_partitions(ctx: &Ctx, topic: &Topic) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(topic_name(&topic.name)))
         .with_topic_id(topic.id)

@@ -24,6 +24,7 @@ pub fn handle(ctx: &Ctx, request: ElectLeadersRequest) -> MaybeReady<ElectLeader
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
         return MaybeReady::Now(failed(ctx.api_version, &request, &problem));
     }
+
     let kind = match request.election_type {
         0 => ElectionKind::Preferred,
         1 => ElectionKind::Unclean,
@@ -32,35 +33,43 @@ pub fn handle(ctx: &Ctx, request: ElectLeadersRequest) -> MaybeReady<ElectLeader
             return MaybeReady::Now(failed(ctx.api_version, &request, &problem));
         }
     };
-    let topics = request.topic_partitions.iter().flatten();
-    let requested = topics.map(|topic| topic.partitions.len()).sum();
+
+    let requested = request
+        .topic_partitions
+        .iter()
+        .flatten()
+        .map(|topic| topic.partitions.len())
+        .sum();
     if let Err(problem) = check_partition_count(&ctx.image(), requested) {
         return MaybeReady::Now(too_many_partitions(ctx.api_version, &request, problem.code));
     }
+
     let partitions = requested_partitions(&request);
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let controller = &ctx.node.controller;
-        let write = controller
-            .write(move |c, image, _now_ms| c.elect_leaders(image, kind, partitions.as_deref()));
-        match write.await {
-            Ok(results) => {
-                // As in Kafka, an election for all partitions also lists the topics that needed
-                // none.
-                let image = ctx.image();
-                let all = image
-                    .topics
-                    .iter()
-                    .filter(|_| request.topic_partitions.is_none());
-                let results = by_topic(all.map(|topic| topic.name.clone()), results);
-                ElectLeadersResponse::default().with_replica_election_results(results)
+        let written = ctx
+            .node
+            .controller
+            .write(move |controller, image, _now_ms| {
+                controller.elect_leaders(image, kind, partitions.as_deref())
+            });
+        let results = match written.await {
+            Ok(results) => results,
+            Err(error) => {
+                let problem = Problem::new(error, String::new());
+                return failed(ctx.api_version, &request, &problem);
             }
-            Err(error) => failed(
-                ctx.api_version,
-                &request,
-                &Problem::new(error, String::new()),
-            ),
-        }
+        };
+
+        let topics = if request.topic_partitions.is_some() {
+            by_topic([], results)
+        } else {
+            // As in Kafka, an election for all partitions also lists the topics that needed none.
+            let image = ctx.image();
+            let names = image.topics.iter().map(|topic| topic.name.clone());
+            by_topic(names, results)
+        };
+        ElectLeadersResponse::default().with_replica_election_results(topics)
     })
 }
 
@@ -74,6 +83,7 @@ fn requested_partitions(request: &ElectLeadersRequest) -> Option<Vec<TopicPartit
     Some(partitions.collect())
 }
 
+/// Groups the results by topic. The topics in `listed` get an entry even if they have no results.
 fn by_topic(
     listed: impl IntoIterator<Item = Arc<str>>,
     results: Vec<ElectionResult>,
@@ -110,6 +120,7 @@ fn failed(version: i16, request: &ElectLeadersRequest, problem: &Problem) -> Ele
     } else {
         problem.code
     };
+
     ElectLeadersResponse::default()
         .with_error_code(error.code())
         .with_replica_election_results(by_topic([], results.collect()))
@@ -143,12 +154,14 @@ mod tests {
             .with_partitions(vec![3]);
         let problem = Problem::new(ErrorCode::NotController, String::new());
         let code = problem.code.code();
+
         for (topics, expected) in [(Some(vec![topic]), vec![(3, code)]), (None, vec![])] {
             let request = ElectLeadersRequest::default().with_topic_partitions(topics);
             for version in 0..=2 {
                 let response = failed(version, &request, &problem);
                 response.encode(&mut BytesMut::new(), version).unwrap();
                 assert_eq!(response.error_code, if version == 0 { 0 } else { code });
+
                 let topics = response.replica_election_results.iter();
                 let results = topics.flat_map(|topic| &topic.partition_result);
                 let errors: Vec<_> = results

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kafka_protocol::messages::list_partition_reassignments_request as list_request;
 use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
@@ -26,22 +27,10 @@ pub fn handle(
     if let Err(problem) = ctx.check_cluster(Operation::Describe) {
         return MaybeReady::Now(refused(request, &problem));
     }
-    let of = request.topics.map(|topics| {
-        // Each partition is hashed with its topic name, which is short if it is valid.
-        let valid = topics
-            .iter()
-            .filter(|topic| topic.name.len() <= TOPIC_NAME_LENGTH_MAX);
-        let partitions = valid.flat_map(|topic| {
-            let name: Arc<str> = topic.name.as_str().into();
-            topic
-                .partition_indexes
-                .iter()
-                .map(move |index| TopicPartition::new(name.clone(), *index))
-        });
-        partitions.collect::<Vec<_>>()
-    });
+
+    let requested = request.topics.as_deref().map(requested_partitions);
     let mut topics: BTreeMap<Arc<str>, Vec<OngoingPartitionReassignment>> = BTreeMap::new();
-    for ongoing in ongoing_reassignments(&ctx.image(), of.as_deref()) {
+    for ongoing in ongoing_reassignments(&ctx.image(), requested.as_deref()) {
         let entry = OngoingPartitionReassignment::default()
             .with_partition_index(ongoing.partition.partition)
             .with_replicas(broker_ids(&ongoing.replicas))
@@ -52,6 +41,7 @@ pub fn handle(
             .or_default()
             .push(entry);
     }
+
     let topics = topics.into_iter().map(|(name, partitions)| {
         OngoingTopicReassignment::default()
             .with_name(topic_name(&name))
@@ -62,6 +52,25 @@ pub fn handle(
             .with_error_message(None)
             .with_topics(topics.collect()),
     )
+}
+
+fn requested_partitions(
+    topics: &[list_request::ListPartitionReassignmentsTopics],
+) -> Vec<TopicPartition> {
+    let mut partitions = Vec::new();
+    for topic in topics {
+        // Each partition is hashed with its topic name, so skip names that are too long to be
+        // valid.
+        if topic.name.len() > TOPIC_NAME_LENGTH_MAX {
+            continue;
+        }
+
+        let name: Arc<str> = topic.name.as_str().into();
+        for index in &topic.partition_indexes {
+            partitions.push(TopicPartition::new(name.clone(), *index));
+        }
+    }
+    partitions
 }
 
 /// Error response, which contains the requested partitions without data.
@@ -75,6 +84,7 @@ fn refused(
             .with_name(topic.name)
             .with_partitions(topic.partition_indexes.into_iter().map(partition).collect())
     });
+
     ListPartitionReassignmentsResponse::default()
         .with_error_code(problem.code.code())
         .with_error_message(message(&problem.message))

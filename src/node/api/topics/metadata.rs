@@ -44,10 +44,13 @@ const QUICK_PARTITIONS_MAX: usize = 500;
 const AWAITED_TOPICS_MAX: usize = 500;
 
 pub fn handle(ctx: &Ctx, request: MetadataRequest) -> MaybeReady<Response<EncodedResponse>> {
-    let is_named = |image: &Image, broker| is_named(image, &request, broker);
-    let Some(fencing) = client_failover::fencing(ctx, &is_named) else {
+    // If the response would name a broker that has just exited as a leader, wait for the new
+    // leaders.
+    let is_relevant = |image: &Image, broker| leads_requested_partition(image, &request, broker);
+    let Some(fencing) = client_failover::fencing(ctx, &is_relevant) else {
         return respond(ctx, request);
     };
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         fencing.await;
@@ -56,13 +59,14 @@ pub fn handle(ctx: &Ctx, request: MetadataRequest) -> MaybeReady<Response<Encode
 }
 
 /// Returns whether the response names the broker as the leader of a partition.
-fn is_named(image: &Image, request: &MetadataRequest, broker: i32) -> bool {
+fn leads_requested_partition(image: &Image, request: &MetadataRequest, broker: i32) -> bool {
     let is_led = |topic: &Topic| {
         topic
             .partitions
             .values()
             .any(|partition| partition.leader == broker)
     };
+
     match &request.topics {
         None => image.topics.iter().any(|topic| is_led(topic)),
         Some(topics) => topics
@@ -72,31 +76,24 @@ fn is_named(image: &Image, request: &MetadataRequest, broker: i32) -> bool {
     }
 }
 
+/// Normalizes the request, and waits for the creation of missing topics if that is enabled.
 fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<EncodedResponse>> {
     if has_unsupported_ids(ctx, &request) {
         return MaybeReady::Now(encoded(ctx, refused(&request, ErrorCode::InvalidRequest)));
     }
+
     if ctx.api_version == 0 {
         request.topics = request.topics.filter(|topics| !topics.is_empty());
     }
     if let Some(topics) = &mut request.topics {
-        if topics.iter().any(|topic| !topic.topic_id.is_nil()) {
-            topics.retain(|topic| !topic.topic_id.is_nil());
-        }
-        let mut seen = HashSet::new();
-        // The name of a topic with an id is ignored, so it must not make the entries distinct.
-        topics.retain(|topic| {
-            seen.insert((
-                topic.name.clone().filter(|_| topic.topic_id.is_nil()),
-                topic.topic_id,
-            ))
-        });
+        remove_ignored(topics);
     }
 
     let awaited = awaited_topics(ctx, &request);
     if awaited.is_empty() {
         return describe(ctx, request, true);
     }
+
     auto_create::start(ctx, awaited.clone());
     let creations = ctx.node.auto_creations.lock().wait(&awaited);
     let ctx = ctx.clone();
@@ -106,29 +103,47 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
     })
 }
 
+/// Removes duplicates and, if any topic has an id, the topics without one.
+fn remove_ignored(topics: &mut Vec<MetadataRequestTopic>) {
+    if topics.iter().any(|topic| !topic.topic_id.is_nil()) {
+        topics.retain(|topic| !topic.topic_id.is_nil());
+    }
+
+    let mut seen = HashSet::new();
+    topics.retain(|topic| {
+        // The name of a topic with an id is ignored, so it must not make the entries distinct.
+        let name = if topic.topic_id.is_nil() {
+            topic.name.clone()
+        } else {
+            None
+        };
+        seen.insert((name, topic.topic_id))
+    });
+}
+
 /// Returns the topics whose creation the response waits for. Logs no denial, because the response
 /// authorizes the topics again.
 fn awaited_topics(ctx: &Ctx, request: &MetadataRequest) -> Vec<String> {
     let topics = request.topics.as_deref().unwrap_or_default();
-    if topics.len() > AWAITED_TOPICS_MAX
-        || !ctx
-            .node
-            .config
-            .get(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE)
+    let config = &ctx.node.config;
+    if topics.len() > AWAITED_TOPICS_MAX || !config.get(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE)
     {
         return Vec::new();
     }
 
+    let may_describe = |name: &str| ctx.allows(Operation::Describe, Resource::Topic, name);
+    let may_create = |name: &str| {
+        ctx.allows_on_cluster(Operation::Create)
+            || ctx.allows(Operation::Create, Resource::Topic, name)
+    };
+
     let mut names = names_to_create(ctx, &ctx.image(), request);
-    names.retain(|name| {
-        ctx.allows(Operation::Describe, Resource::Topic, name)
-            && (ctx.allows_on_cluster(Operation::Create)
-                || ctx.allows(Operation::Create, Resource::Topic, name))
-    });
+    names.retain(|name| may_describe(name) && may_create(name));
     names
 }
 
-/// `starts_creations` is false if the request has already waited for them.
+/// Builds and encodes the response. `starts_creations` is false if the request has already waited
+/// for the creation of its missing topics.
 fn describe(
     ctx: &Ctx,
     request: MetadataRequest,
@@ -138,9 +153,11 @@ fn describe(
     // replica fetches.
     let is_large = is_large(&ctx.image(), &request);
     let build = move |ctx: &Ctx| encoded(ctx, response(ctx, request, starts_creations));
+
     if !is_large {
         return MaybeReady::Now(build(ctx));
     }
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let built = ctx.run_with_permit(Pool::Metadata, build).await;
@@ -148,12 +165,14 @@ fn describe(
     })
 }
 
+/// Returns whether the response has more than [`QUICK_PARTITIONS_MAX`] partitions.
 fn is_large(image: &Image, request: &MetadataRequest) -> bool {
     let mut partitions = 0;
     let exceeds_limit = |topic: &Topic| {
         partitions += topic.partitions.len();
         partitions > QUICK_PARTITIONS_MAX
     };
+
     match &request.topics {
         None => image.topics.iter().map(Arc::as_ref).any(exceeds_limit),
         Some(topics) => topics
@@ -163,6 +182,7 @@ fn is_large(image: &Image, request: &MetadataRequest) -> bool {
     }
 }
 
+/// Counts the errors of the response for the metrics, and encodes it.
 fn encoded(ctx: &Ctx, response: MetadataResponse) -> Response<EncodedResponse> {
     for topic in &response.topics {
         let codes = topic
@@ -174,6 +194,7 @@ fn encoded(ctx: &Ctx, response: MetadataResponse) -> Response<EncodedResponse> {
             .failures
             .record_codes(ctx.api_key, codes.chain([topic.error_code]));
     }
+
     EncodedResponse(ottla_wire::encode(ctx.api_key, ctx.api_version, response)).into()
 }
 
@@ -184,80 +205,92 @@ fn remove_unauthorized(
     image: &Image,
     request: &mut MetadataRequest,
 ) -> Vec<MetadataResponseTopic> {
-    let mut hidden = Vec::new();
-    let mut is_shown = |requested: &MetadataRequestTopic| {
-        let by_id = !requested.topic_id.is_nil();
-        let found = by_id.then(|| image.topics.by_id(requested.topic_id));
-        let name = match found {
-            None => requested.name.as_ref().map_or("", |name| name.as_str()),
-            Some(Some(topic)) => &topic.name,
-            // Keep unknown topic ids in the request; their result is UNKNOWN_TOPIC_ID.
-            Some(None) => return true,
-        };
-        let is_shown = ctx.authorize(Operation::Describe, Resource::Topic, name);
-        if !is_shown {
-            let name = requested.name.clone().filter(|_| !by_id);
-            let error = topic_error(
-                name,
-                requested.topic_id,
-                ErrorCode::TopicAuthorizationFailed,
-            );
-            hidden.push(error.with_is_internal(false));
-        }
-        is_shown
+    let Some(topics) = &mut request.topics else {
+        return Vec::new();
     };
-    if let Some(topics) = &mut request.topics {
-        topics.retain(&mut is_shown);
-    }
+
+    let mut hidden = Vec::new();
+    topics.retain(|requested| {
+        let by_id = !requested.topic_id.is_nil();
+        let name = if by_id {
+            match image.topics.by_id(requested.topic_id) {
+                Some(topic) => &topic.name,
+                // Keep unknown topic ids in the request; their result is UNKNOWN_TOPIC_ID.
+                None => return true,
+            }
+        } else {
+            requested_name(requested)
+        };
+        if ctx.authorize(Operation::Describe, Resource::Topic, name) {
+            return true;
+        }
+
+        let response_name = if by_id { None } else { requested.name.clone() };
+        let error = ErrorCode::TopicAuthorizationFailed;
+        hidden.push(topic_error(response_name, requested.topic_id, error).with_is_internal(false));
+        false
+    });
     hidden
 }
 
+/// Returns an empty string if the name is null.
+fn requested_name(topic: &MetadataRequestTopic) -> &str {
+    topic.name.as_ref().map_or("", |name| name.as_str())
+}
+
 fn has_unsupported_ids(ctx: &Ctx, request: &MetadataRequest) -> bool {
-    let mut topics = request.topics.iter().flatten();
-    (10..=11).contains(&ctx.api_version) && topics.any(|t| t.name.is_none() || !t.topic_id.is_nil())
+    let uses_id = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_nil();
+    (10..=11).contains(&ctx.api_version) && request.topics.iter().flatten().any(uses_id)
 }
 
 fn refused(request: &MetadataRequest, error: ErrorCode) -> MetadataResponse {
-    let topics = request.topics.iter().flatten();
-    // Versions 10 and 11, which are rejected here, have no nullable topic name.
-    let topics = topics
-        .map(|t| topic_error(Some(t.name.clone().unwrap_or_default()), t.topic_id, error))
-        .collect();
-    MetadataResponse::default().with_topics(topics)
+    let topics = request.topics.iter().flatten().map(|topic| {
+        // Versions 10 and 11, which are rejected here, have no nullable topic name.
+        let name = topic.name.clone().unwrap_or_default();
+        topic_error(Some(name), topic.topic_id, error)
+    });
+    MetadataResponse::default().with_topics(topics.collect())
 }
 
 /// Errors of the topics that may not be created, by topic name.
-type Errors = HashMap<String, ErrorCode>;
+type CreationErrors = HashMap<String, ErrorCode>;
 
 /// Returns the missing topics that the request and the configuration allow to create.
 fn names_to_create(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> Vec<String> {
     if !request.allow_auto_topic_creation || !ctx.node.config.get(keys::AUTO_CREATE_TOPICS_ENABLE) {
         return Vec::new();
     }
-    let names = request
+
+    request
         .topics
         .iter()
         .flatten()
-        .filter(|topic| topic.topic_id.is_nil());
-    let names = names.filter_map(|topic| topic.name.as_ref());
-    let names = names.filter(|name| image.topics.by_name(name).is_none());
-    // With the default number of partitions, tiered storage could not use this topic.
-    let names = names.filter(|name| name.as_str() != REMOTE_LOG_METADATA_TOPIC);
-    names.map(|name| name.to_string()).collect()
+        .filter(|topic| topic.topic_id.is_nil())
+        .filter_map(|topic| topic.name.as_ref())
+        .filter(|name| image.topics.by_name(name).is_none())
+        // With the default number of partitions, tiered storage could not use this topic.
+        .filter(|name| name.as_str() != REMOTE_LOG_METADATA_TOPIC)
+        .map(|name| name.to_string())
+        .collect()
 }
 
 /// Returns the topics to create, and the errors of topics without CREATE permission.
-fn missing_topics(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> (Vec<String>, Errors) {
+fn missing_topics(
+    ctx: &Ctx,
+    image: &Image,
+    request: &MetadataRequest,
+) -> (Vec<String>, CreationErrors) {
     let missing = names_to_create(ctx, image, request);
     if missing.is_empty() || ctx.allows_on_cluster(Operation::Create) {
-        return (missing, Errors::new());
+        return (missing, CreationErrors::new());
     }
+
     let may_create = |name: &String| ctx.authorize(Operation::Create, Resource::Topic, name);
-    let (missing, refused): (Vec<_>, Vec<_>) = missing.into_iter().partition(may_create);
-    let refused = refused
+    let (allowed, unauthorized): (Vec<_>, Vec<_>) = missing.into_iter().partition(may_create);
+    let errors = unauthorized
         .into_iter()
         .map(|name| (name, ErrorCode::TopicAuthorizationFailed));
-    (missing, refused.collect())
+    (allowed, errors.collect())
 }
 
 /// Builds the response from one image, so that a topic cannot appear between its authorization and
@@ -269,6 +302,7 @@ fn response(ctx: &Ctx, mut request: MetadataRequest, starts_creations: bool) -> 
     if starts_creations {
         auto_create::start(ctx, missing);
     }
+
     let brokers = endpoints::listed(ctx, &image, &request);
     let controller_id = endpoints::admin_target(ctx, &brokers);
     let brokers = brokers.into_iter().map(|broker| {
@@ -278,78 +312,80 @@ fn response(ctx: &Ctx, mut request: MetadataRequest, starts_creations: bool) -> 
             .with_port(broker.port)
             .with_rack(broker.rack)
     });
+
     let mut topics = topics(ctx, &image, &request, &errors);
     topics.extend(hidden);
+
     let with_cluster_operations =
         request.include_cluster_authorized_operations && (8..=10).contains(&ctx.api_version);
+    let cluster_operations = operations::cluster_operations(ctx, with_cluster_operations);
+
     MetadataResponse::default()
         .with_brokers(brokers.collect())
         .with_cluster_id(Some(StrBytes::from_string(ctx.node.cluster_id.clone())))
         .with_controller_id(BrokerId(controller_id))
-        .with_cluster_authorized_operations(operations::cluster_operations(
-            ctx,
-            with_cluster_operations,
-        ))
+        .with_cluster_authorized_operations(cluster_operations)
         .with_topics(topics)
 }
 
+/// Describes the requested topics, which are already authorized, or all topics that the client may
+/// describe.
 fn topics(
     ctx: &Ctx,
     image: &Image,
     request: &MetadataRequest,
-    errors: &Errors,
+    errors: &CreationErrors,
 ) -> Vec<MetadataResponseTopic> {
     let operations = |name: &str| {
         operations::topic_operations(ctx, request.include_topic_authorized_operations, name)
     };
-    let shown = |topic: &Topic| {
-        found(ctx, image, topic).with_topic_authorized_operations(operations(&topic.name))
+    let describe_existing = |topic: &Topic| {
+        existing_topic(ctx, image, topic).with_topic_authorized_operations(operations(&topic.name))
     };
-    let Some(named) = &request.topics else {
-        let may_describe =
-            |topic: &&Arc<Topic>| ctx.allows(Operation::Describe, Resource::Topic, &topic.name);
-        return image
+    let describe_missing = |requested: &MetadataRequestTopic| {
+        let mut response = missing_topic(requested, errors);
+        if let Some(name) = &response.name
+            && response.error_code != ErrorCode::TopicAuthorizationFailed.code()
+        {
+            response.topic_authorized_operations = operations(name);
+        }
+        response
+    };
+
+    match &request.topics {
+        Some(requested) => requested
+            .iter()
+            .map(|requested| match lookup(image, requested) {
+                Some(topic) => describe_existing(topic),
+                None => describe_missing(requested),
+            })
+            .collect(),
+        None => image
             .topics
             .iter()
-            .filter(may_describe)
-            .map(|topic| shown(topic))
-            .collect();
-    };
-    let named = named
-        .iter()
-        .map(|requested| match lookup(image, requested) {
-            Some(topic) => shown(topic),
-            None => {
-                let response = absent(requested, errors);
-                match &response.name {
-                    Some(name)
-                        if response.error_code != ErrorCode::TopicAuthorizationFailed.code() =>
-                    {
-                        let operations = operations(name);
-                        response.with_topic_authorized_operations(operations)
-                    }
-                    _ => response,
-                }
-            }
-        });
-    named.collect()
+            .filter(|topic| ctx.allows(Operation::Describe, Resource::Topic, &topic.name))
+            .map(|topic| describe_existing(topic))
+            .collect(),
+    }
 }
 
+/// Finds a topic by its id, or by its name if the request has no id for it.
 fn lookup<'a>(image: &'a Image, requested: &MetadataRequestTopic) -> Option<&'a Topic> {
-    let topic = match &requested.name {
-        _ if !requested.topic_id.is_nil() => image.topics.by_id(requested.topic_id),
-        Some(name) => image.topics.by_name(name),
-        None => None,
+    let topic = if requested.topic_id.is_nil() {
+        image.topics.by_name(requested.name.as_ref()?)
+    } else {
+        image.topics.by_id(requested.topic_id)
     };
-    topic.map(|topic| &**topic)
+    topic.map(Arc::as_ref)
 }
 
-fn found(ctx: &Ctx, image: &Image, topic: &Topic) -> MetadataResponseTopic {
+fn existing_topic(ctx: &Ctx, image: &Image, topic: &Topic) -> MetadataResponseTopic {
     let partitions = topic
         .partitions
         .iter()
-        .map(|(index, p)| partition(ctx, image, *index, p))
+        .map(|(index, partition)| partition_response(ctx, image, *index, partition))
         .collect();
+
     MetadataResponseTopic::default()
         .with_name(Some(topic_name(&topic.name)))
         .with_topic_id(topic.id)
@@ -357,20 +393,23 @@ fn found(ctx: &Ctx, image: &Image, topic: &Topic) -> MetadataResponseTopic {
         .with_partitions(partitions)
 }
 
-fn partition(
+fn partition_response(
     ctx: &Ctx,
     image: &Image,
     index: i32,
     partition: &Partition,
 ) -> MetadataResponsePartition {
     let view = view(ctx, image, partition);
-    let (mut replicas, mut isr) = (broker_ids(&partition.replicas), broker_ids(&partition.isr));
+
+    let mut replicas = broker_ids(&partition.replicas);
+    let mut isr = broker_ids(&partition.isr);
     if ctx.api_version == 0 {
         // Clients of version 0 look up each replica in the list of brokers.
         for ids in [&mut replicas, &mut isr] {
             ids.retain(|id| is_reachable(image, id.0, &ctx.connection.listener.name));
         }
     }
+
     let error = match view.error {
         ErrorCode::None if replicas.len() < partition.replicas.len() => {
             ErrorCode::ReplicaNotAvailable
@@ -378,6 +417,7 @@ fn partition(
         ErrorCode::ListenerNotFound if ctx.api_version < 6 => ErrorCode::LeaderNotAvailable,
         error => error,
     };
+
     MetadataResponsePartition::default()
         .with_error_code(error.code())
         .with_partition_index(index)
@@ -388,18 +428,20 @@ fn partition(
         .with_offline_replicas(broker_ids(&view.offline))
 }
 
-fn absent(requested: &MetadataRequestTopic, errors: &Errors) -> MetadataResponseTopic {
+fn missing_topic(
+    requested: &MetadataRequestTopic,
+    errors: &CreationErrors,
+) -> MetadataResponseTopic {
     if !requested.topic_id.is_nil() {
         return topic_error(None, requested.topic_id, ErrorCode::UnknownTopicId);
     }
-    let name = requested.name.as_ref().map_or("", |name| name.as_str());
-    let error = errors
-        .get(name)
-        .copied()
-        .unwrap_or_else(|| match ottla_base::topic_name::problem(name) {
-            Some(_) => ErrorCode::InvalidTopicException,
-            None => ErrorCode::UnknownTopicOrPartition,
-        });
+
+    let name = requested_name(requested);
+    let error = match errors.get(name) {
+        Some(error) => *error,
+        None if ottla_base::topic_name::problem(name).is_some() => ErrorCode::InvalidTopicException,
+        None => ErrorCode::UnknownTopicOrPartition,
+    };
     topic_error(requested.name.clone(), Uuid::nil(), error)
 }
 

@@ -17,23 +17,24 @@ use std::sync::Arc;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_metadata::{Image, Problem};
 
+/// Number of partitions that a request may contain beyond those that exist.
+const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
+
 /// Rejects a request that contains far more partitions than exist, because the response would
 /// contain an error for each of them.
 fn check_partition_count(image: &Image, requested: usize) -> Result<(), Problem> {
-    const UNKNOWN_MAX: usize = 10_000;
     let existing: usize = image
         .topics
         .iter()
         .map(|topic| topic.partitions.len())
         .sum();
-    if requested <= existing + UNKNOWN_MAX {
-        Ok(())
-    } else {
-        Err(Problem::new(
-            ErrorCode::PolicyViolation,
-            format!("The request names {requested} partitions, but there are only {existing}."),
-        ))
+    if requested > existing + UNKNOWN_PARTITIONS_MAX {
+        let message =
+            format!("The request names {requested} partitions, but there are only {existing}.");
+        return Err(Problem::new(ErrorCode::PolicyViolation, message));
     }
+
+    Ok(())
 }
 
 /// Groups values by topic name. Adjacent partitions that share their name cost one lookup, however
@@ -45,11 +46,12 @@ pub(crate) fn group_by_topic<T>(
     let mut values = values.into_iter().peekable();
 
     while let Some(name) = values.peek().map(|(first, _)| first.topic.clone()) {
-        let of_topic = topics.entry(name.clone()).or_default();
+        let partitions = topics.entry(name.clone()).or_default();
         while let Some((id, value)) = values.next_if(|(id, _)| Arc::ptr_eq(&id.topic, &name)) {
-            of_topic.push((id.partition, value));
+            partitions.push((id.partition, value));
         }
     }
+
     topics
 }
 

@@ -9,6 +9,9 @@ use ottla_metadata::image::topics::NO_LEADER;
 
 use crate::{Ctx, endpoints};
 
+/// Directory ids below this value are reserved for special meanings (KIP-858).
+const RESERVED_DIRECTORY_IDS: u128 = 100;
+
 /// State of a partition as returned to clients, in addition to its replicas and ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionView {
@@ -17,6 +20,7 @@ pub struct PartitionView {
     pub offline: Vec<i32>,
 }
 
+/// Returns the state of a partition for a client on the listener of the request.
 pub fn view(ctx: &Ctx, image: &Image, partition: &Partition) -> PartitionView {
     let offline = offline_replicas(image, partition, &ctx.connection.listener.name);
     let (error, leader) = match endpoints::broker(ctx, image, partition.leader) {
@@ -25,6 +29,7 @@ pub fn view(ctx: &Ctx, image: &Image, partition: &Partition) -> PartitionView {
         None if is_alive(image, partition.leader) => (ErrorCode::ListenerNotFound, NO_LEADER),
         None => (ErrorCode::LeaderNotAvailable, NO_LEADER),
     };
+
     PartitionView {
         error,
         leader,
@@ -39,38 +44,39 @@ fn is_alive(image: &Image, broker: i32) -> bool {
         .is_some_and(|broker| !broker.fenced)
 }
 
+/// Returns whether the broker is unfenced and has this listener.
 pub fn is_reachable(image: &Image, broker: i32, listener: &str) -> bool {
-    let broker = image.brokers.get(&broker).filter(|broker| !broker.fenced);
-    broker.is_some_and(|broker| {
-        broker
+    let Some(broker) = image.brokers.get(&broker) else {
+        return false;
+    };
+    !broker.fenced
+        && broker
             .endpoints
             .iter()
             .any(|endpoint| endpoint.name == listener)
-    })
 }
 
 /// Returns the replicas on inactive brokers, on brokers without this listener, or in offline log
 /// directories.
 fn offline_replicas(image: &Image, partition: &Partition, listener: &str) -> Vec<i32> {
-    let directories = partition
-        .directories
-        .iter()
-        .copied()
-        .map(Some)
-        .chain(std::iter::repeat(None));
-    let replicas = partition.replicas.iter().copied().zip(directories);
-    replicas
-        .filter(|(broker, directory)| {
-            !is_reachable(image, *broker, listener) || is_offline(image, *broker, *directory)
-        })
-        .map(|(broker, _)| broker)
-        .collect()
+    let mut offline = Vec::new();
+    for (position, &broker) in partition.replicas.iter().enumerate() {
+        let directory = partition.directories.get(position).copied();
+        if !is_reachable(image, broker, listener) || is_directory_offline(image, broker, directory)
+        {
+            offline.push(broker);
+        }
+    }
+    offline
 }
 
-fn is_offline(image: &Image, broker: i32, directory: Option<Uuid>) -> bool {
+fn is_directory_offline(image: &Image, broker: i32, directory: Option<Uuid>) -> bool {
     let (Some(directory), Some(broker)) = (directory, image.brokers.get(&broker)) else {
         return false;
     };
-    let is_reserved = directory.as_u128() < 100 && directory != DIRECTORY_LOST;
-    !is_reserved && !broker.directories.contains(&directory)
+
+    // Reserved ids count as online, except for the one that marks a lost directory.
+    let is_placeholder =
+        directory.as_u128() < RESERVED_DIRECTORY_IDS && directory != DIRECTORY_LOST;
+    !is_placeholder && !broker.directories.contains(&directory)
 }

@@ -5,41 +5,41 @@
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_base::ErrorCode;
 use ottla_coordinator::transaction::command::AddPartitions;
+use ottla_coordinator::transaction::state::Partitions;
 use ottla_coordinator_runtime::group_coordinator::internal_topics::CONSUMER_OFFSETS;
 
-use super::common::fenced_as;
+use super::common::downgrade_fenced;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, MaybeReady};
 
 /// First version that supports PRODUCER_FENCED.
-const KNOWS_FENCED: i16 = 2;
+const PRODUCER_FENCED_FROM: i16 = 2;
 
 pub fn handle(ctx: &Ctx, request: AddOffsetsToTxnRequest) -> MaybeReady<AddOffsetsToTxnResponse> {
-    let may_write = ctx.authorize(
-        Operation::Write,
-        Resource::TransactionalId,
-        &request.transactional_id,
-    );
-    if !may_write {
+    let id = &request.transactional_id;
+    if !ctx.authorize(Operation::Write, Resource::TransactionalId, id) {
         return MaybeReady::Now(response(ErrorCode::TransactionalIdAuthorizationFailed));
     }
     if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
         return MaybeReady::Now(response(ErrorCode::GroupAuthorizationFailed));
     }
+
     let partition = ctx.node.groups.partition_for(&request.group_id);
+    let partitions = Partitions::from([(CONSUMER_OFFSETS.into(), [partition].into())]);
     let add = AddPartitions {
-        transactional_id: request.transactional_id.as_str().to_owned(),
+        transactional_id: id.as_str().to_owned(),
         producer_id: request.producer_id.0,
         producer_epoch: request.producer_epoch,
-        partitions: [(CONSUMER_OFFSETS.into(), [partition].into())].into(),
+        partitions,
         client_version: 0,
     };
-    let result = ctx.node.transactions.submit(&request.transactional_id, add);
+    let result = ctx.node.transactions.submit(id, add);
+
     let version = ctx.api_version;
     MaybeReady::later(async move {
         let error = match result.await {
             Ok(()) => ErrorCode::None,
-            Err(error) => fenced_as(error, version, KNOWS_FENCED),
+            Err(error) => downgrade_fenced(error, version, PRODUCER_FENCED_FROM),
         };
         response(error)
     })

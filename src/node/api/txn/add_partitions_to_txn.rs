@@ -14,9 +14,7 @@ use kafka_protocol::messages::add_partitions_to_txn_request::{
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
-use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TransactionalId,
-};
+use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use ottla_base::ErrorCode;
 use ottla_base::ids::is_internal_topic;
 use ottla_coordinator::request::AddOrVerifyPartitions;
@@ -24,14 +22,14 @@ use ottla_coordinator::transaction::command::AddPartitions;
 use ottla_coordinator::transaction::state::{EPOCH_BUMP_VERSION, Partitions};
 use ottla_metadata::Image;
 
-use super::common::fenced_as;
+use super::common::downgrade_fenced;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, MaybeReady};
 
 /// First version that supports PRODUCER_FENCED.
-const KNOWS_FENCED: i16 = 2;
+const PRODUCER_FENCED_FROM: i16 = 2;
 /// First version for brokers, with several transactions.
-const BATCHED: i16 = 4;
+const BATCHED_FROM: i16 = 4;
 
 /// Result of each partition, by topic and index.
 type Results = BTreeMap<Arc<str>, BTreeMap<i32, ErrorCode>>;
@@ -41,37 +39,36 @@ pub fn handle(
     request: AddPartitionsToTxnRequest,
 ) -> MaybeReady<AddPartitionsToTxnResponse> {
     let version = ctx.api_version;
-    if version >= BATCHED && !ctx.authorize_cluster(Operation::ClusterAction) {
+    if version >= BATCHED_FROM && !ctx.authorize_cluster(Operation::ClusterAction) {
         let refused = ErrorCode::ClusterAuthorizationFailed.code();
         return MaybeReady::Now(AddPartitionsToTxnResponse::default().with_error_code(refused));
     }
-    let transactions = if version < BATCHED {
-        vec![of_client(request)]
-    } else {
+
+    let transactions = if version >= BATCHED_FROM {
         request.transactions
+    } else {
+        vec![client_transaction(request)]
     };
     let image = ctx.image();
     let results: Vec<_> = transactions
         .into_iter()
         .map(|transaction| submit(ctx, &image, transaction))
         .collect();
+
     MaybeReady::later(async move {
-        let results = join_all(results).await.into_iter();
+        let results = join_all(results).await;
         let response = AddPartitionsToTxnResponse::default();
-        if version < BATCHED {
-            let topics = results.flat_map(|(_, topics)| topics).collect();
-            return response.with_results_by_topic_v3_and_below(topics);
+        if version >= BATCHED_FROM {
+            response.with_results_by_transaction(results)
+        } else {
+            let topics = results.into_iter().flat_map(|result| result.topic_results);
+            response.with_results_by_topic_v3_and_below(topics.collect())
         }
-        let result = |(id, topics): (TransactionalId, Vec<AddPartitionsToTxnTopicResult>)| {
-            AddPartitionsToTxnResult::default()
-                .with_transactional_id(id)
-                .with_topic_results(topics)
-        };
-        response.with_results_by_transaction(results.map(result).collect())
     })
 }
 
-fn of_client(request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnTransaction {
+/// Converts the only transaction of a client's request to the format that brokers send.
+fn client_transaction(request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnTransaction {
     AddPartitionsToTxnTransaction::default()
         .with_transactional_id(request.v3_and_below_transactional_id)
         .with_producer_id(request.v3_and_below_producer_id)
@@ -79,90 +76,110 @@ fn of_client(request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnTransactio
         .with_topics(request.v3_and_below_topics)
 }
 
+/// Results of the partitions of one transaction.
+struct Outcome {
+    by_partition: Results,
+    /// Result of the partitions that are not in `by_partition`.
+    default: ErrorCode,
+}
+
+impl Outcome {
+    fn for_all(error: ErrorCode) -> Self {
+        Self {
+            by_partition: Results::new(),
+            default: error,
+        }
+    }
+}
+
 /// Sends the command to the transaction coordinator before it returns. The future is the response.
 fn submit(
     ctx: &Ctx,
     image: &Image,
     transaction: AddPartitionsToTxnTransaction,
-) -> impl Future<Output = (TransactionalId, Vec<AddPartitionsToTxnTopicResult>)> + Send + use<> {
+) -> impl Future<Output = AddPartitionsToTxnResult> + Send + use<> {
     let version = ctx.api_version;
-    let id = &transaction.transactional_id;
-    let may_write =
-        version >= BATCHED || ctx.authorize(Operation::Write, Resource::TransactionalId, id);
-    let refused = if may_write {
-        refused_partitions(ctx, image, &transaction.topics)
-    } else {
-        Some(Results::new())
+    let submitted = match admit(ctx, image, &transaction) {
+        Ok(()) => {
+            let command = command(&transaction, version);
+            Ok(ctx
+                .node
+                .transactions
+                .submit(&transaction.transactional_id, command))
+        }
+        Err(refused) => Err(refused),
     };
-    let result = refused.is_none().then(|| {
-        let add = AddPartitions {
-            transactional_id: transaction.transactional_id.as_str().to_owned(),
-            producer_id: transaction.producer_id.0,
-            producer_epoch: transaction.producer_epoch,
-            partitions: partitions(&transaction.topics),
-            client_version: if version >= BATCHED {
-                EPOCH_BUMP_VERSION
-            } else {
-                0
-            },
-        };
-        let command = AddOrVerifyPartitions {
-            add,
-            verify_only: transaction.verify_only,
-        };
-        ctx.node
-            .transactions
-            .submit(&transaction.transactional_id, command)
-    });
+
     async move {
-        let (results, error) = match result {
-            None if !may_write => (
-                Results::new(),
-                ErrorCode::TransactionalIdAuthorizationFailed,
-            ),
-            None => (
-                refused.unwrap_or_default(),
-                ErrorCode::OperationNotAttempted,
-            ),
-            Some(result) => match result.await {
-                Ok(None) => (Results::new(), ErrorCode::None),
-                Ok(Some(verified)) => (of_verified(verified), ErrorCode::UnknownServerError),
-                Err(error) => (Results::new(), fenced_as(error, version, KNOWS_FENCED)),
+        let outcome = match submitted {
+            Ok(result) => match result.await {
+                Ok(None) => Outcome::for_all(ErrorCode::None),
+                Ok(Some(verified)) => verification_outcome(verified),
+                Err(error) => {
+                    Outcome::for_all(downgrade_fenced(error, version, PRODUCER_FENCED_FROM))
+                }
             },
+            Err(refused) => refused,
         };
-        let topics = transaction.topics.into_iter();
-        (
-            transaction.transactional_id,
-            topics
-                .map(|topic| topic_result(topic, &results, error))
-                .collect(),
-        )
+
+        let topics = transaction
+            .topics
+            .into_iter()
+            .map(|topic| topic_result(topic, &outcome));
+        AddPartitionsToTxnResult::default()
+            .with_transactional_id(transaction.transactional_id)
+            .with_topic_results(topics.collect())
     }
 }
 
-/// Returns errors for partitions that are unknown or that the client may not write to, if there are
-/// any. Clients may not write to internal topics.
-fn refused_partitions(
+/// Checks the permissions of a client, and that all partitions exist. For brokers, [`handle`] has
+/// checked CLUSTER_ACTION instead.
+fn admit(
     ctx: &Ctx,
     image: &Image,
-    topics: &[AddPartitionsToTxnTopic],
-) -> Option<Results> {
+    transaction: &AddPartitionsToTxnTransaction,
+) -> Result<(), Outcome> {
+    let id = &transaction.transactional_id;
+    let may_write = ctx.api_version >= BATCHED_FROM
+        || ctx.authorize(Operation::Write, Resource::TransactionalId, id);
+    if !may_write {
+        return Err(Outcome::for_all(
+            ErrorCode::TransactionalIdAuthorizationFailed,
+        ));
+    }
+
+    let refused = refused_partitions(ctx, image, &transaction.topics);
+    if !refused.is_empty() {
+        return Err(Outcome {
+            by_partition: refused,
+            default: ErrorCode::OperationNotAttempted,
+        });
+    }
+
+    Ok(())
+}
+
+/// Returns errors for partitions that are unknown or that the client may not write to. Clients may
+/// not write to internal topics.
+fn refused_partitions(ctx: &Ctx, image: &Image, topics: &[AddPartitionsToTxnTopic]) -> Results {
     let mut refused = Results::new();
     for topic in topics {
-        let may_write = ctx.api_version >= BATCHED
+        let may_write = ctx.api_version >= BATCHED_FROM
             || (!is_internal_topic(&topic.name)
                 && ctx.authorize(Operation::Write, Resource::Topic, &topic.name));
         let topic_image = image.topics.by_name(&topic.name);
+        let exists =
+            |index: &i32| topic_image.is_some_and(|topic| topic.partitions.contains_key(index));
 
         let mut errors = Vec::new();
         for index in &topic.partitions {
-            let error = match topic_image {
-                _ if !may_write => ErrorCode::TopicAuthorizationFailed,
-                Some(topic_image) if topic_image.partitions.contains_key(index) => continue,
-                _ => ErrorCode::UnknownTopicOrPartition,
-            };
-            errors.push((*index, error));
+            if !may_write {
+                errors.push((*index, ErrorCode::TopicAuthorizationFailed));
+            } else if !exists(index) {
+                errors.push((*index, ErrorCode::UnknownTopicOrPartition));
+            }
         }
+
         if !errors.is_empty() {
             refused
                 .entry(topic.name.as_str().into())
@@ -170,7 +187,28 @@ fn refused_partitions(
                 .extend(errors);
         }
     }
-    (!refused.is_empty()).then_some(refused)
+    refused
+}
+
+fn command(transaction: &AddPartitionsToTxnTransaction, version: i16) -> AddOrVerifyPartitions {
+    // Brokers add partitions only for clients with `transaction.version` 2.
+    let client_version = if version >= BATCHED_FROM {
+        EPOCH_BUMP_VERSION
+    } else {
+        0
+    };
+    let add = AddPartitions {
+        transactional_id: transaction.transactional_id.as_str().to_owned(),
+        producer_id: transaction.producer_id.0,
+        producer_epoch: transaction.producer_epoch,
+        partitions: partitions(&transaction.topics),
+        client_version,
+    };
+
+    AddOrVerifyPartitions {
+        add,
+        verify_only: transaction.verify_only,
+    }
 }
 
 fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
@@ -184,34 +222,33 @@ fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
     partitions
 }
 
-fn of_verified(verified: Vec<(Arc<str>, i32, ErrorCode)>) -> Results {
-    let mut results = Results::new();
+/// Converts the coordinator's result of a verification: topic, partition and error.
+fn verification_outcome(verified: Vec<(Arc<str>, i32, ErrorCode)>) -> Outcome {
+    let mut by_partition = Results::new();
     for (topic, index, error) in verified {
-        results.entry(topic).or_default().insert(index, error);
+        by_partition.entry(topic).or_default().insert(index, error);
     }
-    results
+
+    Outcome {
+        by_partition,
+        default: ErrorCode::UnknownServerError,
+    }
 }
 
-/// Builds the result of a topic in request order. Partitions without their own result get `error`.
+/// Builds the result of a topic in request order.
 fn topic_result(
     topic: AddPartitionsToTxnTopic,
-    results: &Results,
-    error: ErrorCode,
+    outcome: &Outcome,
 ) -> AddPartitionsToTxnTopicResult {
-    let of_topic = results.get(topic.name.as_str());
-    let partition = |index: i32| {
-        let own = of_topic.and_then(|errors| errors.get(&index)).copied();
+    let errors = outcome.by_partition.get(topic.name.as_str());
+    let partitions = topic.partitions.iter().map(|index| {
+        let error = errors.and_then(|errors| errors.get(index)).copied();
         AddPartitionsToTxnPartitionResult::default()
-            .with_partition_index(index)
-            .with_partition_error_code(own.unwrap_or(error).code())
-    };
+            .with_partition_index(*index)
+            .with_partition_error_code(error.unwrap_or(outcome.default).code())
+    });
+
     AddPartitionsToTxnTopicResult::default()
-        .with_results_by_partition(
-            topic
-                .partitions
-                .iter()
-                .map(|index| partition(*index))
-                .collect(),
-        )
+        .with_results_by_partition(partitions.collect())
         .with_name(topic.name)
 }

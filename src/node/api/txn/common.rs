@@ -2,9 +2,9 @@
 
 use ottla_base::ErrorCode;
 
-/// Converts the error for this version: clients before version `since` do not know PRODUCER_FENCED
-/// and get the older code.
-pub fn fenced_as(error: ErrorCode, version: i16, since: i16) -> ErrorCode {
+/// Replaces PRODUCER_FENCED with INVALID_PRODUCER_EPOCH for clients before version `since`, which
+/// do not know the newer code.
+pub fn downgrade_fenced(error: ErrorCode, version: i16, since: i16) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced if version < since => ErrorCode::InvalidProducerEpoch,
         other => other,

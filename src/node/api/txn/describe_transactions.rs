@@ -24,48 +24,61 @@ pub fn handle(
     // Describe each id only once, even if the request repeats it, because a transaction may have
     // thousands of partitions.
     let mut seen = HashSet::new();
-    let ids = request.transactional_ids.into_iter();
-    let ids = ids.filter(|id| seen.insert(id.clone()));
-    let states = ids.map(|id| {
-        let is_allowed = ctx.authorize(Operation::Describe, Resource::TransactionalId, &id);
-        let describe = DescribeTransaction(id.as_str().to_owned());
-        let result = is_allowed.then(|| ctx.node.transactions.submit(&id, describe));
-        let ctx = ctx.clone();
-        async move {
-            let result = match result {
-                Some(result) => result.await,
-                None => Err(ErrorCode::TransactionalIdAuthorizationFailed),
-            };
-            state(&ctx, id, result)
-        }
-    });
-    let states = join_all(states.collect::<Vec<_>>());
+    let descriptions: Vec<_> = request
+        .transactional_ids
+        .into_iter()
+        .filter(|id| seen.insert(id.clone()))
+        .map(|id| describe(ctx, id))
+        .collect();
+    let states = join_all(descriptions);
+
     MaybeReady::later(async move {
         DescribeTransactionsResponse::default().with_transaction_states(states.await)
     })
 }
 
-fn state(
+/// Checks the permission and sends the command to the coordinator before it returns.
+fn describe(
     ctx: &Ctx,
     id: TransactionalId,
-    result: Result<Description, ErrorCode>,
-) -> TransactionState {
-    let state = TransactionState::default().with_transactional_id(id);
-    match result {
-        Ok(description) => described(ctx, state, &description),
-        Err(error) => state.with_error_code(error.code()),
+) -> impl Future<Output = TransactionState> + Send + use<> {
+    let response = if ctx.authorize(Operation::Describe, Resource::TransactionalId, &id) {
+        let command = DescribeTransaction(id.as_str().to_owned());
+        Some(ctx.node.transactions.submit(&id, command))
+    } else {
+        None
+    };
+
+    let ctx = ctx.clone();
+    async move {
+        let result = match response {
+            Some(response) => response.await,
+            None => Err(ErrorCode::TransactionalIdAuthorizationFailed),
+        };
+
+        let state = TransactionState::default().with_transactional_id(id);
+        match result {
+            Ok(description) => with_description(&ctx, state, &description),
+            Err(error) => state.with_error_code(error.code()),
+        }
     }
 }
 
-fn described(ctx: &Ctx, state: TransactionState, description: &Description) -> TransactionState {
-    let partitions = description.partitions.iter();
-    let visible =
-        partitions.filter(|(topic, _)| ctx.audit(Operation::Describe, Resource::Topic, topic));
-    let topics = visible.map(|(topic, indexes)| {
-        TopicData::default()
-            .with_topic(TopicName(text(topic.to_string())))
-            .with_partitions(indexes.iter().copied().collect())
-    });
+fn with_description(
+    ctx: &Ctx,
+    state: TransactionState,
+    description: &Description,
+) -> TransactionState {
+    let topics = description
+        .partitions
+        .iter()
+        .filter(|(topic, _)| ctx.audit(Operation::Describe, Resource::Topic, topic))
+        .map(|(topic, indexes)| {
+            TopicData::default()
+                .with_topic(TopicName(text(topic.to_string())))
+                .with_partitions(indexes.iter().copied().collect())
+        });
+
     state
         .with_transaction_state(text(description.state))
         .with_transaction_timeout_ms(description.timeout_ms)

@@ -10,14 +10,14 @@ use ottla_coordinator::transaction::command::EndTransaction;
 use ottla_coordinator::transaction::state::EPOCH_BUMP_VERSION;
 use ottla_coordinator_runtime::group_coordinator::internal_topics::TRANSACTION_STATE;
 
-use super::common::fenced_as;
+use super::common::downgrade_fenced;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, MaybeReady, Node};
 
 /// First version that supports PRODUCER_FENCED.
-const KNOWS_FENCED: i16 = 2;
+const PRODUCER_FENCED_FROM: i16 = 2;
 /// First version for clients with `transaction.version` 2.
-const BUMPS_EPOCH: i16 = 5;
+const EPOCH_BUMP_FROM: i16 = 5;
 
 pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> MaybeReady<EndTxnResponse> {
     let version = ctx.api_version;
@@ -25,31 +25,37 @@ pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> MaybeReady<EndTxnResponse> {
     if !ctx.authorize(Operation::Write, Resource::TransactionalId, id) {
         return MaybeReady::Now(failed(ErrorCode::TransactionalIdAuthorizationFailed));
     }
+
+    let client_version = if version >= EPOCH_BUMP_FROM {
+        EPOCH_BUMP_VERSION
+    } else {
+        0
+    };
     let end = EndTransaction {
         transactional_id: request.transactional_id.as_str().to_owned(),
         producer_id: request.producer_id.0,
         producer_epoch: request.producer_epoch,
         committed: request.committed,
-        client_version: if version >= BUMPS_EPOCH {
-            EPOCH_BUMP_VERSION
-        } else {
-            0
-        },
+        client_version,
         fresh_producer_id: None,
     };
+
     let node = ctx.node.clone();
     MaybeReady::later(async move {
         match end_transaction(&node, end).await {
             Ok((producer_id, producer_epoch)) => EndTxnResponse::default()
                 .with_producer_id(ProducerId(producer_id))
                 .with_producer_epoch(producer_epoch),
-            Err(error) => failed(fenced_as(error, version, KNOWS_FENCED)),
+            Err(error) => failed(downgrade_fenced(error, version, PRODUCER_FENCED_FROM)),
         }
     })
 }
 
-/// Syncs an abort without an epoch bump if the coordinator has no other replica. If a power failure
-/// removed that decision, the next commit of the producer would include the aborted records.
+/// Ends the transaction, and returns the producer id and epoch for the next one.
+///
+/// An abort without an epoch bump is synced to disk if the coordinator has no other replica. If a
+/// power failure removed that decision, the next commit of the producer would include the aborted
+/// records.
 async fn end_transaction(node: &Node, end: EndTransaction) -> Result<(i64, i16), ErrorCode> {
     if end.committed || end.client_version >= EPOCH_BUMP_VERSION {
         return node.transactions.end_transaction(end).await;
@@ -62,10 +68,10 @@ async fn end_transaction(node: &Node, end: EndTransaction) -> Result<(i64, i16),
         .replicas
         .by_name(TRANSACTION_STATE, index)
         .ok_or(ErrorCode::NotCoordinator)?;
-    let synced = partition.sync_if_only_replica().await;
-    synced
-        .map(|()| producer)
-        .map_err(|_| ErrorCode::CoordinatorNotAvailable)
+    match partition.sync_if_only_replica().await {
+        Ok(()) => Ok(producer),
+        Err(_) => Err(ErrorCode::CoordinatorNotAvailable),
+    }
 }
 
 fn failed(error: ErrorCode) -> EndTxnResponse {

@@ -14,28 +14,35 @@ use ottla_base::ErrorCode;
 use ottla_coordinator::transaction::command::InitProducerId;
 use ottla_security::acls::CLUSTER;
 
-use super::common::fenced_as;
+use super::common::downgrade_fenced;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, MaybeReady};
 
-const NONE: i64 = -1;
+const NO_PRODUCER_ID: i64 = -1;
+const NO_PRODUCER_EPOCH: i16 = -1;
 
 /// First version that supports PRODUCER_FENCED.
-const KNOWS_FENCED: i16 = 4;
+const PRODUCER_FENCED_FROM: i16 = 4;
 
 pub fn handle(ctx: &Ctx, request: InitProducerIdRequest) -> MaybeReady<InitProducerIdResponse> {
     if let Err(error) = authorize(ctx, request.transactional_id.as_ref().map(|id| id.as_str())) {
         return MaybeReady::Now(failed(error));
     }
+
     // To increase its epoch, a producer must send both id and epoch.
-    if (request.producer_id.0 == NONE) != (i64::from(request.producer_epoch) == NONE) {
+    let has_id = request.producer_id.0 != NO_PRODUCER_ID;
+    let has_epoch = request.producer_epoch != NO_PRODUCER_EPOCH;
+    if has_id != has_epoch {
         return MaybeReady::Now(failed(ErrorCode::InvalidRequest));
     }
+
     if let Some(counters) = ctx.counters() {
         counters.record_producer_id();
     }
+
     let node = ctx.node.clone();
     let Some(transactional_id) = request.transactional_id else {
+        // An idempotent producer needs no coordinator, and always gets a new id.
         return MaybeReady::later(async move {
             match node.producer_ids.next().await {
                 Ok(producer_id) => initialized(producer_id, 0),
@@ -43,39 +50,41 @@ pub fn handle(ctx: &Ctx, request: InitProducerIdRequest) -> MaybeReady<InitProdu
             }
         });
     };
+
     let init = InitProducerId {
         transactional_id: transactional_id.as_str().to_owned(),
         timeout_ms: request.transaction_timeout_ms,
-        expected: (request.producer_id.0 != NONE)
-            .then_some((request.producer_id.0, request.producer_epoch)),
+        expected: has_id.then_some((request.producer_id.0, request.producer_epoch)),
         ..InitProducerId::default()
     };
+
     let version = ctx.api_version;
     MaybeReady::later(async move {
         match node.transactions.init_producer_id(init).await {
             Ok((producer_id, producer_epoch)) => initialized(producer_id, producer_epoch),
-            Err(error) => failed(fenced_as(error, version, KNOWS_FENCED)),
+            Err(error) => failed(downgrade_fenced(error, version, PRODUCER_FENCED_FROM)),
         }
     })
 }
 
 fn authorize(ctx: &Ctx, transactional_id: Option<&str>) -> Result<(), ErrorCode> {
-    let (is_allowed, refusal) = match transactional_id {
-        Some(id) => (
-            ctx.authorize(Operation::Write, Resource::TransactionalId, id),
-            ErrorCode::TransactionalIdAuthorizationFailed,
-        ),
-        None => (
-            ctx.allows_on_cluster(Operation::IdempotentWrite) || ctx.allows_write_to_any_topic(),
-            ErrorCode::ClusterAuthorizationFailed,
-        ),
-    };
-    if !is_allowed && transactional_id.is_none() {
+    if let Some(id) = transactional_id {
+        if !ctx.authorize(Operation::Write, Resource::TransactionalId, id) {
+            return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+        }
+        return Ok(());
+    }
+
+    let may_write =
+        ctx.allows_on_cluster(Operation::IdempotentWrite) || ctx.allows_write_to_any_topic();
+    if !may_write {
         // The producer stops here, before a Produce request names its topic. Kafka does not log
         // this denial.
         ctx.record_denial(Operation::IdempotentWrite, Resource::Cluster, CLUSTER);
+        return Err(ErrorCode::ClusterAuthorizationFailed);
     }
-    is_allowed.then_some(()).ok_or(refusal)
+
+    Ok(())
 }
 
 fn initialized(producer_id: i64, producer_epoch: i16) -> InitProducerIdResponse {
@@ -87,6 +96,6 @@ fn initialized(producer_id: i64, producer_epoch: i16) -> InitProducerIdResponse 
 fn failed(error: ErrorCode) -> InitProducerIdResponse {
     InitProducerIdResponse::default()
         .with_error_code(error.code())
-        .with_producer_id(ProducerId(NONE))
-        .with_producer_epoch(-1)
+        .with_producer_id(ProducerId(NO_PRODUCER_ID))
+        .with_producer_epoch(NO_PRODUCER_EPOCH)
 }

@@ -25,57 +25,51 @@ use crate::{Ctx, MaybeReady};
 const MATCHING_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> MaybeReady<ListTransactionsResponse> {
-    let filters = ListTransactions {
-        states: request
-            .state_filters
-            .iter()
-            .map(|state| state.as_str().to_owned())
-            .collect(),
-        producer_ids: request.producer_id_filters.iter().map(|id| id.0).collect(),
-        duration_ms: request.duration_filter,
-    };
-    let pattern = request.transactional_id_pattern.as_deref();
-    let pattern = pattern.filter(|pattern| !pattern.is_empty());
     // Validate the pattern even if there is nothing to list.
+    let pattern = request
+        .transactional_id_pattern
+        .as_deref()
+        .filter(|pattern| !pattern.is_empty());
     let Ok(pattern) = pattern.map(Re2Pattern::for_text).transpose() else {
         return MaybeReady::Now(failed(ErrorCode::InvalidRegularExpression));
     };
-    let filters = Arc::new(filters);
-    let unknown = filters.unknown_states().map(|state| text(state.to_owned()));
+
+    let filters = Arc::new(filters(&request));
+    let unknown_states = filters.unknown_states().map(|state| text(state.to_owned()));
     let response =
-        ListTransactionsResponse::default().with_unknown_state_filters(unknown.collect());
-    let transactions = &ctx.node.transactions;
-    let partitions = transactions.led_partitions().into_iter();
-    let by_partition =
-        partitions.map(|partition| transactions.submit_to(partition, filters.clone()));
-    let by_partition = join_all(by_partition.collect::<Vec<_>>());
+        ListTransactionsResponse::default().with_unknown_state_filters(unknown_states.collect());
+
+    let coordinator = &ctx.node.transactions;
+    let responses: Vec<_> = coordinator
+        .led_partitions()
+        .into_iter()
+        .map(|partition| coordinator.submit_to(partition, filters.clone()))
+        .collect();
+    let by_partition = join_all(responses);
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
+        let is_visible = |transaction: &ListedTransaction| {
+            let id = &transaction.transactional_id;
+            ctx.audit(Operation::Describe, Resource::TransactionalId, id)
+        };
+
         let mut listed = Vec::new();
         for result in by_partition.await {
             match result {
                 Ok(transactions) => {
-                    let is_seen = |transaction: &ListedTransaction| {
-                        let id = &transaction.transactional_id;
-                        ctx.audit(Operation::Describe, Resource::TransactionalId, id)
-                    };
-                    listed.extend(transactions.into_iter().filter(is_seen).map(state));
+                    listed.extend(transactions.into_iter().filter(is_visible).map(state));
                 }
                 // The partition has moved to another broker, which lists its transactions.
                 Err(ErrorCode::NotCoordinator) => {}
                 Err(error) => return failed(error),
             }
         }
+
         let Some(pattern) = pattern else {
             return response.with_transaction_states(listed);
         };
-        // Clients choose both the ids and the pattern, so matching may take seconds. It therefore
-        // has a time limit and needs a CPU permit.
-        let work = move |_: &Ctx| {
-            let deadline = Instant::now() + MATCHING_TIME_MAX;
-            matching(&pattern, listed, || Instant::now() < deadline)
-        };
-        match ctx.run_with_permit(Pool::General, work).await.flatten() {
+        match apply_pattern(&ctx, pattern, listed).await {
             Some(listed) => response.with_transaction_states(listed),
             None => {
                 info!("refused ListTransactions: its TransactionalIdPattern takes too long");
@@ -83,6 +77,35 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> MaybeReady<ListTra
             }
         }
     })
+}
+
+/// Returns the filters that the coordinator applies.
+fn filters(request: &ListTransactionsRequest) -> ListTransactions {
+    let states = request
+        .state_filters
+        .iter()
+        .map(|state| state.as_str().to_owned());
+    ListTransactions {
+        states: states.collect(),
+        producer_ids: request.producer_id_filters.iter().map(|id| id.0).collect(),
+        duration_ms: request.duration_filter,
+    }
+}
+
+/// Returns the transactions whose id matches the pattern, or `None` if that takes too long.
+///
+/// Clients choose both the ids and the pattern, so matching may take seconds. It therefore
+/// has a time limit and needs a CPU permit.
+async fn apply_pattern(
+    ctx: &Ctx,
+    pattern: Re2Pattern,
+    listed: Vec<TransactionState>,
+) -> Option<Vec<TransactionState>> {
+    let work = move |_: &Ctx| {
+        let deadline = Instant::now() + MATCHING_TIME_MAX;
+        matching(&pattern, listed, || Instant::now() < deadline)
+    };
+    ctx.run_with_permit(Pool::General, work).await.flatten()
 }
 
 /// Returns the transactions whose whole id matches, or `None` if `has_time` returns false.
@@ -130,10 +153,12 @@ mod tests {
     fn the_pattern_must_match_the_whole_id_in_time() {
         let pattern = Re2Pattern::for_text("a.c").unwrap();
         let all = || listed(&["abc", "abcd", "aéc"]);
+
         assert_eq!(
             matching(&pattern, all(), || true),
             Some(listed(&["abc", "aéc"]))
         );
+
         let mut ids_left = 2;
         let has_time = || {
             ids_left -= 1;

@@ -22,7 +22,7 @@ use crate::groups::commit_topics::CommitResults;
 use crate::{Ctx, MaybeReady};
 
 /// First version whose clients handle COORDINATOR_LOAD_IN_PROGRESS.
-const LOADING_KNOWN_FROM: i16 = 2;
+const LOAD_IN_PROGRESS_FROM: i16 = 2;
 /// First version with KIP-1319.
 const TOPIC_IDS_FROM: i16 = 6;
 
@@ -31,31 +31,34 @@ pub fn handle(
     mut request: TxnOffsetCommitRequest,
 ) -> MaybeReady<TxnOffsetCommitResponse> {
     let version = ctx.api_version;
+    let refusal = refusal(ctx, &request);
     let topics = std::mem::take(&mut request.topics)
         .into_iter()
         .map(commit_topic);
-    let (results, topics) = CommitResults::check(
-        ctx,
-        topics,
-        version >= TOPIC_IDS_FROM,
-        refusal(ctx, &request),
-    );
+    let by_id = version >= TOPIC_IDS_FROM;
+    let (results, topics) = CommitResults::check(ctx, topics, by_id, refusal);
+
     if topics.is_empty() {
         return MaybeReady::Now(response(results.into_errors(), version));
     }
     if request.group_id.is_empty() {
         return MaybeReady::Now(response(results.fail(ErrorCode::InvalidGroupId), version));
     }
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let transaction = match verify(&ctx, &request).await {
-            // Without the verification, no coordinator has checked the producer.
-            Ok(_) if (request.producer_id == -1) != (request.producer_epoch == -1) => {
-                return response(results.fail(ErrorCode::InvalidRequest), version);
-            }
             Ok(transaction) => transaction,
-            Err(error) => return response(results.fail(unverified(error)), version),
+            Err(error) => return response(results.fail(coordinator_error(error)), version),
         };
+
+        // If the verification is disabled, no coordinator has checked the producer.
+        let has_id = request.producer_id != -1;
+        let has_epoch = request.producer_epoch != -1;
+        if has_id != has_epoch {
+            return response(results.fail(ErrorCode::InvalidRequest), version);
+        }
+
         let commit = CommitOffsets {
             group_id: request.group_id.clone(),
             member_id: request.member_id,
@@ -76,17 +79,14 @@ pub fn handle(
 
 /// Returns the authorization error of the whole request, if there is one.
 fn refusal(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Option<ErrorCode> {
-    if !ctx.authorize(
-        Operation::Write,
-        Resource::TransactionalId,
-        &request.transactional_id,
-    ) {
-        Some(ErrorCode::TransactionalIdAuthorizationFailed)
-    } else if !ctx.authorize_member(&request.group_id) {
-        Some(ErrorCode::GroupAuthorizationFailed)
-    } else {
-        None
+    let id = &request.transactional_id;
+    if !ctx.authorize(Operation::Write, Resource::TransactionalId, id) {
+        return Some(ErrorCode::TransactionalIdAuthorizationFailed);
     }
+    if !ctx.authorize_member(&request.group_id) {
+        return Some(ErrorCode::GroupAuthorizationFailed);
+    }
+    None
 }
 
 /// Verifies that the group's partition is part of the transaction, and returns the transaction for
@@ -104,6 +104,7 @@ async fn verify(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Result<InTransac
             ErrorCode::NotCoordinator
         });
     };
+
     let verification = Verification {
         node: ctx.node.clone(),
         transactional_id: request.transactional_id.clone(),
@@ -115,16 +116,19 @@ async fn verify(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Result<InTransac
             base_sequence: -1,
         }],
     };
-    let mut verified = verification.complete(verification.check_locally()).await;
+    let local_check = verification.check_locally();
+    let mut results = verification.complete(local_check).await;
+    let guard = results.pop().unwrap_or(Ok(None))?;
+
     Ok(InTransaction {
         producer_id: request.producer_id,
         producer_epoch: request.producer_epoch,
-        guard: verified.pop().unwrap_or(Ok(None))?,
+        guard,
     })
 }
 
 /// Converts a verification error to the corresponding error of a group coordinator.
-fn unverified(error: ErrorCode) -> ErrorCode {
+fn coordinator_error(error: ErrorCode) -> ErrorCode {
     match error {
         // With this error, clients retry without looking up the coordinator again.
         ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
@@ -134,9 +138,10 @@ fn unverified(error: ErrorCode) -> ErrorCode {
     }
 }
 
+/// Converts an error to one that clients of this version handle.
 fn client_code(error: ErrorCode, version: i16) -> ErrorCode {
     match error {
-        ErrorCode::CoordinatorLoadInProgress if version < LOADING_KNOWN_FROM => {
+        ErrorCode::CoordinatorLoadInProgress if version < LOAD_IN_PROGRESS_FROM => {
             ErrorCode::CoordinatorNotAvailable
         }
         other => other,
@@ -153,6 +158,7 @@ fn commit_topic(topic: TxnOffsetCommitRequestTopic) -> CommitTopic {
             leader_epoch: partition.committed_leader_epoch,
             metadata: partition.committed_metadata,
         });
+
     CommitTopic {
         topic_id: topic.topic_id,
         name: topic.name,
@@ -172,6 +178,7 @@ fn response(results: Vec<TopicErrors>, version: i16) -> TxnOffsetCommitResponse 
             topic_id: topic.topic_id,
             partitions: topic.partitions.into_iter().map(partition).collect(),
         });
+
     TxnOffsetCommitResponse {
         throttle_time_ms: 0,
         topics: topics.collect(),

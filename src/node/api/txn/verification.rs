@@ -2,11 +2,11 @@
 //! (KIP-890), for Produce and TxnOffsetCommit. The broker sends a request to the transaction
 //! coordinator.
 //!
-//! | client request | request to the coordinator | error if the transaction is not open |
-//! |---|---|---|
-//! | Produce up to 10, TxnOffsetCommit up to 3 | verify that the partition has been added | INVALID_TXN_STATE |
-//! | Produce 11, TxnOffsetCommit 4 | verify that the partition has been added | TRANSACTION_ABORTABLE |
-//! | Produce from 12, TxnOffsetCommit from 5 | add the partition | TRANSACTION_ABORTABLE |
+//! | Produce  | TxnOffsetCommit | the coordinator        | error if the transaction is not open |
+//! |----------|-----------------|------------------------|--------------------------------------|
+//! | up to 10 | up to 3         | verifies the partition | INVALID_TXN_STATE                    |
+//! | 11       | 4               | verifies the partition | TRANSACTION_ABORTABLE                |
+//! | from 12  | from 5          | adds the partition     | TRANSACTION_ABORTABLE                |
 //!
 //! While the coordinator is still writing the markers of the previous transaction, it cannot start
 //! the next one. Clients with `transaction.version` 2 often run into this, so the broker retries
@@ -35,6 +35,7 @@ const TAKEOVER_DELAY_MAX: Duration = Duration::from_millis(50);
 /// Transaction features that the client supports, derived from the request version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
+    /// Does not know TRANSACTION_ABORTABLE.
     Old,
     /// Supports TRANSACTION_ABORTABLE.
     Abortable,
@@ -54,15 +55,17 @@ impl Support {
     }
 
     pub fn of_produce(version: i16) -> Self {
-        Self::since(version, 11)
+        Self::for_version(version, 11)
     }
 
     pub fn of_txn_offset_commit(version: i16) -> Self {
-        Self::since(version, 4)
+        Self::for_version(version, 4)
     }
 
-    fn since(version: i16, abortable: i16) -> Self {
-        match version.cmp(&abortable) {
+    /// In both APIs, one version adds TRANSACTION_ABORTABLE, and the next one `transaction.version`
+    /// 2.
+    fn for_version(version: i16, abortable_version: i16) -> Self {
+        match version.cmp(&abortable_version) {
             std::cmp::Ordering::Less => Self::Old,
             std::cmp::Ordering::Equal => Self::Abortable,
             std::cmp::Ordering::Greater => Self::AddsPartitions,
@@ -82,20 +85,23 @@ pub type Verified = Result<Option<VerificationGuard>, ErrorCode>;
 
 /// Results of the local check, one for each target in order. Some of them may have to wait for disk
 /// I/O.
-pub struct LocalCheck(Vec<SubmittedJob<Result<Option<VerificationGuard>, ReplicaError>>>);
+pub struct LocalCheck {
+    jobs: Vec<SubmittedJob<Result<Option<VerificationGuard>, ReplicaError>>>,
+}
 
 impl LocalCheck {
     /// Returns the results if they are final: none waits for a disk, and no guard requires a
     /// request to the coordinator.
     pub fn into_final_results(self) -> Result<Vec<Verified>, Self> {
-        if !self
-            .0
+        let is_final = self
+            .jobs
             .iter()
-            .all(|job| matches!(job, SubmittedJob::Done(Ok(None) | Err(_))))
-        {
+            .all(|job| matches!(job, SubmittedJob::Done(Ok(None) | Err(_))));
+        if !is_final {
             return Err(self);
         }
-        let results = self.0.into_iter().map(|job| match job {
+
+        let results = self.jobs.into_iter().map(|job| match job {
             SubmittedJob::Done(Err(error)) => Err(error.code()),
             SubmittedJob::Done(Ok(guard)) => Ok(guard),
             SubmittedJob::Queued(_) => Ok(None),
@@ -104,9 +110,9 @@ impl LocalCheck {
     }
 
     /// Waits for the results of the local check.
-    pub async fn known(self) -> Vec<Verified> {
-        let mut results = Vec::with_capacity(self.0.len());
-        for job in self.0 {
+    async fn results(self) -> Vec<Verified> {
+        let mut results = Vec::with_capacity(self.jobs.len());
+        for job in self.jobs {
             let result = job.done().await.unwrap_or(Err(ReplicaError::Offline));
             results.push(result.map_err(|error| error.code()));
         }
@@ -128,66 +134,76 @@ pub struct Verification {
 impl Verification {
     /// Starts the local check of whether the transaction is already open in each partition.
     pub fn check_locally(&self) -> LocalCheck {
-        let adds_partitions = self.support == Support::AddsPartitions;
         if !self.support.is_verified(&self.node) {
-            return LocalCheck(
-                self.targets
-                    .iter()
-                    .map(|_| SubmittedJob::Done(Ok(None)))
-                    .collect(),
-            );
+            let jobs = self.targets.iter().map(|_| SubmittedJob::Done(Ok(None)));
+            return LocalCheck {
+                jobs: jobs.collect(),
+            };
         }
+
         let now_ms = self.node.clock.now_ms();
-        let begin = |target: &Target| {
+        let jobs = self.targets.iter().map(|target| {
             let start = TransactionStart {
                 producer_id: self.producer_id,
                 producer_epoch: self.producer_epoch,
                 base_sequence: target.base_sequence,
-                raises_epoch: adds_partitions,
+                raises_epoch: self.support == Support::AddsPartitions,
             };
             target.partition.start_verification(start, now_ms)
-        };
-        LocalCheck(self.targets.iter().map(begin).collect())
+        });
+        LocalCheck {
+            jobs: jobs.collect(),
+        }
     }
 
     /// Verifies the remaining partitions of [`Self::check_locally`] with the coordinator.
     pub async fn complete(&self, check: LocalCheck) -> Vec<Verified> {
-        let mut results = check.known().await;
-        // Without a new epoch, the guard of a repeated check could belong to the next transaction
-        // of the producer.
+        let mut results = check.results().await;
+
+        // Older clients get no retries. Their epoch stays the same, so the guard of a repeated
+        // check could belong to their next transaction.
         if self.support != Support::AddsPartitions {
             return self.request_verification(results).await;
         }
+
         let config = self.node.replicas.config();
         let millis =
             |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
         let start = Instant::now();
         let mut retries = Retries {
             deadline: start + millis(keys::REQUEST_TIMEOUT_MS),
-            end_delay: millis(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS),
-            end_deadline: start + millis(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS),
+            completion_delay: millis(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS),
+            completion_deadline: start + millis(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS),
             takeover_delay: TAKEOVER_DELAY_MIN,
             takeover_deadline: None,
         };
+
         loop {
             let responses = self.request_verification(results).await;
             let Some(delay) = retries.delay(&responses, Instant::now()) else {
                 return responses;
             };
+
             sleep(delay).await;
-            results = self.check_locally().known().await;
+            results = self.check_locally().results().await;
         }
     }
 
+    /// Sends the partitions that have a guard to the coordinator, and replaces the guards of the
+    /// rejected ones with the error.
     async fn request_verification(&self, mut results: Vec<Verified>) -> Vec<Verified> {
-        let guarded = self.targets.iter().zip(&results);
-        let partitions: Vec<_> = guarded
-            .filter(|(_, result)| matches!(result, Ok(Some(_))))
+        let has_guard = |result: &Verified| matches!(result, Ok(Some(_)));
+        let partitions: Vec<_> = self
+            .targets
+            .iter()
+            .zip(&results)
+            .filter(|(_, result)| has_guard(result))
             .map(|(target, _)| target.partition.name().clone())
             .collect();
         if partitions.is_empty() {
             return results;
         }
+
         let responses = self.node.verifier.verify(VerifyTransaction {
             transactional_id: self.transactional_id.clone(),
             producer_id: self.producer_id,
@@ -196,17 +212,12 @@ impl Verification {
             adds_partitions: self.support == Support::AddsPartitions,
         });
         let mut responses = responses.await.into_iter();
-        for result in results
-            .iter_mut()
-            .filter(|result| matches!(result, Ok(Some(_))))
-        {
+
+        for result in results.iter_mut().filter(|result| has_guard(result)) {
             let error = responses.next().unwrap_or(ErrorCode::UnknownServerError);
             if error != ErrorCode::None {
-                self.node
-                    .meters
-                    .events
-                    .failed_verifications
-                    .fetch_add(1, Ordering::Relaxed);
+                let events = &self.node.meters.events;
+                events.failed_verifications.fetch_add(1, Ordering::Relaxed);
                 *result = Err(self.producer_error(error));
             }
         }
@@ -229,9 +240,12 @@ impl Verification {
 struct Retries {
     /// End of all retries, after the broker's `request.timeout.ms`.
     deadline: Instant,
+
     /// Backoff and deadline while the coordinator completes the previous transaction.
-    end_delay: Duration,
-    end_deadline: Instant,
+    completion_delay: Duration,
+    completion_deadline: Instant,
+
+    /// Next backoff while another broker takes over the coordinator. It doubles with each attempt.
     takeover_delay: Duration,
     /// Set when the coordinator is unavailable for the first time. The first request can take long,
     /// because a broker that hangs is fenced only when its session expires.
@@ -257,8 +271,10 @@ impl Retries {
             self.takeover_delay = (delay * 2).min(TAKEOVER_DELAY_MAX);
             return (now < deadline.min(self.deadline)).then_some(delay);
         }
-        let is_ending = responses.contains(&Err(ErrorCode::ConcurrentTransactions));
-        (is_ending && now < self.end_deadline.min(self.deadline)).then_some(self.end_delay)
+
+        let is_completing = responses.contains(&Err(ErrorCode::ConcurrentTransactions));
+        let deadline = self.completion_deadline.min(self.deadline);
+        (is_completing && now < deadline).then_some(self.completion_delay)
     }
 }
 
@@ -276,29 +292,34 @@ mod tests {
         let start = Instant::now();
         let mut retries = Retries {
             deadline: start + Duration::from_secs(30),
-            end_delay: Duration::from_millis(20),
-            end_deadline: start + Duration::from_millis(100),
+            completion_delay: Duration::from_millis(20),
+            completion_deadline: start + Duration::from_millis(100),
             takeover_delay: TAKEOVER_DELAY_MIN,
             takeover_deadline: None,
         };
+
         assert_eq!(retries.delay(&[Ok(None)], start), None);
         let ending = [Err(ErrorCode::ConcurrentTransactions)];
         assert_eq!(
             retries.delay(&ending, start),
             Some(Duration::from_millis(20))
         );
+
         // The coordinator hung, and was fenced after nine seconds.
         let fenced = start + Duration::from_secs(9);
         let unavailable = [Ok(None), Err(ErrorCode::CoordinatorNotAvailable)];
         let mut delay = |now| retries.delay(&unavailable, now);
         assert_eq!(delay(fenced), Some(TAKEOVER_DELAY_MIN));
         assert_eq!(delay(fenced), Some(2 * TAKEOVER_DELAY_MIN));
+
         for _ in 0..5 {
             delay(fenced);
         }
         assert_eq!(delay(fenced), Some(TAKEOVER_DELAY_MAX));
         assert_eq!(delay(fenced + TAKEOVER_WAIT_MAX), None);
+
         assert_eq!(retries.delay(&ending, fenced), None);
+
         retries.takeover_deadline = None;
         assert_eq!(
             retries.delay(&unavailable, start + Duration::from_secs(30)),
@@ -317,6 +338,7 @@ mod tests {
         ] {
             assert_eq!(Support::of_produce(version), support, "{version}");
         }
+
         for (version, support) in [
             (0, Support::Old),
             (3, Support::Old),

@@ -32,9 +32,12 @@ pub fn handle(ctx: &Ctx, request: WriteTxnMarkersRequest) -> MaybeReady<WriteTxn
     // transactions.
     let is_allowed =
         ctx.allows_on_cluster(Operation::Alter) || ctx.authorize_cluster(Operation::ClusterAction);
-    let markers = ctx.node.markers.clone();
-    let writer = is_allowed.then_some(markers);
-    MaybeReady::later(async move { response(write_all(writer.as_deref(), request.markers).await) })
+    let writer = is_allowed.then(|| ctx.node.markers.clone());
+
+    MaybeReady::later(async move {
+        let by_producer = write_all(writer.as_deref(), request.markers).await;
+        response(by_producer)
+    })
 }
 
 /// Writes the markers one by one, because the markers of a producer must stay in order. Without a
@@ -60,27 +63,30 @@ async fn write_all(
 }
 
 fn txn_marker(marker: &WritableTxnMarker) -> TxnMarker {
+    let kind = if marker.transaction_result {
+        EndTxn::Commit
+    } else {
+        EndTxn::Abort
+    };
+
     TxnMarker {
         producer_id: marker.producer_id,
         producer_epoch: marker.producer_epoch,
-        kind: if marker.transaction_result {
-            EndTxn::Commit
-        } else {
-            EndTxn::Abort
-        },
+        kind,
         coordinator_epoch: marker.coordinator_epoch,
         transaction_version: marker.transaction_version.into(),
     }
 }
 
 fn partitions(marker: &WritableTxnMarker) -> Vec<TopicPartition> {
-    let topics = marker.topics.iter();
-    let partitions = topics.flat_map(|topic| {
+    let mut partitions = Vec::new();
+    for topic in &marker.topics {
         let name: Arc<str> = topic.name.as_str().into();
-        let indexes = topic.partition_indexes.iter();
-        indexes.map(move |index| TopicPartition::new(name.clone(), *index))
-    });
-    partitions.collect()
+        for index in &topic.partition_indexes {
+            partitions.push(TopicPartition::new(name.clone(), *index));
+        }
+    }
+    partitions
 }
 
 fn response(by_producer: BTreeMap<i64, Results>) -> WriteTxnMarkersResponse {
@@ -94,6 +100,7 @@ fn response(by_producer: BTreeMap<i64, Results>) -> WriteTxnMarkersResponse {
             .with_name(topic_name(&name))
             .with_partitions(partitions.into_iter().map(partition).collect())
     };
+
     let markers = by_producer.into_iter().map(|(producer_id, results)| {
         WritableTxnMarkerResult::default()
             .with_producer_id(ProducerId(producer_id))

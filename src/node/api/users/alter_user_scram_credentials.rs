@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
-use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    alter_user_scram_credentials_response,
 };
 use ottla_base::ErrorCode;
 use ottla_metadata::controller::{Problem, ScramChange};
@@ -18,42 +18,27 @@ use crate::authorizer::Operation;
 use crate::conversions::{message, text};
 use crate::{Ctx, MaybeReady};
 
+type UserResult = alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+
 pub fn handle(
     ctx: &Ctx,
     request: AlterUserScramCredentialsRequest,
 ) -> MaybeReady<AlterUserScramCredentialsResponse> {
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
-        let deleted = request
-            .deletions
-            .iter()
-            .map(|deletion| deletion.name.to_string());
-        let set = request
-            .upsertions
-            .iter()
-            .map(|upsertion| upsertion.name.to_string());
-        return MaybeReady::Now(refused(deleted.chain(set).collect(), &problem));
+        return MaybeReady::Now(refused(user_names(&request), &problem));
     }
-    let removals = request
-        .deletions
-        .iter()
-        .map(|deletion| ScramChange::Remove {
-            user: deletion.name.to_string(),
-            mechanism: deletion.mechanism,
-        });
-    let settings = request
-        .upsertions
-        .iter()
-        .map(|upsertion| ScramChange::Set(record(upsertion)));
-    let changes: Vec<ScramChange> = removals.chain(settings).collect();
-    let users: BTreeSet<String> = changes
-        .iter()
-        .map(|change| change.user().to_owned())
-        .collect();
+
+    let changes = changes(&request);
+    let users = user_names(&request);
+
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let controller = &ctx.node.controller;
-        let written =
-            controller.write(move |c, image, _now_ms| c.alter_scram_credentials(image, changes));
+        let written = ctx
+            .node
+            .controller
+            .write(move |controller, image, _now_ms| {
+                controller.alter_scram_credentials(image, changes)
+            });
         match written.await {
             Ok(results) => {
                 let results = results
@@ -64,6 +49,31 @@ pub fn handle(
             Err(code) => refused(users, &Problem::new(code, code.name())),
         }
     })
+}
+
+fn user_names(request: &AlterUserScramCredentialsRequest) -> BTreeSet<String> {
+    let deleted = request.deletions.iter().map(|deletion| &deletion.name);
+    let upserted = request.upsertions.iter().map(|upsertion| &upsertion.name);
+    deleted
+        .chain(upserted)
+        .map(|name| name.to_string())
+        .collect()
+}
+
+fn changes(request: &AlterUserScramCredentialsRequest) -> Vec<ScramChange> {
+    let deletions = request
+        .deletions
+        .iter()
+        .map(|deletion| ScramChange::Remove {
+            user: deletion.name.to_string(),
+            mechanism: deletion.mechanism,
+        });
+    let upsertions = request
+        .upsertions
+        .iter()
+        .map(|upsertion| ScramChange::Set(record(upsertion)));
+
+    deletions.chain(upsertions).collect()
 }
 
 /// Returns the same error for every user, without duplicates.
@@ -80,15 +90,17 @@ fn record(upsertion: &ScramCredentialUpsertion) -> UserScramCredentialRecord {
     let mechanism = [Mechanism::Sha256, Mechanism::Sha512]
         .into_iter()
         .find(|mechanism| mechanism.code() == upsertion.mechanism);
-    let keys = mechanism
-        .filter(|_| !upsertion.salted_password.is_empty())
-        .map(|mechanism| {
-            let salted = &upsertion.salted_password;
-            Credential::derive(String::new(), mechanism, salted, Vec::new(), 0)
-        });
-    let (stored_key, server_key) = keys
-        .map(|keys| (keys.stored_key, keys.server_key))
-        .unwrap_or_default();
+
+    let salted = &upsertion.salted_password;
+    let (stored_key, server_key) = match mechanism {
+        Some(mechanism) if !salted.is_empty() => {
+            // The keys depend only on the mechanism and the salted password.
+            let credential = Credential::derive(String::new(), mechanism, salted, Vec::new(), 0);
+            (credential.stored_key, credential.server_key)
+        }
+        _ => (Vec::new(), Vec::new()),
+    };
+
     UserScramCredentialRecord {
         name: upsertion.name.to_string(),
         mechanism: upsertion.mechanism,
@@ -99,13 +111,14 @@ fn record(upsertion: &ScramCredentialUpsertion) -> UserScramCredentialRecord {
     }
 }
 
-fn user_result(user: String, result: Result<(), Problem>) -> AlterUserScramCredentialsResult {
-    let (code, why) = match result {
+fn user_result(user: String, result: Result<(), Problem>) -> UserResult {
+    let (code, error_message) = match result {
         Ok(()) => (ErrorCode::None, None),
         Err(problem) => (problem.code, message(&problem.message)),
     };
-    AlterUserScramCredentialsResult::default()
+
+    UserResult::default()
         .with_user(text(user))
         .with_error_code(code.code())
-        .with_error_message(why)
+        .with_error_message(error_message)
 }

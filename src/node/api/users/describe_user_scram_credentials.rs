@@ -20,24 +20,17 @@ pub fn handle(
     ctx: &Ctx,
     request: DescribeUserScramCredentialsRequest,
 ) -> MaybeReady<DescribeUserScramCredentialsResponse> {
+    let requested = request.users.unwrap_or_default();
     if let Err(problem) = ctx.check_cluster(Operation::Describe) {
-        let code = problem.code.code();
-        let result = DescribeUserScramCredentialsResult::default();
-        let result = result.with_error_code(code).with_error_message(None);
-        let refused = DescribeUserScramCredentialsResponse::default().with_results(vec![
-            result;
-            request
-                .users
-                .unwrap_or_default()
-                .len()
-        ]);
-        return MaybeReady::Now(refused.with_error_code(code).with_error_message(None));
+        return MaybeReady::Now(refused(problem.code, requested.len()));
     }
+
     let image = ctx.image();
+
     // Number of times that the request contains each user, to detect duplicates. A request without
     // names selects all users.
     let mut users = BTreeMap::<String, usize>::new();
-    for user in request.users.unwrap_or_default() {
+    for user in requested {
         *users.entry(user.name.to_string()).or_default() += 1;
     }
     if users.is_empty() {
@@ -47,40 +40,57 @@ pub fn handle(
             .map(|(_, user, _)| (user.to_owned(), 1))
             .collect();
     }
+
     let results = users
         .into_iter()
-        .map(|(user, times)| describe(&image.scram, user, times));
+        .map(|(user, occurrences)| describe(&image.scram, user, occurrences));
     MaybeReady::Now(DescribeUserScramCredentialsResponse::default().with_results(results.collect()))
 }
 
-fn describe(scram: &Scram, user: String, times: usize) -> DescribeUserScramCredentialsResult {
-    let info = |mechanism: ScramMechanism| {
-        let credential = scram.get(mechanism, &user)?;
-        let info = CredentialInfo::default().with_mechanism(mechanism.code());
-        Some(info.with_iterations(credential.iterations))
-    };
-    let infos: Vec<CredentialInfo> = [ScramMechanism::Sha256, ScramMechanism::Sha512]
-        .into_iter()
-        .filter_map(info)
-        .collect();
-    let (code, why) = if times > 1 {
-        let why = format!(
+/// Returns a response with the error at the top level and once for each user of the request.
+fn refused(error: ErrorCode, user_count: usize) -> DescribeUserScramCredentialsResponse {
+    let result = DescribeUserScramCredentialsResult::default()
+        .with_error_code(error.code())
+        .with_error_message(None);
+
+    DescribeUserScramCredentialsResponse::default()
+        .with_results(vec![result; user_count])
+        .with_error_code(error.code())
+        .with_error_message(None)
+}
+
+fn describe(scram: &Scram, user: String, occurrences: usize) -> DescribeUserScramCredentialsResult {
+    if occurrences > 1 {
+        let message = format!(
             "Cannot describe SCRAM credentials for the same user twice in a single request: {user}"
         );
-        (ErrorCode::DuplicateResource, why)
-    } else if infos.is_empty() {
-        let why = format!("Attempt to describe a user credential that does not exist: {user}");
-        (ErrorCode::ResourceNotFound, why)
-    } else {
-        (ErrorCode::None, String::new())
-    };
+        return user_result(user, ErrorCode::DuplicateResource, message);
+    }
+
+    let mut infos = Vec::new();
+    for mechanism in [ScramMechanism::Sha256, ScramMechanism::Sha512] {
+        if let Some(credential) = scram.get(mechanism, &user) {
+            let info = CredentialInfo::default()
+                .with_mechanism(mechanism.code())
+                .with_iterations(credential.iterations);
+            infos.push(info);
+        }
+    }
+    if infos.is_empty() {
+        let message = format!("Attempt to describe a user credential that does not exist: {user}");
+        return user_result(user, ErrorCode::ResourceNotFound, message);
+    }
+
+    user_result(user, ErrorCode::None, String::new()).with_credential_infos(infos)
+}
+
+fn user_result(
+    user: String,
+    error: ErrorCode,
+    message: String,
+) -> DescribeUserScramCredentialsResult {
     DescribeUserScramCredentialsResult::default()
         .with_user(text(user))
-        .with_error_code(code.code())
-        .with_error_message(Some(text(why)))
-        .with_credential_infos(if code == ErrorCode::None {
-            infos
-        } else {
-            Vec::new()
-        })
+        .with_error_code(error.code())
+        .with_error_message(Some(text(message)))
 }
