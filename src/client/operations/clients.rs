@@ -11,7 +11,7 @@ pub use ottla_activity::{
 };
 use ottla_activity::{GroupProgress, Subject, hints};
 use ottla_base::ErrorCode;
-use ottla_client::Client;
+use ottla_client::{Client, Node};
 use serde::Serialize;
 
 use crate::OperationError;
@@ -19,7 +19,7 @@ use crate::OperationError;
 /// A broker that takes longer is reported as missing.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Activity of all brokers. The figures lack the part of the brokers in `missing`.
+/// Activity of all brokers. The figures do not include the brokers in `missing`.
 #[derive(Debug, Default, Serialize)]
 pub struct ClusterActivity {
     /// Ordered by principal and client id.
@@ -56,6 +56,7 @@ pub struct BrokerRefusal {
     pub brokers: Vec<i32>,
 }
 
+/// The parts of a broker's report that are not merged with those of the other brokers.
 #[derive(Debug, Serialize)]
 pub struct BrokerActivity {
     pub broker: i32,
@@ -94,26 +95,18 @@ impl ClusterActivity {
         query: &Query,
         filter: impl Fn(&mut Report) + Send,
     ) -> Result<Self, OperationError> {
-        let brokers: Vec<i32> = client
-            .current_cluster()
-            .await
-            .nodes
-            .keys()
-            .copied()
-            .collect();
+        let cluster = client.current_cluster().await;
+        let brokers: Vec<i32> = cluster.nodes.keys().copied().collect();
+
         let mut requests = Vec::new();
         for broker in &brokers {
             requests.push(client.activity(*broker, query, RESPONSE_WAIT_MAX));
         }
         let (responses, registered) = join(join_all(requests), client.describe_nodes(true)).await;
-        let fenced = registered?
-            .into_iter()
-            .filter(|(node, is_fenced)| *is_fenced && !brokers.contains(&node.id));
-        let fenced = fenced.map(|(node, _)| MissingBroker {
-            broker: node.id,
-            error: Some("it is fenced".to_owned()),
-        });
-        let (mut reports, mut missing, mut denial) = (Vec::new(), fenced.collect::<Vec<_>>(), None);
+
+        let mut missing = fenced_brokers(&registered?, &brokers);
+        let mut reports = Vec::new();
+        let mut denial = None;
         for (broker, response) in brokers.into_iter().zip(responses) {
             match response {
                 Ok(Some(mut report)) => {
@@ -138,6 +131,7 @@ impl ClusterActivity {
                 }
             }
         }
+
         match denial {
             Some(error) if reports.is_empty() => Err(OperationError::Client(error)),
             _ => Ok(Self {
@@ -147,41 +141,43 @@ impl ClusterActivity {
         }
     }
 
+    /// Merges the reports, each of which comes with the id of its broker. With `is_for_topic`,
+    /// omits the applications that have neither writes nor reads.
     fn merge(reports: Vec<(i32, Report)>, is_for_topic: bool) -> Self {
         let mut merged = Self::default();
         let mut applications: BTreeMap<_, Application> = BTreeMap::new();
         let mut refusals: BTreeMap<_, BrokerRefusal> = BTreeMap::new();
         let mut now_ms = 0;
+
         for (broker, report) in reports {
             now_ms = report.now_ms.max(now_ms);
+
             for application in report.applications {
                 let key = (application.principal.clone(), application.client_id.clone());
-                if let Some(known) = applications.get_mut(&key) {
-                    known.merge(application);
+                if let Some(existing) = applications.get_mut(&key) {
+                    existing.merge(application);
                 } else {
                     applications.insert(key, application);
                 }
             }
+
             for refusal in report.refusals {
                 let key = (refusal.client.clone(), refusal.cause.clone());
-                if let Some(known) = refusals.get_mut(&key) {
-                    known.add(broker, &refusal);
+                if let Some(existing) = refusals.get_mut(&key) {
+                    existing.add(broker, &refusal);
                 } else {
-                    refusals.insert(
-                        key,
-                        BrokerRefusal {
-                            refusal,
-                            brokers: vec![broker],
-                        },
-                    );
+                    let brokers = vec![broker];
+                    refusals.insert(key, BrokerRefusal { refusal, brokers });
                 }
             }
+
             merged.rebalances.extend(report.rebalances);
             merged.progress.extend(report.progress);
             for (group, records) in report.dead_letters {
                 let sum = merged.dead_letters.entry(group).or_default();
                 *sum = sum.saturating_add(records);
             }
+
             merged.brokers.push(BrokerActivity {
                 broker,
                 version: report.version,
@@ -191,13 +187,15 @@ impl ClusterActivity {
                 series: report.series,
             });
         }
+
         merged
             .rebalances
             .sort_by_key(|rebalance| Reverse(rebalance.time_ms));
         merged.refusals = refusals.into_values().collect();
         merged
             .refusals
-            .sort_by_key(|one| Reverse(one.refusal.last_ms));
+            .sort_by_key(|entry| Reverse(entry.refusal.last_ms));
+
         for application in applications.into_values() {
             if is_for_topic && application.writes.is_empty() && application.reads.is_empty() {
                 continue;
@@ -207,6 +205,7 @@ impl ClusterActivity {
                 .applications
                 .push(ApplicationWithHints { application, hints });
         }
+
         merged
     }
 
@@ -214,13 +213,21 @@ impl ClusterActivity {
     /// on any of them; for a group, the value of its coordinator is enough. Returns `None` if the
     /// series was not queried, and for latencies and disks, which cannot be added.
     pub fn series(&self, name: &SeriesName) -> Option<Series> {
-        let (subject, is_counter) = (name.metric.subject(), name.metric.is_counter());
-        if !is_counter && matches!(subject, Subject::Node | Subject::Disk) {
+        let subject = name.metric.subject();
+        if !name.metric.is_counter() && matches!(subject, Subject::Node | Subject::Disk) {
             return None;
         }
-        let all = self.brokers.iter().flat_map(|broker| &broker.series);
-        let parts: Vec<&Series> = all.filter(|series| series.name == *name).collect();
+
+        let parts: Vec<&Series> = self
+            .brokers
+            .iter()
+            .flat_map(|broker| &broker.series)
+            .filter(|series| series.name == *name)
+            .collect();
         let longest = parts.iter().max_by_key(|series| series.values.len())?;
+
+        // The series can start at different times, so their values are matched by time, not by
+        // index.
         let mut combined = Series::clone(longest);
         for (step, value) in (0_i64..).zip(&mut combined.values) {
             let time_ms = longest
@@ -233,11 +240,26 @@ impl ClusterActivity {
                 values.sum()
             };
         }
+
         Some(combined)
     }
 }
 
+/// Returns the registered brokers that are fenced and have not been queried. `registered` has each
+/// broker and whether it is fenced.
+fn fenced_brokers(registered: &[(Node, bool)], queried: &[i32]) -> Vec<MissingBroker> {
+    registered
+        .iter()
+        .filter(|(node, is_fenced)| *is_fenced && !queried.contains(&node.id))
+        .map(|(node, _)| MissingBroker {
+            broker: node.id,
+            error: Some("it is fenced".to_owned()),
+        })
+        .collect()
+}
+
 impl BrokerRefusal {
+    /// Adds the occurrences of the same refusal on another broker.
     fn add(&mut self, broker: i32, other: &Refusal) {
         self.brokers.push(broker);
         self.refusal.count = self.refusal.count.saturating_add(other.count);
@@ -270,10 +292,12 @@ mod tests {
                 (1, report(110, &[Some(10.0), None])),
                 (2, report(100, &[Some(1.0), Some(2.0), Some(3.0)])),
             ];
+
             ClusterActivity::merge(reports, false)
                 .series(&name)
                 .map(|series| series.values)
         };
+
         assert_eq!(
             combined(Metric::TopicBytesIn),
             Some(vec![None, Some(12.0), None])

@@ -34,15 +34,16 @@ pub struct Feature {
 
 /// Returns the voters, followed by the observers.
 pub fn quorum_members(quorum: &Quorum) -> Vec<QuorumMember> {
-    let end = quorum
+    let leader_end_offset = quorum
         .leader()
         .map_or(quorum.high_watermark, |leader| leader.log_end_offset);
     let now = now_ms();
+
     let member = |state: &QuorumReplica, role| QuorumMember {
         id: state.id,
         role,
         log_end_offset: state.log_end_offset,
-        lag: end.saturating_sub(state.log_end_offset),
+        lag: leader_end_offset.saturating_sub(state.log_end_offset),
         caught_up_ms_ago: state
             .last_caught_up_ms
             .map(|time| now.saturating_sub(time).max(0)),
@@ -53,6 +54,7 @@ pub fn quorum_members(quorum: &Quorum) -> Vec<QuorumMember> {
             .map(|endpoints| endpoints.iter().map(Endpoint::to_string).collect())
             .unwrap_or_default(),
     };
+
     let voters = quorum.voters.iter().map(|voter| {
         let is_leader = voter.id == quorum.leader;
         member(voter, if is_leader { "leader" } else { "voter" })
@@ -64,15 +66,17 @@ pub fn quorum_members(quorum: &Quorum) -> Vec<QuorumMember> {
     voters.chain(observers).collect()
 }
 
+/// Returns the features that a node supports. A feature that is not finalized has level 0.
 pub async fn features(client: &Client) -> Result<Vec<Feature>, ClientError> {
     let features = client.features(None).await?;
-    let listed = features.supported.iter().map(|(name, range)| Feature {
+    let supported = features.supported.iter().map(|(name, range)| Feature {
         level: features.finalized.get(name).copied().unwrap_or(0),
         name: name.clone(),
         min: *range.start(),
         max: *range.end(),
     });
-    Ok(listed.collect())
+
+    Ok(supported.collect())
 }
 
 /// Fails unless a broker is fenced and has no replicas of the topics that the user may describe.
@@ -80,20 +84,24 @@ pub async fn features(client: &Client) -> Result<Vec<Feature>, ClientError> {
 /// it from all ISRs.
 pub async fn check_unused(client: &Client, id: i32) -> Result<(), OperationError> {
     let nodes = client.describe_nodes(true).await?;
-    if nodes
+    let is_active = nodes
         .iter()
-        .any(|(node, is_fenced)| node.id == id && !is_fenced)
-    {
+        .any(|(node, is_fenced)| node.id == id && !is_fenced);
+    if is_active {
         return Err(OperationError::Failed(format!(
             "broker {id} is still active. Stop it, and wait until 'ottla cluster brokers' shows \
              it as fenced"
         )));
     }
+
     let mut topics = client.all_topics().await?;
     topics.retain(|topic| {
-        let mut partitions = topic.partitions.iter();
-        partitions.any(|partition| partition.replicas.contains(&id))
+        topic
+            .partitions
+            .iter()
+            .any(|partition| partition.replicas.contains(&id))
     });
+
     match topics.first() {
         None => Ok(()),
         Some(topic) => Err(OperationError::Failed(format!(

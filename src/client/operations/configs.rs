@@ -19,56 +19,72 @@ pub struct Checked {
     pub losses: Vec<String>,
 }
 
-/// Validates changes. A value of `None` resets a config.
+/// Validates changes without applying them. A value of `None` resets a config.
 pub async fn check(
     client: &Client,
     resource: &ConfigResource,
     changes: &[(String, Option<String>)],
 ) -> Result<Checked, OperationError> {
-    if let Err(error) = client.alter_configs(resource, changes, true).await {
+    let validate_only = true;
+    if let Err(error) = client.alter_configs(resource, changes, validate_only).await {
         let keys = changes.iter().map(|(key, _)| key);
         return Err(match suggestion(resource.kind, keys, &error.to_string()) {
             Some(message) => OperationError::Failed(message),
             None => error.into(),
         });
     }
+
     let described = client.describe_configs(resource).await.ok();
     let current = described.as_deref().unwrap_or_default();
-    let (mut warnings, mut losses) = (Vec::new(), Vec::new());
+
+    let mut warnings = Vec::new();
+    let mut losses = Vec::new();
     for (key, value) in changes {
         let config = current.iter().find(|config| config.name == *key);
-        let with_suggestion =
-            |message: String| suggestion(resource.kind, [key], &message).unwrap_or(message);
         if config.is_none() && !is_known(resource.kind, key) {
-            // Check unknown keys here, because brokers do not: they accept a reset of any key, and
-            // accept any key as a broker config, since a plugin might read it.
-            match (value, &described) {
-                (None, Some(_)) => {
-                    let message = format!("there is no config {key} to reset");
-                    return Err(OperationError::Failed(with_suggestion(message)));
-                }
-                (None, None) => warnings.push(format!("{key} is not a config of Apache Kafka")),
-                (Some(_), _) if resource.kind == ResourceKind::Broker => {
-                    warnings.push(with_suggestion(format!(
-                        "brokers have no config {key}, so it only has an effect if a plugin reads \
-                         it"
-                    )));
-                }
-                (Some(_), _) => {}
-            }
+            let warning =
+                check_unknown_key(resource.kind, key, value.as_deref(), described.is_some())?;
+            warnings.extend(warning);
         }
-        losses.extend(describe_loss(
-            key,
-            config,
-            value.as_deref(),
-            own_source(resource),
-        ));
+
+        let loss = describe_loss(key, config, value.as_deref(), own_source(resource));
+        losses.extend(loss);
     }
+
     Ok(Checked {
         current: described.unwrap_or_default(),
         warnings,
         losses,
     })
+}
+
+/// Returns the warning, if any, for a change of a key that has no definition. `is_described` is
+/// whether the resource has been described, which proves that the key is not set.
+///
+/// Brokers do not check such keys: they accept a reset of any key, and accept any key as a broker
+/// config, since a plugin might read it.
+fn check_unknown_key(
+    kind: ResourceKind,
+    key: &String,
+    value: Option<&str>,
+    is_described: bool,
+) -> Result<Option<String>, OperationError> {
+    let with_suggestion = |message: String| suggestion(kind, [key], &message).unwrap_or(message);
+
+    match value {
+        None if is_described => {
+            let message = format!("there is no config {key} to reset");
+            Err(OperationError::Failed(with_suggestion(message)))
+        }
+        None => Ok(Some(format!("{key} is not a config of Apache Kafka"))),
+        Some(_) if kind == ResourceKind::Broker => {
+            let message = format!(
+                "brokers have no config {key}, so it only has an effect if a plugin reads it"
+            );
+            Ok(Some(with_suggestion(message)))
+        }
+        Some(_) => Ok(None),
+    }
 }
 
 /// Returns the source of the values that are set for the resource.
@@ -89,14 +105,16 @@ pub fn suggestion<'a>(
     keys: impl IntoIterator<Item = &'a String>,
     message: &str,
 ) -> Option<String> {
-    let mut named = keys.into_iter().filter(|key| message.contains(*key));
-    let similar = named.find_map(|key| similar_key_in(scope(kind, key)?, key))?;
-    Some(format!(
-        "{}; did you mean {similar}?",
-        message.trim_end_matches('.')
-    ))
+    let similar = keys
+        .into_iter()
+        .filter(|key| message.contains(*key))
+        .find_map(|key| similar_key_in(scope(kind, key)?, key))?;
+
+    let message = message.trim_end_matches('.');
+    Some(format!("{message}; did you mean {similar}?"))
 }
 
+/// Returns whether a key has a definition, or only the brokers can validate it.
 fn is_known(kind: ResourceKind, key: &str) -> bool {
     scope(kind, key).is_none_or(|scope| ottla_config::find(scope, key).is_some())
 }

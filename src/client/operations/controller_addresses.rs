@@ -23,19 +23,27 @@ pub async fn unreachable(client: &Client, broker: i32) -> Vec<String> {
     let Ok(Ok(configs)) = timeout(TIMEOUT, client.describe_configs(&resource)).await else {
         return Vec::new();
     };
-    let value = |key: &&str| {
+
+    let value_of = |key: &&str| {
         let config = configs.iter().find(|config| config.name == *key)?;
         config.value.as_deref().filter(|value| !value.is_empty())
     };
-    let entries = KEYS.iter().find_map(value).unwrap_or_default().split(',');
-    let checks = entries.map(str::trim).map(|entry| async move {
-        let address: Address = entry.rsplit('@').next()?.parse().ok()?;
-        let connected = timeout(
-            TIMEOUT,
-            TcpStream::connect((address.host.as_str(), address.port)),
-        )
-        .await;
-        (!matches!(connected, Ok(Ok(_)))).then(|| entry.to_owned())
-    });
+    let controllers = KEYS.iter().find_map(value_of).unwrap_or_default();
+
+    let checks = controllers
+        .split(',')
+        .map(str::trim)
+        .map(|entry| async move {
+            let address: Address = entry.rsplit('@').next()?.parse().ok()?;
+            if accepts_connection(&address).await {
+                return None;
+            }
+            Some(entry.to_owned())
+        });
     join_all(checks).await.into_iter().flatten().collect()
+}
+
+async fn accepts_connection(address: &Address) -> bool {
+    let connect = TcpStream::connect((address.host.as_str(), address.port));
+    matches!(timeout(TIMEOUT, connect).await, Ok(Ok(_)))
 }

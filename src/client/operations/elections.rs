@@ -13,6 +13,7 @@ pub struct Candidate {
     pub is_in_sync: bool,
 }
 
+/// The result of [`elect`]. It omits the partitions that already had their preferred leader.
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub elected: Vec<TopicPartition>,
@@ -20,19 +21,23 @@ pub struct Outcome {
     pub failures: Vec<String>,
 }
 
-/// Returns the partitions that an election concerns. ElectLeaders has no dry run.
+/// Returns the partitions whose leader an election would try to change. ElectLeaders has no dry
+/// run.
 pub fn candidates(topics: &[Topic]) -> Vec<Candidate> {
-    let partitions = topics.iter().flat_map(Topic::named_partitions);
-    let found = partitions.filter_map(|(name, partition)| {
-        let preferred = *partition.replicas.first()?;
-        (partition.leader != Some(preferred)).then(|| Candidate {
-            partition: name,
-            leader: partition.leader,
-            preferred,
-            is_in_sync: partition.isr.contains(&preferred),
-        })
-    });
-    found.collect()
+    let mut candidates = Vec::new();
+    for (name, partition) in topics.iter().flat_map(Topic::named_partitions) {
+        if let Some(&preferred) = partition.replicas.first()
+            && partition.leader != Some(preferred)
+        {
+            candidates.push(Candidate {
+                partition: name,
+                leader: partition.leader,
+                preferred,
+                is_in_sync: partition.isr.contains(&preferred),
+            });
+        }
+    }
+    candidates
 }
 
 /// Elects the preferred leaders of `partitions`, or of all partitions if it is `None`.
@@ -40,11 +45,12 @@ pub async fn elect(
     client: &Client,
     partitions: Option<&[TopicPartition]>,
 ) -> Result<Outcome, ClientError> {
-    let mut outcome = Outcome::default();
-    for (partition, result) in client
+    let results = client
         .elect_leaders(Election::Preferred, partitions)
-        .await?
-    {
+        .await?;
+
+    let mut outcome = Outcome::default();
+    for (partition, result) in results {
         match result {
             Ok(()) => outcome.elected.push(partition),
             Err(error) if error.code == ErrorCode::ElectionNotNeeded => {}

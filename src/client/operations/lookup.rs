@@ -22,9 +22,12 @@ pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, OperationE
 /// Returns the error for a topic that does not exist, with a similar name if the cluster has one.
 pub async fn missing_topic(client: &Client, name: &str) -> OperationError {
     let topics = client.all_topics().await.unwrap_or_default();
-    let names = topics.iter().map(|topic| topic.name.as_str());
-    let similar =
-        nearest_key(name, names.filter(|other| *other != name)).map(|similar| similar.to_owned());
+    let other_names = topics
+        .iter()
+        .map(|topic| topic.name.as_str())
+        .filter(|other| *other != name);
+    let similar = nearest_key(name, other_names).map(str::to_owned);
+
     OperationError::UnknownTopic {
         name: name.to_owned(),
         similar,

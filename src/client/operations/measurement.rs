@@ -5,11 +5,17 @@ use std::time::Instant;
 
 use futures::future::join_all;
 use ottla_base::TopicPartition;
-use ottla_client::{Client, ClientError, GroupState, count};
+use ottla_client::{Client, ClientError, Cluster, GroupState, Topic, count};
 use tokio::try_join;
 
 use crate::groups::{self, Overview};
 
+/// The leader of each partition, if it has one.
+type Leaders = BTreeMap<TopicPartition, Option<i32>>;
+/// The size of each replica in bytes, by broker id and partition.
+type ReplicaSizes = BTreeMap<(i32, TopicPartition), i64>;
+
+/// The offsets, log sizes and group lags of a cluster at one time.
 pub struct Measurement {
     pub time: Instant,
     pub brokers: BTreeMap<i32, Broker>,
@@ -23,6 +29,7 @@ pub struct Broker {
     pub address: String,
     /// Number of partitions that the broker leads.
     pub leaders: usize,
+    /// Total size of the broker's logs in bytes.
     pub size: i64,
 }
 
@@ -41,50 +48,21 @@ pub struct Group {
 }
 
 impl Measurement {
+    /// Measures the cluster. The sizes are 0 for brokers that do not describe their log
+    /// directories.
     pub async fn read(client: &Client) -> Result<Self, ClientError> {
         let limit = client.settings().request_timeout;
         let (topics, overview) = try_join!(client.all_topics(), groups::overview(client, limit))?;
-        let partitions = topics.iter().flat_map(|topic| {
-            let partition = |partition: &ottla_client::Partition| {
-                (
-                    TopicPartition::new(topic.name.as_str(), partition.index),
-                    partition.leader,
-                )
-            };
-            topic.partitions.iter().map(partition)
-        });
-        let leaders: BTreeMap<TopicPartition, Option<i32>> = partitions.collect();
+
+        let leaders = leaders(&topics);
         let partitions: BTreeSet<TopicPartition> = leaders.keys().cloned().collect();
         let sizes = async { Ok(replica_sizes(client).await) };
-        let (ends, sizes) = try_join!(client.end_offsets(&partitions), sizes)?;
-        let partition = |(partition, leader): (&TopicPartition, &Option<i32>)| {
-            let size = leader.and_then(|leader| sizes.get(&(leader, partition.clone())));
-            let measured = Partition {
-                end: ends.get(partition).copied(),
-                size: size.copied().unwrap_or(0),
-            };
-            (partition.clone(), measured)
-        };
-        let mut brokers: BTreeMap<i32, Broker> = BTreeMap::new();
-        for (id, node) in &client.cluster().nodes {
-            let broker = Broker {
-                address: node.address.to_string(),
-                leaders: leaders
-                    .values()
-                    .filter(|leader| **leader == Some(*id))
-                    .count(),
-                size: 0,
-            };
-            brokers.insert(*id, broker);
-        }
-        for ((id, _), size) in &sizes {
-            if let Some(broker) = brokers.get_mut(id) {
-                broker.size += size;
-            }
-        }
+        let (end_offsets, sizes) = try_join!(client.end_offsets(&partitions), sizes)?;
+
+        let brokers = measure_brokers(&client.cluster(), &leaders, &sizes);
         Ok(Self {
             time: Instant::now(),
-            partitions: leaders.iter().map(partition).collect(),
+            partitions: measure_partitions(&leaders, &end_offsets, &sizes),
             brokers,
             missing_groups: missing_groups(&overview),
             groups: group_lags(overview),
@@ -92,22 +70,74 @@ impl Measurement {
     }
 }
 
+fn leaders(topics: &[Topic]) -> Leaders {
+    topics
+        .iter()
+        .flat_map(Topic::named_partitions)
+        .map(|(name, partition)| (name, partition.leader))
+        .collect()
+}
+
+fn measure_partitions(
+    leaders: &Leaders,
+    end_offsets: &BTreeMap<TopicPartition, i64>,
+    sizes: &ReplicaSizes,
+) -> BTreeMap<TopicPartition, Partition> {
+    let mut partitions = BTreeMap::new();
+    for (name, leader) in leaders {
+        let size = leader.and_then(|leader| sizes.get(&(leader, name.clone())));
+        let partition = Partition {
+            end: end_offsets.get(name).copied(),
+            size: size.copied().unwrap_or(0),
+        };
+        partitions.insert(name.clone(), partition);
+    }
+    partitions
+}
+
+fn measure_brokers(
+    cluster: &Cluster,
+    leaders: &Leaders,
+    sizes: &ReplicaSizes,
+) -> BTreeMap<i32, Broker> {
+    let mut brokers = BTreeMap::new();
+    for (&id, node) in &cluster.nodes {
+        let led = leaders.values().filter(|leader| **leader == Some(id));
+        let broker = Broker {
+            address: node.address.to_string(),
+            leaders: led.count(),
+            size: 0,
+        };
+        brokers.insert(id, broker);
+    }
+
+    for ((id, _), size) in sizes {
+        if let Some(broker) = brokers.get_mut(id) {
+            broker.size += size;
+        }
+    }
+    brokers
+}
+
 /// Returns the size of each replica. Brokers that refuse the request, for example because of
 /// missing permissions, have no entries.
-async fn replica_sizes(client: &Client) -> BTreeMap<(i32, TopicPartition), i64> {
+async fn replica_sizes(client: &Client) -> ReplicaSizes {
     let cluster = client.cluster();
-    let brokers = cluster
+    let requests = cluster
         .nodes
         .keys()
         .copied()
         .map(|id| async move { (id, client.log_dirs(id).await) });
+
     let mut sizes = BTreeMap::new();
-    for (id, directories) in join_all(brokers).await {
-        let topics = directories
+    for (id, response) in join_all(requests).await {
+        let Ok(directories) = response else {
+            continue;
+        };
+        for topic in directories
             .into_iter()
-            .flatten()
-            .flat_map(|directory| directory.topics);
-        for topic in topics {
+            .flat_map(|directory| directory.topics)
+        {
             for partition in topic.partitions {
                 let key = TopicPartition::new(topic.name.as_str(), partition.partition_index);
                 *sizes.entry((id, key)).or_insert(0) += partition.partition_size;
@@ -117,19 +147,21 @@ async fn replica_sizes(client: &Client) -> BTreeMap<(i32, TopicPartition), i64> 
     sizes
 }
 
+/// Returns the reasons why the overview may lack groups.
 fn missing_groups(overview: &Overview) -> Vec<String> {
-    let brokers = overview.failed_brokers.iter();
-    let brokers = brokers.map(|broker| format!("broker {}: {}", broker.id, broker.reason));
-    let offline = overview
-        .offline_offsets_partitions
-        .filter(|partitions| *partitions > 0);
-    let offline = offline.map(|partitions| {
-        format!(
-            "no leader for {} of __consumer_offsets",
-            count(partitions, "partition")
-        )
-    });
-    brokers.chain(offline).collect()
+    let mut reasons: Vec<String> = overview
+        .failed_brokers
+        .iter()
+        .map(|broker| format!("broker {}: {}", broker.id, broker.reason))
+        .collect();
+
+    if let Some(offline) = overview.offline_offsets_partitions
+        && offline > 0
+    {
+        let partitions = count(offline, "partition");
+        reasons.push(format!("no leader for {partitions} of __consumer_offsets"));
+    }
+    reasons
 }
 
 fn group_lags(overview: Overview) -> BTreeMap<String, Group> {
@@ -137,6 +169,7 @@ fn group_lags(overview: Overview) -> BTreeMap<String, Group> {
         state: Some(GroupState::parse(state)),
         lag,
     };
+
     let mut groups = BTreeMap::new();
     for view in overview.groups {
         let lag = view.known_lag();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_base::TopicPartition;
 use ottla_client::partitions::reassignment_plan::Plan;
-use ottla_client::{Client, ClientError, Cluster, PartitionResults, Reassignment, topic_names};
+use ottla_client::{Client, ClientError, Cluster, Reassignment, topic_names};
 use serde::Serialize;
 
 use crate::OperationError;
@@ -31,33 +31,40 @@ pub struct Moving {
 /// Returns the partitions whose replicas a plan of the balancer changes. The brokers choose the log
 /// directories.
 pub fn assignments(plan: &ottla_balancer::Plan) -> Plan {
-    let moves = plan.moves.iter().filter(|one| one.from != one.to);
-    let targets = moves.map(|one| {
-        (
-            TopicPartition::new(one.topic.as_str(), one.partition),
-            one.to.clone(),
-        )
-    });
-    Plan::new(&targets.collect(), &BTreeMap::new())
+    let targets = plan
+        .moves
+        .iter()
+        .filter(|planned| planned.from != planned.to)
+        .map(|planned| {
+            let partition = TopicPartition::new(planned.topic.as_str(), planned.partition);
+            (partition, planned.to.clone())
+        })
+        .collect();
+    Plan::new(&targets, &BTreeMap::new())
 }
 
 /// Difference between a plan and the current replicas.
 #[derive(Debug)]
 pub struct Change {
     pub moves: Vec<Move>,
+    /// The new replicas of the partitions in `moves`.
     pub targets: BTreeMap<TopicPartition, Vec<i32>>,
 }
 
 impl Change {
+    /// Compares a plan with the cluster, and omits the partitions that already have their planned
+    /// replicas.
     pub async fn new(client: &Client, plan: &Plan) -> Result<Self, OperationError> {
         let mut targets = plan.replicas();
         let names = topic_names(targets.keys());
+
         let mut current = BTreeMap::new();
         for (_, topic) in client.retry(|| client.topics(&names)).await? {
             let topic = topic?;
             let partitions = topic.named_partitions();
             current.extend(partitions.map(|(name, partition)| (name, partition.replicas.clone())));
         }
+
         targets.retain(|partition, replicas| current.get(partition) != Some(replicas));
         let cluster = client.current_cluster().await;
         let moves = moves(&cluster, &current, &targets)?;
@@ -66,20 +73,21 @@ impl Change {
 
     /// Starts the moves. Some moves may have started even if this returns an error.
     pub async fn start(&self, client: &Client) -> Result<(), OperationError> {
-        let targets = self.targets.clone().into_iter();
-        let requested = targets
-            .map(|(partition, replicas)| (partition, Some(replicas)))
+        let requested = self
+            .targets
+            .iter()
+            .map(|(partition, replicas)| (partition.clone(), Some(replicas.clone())))
             .collect();
-        finish(client.reassign(&requested, true).await?)
+        reassign(client, &requested).await
     }
 
     /// Returns the number of moves that are still in progress.
     pub async fn remaining(&self, client: &Client) -> Result<usize, ClientError> {
         let in_progress = client.reassignments().await?;
-        Ok(in_progress
+        let remaining = in_progress
             .keys()
-            .filter(|partition| self.targets.contains_key(partition))
-            .count())
+            .filter(|partition| self.targets.contains_key(partition));
+        Ok(remaining.count())
     }
 }
 
@@ -89,17 +97,20 @@ fn moves(
     current: &BTreeMap<TopicPartition, Vec<i32>>,
     targets: &BTreeMap<TopicPartition, Vec<i32>>,
 ) -> Result<Vec<Move>, OperationError> {
-    let (mut moves, mut failures) = (Vec::new(), Vec::new());
+    let mut moves = Vec::new();
+    let mut failures = Vec::new();
     for (partition, to) in targets {
         let Some(from) = current.get(partition) else {
             failures.push(format!("partition {partition} does not exist"));
             continue;
         };
+
         // Only brokers that receive a new replica must be running.
         let is_missing = |id: &&i32| !from.contains(id) && !cluster.nodes.contains_key(id);
         if let Some(id) = to.iter().find(is_missing) {
             failures.push(format!("{partition}: broker {id} is not running"));
         }
+
         moves.push(Move {
             topic: partition.topic.to_string(),
             partition: partition.partition,
@@ -107,16 +118,19 @@ fn moves(
             to: to.clone(),
         });
     }
+
     fail_if_any(&failures)?;
     Ok(moves)
 }
 
 /// Returns the moves in progress. An empty list selects all topics.
 pub async fn in_progress(client: &Client, topics: &[String]) -> Result<Vec<Moving>, ClientError> {
-    let all = client.reassignments().await?.into_iter().map(moving);
-    Ok(all
-        .filter(|moving| topics.is_empty() || topics.contains(&moving.topic))
-        .collect())
+    let reassignments = client.reassignments().await?;
+    let selected = reassignments
+        .into_iter()
+        .map(moving)
+        .filter(|moving| topics.is_empty() || topics.contains(&moving.topic));
+    Ok(selected.collect())
 }
 
 fn moving((partition, change): (TopicPartition, Reassignment)) -> Moving {
@@ -129,25 +143,33 @@ fn moving((partition, change): (TopicPartition, Reassignment)) -> Moving {
     }
 }
 
-/// Cancels moves. Their throttles belong to the tool that has started them, and stay.
+/// Cancels moves. Their throttles remain, because they belong to the tool that started the moves.
 pub async fn cancel(client: &Client, moves: &[Moving]) -> Result<(), OperationError> {
-    let mut cancelled = BTreeMap::new();
+    let mut cancellations = BTreeMap::new();
     for moving in moves {
-        cancelled.insert(
-            TopicPartition::new(moving.topic.as_str(), moving.partition),
-            None,
-        );
+        let partition = TopicPartition::new(moving.topic.as_str(), moving.partition);
+        cancellations.insert(partition, None);
     }
-    finish(client.reassign(&cancelled, true).await?)
+    reassign(client, &cancellations).await
 }
 
-/// Fails if a partition has an error.
-fn finish(results: PartitionResults<()>) -> Result<(), OperationError> {
-    let failures = results.into_iter().filter_map(|(partition, result)| {
-        let error = result.err()?;
-        Some(format!("{partition}: {error}"))
-    });
-    fail_if_any(&failures.collect::<Vec<_>>())
+/// Sends the target replicas, where `None` cancels a move. Fails if a partition has an error.
+async fn reassign(
+    client: &Client,
+    targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+) -> Result<(), OperationError> {
+    let allow_replication_factor_change = true;
+    let results = client
+        .reassign(targets, allow_replication_factor_change)
+        .await?;
+
+    let mut failures = Vec::new();
+    for (partition, result) in results {
+        if let Err(error) = result {
+            failures.push(format!("{partition}: {error}"));
+        }
+    }
+    fail_if_any(&failures)
 }
 
 fn fail_if_any(failures: &[String]) -> Result<(), OperationError> {

@@ -1,4 +1,8 @@
 //! Scrubs and damaged records on the brokers of a cluster.
+//!
+//! [`scrub`] makes the brokers check their replicas, and [`damage`] lists the damaged ranges that
+//! they have found. To give up lost records, a caller shows the result of [`plan_losses`] and
+//! passes it to [`accept_losses`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -7,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use ottla_base::ErrorCode;
 use ottla_client::repairs::{Action, Damage, DamageState, Offsets, QuarantinedFile, Scrub, Status};
-use ottla_client::{Client, ClientError, Topic};
+use ottla_client::{Client, ClientError, Cluster, Topic};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -32,10 +36,11 @@ pub struct Selection {
 pub struct Unchecked {
     pub broker: i32,
     pub reason: String,
-    /// Whether the broker does not have the request, because it is not an Ottla broker.
+    /// Whether the broker does not support the request, because it is not an Ottla broker.
     pub is_unsupported: bool,
 }
 
+/// The result of [`scrub`], summed over the brokers.
 #[derive(Debug, Default, Serialize)]
 pub struct ScrubReport {
     /// Number of brokers that have completed the scrub.
@@ -57,6 +62,7 @@ pub struct FindingRow {
     pub kind: String,
 }
 
+/// The result of [`damage`].
 #[derive(Debug, Default, Serialize)]
 pub struct DamageReport {
     pub damage: Vec<DamageRow>,
@@ -66,6 +72,7 @@ pub struct DamageReport {
     pub unchecked: Vec<Unchecked>,
 }
 
+/// A damaged range of offsets on one broker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct DamageRow {
     #[serde(flatten)]
@@ -89,32 +96,104 @@ impl Selection {
         topics: &[String],
         brokers: &[i32],
     ) -> Result<Self, OperationError> {
-        let mut found = Vec::new();
+        let mut selected_topics = Vec::new();
         for name in BTreeSet::from_iter(topics) {
-            found.push(find_topic(client, name).await?);
+            selected_topics.push(find_topic(client, name).await?);
         }
+
         let cluster = client.refresh().await?;
-        brokers
-            .iter()
-            .try_for_each(|id| check_broker(&cluster, *id))?;
-        let mut ids: BTreeSet<i32> = brokers.iter().copied().collect();
-        if ids.is_empty() {
-            let mut hosted = found.clone();
-            if found.is_empty() {
-                ids.extend(cluster.nodes.keys());
-                hosted = client.all_topics().await?;
-            }
-            let partitions = hosted.iter().flat_map(|topic| &topic.partitions);
-            ids.extend(partitions.flat_map(|partition| &partition.replicas));
+        for id in brokers {
+            check_broker(&cluster, *id)?;
         }
+        let broker_ids = if brokers.is_empty() {
+            default_brokers(client, &cluster, &selected_topics).await?
+        } else {
+            brokers.iter().copied().collect()
+        };
+
         Ok(Self {
-            topics: found,
-            brokers: Vec::from_iter(ids),
+            topics: selected_topics,
+            brokers: Vec::from_iter(broker_ids),
         })
     }
 
     fn contains(&self, topic: &str) -> bool {
         self.topics.is_empty() || self.topics.iter().any(|selected| selected.name == topic)
+    }
+}
+
+/// Returns the brokers with a replica of `topics`. An empty list selects all topics, and also the
+/// running brokers without replicas.
+async fn default_brokers(
+    client: &Client,
+    cluster: &Cluster,
+    topics: &[Topic],
+) -> Result<BTreeSet<i32>, ClientError> {
+    if !topics.is_empty() {
+        return Ok(brokers_with_replicas(topics));
+    }
+
+    let all_topics = client.all_topics().await?;
+    let mut ids = brokers_with_replicas(&all_topics);
+    ids.extend(cluster.nodes.keys());
+    Ok(ids)
+}
+
+fn brokers_with_replicas(topics: &[Topic]) -> BTreeSet<i32> {
+    topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .flat_map(|partition| &partition.replicas)
+        .copied()
+        .collect()
+}
+
+impl ScrubReport {
+    /// Adds the completed scrub of a broker.
+    fn add(&mut self, broker: i32, scrub: Scrub) {
+        self.brokers += 1;
+        self.replicas += scrub.replicas;
+        self.read_bytes += scrub.read_bytes;
+        self.omitted_findings += scrub.omitted_findings;
+
+        for finding in scrub.findings {
+            self.findings.push(FindingRow {
+                offsets: finding.offsets,
+                broker,
+                kind: finding.kind,
+            });
+        }
+
+        for path in scrub.offline_log_dirs {
+            let reason = format!("the log directory {path} is offline");
+            self.unchecked.push(Unchecked::new(broker, reason));
+        }
+    }
+}
+
+impl DamageReport {
+    /// Adds the damage and the quarantined files that a broker reports for the selected topics.
+    fn add(&mut self, broker: i32, status: Status, selection: &Selection) {
+        for damage in status.damage {
+            if selection.contains(&damage.offsets.topic) {
+                self.damage.push(DamageRow {
+                    offsets: damage.offsets,
+                    broker,
+                    state: damage.state,
+                });
+            }
+        }
+        if status.omitted_damage > 0 {
+            let reason = format!("it has {} more damaged ranges", status.omitted_damage);
+            self.unchecked.push(Unchecked::new(broker, reason));
+        }
+
+        for file in status.quarantine {
+            if selection.contains(&file.topic) {
+                self.quarantine.push(QuarantineRow { file, broker });
+            }
+        }
+        self.omitted_quarantine += status.omitted_quarantine;
     }
 }
 
@@ -129,7 +208,7 @@ impl Unchecked {
 
     /// Returns the result of a broker, or adds it to `unchecked`. A denial is an error, because all
     /// brokers have the same ACLs.
-    fn sort<T>(
+    fn unless_failed<T>(
         broker: i32,
         result: Result<Option<T>, OperationError>,
         unchecked: &mut Vec<Self>,
@@ -165,35 +244,25 @@ pub async fn scrub(
         .map(|topic| topic.name.clone())
         .collect();
     let action = Action::Scrub { topics };
+
     let scrubs = selection
         .brokers
         .iter()
         .map(|id| scrub_broker(client, *id, &action, &progress));
+    let results = join_all(scrubs).await;
+
     let mut report = ScrubReport::default();
-    for (&broker, result) in selection.brokers.iter().zip(join_all(scrubs).await) {
-        let Some(scrub) = Unchecked::sort(broker, result, &mut report.unchecked)? else {
-            continue;
-        };
-        report.brokers += 1;
-        report.replicas += scrub.replicas;
-        report.read_bytes += scrub.read_bytes;
-        report.omitted_findings += scrub.omitted_findings;
-        report
-            .findings
-            .extend(scrub.findings.into_iter().map(|found| FindingRow {
-                offsets: found.offsets,
-                broker,
-                kind: found.kind,
-            }));
-        let offline = |path| Unchecked::new(broker, format!("the log directory {path} is offline"));
-        report
-            .unchecked
-            .extend(scrub.offline_log_dirs.iter().map(offline));
+    for (&broker, result) in selection.brokers.iter().zip(results) {
+        if let Some(scrub) = Unchecked::unless_failed(broker, result, &mut report.unchecked)? {
+            report.add(broker, scrub);
+        }
     }
     report.findings.sort();
     Ok(report)
 }
 
+/// Starts a scrub on one broker, and polls until it is complete. Returns `None` if the broker is
+/// not an Ottla broker.
 async fn scrub_broker(
     client: &Client,
     broker: i32,
@@ -203,21 +272,24 @@ async fn scrub_broker(
     let Some(mut status) = client.alter_repairs(broker, action).await? else {
         return Ok(None);
     };
-    let id = status.scrub.as_ref().map(|scrub| scrub.id);
+    let started_id = status.scrub.as_ref().map(|scrub| scrub.id);
+
     let mut interval = POLL_INTERVAL_MIN;
     loop {
-        let Some(scrub) = status.scrub.filter(|scrub| Some(scrub.id) == id) else {
+        let Some(scrub) = status.scrub.filter(|scrub| Some(scrub.id) == started_id) else {
             let why = "another scrub or a restart has cancelled the scrub";
             return Err(OperationError::Failed(why.to_owned()));
         };
         if scrub.is_complete {
             return Ok(Some(scrub));
         }
+
         progress(broker, scrub.read_bytes);
         status = poll(client, broker, &mut interval).await?;
     }
 }
 
+/// Waits for `interval`, doubles it for the next call, and returns the repair status of a broker.
 async fn poll(
     client: &Client,
     broker: i32,
@@ -225,11 +297,12 @@ async fn poll(
 ) -> Result<Status, ClientError> {
     sleep(*interval).await;
     *interval = POLL_INTERVAL_MAX.min(*interval * 2);
+
     let status = client.retry(|| client.describe_repairs(broker)).await?;
     Ok(status.unwrap_or_default())
 }
 
-/// Returns the damaged ranges that the brokers know, and the files in their quarantines.
+/// Returns the damaged ranges that the brokers have found, and the files in their quarantines.
 pub async fn damage(
     client: &Client,
     selection: &Selection,
@@ -238,35 +311,16 @@ pub async fn damage(
         .brokers
         .iter()
         .map(|id| client.describe_repairs(*id));
+    let results = join_all(requests).await;
+
     let mut report = DamageReport::default();
-    for (&broker, result) in selection.brokers.iter().zip(join_all(requests).await) {
-        let Some(status) =
-            Unchecked::sort(broker, result.map_err(Into::into), &mut report.unchecked)?
-        else {
-            continue;
-        };
-        if status.omitted_damage > 0 {
-            let reason = format!("it has {} more damaged ranges", status.omitted_damage);
-            report.unchecked.push(Unchecked::new(broker, reason));
+    for (&broker, result) in selection.brokers.iter().zip(results) {
+        let result = result.map_err(OperationError::from);
+        if let Some(status) = Unchecked::unless_failed(broker, result, &mut report.unchecked)? {
+            report.add(broker, status, selection);
         }
-        let files = status
-            .quarantine
-            .into_iter()
-            .filter(|file| selection.contains(&file.topic));
-        report
-            .quarantine
-            .extend(files.map(|file| QuarantineRow { file, broker }));
-        report.omitted_quarantine += status.omitted_quarantine;
-        let selected = status
-            .damage
-            .into_iter()
-            .filter(|found| selection.contains(&found.offsets.topic));
-        report.damage.extend(selected.map(|found| DamageRow {
-            offsets: found.offsets,
-            broker,
-            state: found.state,
-        }));
     }
+
     report.damage.sort();
     report.quarantine.sort();
     Ok(report)
@@ -280,126 +334,159 @@ pub fn plan_losses(selection: &Selection, damage: &[DamageRow]) -> Vec<DamageRow
             .topics
             .iter()
             .find(|topic| topic.name == row.offsets.topic);
-        topic.and_then(|topic| topic.partition(row.offsets.partition)?.leader) == Some(row.broker)
+        let leader = topic.and_then(|topic| topic.partition(row.offsets.partition)?.leader);
+        leader == Some(row.broker)
     };
+
     let mut lost: Vec<&DamageRow> = damage
         .iter()
         .filter(|row| row.state == DamageState::Lost)
         .collect();
-    // A broker can report a range together with a part of it that is already accepted.
+    // The leader's ranges come first, and then the longer ones, because a broker can report a range
+    // together with a part of it that is already accepted.
     lost.sort_by_key(|row| {
-        (
-            !is_leader(row),
-            Reverse(row.offsets.last_offset.abs_diff(row.offsets.first_offset)),
-        )
+        let length = row.offsets.last_offset.abs_diff(row.offsets.first_offset);
+        (!is_leader(row), Reverse(length))
     });
+
     let mut planned: Vec<DamageRow> = Vec::new();
     for row in lost {
-        if !planned
+        let is_covered = planned
             .iter()
-            .any(|other| overlap(&other.offsets, &row.offsets))
-        {
+            .any(|other| overlap(&other.offsets, &row.offsets));
+        if !is_covered {
             planned.push(row.clone());
         }
     }
+
     planned.sort();
     planned
 }
 
 /// Drops the records of lost ranges, and waits until their brokers no longer report them.
 pub async fn accept_losses(client: &Client, lost: &[DamageRow]) -> Result<(), OperationError> {
-    let name = |DamageRow {
-                    offsets, broker, ..
-                }: &DamageRow| {
-        let (topic, partition, first_offset) =
-            (&offsets.topic, offsets.partition, offsets.first_offset);
-        format!("the range at offset {first_offset} of {topic}-{partition} on broker {broker}")
-    };
-    // A segment is only rewritten when all of its lost ranges are accepted.
+    // All ranges are accepted before the first wait, because a segment is only rewritten when all
+    // of its lost ranges are accepted.
     for row in lost {
-        let action = Action::AcceptLoss(row.offsets.clone());
-        match client.alter_repairs(row.broker, &action).await {
-            Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-                return Err(OperationError::Failed(format!(
-                    "the state of {} has changed",
-                    name(row)
-                )));
-            }
-            result => result?,
-        };
+        if !accept_loss(client, row.broker, &row.offsets).await? {
+            let why = format!("the state of {} has changed", describe_range(row));
+            return Err(OperationError::Failed(why));
+        }
     }
+
     let mut sent = lost.to_vec();
     for row in lost {
-        let (deadline, mut interval) = (Instant::now() + REWRITE_WAIT_MAX, POLL_INTERVAL_MIN);
-        loop {
-            let damage = poll(client, row.broker, &mut interval).await?.damage;
-            if !damage
-                .iter()
-                .any(|found| overlap(&found.offsets, &row.offsets))
-            {
-                break;
-            }
-            if damage.iter().any(|found| is_further_loss(found, row, lost)) {
-                let why = format!(
-                    "{} is still damaged, because more records are lost; run the command again",
-                    name(row)
-                );
-                return Err(OperationError::Failed(why));
-            }
-            for found in &damage {
-                if needs_own_acceptance(found, row, &sent) {
-                    sent.push(DamageRow {
-                        offsets: found.offsets.clone(),
-                        ..row.clone()
-                    });
-                    match client
-                        .alter_repairs(row.broker, &Action::AcceptLoss(found.offsets.clone()))
-                        .await
-                    {
-                        // The broker has copied the replacement meanwhile.
-                        Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {}
-                        result => drop(result?),
-                    }
-                }
-            }
-            if Instant::now() >= deadline {
-                let why = format!("{} is still damaged; see the log of that broker", name(row));
-                return Err(OperationError::Failed(why));
-            }
-        }
+        wait_until_rewritten(client, row, lost, &mut sent).await?;
     }
     Ok(())
 }
 
-/// Returns whether `found` extends the loss of the partition of `row`. In a compacted topic, the
+/// Accepts the loss of a range on one broker. Returns false if the broker rejects the offsets with
+/// OFFSET_OUT_OF_RANGE, because the state of the range has changed.
+async fn accept_loss(client: &Client, broker: i32, offsets: &Offsets) -> Result<bool, ClientError> {
+    let action = Action::AcceptLoss(offsets.clone());
+    match client.alter_repairs(broker, &action).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Waits until the broker of `row` reports no damage in its range.
+///
+/// `confirmed` has the losses that the user has confirmed. `sent` has the acceptances that have
+/// been sent so far, and receives those that this function sends.
+async fn wait_until_rewritten(
+    client: &Client,
+    row: &DamageRow,
+    confirmed: &[DamageRow],
+    sent: &mut Vec<DamageRow>,
+) -> Result<(), OperationError> {
+    let deadline = Instant::now() + REWRITE_WAIT_MAX;
+    let mut interval = POLL_INTERVAL_MIN;
+
+    loop {
+        let reported = poll(client, row.broker, &mut interval).await?.damage;
+        let is_damaged = reported
+            .iter()
+            .any(|damage| overlap(&damage.offsets, &row.offsets));
+        if !is_damaged {
+            return Ok(());
+        }
+
+        let has_further_loss = reported
+            .iter()
+            .any(|damage| is_further_loss(damage, row, confirmed));
+        if has_further_loss {
+            let range = describe_range(row);
+            let why = format!(
+                "{range} is still damaged, because more records are lost; run the command again"
+            );
+            return Err(OperationError::Failed(why));
+        }
+
+        for damage in &reported {
+            if needs_own_acceptance(damage, row, sent) {
+                sent.push(DamageRow {
+                    offsets: damage.offsets.clone(),
+                    ..row.clone()
+                });
+                // A rejection is harmless here: the broker has copied the replacement meanwhile.
+                accept_loss(client, row.broker, &damage.offsets).await?;
+            }
+        }
+
+        if Instant::now() >= deadline {
+            let range = describe_range(row);
+            let why = format!("{range} is still damaged; see the log of that broker");
+            return Err(OperationError::Failed(why));
+        }
+    }
+}
+
+fn describe_range(row: &DamageRow) -> String {
+    let Offsets {
+        topic,
+        partition,
+        first_offset,
+        ..
+    } = &row.offsets;
+    let broker = row.broker;
+    format!("the range at offset {first_offset} of {topic}-{partition} on broker {broker}")
+}
+
+/// Returns whether `damage` extends the loss of the partition of `row`. In a compacted topic, the
 /// repair may find only after the first confirmation that the remaining copies are outdated.
-fn is_further_loss(found: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
-    let lost = &found.offsets;
+fn is_further_loss(damage: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
+    let lost = &damage.offsets;
     let covers = |DamageRow { offsets, .. }: &DamageRow| {
         overlap(offsets, lost)
             && offsets.first_offset <= lost.first_offset
             && lost.last_offset <= offsets.last_offset
     };
-    found.state == DamageState::Lost
-        && (&lost.topic, lost.partition) == (&row.offsets.topic, row.offsets.partition)
+
+    damage.state == DamageState::Lost
+        && is_same_partition(lost, &row.offsets)
         && !accepted.iter().any(covers)
 }
 
-/// Returns whether `found` is only accepted on other brokers. The broker of `row` may be unable to
+/// Returns whether `damage` is only accepted on other brokers. The broker of `row` may be unable to
 /// copy their replacement.
-fn needs_own_acceptance(found: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
-    let own: Vec<_> = accepted
+fn needs_own_acceptance(damage: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
+    let accepted_on_broker: Vec<_> = accepted
         .iter()
         .filter(|other| other.broker == row.broker)
         .cloned()
         .collect();
-    is_further_loss(found, row, &own) && !is_further_loss(found, row, accepted)
+    is_further_loss(damage, row, &accepted_on_broker) && !is_further_loss(damage, row, accepted)
+}
+
+fn is_same_partition(a: &Offsets, b: &Offsets) -> bool {
+    a.topic == b.topic && a.partition == b.partition
 }
 
 fn overlap(a: &Offsets, b: &Offsets) -> bool {
-    (&a.topic, a.partition) == (&b.topic, b.partition)
-        && a.first_offset <= b.last_offset
-        && b.first_offset <= a.last_offset
+    is_same_partition(a, b) && a.first_offset <= b.last_offset && b.first_offset <= a.last_offset
 }
 
 #[cfg(test)]
@@ -431,6 +518,7 @@ mod tests {
         let needs = |DamageRow { offsets, state, .. }| {
             needs_own_acceptance(&Damage { offsets, state }, &rows[0], &rows)
         };
+
         assert_eq!(
             [lost(4, 5), lost(10, 11), lost(3, 5)].map(needs),
             [true, false, false]
@@ -444,8 +532,10 @@ mod tests {
             offsets: row.offsets.clone(),
             state: row.state,
         };
+
         assert!(!is_further_loss(&found(&rows[0]), &rows[0], &rows[..1]));
         assert!(is_further_loss(&found(&rows[1]), &rows[0], &rows[..1]));
+
         let selection = Selection {
             topics: Vec::new(),
             brokers: vec![1],

@@ -1,4 +1,7 @@
 //! Resets the offsets of a group.
+//!
+//! [`SeekPlan::new`] resolves a [`Target`] to offsets without changing anything, and
+//! [`SeekPlan::apply`] commits them.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -59,11 +62,15 @@ impl SeekPlan {
     /// Finds the new offsets. The group must not have members.
     pub async fn new(client: &Client, id: &str, target: &Target) -> Result<Self, OperationError> {
         let is_share = match groups::find(client, id).await {
-            Ok(group) => groups::check_empty(&group).map(|()| group.kind == GroupKind::Share)?,
+            Ok(group) => {
+                groups::check_empty(&group)?;
+                group.kind == GroupKind::Share
+            }
             // The group need not exist: committing offsets creates it.
             Err(OperationError::UnknownGroup(_)) => false,
             Err(error) => return Err(error),
         };
+
         let committed = groups::offsets(client, id, is_share).await?;
         let offsets = match target {
             Target::Position { position, topics } => {
@@ -72,16 +79,21 @@ impl SeekPlan {
             Target::Offsets(requested) => client.within_log(requested).await?,
             Target::SkipRecord(partition) => after_first_unread(client, id, partition).await?,
         };
-        let old = old_offsets(client, &offsets, &committed).await?;
+        let old_offsets = old_offsets(client, &offsets, &committed).await?;
+
         let mut moves = Vec::new();
         for (partition, new) in &offsets {
             let old_offset = committed.get(partition).map(|committed| committed.offset);
             if old_offset == Some(new.offset) {
                 continue;
             }
+
             let distance = match target {
+                // The other offsets that the group passes have no readable records.
                 Target::SkipRecord(_) => Some(1),
-                _ => old.get(partition).map(|old| new.offset - old.offset),
+                _ => old_offsets
+                    .get(partition)
+                    .map(|old| new.offset - old.offset),
             };
             moves.push(Move {
                 topic: partition.topic.to_string(),
@@ -93,6 +105,7 @@ impl SeekPlan {
                 note: new.adjustment.as_ref().map(note),
             });
         }
+
         Ok(Self {
             group: id.to_owned(),
             is_share,
@@ -101,14 +114,14 @@ impl SeekPlan {
         })
     }
 
+    /// Commits the new offsets. For a share group, sets its start offsets.
     pub async fn apply(&self, client: &Client) -> Result<(), ClientError> {
         let mut offsets = BTreeMap::new();
         for change in &self.moves {
-            offsets.insert(
-                TopicPartition::new(change.topic.as_str(), change.partition),
-                change.new_offset,
-            );
+            let partition = TopicPartition::new(change.topic.as_str(), change.partition);
+            offsets.insert(partition, change.new_offset);
         }
+
         if self.is_share {
             client.alter_share_offsets(&self.group, &offsets).await
         } else {
@@ -117,6 +130,7 @@ impl SeekPlan {
     }
 }
 
+/// Resolves a [`Target::Position`] to an offset for each selected partition.
 async fn new_offsets(
     client: &Client,
     group: &str,
@@ -125,56 +139,79 @@ async fn new_offsets(
     committed: &CommittedOffsets,
 ) -> Result<NewOffsets, OperationError> {
     let mut partitions = Vec::new();
-    for topic in topics {
-        let (name, indexes) = match topic.split_once(':') {
-            Some((name, indexes)) => (name, Some(indexes)),
-            None => (topic.as_str(), None),
-        };
-        let described = client.topic(name).await;
-        let described =
-            described.map_err(|error| OperationError::Failed(format!("topic {name}: {error}")))?;
-        let Some(indexes) = indexes else {
-            partitions.extend(described.topic_partitions());
-            continue;
-        };
-        for index in indexes.split(',') {
-            let found = index
-                .parse()
-                .ok()
-                .and_then(|index| described.partition(index));
-            let missing =
-                || OperationError::Invalid(format!("topic {name} has no partition {index}"));
-            partitions.push(TopicPartition::new(name, found.ok_or_else(missing)?.index));
-        }
+    if topics.is_empty() {
+        partitions = default_partitions(client, position, committed).await?;
     }
-    match position {
-        _ if !topics.is_empty() => {}
-        GroupPosition::ShiftBy(_) => partitions.extend(committed.keys().cloned()),
-        _ => {
-            // Partitions without a committed offset, such as new ones, are moved as well.
-            let names = topic_names(committed.keys());
-            for (_, topic) in client.retry(|| client.topics(&names)).await? {
-                partitions.extend(topic?.topic_partitions());
-            }
-        }
+    for entry in topics {
+        partitions.extend(selected_partitions(client, entry).await?);
     }
     if partitions.is_empty() {
         return Err(OperationError::NoCommittedOffsets(group.to_owned()));
     }
+
     let offsets = client
         .group_position(position, &partitions, committed)
         .await?;
-    match partitions
+    let unresolved = partitions
         .iter()
-        .find(|partition| !offsets.contains_key(partition))
-    {
-        Some(partition) => Err(OperationError::Invalid(format!(
+        .find(|partition| !offsets.contains_key(partition));
+    if let Some(partition) = unresolved {
+        return Err(OperationError::Invalid(format!(
             "group {group} has no committed offset in {partition}, from which it could be moved"
-        ))),
-        None => Ok(offsets),
+        )));
     }
+    Ok(offsets)
 }
 
+/// Returns the partitions that an entry of the form `TOPIC[:PARTITION,...]` selects.
+async fn selected_partitions(
+    client: &Client,
+    entry: &str,
+) -> Result<Vec<TopicPartition>, OperationError> {
+    let (name, indexes) = match entry.split_once(':') {
+        Some((name, indexes)) => (name, Some(indexes)),
+        None => (entry, None),
+    };
+    let topic = client
+        .topic(name)
+        .await
+        .map_err(|error| OperationError::Failed(format!("topic {name}: {error}")))?;
+    let Some(indexes) = indexes else {
+        return Ok(topic.topic_partitions().collect());
+    };
+
+    let mut partitions = Vec::new();
+    for index in indexes.split(',') {
+        let Some(partition) = index.parse().ok().and_then(|index| topic.partition(index)) else {
+            let problem = format!("topic {name} has no partition {index}");
+            return Err(OperationError::Invalid(problem));
+        };
+        partitions.push(TopicPartition::new(name, partition.index));
+    }
+    Ok(partitions)
+}
+
+/// Returns the partitions to move if the user has named no topics.
+async fn default_partitions(
+    client: &Client,
+    position: GroupPosition,
+    committed: &CommittedOffsets,
+) -> Result<Vec<TopicPartition>, OperationError> {
+    // A shift needs a committed offset to start from.
+    if matches!(position, GroupPosition::ShiftBy(_)) {
+        return Ok(committed.keys().cloned().collect());
+    }
+
+    // Partitions without a committed offset, such as new ones, are moved as well.
+    let names = topic_names(committed.keys());
+    let mut partitions = Vec::new();
+    for (_, topic) in client.retry(|| client.topics(&names)).await? {
+        partitions.extend(topic?.topic_partitions());
+    }
+    Ok(partitions)
+}
+
+/// Resolves a [`Target::SkipRecord`]. Reads the log to find the first unread record.
 async fn after_first_unread(
     client: &Client,
     group: &str,
@@ -182,20 +219,25 @@ async fn after_first_unread(
 ) -> Result<NewOffsets, OperationError> {
     let mut view = groups::describe(client, group).await?;
     view.retain_partitions(|other| other.offset.is_some() && other.name() == *partition);
+    let may_read = |_: &str| true;
+    // The configs are only needed for the expiry of the record.
+    let may_describe_configs = |_: &str| false;
     groups::add_time_lag(
         client,
         slice::from_mut(&mut view),
         groups::RESPONSE_TIMEOUT,
-        |_| true,
-        // The expiry is not needed.
-        |_| false,
+        may_read,
+        may_describe_configs,
     )
     .await;
-    let Some(found) = view.partitions.pop() else {
+
+    let Some(progress) = view.partitions.pop() else {
         let problem = format!("group {group} has no committed offset in {partition}");
         return Err(OperationError::Invalid(problem));
     };
-    match (found.first_unread, found.lag_error.or(found.time_lag_error)) {
+
+    let error = progress.lag_error.or(progress.time_lag_error);
+    match (progress.first_unread, error) {
         (Some(offset), _) => {
             let new = NewOffset {
                 offset: offset + 1,

@@ -13,6 +13,7 @@ pub fn size(bytes: i64) -> String {
         value /= 1024.0;
         unit = next;
     }
+
     let digits = if unit == "B" || value >= 100.0 { 0 } else { 1 };
     format!("{value:.digits$} {unit}")
 }

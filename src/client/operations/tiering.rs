@@ -7,6 +7,7 @@ use ottla_client::repairs::RemoteTopic;
 use ottla_client::{Client, ClientError};
 use serde::Serialize;
 
+/// The state of tiered storage, summed over the brokers for each topic.
 #[derive(Debug, Default, Serialize)]
 pub struct TierStatus {
     pub topics: Vec<RemoteTopic>,
@@ -18,21 +19,26 @@ pub struct TierStatus {
 /// the user may not describe.
 pub async fn status(client: &Client) -> Result<TierStatus, ClientError> {
     let brokers = client.describe_nodes(false).await?;
-    let responses = join_all(
-        brokers
-            .iter()
-            .map(|(node, _)| client.describe_repairs(node.id)),
-    )
-    .await;
-    let (mut reports, mut unchecked) = (Vec::new(), BTreeMap::new());
+    let requests = brokers
+        .iter()
+        .map(|(node, _)| client.describe_repairs(node.id));
+    let responses = join_all(requests).await;
+
+    let mut reports = Vec::new();
+    let mut unchecked = BTreeMap::new();
     for ((node, _), response) in brokers.iter().zip(responses) {
         match response {
             Ok(Some(status)) => reports.extend(status.remote_topics),
-            Ok(None) => drop(unchecked.insert(node.id, "it is not an Ottla broker".to_owned())),
+            Ok(None) => {
+                unchecked.insert(node.id, "it is not an Ottla broker".to_owned());
+            }
             Err(error) if error.is_denied() => return Err(error),
-            Err(error) => drop(unchecked.insert(node.id, error.to_string())),
+            Err(error) => {
+                unchecked.insert(node.id, error.to_string());
+            }
         }
     }
+
     let topics = RemoteTopic::totals(reports);
     Ok(TierStatus { topics, unchecked })
 }

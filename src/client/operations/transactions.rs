@@ -23,12 +23,19 @@ pub struct Found<T> {
     pub failures: Vec<(i32, OperationError)>,
 }
 
+/// The items that one broker has returned, and the reason why they are incomplete, if they are.
+type BrokerResult<T> = (Vec<T>, Option<OperationError>);
+
 impl<T> Found<T> {
-    fn merge(parts: impl IntoIterator<Item = (i32, (Vec<T>, Option<OperationError>))>) -> Self {
-        let (mut items, mut failures) = (Vec::new(), Vec::new());
-        for (broker, (found, error)) in parts {
-            items.extend(found);
-            failures.extend(error.map(|error| (broker, error)));
+    /// Combines the results of `brokers`, which are in the same order.
+    fn merge(brokers: &[i32], results: Vec<BrokerResult<T>>) -> Self {
+        let mut items = Vec::new();
+        let mut failures = Vec::new();
+        for (&broker, (broker_items, error)) in brokers.iter().zip(results) {
+            items.extend(broker_items);
+            if let Some(error) = error {
+                failures.push((broker, error));
+            }
         }
         Self { items, failures }
     }
@@ -44,55 +51,59 @@ pub async fn open(
     client: &Client,
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
 ) -> Found<(String, Transaction)> {
-    let brokers: Vec<i32> = client
-        .current_cluster()
-        .await
-        .nodes
-        .keys()
-        .copied()
-        .collect();
+    let brokers = running_brokers(client).await;
     let mut searches = Vec::new();
     for broker in &brokers {
         searches.push(open_on(client, *broker, is_wanted));
     }
-    let mut found = Found::merge(brokers.into_iter().zip(join_all(searches).await));
+    let results = join_all(searches).await;
+
+    let mut found = Found::merge(&brokers, results);
     found
         .items
         .sort_by_key(|(_, transaction)| transaction.start_ms);
     found
 }
 
+async fn running_brokers(client: &Client) -> Vec<i32> {
+    let cluster = client.current_cluster().await;
+    cluster.nodes.keys().copied().collect()
+}
+
+/// Like [`open`], for the transactions that one broker coordinates.
 async fn open_on(
     client: &Client,
     broker: i32,
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
-) -> (Vec<(String, Transaction)>, Option<OperationError>) {
-    let mut listed = match client
-        .list_transactions_on(broker, &TransactionFilter::default())
-        .await
-    {
+) -> BrokerResult<(String, Transaction)> {
+    let filter = TransactionFilter::default();
+    let mut listed = match client.list_transactions_on(broker, &filter).await {
         Ok(listed) => listed,
         Err(error) => return (Vec::new(), Some(error.into())),
     };
-    listed.retain(|one| is_unfinished(&one.state) && is_wanted(&one.transactional_id));
+
+    listed.retain(|entry| is_unfinished(&entry.state) && is_wanted(&entry.transactional_id));
     let omitted = listed.len().saturating_sub(DESCRIBED_MAX);
     listed.truncate(DESCRIBED_MAX);
-    let mut found = Vec::new();
-    for one in listed {
-        match client.describe_transaction(&one.transactional_id).await {
+
+    let mut transactions = Vec::new();
+    for entry in listed {
+        match client.describe_transaction(&entry.transactional_id).await {
             Ok(transaction) if is_unfinished(&transaction.state) => {
-                found.push((one.transactional_id, transaction));
+                transactions.push((entry.transactional_id, transaction));
             }
+            // The transaction has ended since it was listed.
             Ok(_) => {}
             Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
-            Err(error) => return (found, Some(error.into())),
+            Err(error) => return (transactions, Some(error.into())),
         }
     }
-    let message = format!("{omitted} more open transactions are not listed");
-    (
-        found,
-        (omitted > 0).then_some(OperationError::Failed(message)),
-    )
+
+    if omitted > 0 {
+        let message = format!("{omitted} more open transactions are not listed");
+        return (transactions, Some(OperationError::Failed(message)));
+    }
+    (transactions, None)
 }
 
 /// Returns the transactions in `topics` that no coordinator will end, and whose last record is
@@ -102,41 +113,41 @@ pub async fn hanging(
     topics: &[Topic],
     age_min: Duration,
 ) -> Found<OpenTransaction> {
-    let brokers: Vec<i32> = client
-        .current_cluster()
-        .await
-        .nodes
-        .keys()
-        .copied()
-        .collect();
+    let brokers = running_brokers(client).await;
     let mut searches = Vec::new();
     for broker in &brokers {
         let led = led_by(topics, *broker);
         searches.push(async move {
             match client.hanging_transactions(&led, None, age_min).await {
-                Ok(found) => (found, None),
+                Ok(transactions) => (transactions, None),
                 Err(error) => (Vec::new(), Some(OperationError::Client(error))),
             }
         });
     }
-    Found::merge(brokers.into_iter().zip(join_all(searches).await))
+    let results = join_all(searches).await;
+
+    Found::merge(&brokers, results)
 }
 
 /// Returns the topics with only the partitions that a broker leads.
 fn led_by(topics: &[Topic], broker: i32) -> Vec<Topic> {
-    let led = topics.iter().filter_map(|topic| {
-        let partitions = topic
+    let mut led = Vec::new();
+    for topic in topics {
+        let partitions: Vec<_> = topic
             .partitions
             .iter()
-            .filter(|partition| partition.leader == Some(broker));
-        let partitions: Vec<_> = partitions.cloned().collect();
-        (!partitions.is_empty()).then(|| Topic {
-            name: topic.name.clone(),
-            partitions,
-            ..*topic
-        })
-    });
-    led.collect()
+            .filter(|partition| partition.leader == Some(broker))
+            .cloned()
+            .collect();
+        if !partitions.is_empty() {
+            led.push(Topic {
+                name: topic.name.clone(),
+                partitions,
+                ..*topic
+            });
+        }
+    }
+    led
 }
 
 /// Returns the open transaction that starts at an offset of a partition.
@@ -145,10 +156,12 @@ pub async fn starting_at(
     partition: TopicPartition,
     offset: i64,
 ) -> Result<OpenTransaction, OperationError> {
-    let mut producers = client.producers(&partition, None).await?.into_iter();
-    match producers
-        .find(|producer| is_open(producer) && producer.current_txn_start_offset == offset)
-    {
+    let producers = client.producers(&partition, None).await?;
+    let producer = producers
+        .into_iter()
+        .find(|producer| is_open(producer) && producer.current_txn_start_offset == offset);
+
+    match producer {
         Some(producer) => Ok(OpenTransaction {
             partition,
             producer,

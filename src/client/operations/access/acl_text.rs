@@ -15,8 +15,10 @@ pub const ANY_HOST: &str = "*";
 
 /// Returns a principal without the type `User`, unless [`principal`] could not restore it.
 pub fn user_name(principal: &str) -> &str {
-    let name = principal.strip_prefix("User:");
-    name.filter(|name| !name.contains(':')).unwrap_or(principal)
+    match principal.strip_prefix("User:") {
+        Some(name) if !name.contains(':') => name,
+        _ => principal,
+    }
 }
 
 /// Converts a user name to a principal by adding `User:`, unless it already has a principal type.
@@ -34,29 +36,35 @@ pub fn parse_host(text: &str) -> Result<String, String> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Ok(java_text(address.to_canonical()));
     }
+    if text == ANY_HOST {
+        return Ok(text.to_owned());
+    }
     if text.contains('/') {
         text.parse::<AddressRange>()
             .map_err(|error| error.to_string())?;
-    } else if text != "*" {
-        let range = wildcard_range(text).unwrap_or_else(|| "10.1.0.0/16".to_owned());
-        return Err(format!(
-            "host names and wildcards match no client; use an IP address, or a range such as \
-             {range}"
-        ));
+        return Ok(text.to_owned());
     }
-    Ok(text.to_owned())
+
+    let range = wildcard_range(text).unwrap_or_else(|| "10.1.0.0/16".to_owned());
+    Err(format!(
+        "host names and wildcards match no client; use an IP address, or a range such as {range}"
+    ))
 }
 
 /// Converts a pattern such as `10.1.*` to CIDR notation.
 fn wildcard_range(text: &str) -> Option<String> {
-    let octets = text
+    let mut octets: Vec<u8> = text
         .trim_end_matches(".*")
         .split('.')
-        .map(|octet| octet.parse().ok());
-    let mut octets: Vec<u8> = octets.collect::<Option<_>>()?;
-    let bits = Some(octets.len() * 8).filter(|bits| *bits < 32)?;
+        .map(|octet| octet.parse().ok())
+        .collect::<Option<_>>()?;
+    if octets.len() >= 4 {
+        return None;
+    }
+
+    let prefix_bits = octets.len() * 8;
     octets.resize(4, 0);
-    Some(format!("{}/{bits}", join(octets, ".")))
+    Some(format!("{}/{prefix_bits}", join(octets, ".")))
 }
 
 /// Parses a resource such as `topic:orders`. A name that ends with `*` is a prefix.
@@ -75,14 +83,17 @@ pub fn parse_resource(text: &str) -> Result<ResourcePattern, String> {
             );
         }
     };
+
     let (name, pattern_type) = match name.strip_suffix('*') {
         _ if resource_type == ResourceType::Cluster => (CLUSTER.to_owned(), PatternType::Literal),
         Some(prefix) if !prefix.is_empty() => (prefix.to_owned(), PatternType::Prefixed),
+        // A lone `*` is Kafka's wildcard, which is a literal pattern.
         _ => (name.to_owned(), PatternType::Literal),
     };
     if name.is_empty() {
         return Err(format!("expected {kind}:NAME, or {kind}:* for all"));
     }
+
     let name = if resource_type == ResourceType::User {
         principal(&name)
     } else {
@@ -100,29 +111,35 @@ pub fn parse_resource(text: &str) -> Result<ResourcePattern, String> {
 pub fn parse_operations(names: &str, resource: ResourceType) -> Result<Vec<Operation>, String> {
     let mut operations = Vec::new();
     for name in names.split(',') {
-        let plain = name.trim().replace(['-', '_'], "");
-        let role = match plain.as_str() {
+        let normalized = name.trim().replace(['-', '_'], "");
+        let role_operations = match normalized.as_str() {
             "produce" => resource.producer_operations(),
             "consume" => resource.consumer_operations(),
             _ => &[],
         };
-        match role {
-            [] => {
-                let possible = resource.operations();
-                let is_possible =
-                    |found: &Operation| *found == Operation::All || possible.contains(found);
-                let found = Operation::parse(&plain).filter(is_possible);
-                operations.push(found.ok_or_else(|| impossible(name, resource))?);
-            }
-            role => operations.extend(role),
+        if !role_operations.is_empty() {
+            operations.extend(role_operations);
+            continue;
+        }
+
+        match Operation::parse(&normalized) {
+            Some(operation) if applies_to(operation, resource) => operations.push(operation),
+            _ => return Err(invalid_operation_message(name, resource)),
         }
     }
     Ok(operations)
 }
 
-fn impossible(name: &str, resource: ResourceType) -> String {
-    let possible = resource.operations().iter();
-    let possible = join(possible.map(|operation| label(operation.name())), ", ");
+fn applies_to(operation: Operation, resource: ResourceType) -> bool {
+    operation == Operation::All || resource.operations().contains(&operation)
+}
+
+fn invalid_operation_message(name: &str, resource: ResourceType) -> String {
+    let labels = resource
+        .operations()
+        .iter()
+        .map(|operation| label(operation.name()));
+    let possible = join(labels, ", ");
     let resource = label(resource.name());
     format!("{name} is not an operation on a {resource}; possible are all, {possible}")
 }
@@ -140,6 +157,7 @@ pub fn resource_text(resource: &ResourcePattern) -> String {
         ResourceType::DelegationToken => "token".to_owned(),
         other => label(other.name()),
     };
+
     let is_prefix = resource.pattern_type == PatternType::Prefixed;
     let suffix = if is_prefix { "*" } else { "" };
     format!("{kind}:{}{suffix}", resource.name)
@@ -164,6 +182,7 @@ pub fn describe(Acl { resource, entry }: &Acl) -> String {
         ANY_HOST => String::new(),
         host => format!(" from {host}"),
     };
+
     format!(
         "{user} {verb} {operation} {}{from}",
         resource_text(resource)
@@ -186,6 +205,7 @@ mod tests {
                 "ResourcePattern(resourceType={kind}, name={name}, patternType={pattern})"
             ))
         };
+
         assert_eq!(text("topic:orders"), pattern("TOPIC", "orders", "LITERAL"));
         assert_eq!(
             text("topic:orders-*"),
@@ -207,6 +227,7 @@ mod tests {
             assert_eq!(parse_host(host).as_deref(), Ok(host));
         }
         assert_eq!(parse_host("::1").as_deref(), Ok("0:0:0:0:0:0:0:1"));
+
         for (host, part) in [
             ("192.168.7.*", "192.168.7.0/24"),
             ("app-1", "IP address"),

@@ -13,6 +13,7 @@ use ottla_security::acls::{self as authorizer, Acls, Resource};
 
 use super::acl_text::{ANY_HOST, label};
 
+/// The operations that a client can request. `All` and `Any` only occur in ACLs and filters.
 const OPERATIONS: [authorizer::Operation; 13] = {
     use authorizer::Operation as O;
     [
@@ -51,25 +52,31 @@ impl Question {
         resource_type: ResourceType,
         name: String,
     ) -> Result<Self, String> {
+        // The enums of the client and of the authorizer both have Kafka's codes as their values.
         let resource = Resource::EVERY
             .into_iter()
-            .find(|known| *known as i8 == resource_type as i8);
-        let resource = resource
+            .find(|candidate| *candidate as i8 == resource_type as i8)
             .ok_or_else(|| format!("{} is not a resource type", label(resource_type.name())))?;
-        let known = OPERATIONS
+        let operation = OPERATIONS
             .into_iter()
-            .find(|known| *known as i8 == operation as i8);
+            .find(|candidate| *candidate as i8 == operation as i8)
+            .ok_or_else(|| format!("{} is not a single operation", label(operation.name())))?;
+
+        let host = match host {
+            Some(host) => host.to_canonical(),
+            None => Ipv4Addr::UNSPECIFIED.into(),
+        };
+        let name = if resource == Resource::Cluster {
+            CLUSTER.to_owned()
+        } else {
+            name
+        };
         Ok(Self {
             principal,
-            host: host.map_or(Ipv4Addr::UNSPECIFIED.into(), |host| host.to_canonical()),
-            operation: known
-                .ok_or_else(|| format!("{} is not a single operation", label(operation.name())))?,
+            host,
+            operation,
             resource,
-            name: if resource == Resource::Cluster {
-                CLUSTER.to_owned()
-            } else {
-                name
-            },
+            name,
         })
     }
 
@@ -82,6 +89,7 @@ impl Question {
         pattern: &ResourcePattern,
     ) -> Result<Self, String> {
         let name = match pattern.pattern_type {
+            // The NUL character keeps a literal pattern or a longer prefix from matching.
             PatternType::Prefixed => format!("{}\0", pattern.name),
             _ => pattern.name.clone(),
         };
@@ -97,6 +105,7 @@ impl Question {
     }
 }
 
+/// A decision of the authorizer with its reasons.
 #[derive(Debug)]
 pub struct Answer {
     pub decision: Decision,
@@ -118,8 +127,8 @@ pub struct Policy {
 impl Policy {
     pub fn new(settings: AuthorizerSettings, acls: Vec<Acl>) -> Self {
         let settings = Arc::new(settings);
-        let stored: Vec<_> = acls.iter().map(stored).collect();
-        let index = Acls::new(settings.clone(), &stored);
+        let converted: Vec<_> = acls.iter().map(to_authorizer_acl).collect();
+        let index = Acls::new(settings.clone(), &converted);
         Self {
             settings,
             acls,
@@ -133,37 +142,47 @@ impl Policy {
 
     /// Returns the policy after a change.
     pub fn changed(&self, created: &[Acl], deleted: &[Acl]) -> Self {
-        let kept = self.acls.iter().filter(|acl| !deleted.contains(acl));
-        Self::new(
-            AuthorizerSettings::clone(&self.settings),
-            kept.chain(created).cloned().collect(),
-        )
+        let remaining = self.acls.iter().filter(|acl| !deleted.contains(acl));
+        let acls = remaining.chain(created).cloned().collect();
+        Self::new(AuthorizerSettings::clone(&self.settings), acls)
     }
 
     pub fn decide(&self, question: &Question) -> Decision {
         question.decide(&self.index)
     }
 
+    /// Returns the decision with the ACLs that cause it. Finds them by running the authorizer on
+    /// each ACL alone.
     pub fn explain(&self, question: &Question) -> Answer {
-        let decide =
+        let decide_with =
             |acls: &[authorizer::Acl<'_>]| question.decide(&Acls::new(self.settings.clone(), acls));
-        let applies = |decision| matches!(decision, Decision::AllowedByAcl | Decision::DeniedByAcl);
-        let (decision, without_acls) = (self.decide(question), decide(&[]));
-        let (mut acls, mut other_hosts) = (Vec::new(), Vec::new());
+        let is_by_acl =
+            |decision| matches!(decision, Decision::AllowedByAcl | Decision::DeniedByAcl);
+
+        let decision = self.decide(question);
+        let without_acls = decide_with(&[]);
+
+        let mut acls = Vec::new();
+        let mut other_hosts = Vec::new();
         for acl in &self.acls {
-            let stored = stored(acl);
-            let alone = decide(&[stored]);
+            let converted = to_authorizer_acl(acl);
+            let alone = decide_with(&[converted]);
             if alone == decision && alone != without_acls {
                 acls.push(acl.clone());
             }
+
             let for_all_hosts = authorizer::Acl {
                 host: ANY_HOST,
-                ..stored
+                ..converted
             };
-            if stored != for_all_hosts && !applies(alone) && applies(decide(&[for_all_hosts])) {
+            let is_for_other_host = converted != for_all_hosts
+                && !is_by_acl(alone)
+                && is_by_acl(decide_with(&[for_all_hosts]));
+            if is_for_other_host {
                 other_hosts.push(acl.clone());
             }
         }
+
         Answer {
             decision,
             acls,
@@ -179,7 +198,7 @@ impl Policy {
     }
 }
 
-fn stored(Acl { resource, entry }: &Acl) -> authorizer::Acl<'_> {
+fn to_authorizer_acl(Acl { resource, entry }: &Acl) -> authorizer::Acl<'_> {
     authorizer::Acl {
         resource_type: resource.resource_type as i8,
         resource_name: &resource.name,
@@ -232,6 +251,7 @@ mod tests {
             "allow alice read group:orders *",
         ]
         .map(acl);
+
         let explain = |is_open, user, host: &str, operation, topic: &str| {
             let question = Question::new(
                 principal(user),
@@ -241,6 +261,7 @@ mod tests {
                 topic.into(),
             );
             let answer = policy(is_open, &acls).explain(&question.unwrap());
+
             let positions = |found: &[Acl]| {
                 (0..acls.len())
                     .filter(|n| found.contains(&acls[*n]))
@@ -253,7 +274,9 @@ mod tests {
                 positions(&answer.other_hosts)
             )
         };
-        let (read, write) = (Operation::Read, Operation::Write);
+
+        let read = Operation::Read;
+        let write = Operation::Write;
         for (found, expected) in [
             (
                 explain(false, "alice", "", read, "orders"),
@@ -304,10 +327,13 @@ mod tests {
         ];
         let open =
             |policy: &Policy| patterns.map(|text| policy.is_open(&parse_resource(text).unwrap()));
+
         let before = policy(true, &acls);
         assert_eq!(open(&before), [false, true, false, false, true, true]);
+
         let after = before.changed(&[acl("deny bob alter cluster *")], &acls[1..]);
         assert_eq!(open(&after), [false, true, true, true, true, false]);
+
         assert_eq!(open(&policy(false, &[])), [false; 6]);
     }
 }

@@ -25,6 +25,7 @@ impl Token {
     pub async fn list(client: &Client) -> Result<Vec<Self>, ClientError> {
         let mut tokens = client.tokens(&[]).await?;
         tokens.sort_by(|a, b| (a.expires_ms, &a.id).cmp(&(b.expires_ms, &b.id)));
+
         let tokens = tokens.into_iter().map(|token| Self {
             id: token.id,
             owner: token.owner.to_string(),
@@ -40,10 +41,8 @@ impl Token {
 
     /// Returns `None` if the token does not exist, or the user may not see it.
     pub async fn find(client: &Client, id: &str) -> Result<Option<Self>, ClientError> {
-        Ok(Self::list(client)
-            .await?
-            .into_iter()
-            .find(|token| token.id == id))
+        let tokens = Self::list(client).await?;
+        Ok(tokens.into_iter().find(|token| token.id == id))
     }
 
     /// Returns whether a principal may renew and expire the token. ACLs and `super.users` do not
@@ -54,6 +53,8 @@ impl Token {
 
     /// Expires the token immediately.
     pub async fn expire(&self, client: &Client) -> Result<(), ClientError> {
-        client.expire_token(&self.hmac, -1).await.map(drop)
+        let period_ms = -1;
+        client.expire_token(&self.hmac, period_ms).await?;
+        Ok(())
     }
 }

@@ -8,12 +8,18 @@ use ottla_balancer::Plan;
 use super::{Goal, Preview, Progress, Request, Stage};
 use crate::OperationError;
 
-/// The topic and the index of a partition, with its replicas before a move.
-type Origin = (String, i32, Vec<i32>);
+/// Identifies a move by its partition and the replicas before it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Origin {
+    topic: String,
+    partition: i32,
+    replicas: Vec<i32>,
+}
 
-/// Follows a submitted request.
+/// Tracks the moves of a submitted request.
 pub struct Completion {
     request: Request,
+    /// The moves of the preview.
     previewed: BTreeSet<Origin>,
     /// The moves that were planned or running when the request was last seen without obstacles.
     last_seen: BTreeSet<Origin>,
@@ -30,17 +36,23 @@ impl Completion {
 
     /// Like [`Request::stage`], but records the remaining moves.
     pub fn stage(&mut self, progress: &Progress) -> Stage {
-        let (cluster, status) = (&progress.observation.cluster, &progress.status);
+        let cluster = &progress.observation.cluster;
+        let status = &progress.status;
+
         let is_open = self
             .request
             .goals
             .iter()
             .any(|goal| goal.is_requested(cluster));
         if is_open && status.plan.blocked.is_empty() {
-            let running = status.running.iter();
-            let running = running.map(|one| (one.topic.clone(), one.partition, one.from.clone()));
+            let running = status.running.iter().map(|running| Origin {
+                topic: running.topic.clone(),
+                partition: running.partition,
+                replicas: running.from.clone(),
+            });
             self.last_seen = origins(&status.plan).chain(running).collect();
         }
+
         self.request.stage(progress)
     }
 
@@ -53,10 +65,11 @@ impl Completion {
         if !self.request.goals.iter().all(is_balancing) {
             return Ok(());
         }
-        let again = self.request.preview(&end.observation.cluster).await?;
-        if origins(&again.plan)
-            .any(|one| self.previewed.contains(&one) && self.last_seen.contains(&one))
-        {
+
+        let new_preview = self.request.preview(&end.observation.cluster).await?;
+        let was_cancelled = origins(&new_preview.plan)
+            .any(|origin| self.previewed.contains(&origin) && self.last_seen.contains(&origin));
+        if was_cancelled {
             let why = "the request was cancelled before its moves were complete. Show the rest \
                        with: ottla balance plan";
             return Err(OperationError::Failed(why.to_owned()));
@@ -66,5 +79,9 @@ impl Completion {
 }
 
 fn origins(plan: &Plan) -> impl Iterator<Item = Origin> {
-    (plan.moves.iter()).map(|one| (one.topic.clone(), one.partition, one.from.clone()))
+    plan.moves.iter().map(|planned| Origin {
+        topic: planned.topic.clone(),
+        partition: planned.partition,
+        replicas: planned.from.clone(),
+    })
 }

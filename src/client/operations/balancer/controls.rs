@@ -15,7 +15,7 @@ use super::{Cluster, Goal, Observation, planner_failed};
 const CANCELLATION_WAIT_MAX: Duration = Duration::from_secs(20);
 const CANCELLATION_INTERVAL: Duration = Duration::from_millis(250);
 
-/// While the balancer is paused, no move starts. Running moves continue.
+/// Pauses or resumes the balancer. While it is paused, no move starts. Running moves continue.
 pub async fn set_paused(client: &Client, is_paused: bool) -> Result<(), ClientError> {
     let change = if is_paused {
         set(Directive::Paused, Directive::VALUE)
@@ -52,35 +52,42 @@ pub async fn cancel_drain(
     goals: &[Goal],
 ) -> Result<(), ClientError> {
     let mut directives = BTreeSet::new();
+    let mut brokers = Vec::new();
     for goal in goals {
         directives.extend(goal.directive(cluster));
         if let Goal::Drain(id) = goal {
             directives.insert(Directive::RelaxRacks(*id));
+            brokers.push(*id);
         }
     }
-    alter_defaults(client, &directives.iter().map(delete).collect::<Vec<_>>()).await?;
-    let brokers = goals.iter().filter_map(|goal| match goal {
-        Goal::Drain(id) => Some(*id),
-        _ => None,
-    });
-    let brokers: Vec<i32> = brokers.collect();
+
+    let deletions: Vec<_> = directives.iter().map(delete).collect();
+    alter_defaults(client, &deletions).await?;
+    if brokers.is_empty() {
+        return Ok(());
+    }
+
     // A round that began before the deletion may start more moves. It has ended once the cordons
     // are removed.
     let deadline = Instant::now() + CANCELLATION_WAIT_MAX;
-    while !brokers.is_empty() && Instant::now() < deadline {
+    while Instant::now() < deadline {
         let observation = Observation::read(client).await?;
-        let (cluster, brokers) = (observation.cluster.clone(), brokers.clone());
-        let action = spawn_blocking(move || ottla_balancer::cancel_moves_off(&cluster, &brokers))
-            .await
-            .map_err(planner_failed)?;
+        let cluster = observation.cluster.clone();
+        let brokers = brokers.clone();
+        let cancellation =
+            spawn_blocking(move || ottla_balancer::cancel_moves_off(&cluster, &brokers))
+                .await
+                .map_err(planner_failed)?;
+
         let has_cordon = goals
             .iter()
             .any(|goal| goal.has_cordon(&observation.cluster));
-        if !action.is_empty() {
-            execute(&observation, &[action]).await?;
+        if !cancellation.is_empty() {
+            execute(&observation, &[cancellation]).await?;
         } else if !has_cordon || observation.driver().is_none() {
             break;
         }
+
         sleep(CANCELLATION_INTERVAL).await;
     }
     Ok(())
@@ -89,9 +96,6 @@ pub async fn cancel_drain(
 /// Deletes all cluster-wide settings and directives of the balancer. The balancer must have been
 /// stopped, because its throttles would otherwise lose their owner.
 pub async fn purge(client: &Client, observation: &Observation) -> Result<(), ClientError> {
-    alter_defaults(
-        client,
-        &observation.own_configs().map(delete).collect::<Vec<_>>(),
-    )
-    .await
+    let deletions: Vec<_> = observation.own_configs().map(delete).collect();
+    alter_defaults(client, &deletions).await
 }

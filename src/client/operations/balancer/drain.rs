@@ -18,8 +18,10 @@ impl<'a> Drain<'a> {
     /// Removes a trailing slash from the path, because brokers report their directories without
     /// one.
     pub fn new(broker: i32, log_dir: Option<&'a str>) -> Self {
-        let trimmed = |path: &'a str| path.strip_suffix('/').filter(|rest| !rest.is_empty());
-        let log_dir = log_dir.map(|path| trimmed(path).unwrap_or(path));
+        let log_dir = log_dir.map(|path| match path.strip_suffix('/') {
+            Some(trimmed) if !trimmed.is_empty() => trimmed,
+            _ => path,
+        });
         Self { broker, log_dir }
     }
 
@@ -43,33 +45,16 @@ impl<'a> Drain<'a> {
     pub fn remaining_steps(self, observation: &Observation, quorum: &Quorum) -> Vec<String> {
         let registered = observation.cluster.brokers.get(&self.broker);
         if let Some(path) = self.log_dir {
-            // Apache Kafka does not start with a cordon for a directory that is not in log.dirs.
             let is_ottla = registered.is_some_and(|broker| broker.is_ottla);
-            let steps = [
-                Some(format!("Stop broker {}.", self.broker)),
-                (!is_ottla).then(|| uncordon_step(self.broker, quorum)),
-                metadata_step(self.broker, path, quorum),
-                Some(format!(
-                    "Remove {path} from log.dirs, and start the broker."
-                )),
-            ];
-            return steps.into_iter().flatten().collect();
+            return log_dir_steps(self.broker, path, is_ottla, quorum);
         }
-        let stop = registered.filter(|broker| !broker.is_fenced).map(|_| {
-            let mut brokers = observation.cluster.brokers.iter();
-            let has_other =
-                brokers.any(|(id, other)| *id != self.broker && other.is_ottla && !other.is_fenced);
-            if has_other && observation.driver().is_some() {
-                "Stop the broker. The cluster then unregisters it.".to_owned()
-            } else {
-                let id = self.broker;
-                format!("Stop the broker. Then unregister it: ottla broker decommission {id}")
-            }
-        });
-        voter_step(self.broker, quorum)
-            .into_iter()
-            .chain(stop)
-            .collect()
+
+        let mut steps = Vec::new();
+        steps.extend(voter_step(self.broker, quorum));
+        if registered.is_some_and(|broker| !broker.is_fenced) {
+            steps.push(stop_step(self.broker, observation));
+        }
+        steps
     }
 }
 
@@ -82,34 +67,72 @@ impl fmt::Display for Drain<'_> {
     }
 }
 
+/// Returns the steps that remove an empty log directory from a broker.
+fn log_dir_steps(broker: i32, path: &str, is_ottla: bool, quorum: &Quorum) -> Vec<String> {
+    let mut steps = vec![format!("Stop broker {broker}.")];
+    // Apache Kafka does not start with a cordon for a directory that is not in log.dirs.
+    if !is_ottla {
+        steps.push(uncordon_step(broker, quorum));
+    }
+    steps.extend(metadata_step(broker, path, quorum));
+    steps.push(format!(
+        "Remove {path} from log.dirs, and start the broker."
+    ));
+    steps
+}
+
+/// Returns the step that stops a drained broker. The cluster unregisters the broker only if another
+/// one can run the built-in driver.
+fn stop_step(broker: i32, observation: &Observation) -> String {
+    let has_other_ottla_broker = observation
+        .cluster
+        .brokers
+        .iter()
+        .any(|(id, other)| *id != broker && other.is_ottla && !other.is_fenced);
+
+    if has_other_ottla_broker && observation.driver().is_some() {
+        "Stop the broker. The cluster then unregisters it.".to_owned()
+    } else {
+        format!("Stop the broker. Then unregister it: ottla broker decommission {broker}")
+    }
+}
+
 fn uncordon_step(broker: i32, quorum: &Quorum) -> String {
     // The broker may be a controller itself, which is stopped by then.
     let others = quorum.endpoints.iter().filter(|(id, _)| **id != broker);
-    let controller = others.flat_map(|(_, endpoints)| endpoints).next();
-    let address = controller.map_or("HOST:PORT".to_owned(), |endpoint| {
-        endpoint.address.to_string()
-    });
+    let address = match others.flat_map(|(_, endpoints)| endpoints).next() {
+        Some(endpoint) => endpoint.address.to_string(),
+        None => "HOST:PORT".to_owned(),
+    };
+
     format!(
         "Uncordon the directory: kafka-configs --bootstrap-controller {address} --alter --broker \
          {broker} --delete-config cordoned.log.dirs"
     )
 }
 
+/// Returns the step that preserves the metadata log if the node is a voter.
+///
 /// The Admin API neither lists nor moves the metadata log. A broker can fetch it again, but a voter
 /// must keep it.
 fn metadata_step(node: i32, path: &str, quorum: &Quorum) -> Option<String> {
-    quorum.voters.iter().any(|voter| voter.id == node).then(|| {
-        format!(
-            "Node {node} is a controller. If {path} contains __cluster_metadata-0, copy that and \
-             meta.properties to a new directory while the node is stopped, and set \
-             metadata.log.dir to it."
-        )
-    })
+    let is_voter = quorum.voters.iter().any(|voter| voter.id == node);
+    if !is_voter {
+        return None;
+    }
+
+    Some(format!(
+        "Node {node} is a controller. If {path} contains __cluster_metadata-0, copy that and \
+         meta.properties to a new directory while the node is stopped, and set \
+         metadata.log.dir to it."
+    ))
 }
 
+/// Returns the step that protects the quorum if the node is a voter.
 fn voter_step(node: i32, quorum: &Quorum) -> Option<String> {
     let voter = quorum.voters.iter().find(|voter| voter.id == node)?;
-    Some(if quorum.voters.len() == 1 {
+
+    let step = if quorum.voters.len() == 1 {
         "The node is the only controller. Add another one before you stop it, or keep it with \
          process.roles=controller."
             .to_owned()
@@ -124,5 +147,6 @@ fn voter_step(node: i32, quorum: &Quorum) -> Option<String> {
              --controller-directory-id {}",
             uuid_to_string(voter.directory)
         )
-    })
+    };
+    Some(step)
 }

@@ -1,10 +1,13 @@
-//! The rounds of the balancer.
+//! Runs the rounds of the balancer.
+//!
+//! Each [`Driver::step`] observes the cluster and plans. If the [`Role`] of the driver allows it
+//! and a round is due, the step also executes the planned actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_balancer::{Action, Balancer, Cause, Cluster, Move, Reason, Round, Status};
+use ottla_balancer::{Action, Balancer, Cause, Cluster, ConfigChange, Move, Reason, Round, Status};
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{Client, ClientError, join};
 use ottla_config::balancer::{Directive, MoveDirective};
@@ -41,15 +44,19 @@ pub struct Driver {
     role: Role,
     /// The directives that the user of a command has seen.
     confirmed: BTreeSet<Directive>,
+    /// Shared with the blocking task that plans.
     balancer: Arc<Mutex<Balancer>>,
+    /// The origin of the balancer's clock.
     start: Instant,
     /// Whether each broker was an Ottla broker when it last responded.
     is_ottla: BTreeMap<i32, bool>,
-    /// The time at which this driver first saw each directive of a move; `None` if it has written
-    /// the directive.
+    /// The time at which this driver first saw each directive of a move. `None` if no round has to
+    /// wait for the move: this driver has written the directive, the move has started, or it is too
+    /// late for its start.
     move_directives: BTreeMap<MoveDirective, Option<Instant>>,
     next_round: Instant,
-    logged: BTreeSet<(Cause, Reason)>,
+    /// The obstacles of the previous step, which are not logged again.
+    logged_obstacles: BTreeSet<(Cause, Reason)>,
 }
 
 impl Driver {
@@ -62,21 +69,16 @@ impl Driver {
             is_ottla: BTreeMap::new(),
             move_directives: BTreeMap::new(),
             next_round: Instant::now(),
-            logged: BTreeSet::new(),
+            logged_obstacles: BTreeSet::new(),
         }
     }
 
     /// Returns the driver of a command whose user has confirmed the requests of `observation` and
     /// those of the command. If requests may lack authorization, it executes no others.
     pub fn for_command(observation: &Observation, added: &[Directive]) -> Self {
+        let existing = &observation.cluster.directives;
         Self {
-            confirmed: observation
-                .cluster
-                .directives
-                .iter()
-                .chain(added)
-                .cloned()
-                .collect(),
+            confirmed: existing.iter().chain(added).cloned().collect(),
             ..Self::new(Role::Command)
         }
     }
@@ -93,49 +95,32 @@ impl Driver {
     pub async fn step(&mut self, client: &Client) -> Result<Progress, ClientError> {
         let mut observation = Observation::read_once(client).await?;
         self.identify(&mut observation);
-        let is_driving = match self.role {
-            Role::Observer => false,
-            Role::Command => observation.driver().is_none() && observation.unidentified.is_empty(),
-            Role::Broker(id) => observation.first_ottla_broker() == Some(id),
-            Role::Stop => true,
-        };
+
+        let is_driving = self.is_driving(&observation);
         if is_driving {
             self.check_authorization(&mut observation)?;
-        }
-        if !is_driving && observation.has_no_delays() {
+        } else if observation.has_no_delays() {
             // The built-in driver has seen the offline brokers for longer than this one.
-            Arc::make_mut(&mut observation.cluster)
-                .settings
-                .repair_delay_ms = 0;
+            let cluster = Arc::make_mut(&mut observation.cluster);
+            cluster.settings.repair_delay_ms = 0;
         }
-        let is_due =
-            !self.is_move_starting(&observation.cluster) && Instant::now() >= self.next_round;
+
+        self.track_move_directives(&observation.cluster);
+        let is_due = !self.is_move_starting() && Instant::now() >= self.next_round;
+
         let planning_start = Instant::now();
         let mut round = self.plan(&observation, is_driving && is_due).await?;
         let planning_time = planning_start.elapsed();
+        let is_settled = is_due && round.actions.is_empty();
         if is_driving {
             self.log_blocked(&round.status);
         }
-        let is_settled = is_due && round.actions.is_empty();
-        if self.role == Role::Stop
-            && observation
-                .activity
-                .as_ref()
-                .is_some_and(|one| one.error.is_none())
-        {
+
+        if self.role == Role::Stop && observation.has_working_driver() {
             round.actions.retain_mut(without_cleanup);
         }
-        self.prepare(&observation.cluster, &round.actions);
-        let rejected = execute(&observation, &round.actions).await;
-        let rejected = rejected.inspect_err(|_| self.balancer.lock().round_failed())?;
-        for started in &round.started {
-            if !rejected.contains_key(&TopicPartition::new(
-                started.topic.as_str(),
-                started.partition,
-            )) {
-                log_start(started);
-            }
-        }
+        self.execute_round(&observation, &round).await?;
+
         let mut progress = Progress::new(observation, round.status, is_driving);
         progress.planning_time = planning_time;
         progress.is_settled = is_settled;
@@ -145,6 +130,17 @@ impl Driver {
     /// Returns the time before which a step only observes.
     pub fn next_round(&self) -> Instant {
         self.next_round
+    }
+
+    /// Returns whether the role lets this driver execute actions in the observed cluster.
+    fn is_driving(&self, observation: &Observation) -> bool {
+        match self.role {
+            Role::Observer => false,
+            // An unidentified broker may be running the built-in driver.
+            Role::Command => observation.driver().is_none() && observation.unidentified.is_empty(),
+            Role::Broker(id) => observation.first_ottla_broker() == Some(id),
+            Role::Stop => true,
+        }
     }
 
     /// Fails if the round might use the principal of this driver for a request of a principal
@@ -157,22 +153,24 @@ impl Driver {
             let why = "the principal may not change the configs of the balancer";
             return Err(failure(ErrorCode::ClusterAuthorizationFailed, why));
         }
+
         let Some(why) = observation.distrust() else {
             return Ok(());
         };
+
         let refuse = |what: &str| {
-            Err(failure(
-                ErrorCode::PolicyViolation,
-                &format!("{what}, because {why}"),
-            ))
+            let message = format!("{what}, because {why}");
+            Err(failure(ErrorCode::PolicyViolation, &message))
         };
         if self.role != Role::Command {
             return refuse("only commands execute moves");
         }
+
+        // A command executes only the requests that its user has confirmed, and no automation.
         let cluster = Arc::make_mut(&mut observation.cluster);
         cluster.settings.auto.clear();
-        let mut added = cluster.directives.difference(&self.confirmed);
-        match added.find_map(|directive| describe_request(cluster, directive)) {
+        let mut unconfirmed = cluster.directives.difference(&self.confirmed);
+        match unconfirmed.find_map(|directive| describe_request(cluster, directive)) {
             Some(request) => refuse(&format!(
                 "the new request \"{request}\" needs a confirmation"
             )),
@@ -180,18 +178,19 @@ impl Driver {
         }
     }
 
+    /// Runs the balancer on a blocking thread. Unless `is_round` is set, the result has only a
+    /// status and no actions.
     async fn plan(
         &mut self,
         observation: &Observation,
         is_round: bool,
     ) -> Result<Round, ClientError> {
-        let (balancer, cluster, role) = (
-            self.balancer.clone(),
-            observation.cluster.clone(),
-            self.role,
-        );
+        let balancer = self.balancer.clone();
+        let cluster = observation.cluster.clone();
+        let role = self.role;
         let now_ms = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX);
-        spawn_blocking(move || match (is_round, role) {
+
+        let planned = spawn_blocking(move || match (is_round, role) {
             (true, Role::Stop) => balancer.lock().stop(&cluster, now_ms),
             (true, _) => balancer.lock().round(&cluster, now_ms),
             (false, _) => Round {
@@ -199,13 +198,41 @@ impl Driver {
                 ..Round::default()
             },
         })
-        .await
-        .map_err(planner_failed)
-        // The state may be inconsistent after a panic.
-        .inspect_err(|_| self.balancer = Arc::default())
+        .await;
+
+        if planned.is_err() {
+            // The state may be inconsistent after a panic.
+            self.balancer = Arc::default();
+        }
+        planned.map_err(planner_failed)
     }
 
-    /// Assumes that a broker that does not respond runs the same software as before.
+    /// Executes the actions of a round, and logs the moves that the cluster has accepted.
+    async fn execute_round(
+        &mut self,
+        observation: &Observation,
+        round: &Round,
+    ) -> Result<(), ClientError> {
+        self.prepare(&observation.cluster, &round.actions);
+        let rejected = match execute(observation, &round.actions).await {
+            Ok(rejected) => rejected,
+            Err(error) => {
+                self.balancer.lock().round_failed();
+                return Err(error);
+            }
+        };
+
+        for started in &round.started {
+            let partition = TopicPartition::new(started.topic.as_str(), started.partition);
+            if !rejected.contains_key(&partition) {
+                log_start(started);
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes the observation with the software of the brokers that do not respond. Assumes that
+    /// they run the same software as before.
     fn identify(&mut self, observation: &mut Observation) {
         for (id, broker) in &mut Arc::make_mut(&mut observation.cluster).brokers {
             if broker.is_fenced {
@@ -220,73 +247,83 @@ impl Driver {
         }
     }
 
-    /// Returns whether another process, such as the previous driver, may be between the directive
-    /// of a move and its reassignment. A round would then delete the directive, and the move would
-    /// have neither an owner nor a throttle.
-    fn is_move_starting(&mut self, cluster: &Cluster) -> bool {
-        let directives = cluster
-            .directives
-            .iter()
-            .filter_map(|directive| match directive {
-                Directive::Move(directive) => Some(directive),
-                _ => None,
-            });
-        let first_seen = |directive| {
-            self.move_directives
-                .get(directive)
-                .copied()
-                .unwrap_or(Some(Instant::now()))
-        };
-        self.move_directives = directives
-            .map(|directive| (directive.clone(), first_seen(directive)))
-            .collect();
+    /// Updates `move_directives` from the observed cluster.
+    fn track_move_directives(&mut self, cluster: &Cluster) {
         let topics: BTreeMap<_, _> = cluster
             .topics
             .iter()
             .map(|topic| (topic.id, topic))
             .collect();
-        let mut is_starting = false;
-        for (directive, first_seen) in &mut self.move_directives {
+        let has_started = |directive: &MoveDirective| {
             let index = usize::try_from(directive.partition.partition).unwrap_or(0);
-            let partition = (topics.get(&directive.partition.topic_id))
-                .and_then(|topic| topic.partitions.get(index));
-            let has_started =
-                partition.is_none_or(|partition| partition.target_replicas() == directive.target);
-            *first_seen = first_seen.filter(|time| !has_started && time.elapsed() < START_WAIT_MAX);
-            is_starting |= first_seen.is_some();
+            let topic = topics.get(&directive.partition.topic_id);
+            let partition = topic.and_then(|topic| topic.partitions.get(index));
+            partition.is_none_or(|partition| partition.target_replicas() == directive.target)
+        };
+
+        let previous = std::mem::take(&mut self.move_directives);
+        for directive in &cluster.directives {
+            let Directive::Move(directive) = directive else {
+                continue;
+            };
+
+            let first_seen = match previous.get(directive) {
+                Some(first_seen) => *first_seen,
+                None => Some(Instant::now()),
+            };
+            let pending_since = first_seen
+                .filter(|time| !has_started(directive) && time.elapsed() < START_WAIT_MAX);
+            self.move_directives
+                .insert(directive.clone(), pending_since);
         }
-        is_starting
+    }
+
+    /// Returns whether another process, such as the previous driver, may be between the directive
+    /// of a move and its reassignment. A round would then delete the directive, and the move would
+    /// have neither an owner nor a throttle.
+    fn is_move_starting(&self) -> bool {
+        self.move_directives.values().any(Option::is_some)
     }
 
     /// Records the effects of actions before they are executed, because they may fail halfway.
     fn prepare(&mut self, cluster: &Cluster, actions: &[Action]) {
-        let is_java =
-            |id: &i32| (cluster.brokers.get(id)).is_some_and(|one| !one.is_ottla && !one.is_fenced);
+        let is_java = |id: &i32| {
+            let broker = cluster.brokers.get(id);
+            broker.is_some_and(|broker| !broker.is_ottla && !broker.is_fenced)
+        };
+
         for action in actions {
             let affects_java = match action {
                 Action::AlterDefaults(changes) => {
-                    for change in changes {
-                        if let Some(Directive::Move(directive)) = Directive::parse(&change.name) {
-                            self.move_directives.insert(directive, None);
-                        }
-                    }
+                    self.record_own_directives(changes);
                     cluster.brokers.keys().any(is_java)
                 }
                 Action::AlterBroker(id, _) => is_java(id),
                 _ => false,
             };
+
             if affects_java && self.role != Role::Stop {
                 self.next_round = Instant::now() + JAVA_CONFIG_INTERVAL;
             }
         }
     }
 
+    /// Records the directives of moves that this driver changes, so that no round waits for them.
+    fn record_own_directives(&mut self, changes: &[ConfigChange]) {
+        for change in changes {
+            if let Some(Directive::Move(directive)) = Directive::parse(&change.name) {
+                self.move_directives.insert(directive, None);
+            }
+        }
+    }
+
     /// Logs each obstacle once, when it appears.
     fn log_blocked(&mut self, status: &Status) {
-        let previous = std::mem::take(&mut self.logged);
+        let previous = std::mem::take(&mut self.logged_obstacles);
         for blocked in &status.plan.blocked {
             let key = (blocked.cause, blocked.reason);
-            if self.logged.insert(key) && !previous.contains(&key) {
+            let is_first_of_kind = self.logged_obstacles.insert(key);
+            if is_first_of_kind && !previous.contains(&key) {
                 warn!(cause = %blocked.cause, "balancer is blocked: {}", describe_blocked(blocked));
             }
         }

@@ -1,4 +1,7 @@
-//! Executes the actions of the balancer.
+//! Executes the actions of the balancer as requests of the Admin API.
+//!
+//! The actions are based on an observation that becomes stale, so a round has time limits and does
+//! not retry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,10 +20,11 @@ use super::observe::{UNUSED_TOPIC, check_visible};
 use super::probe::{self, POLL_INTERVAL, RESPONSE_WAIT_MAX};
 use super::{Observation, failure};
 
-/// No action starts later after its observation, for example because the process was suspended.
+/// No action starts if its observation is older, for example because the process was suspended.
 const OBSERVATION_AGE_MAX_MS: u64 = 30_000;
+/// Timeout of the requests of an action.
 const ACTION_WAIT_MAX: Duration = Duration::from_secs(10);
-/// No move is throttled or started later after the request that writes its directive.
+/// No move is throttled or started if the request that wrote its directive is older.
 const DIRECTIVE_AGE_MAX_MS: u64 = 15_000;
 /// The time within which a move starts after its directive, if it starts at all.
 pub(super) const START_WAIT_MAX: Duration =
@@ -35,14 +39,17 @@ pub(super) async fn execute(
     actions: &[Action],
 ) -> Result<BTreeMap<TopicPartition, ApiError>, ClientError> {
     let client = &observation.source.without_retries(ACTION_WAIT_MAX);
-    let mut rejected = BTreeMap::new();
-    let mut times = Times {
+    let mut times = RoundTimes {
         observed_ms: observation.time_ms,
-        marked_ms: None,
+        directives_sent_ms: None,
     };
+
+    let mut rejected = BTreeMap::new();
     for action in actions {
-        // The monotonic clock stops while the machine is suspended.
+        // The limits use the wall clock, because the monotonic clock stops while the machine is
+        // suspended.
         times.begin(action, now_ms())?;
+
         for (partition, error) in execute_one(client, action).await? {
             if error.code == ErrorCode::ClusterAuthorizationFailed {
                 return Err(error.into());
@@ -51,6 +58,7 @@ pub(super) async fn execute(
             rejected.insert(partition, error);
         }
     }
+
     for action in actions {
         match action {
             Action::AlterDefaults(changes) => wait_until_shown(client, None, changes).await,
@@ -58,17 +66,18 @@ pub(super) async fn execute(
             _ => {}
         }
     }
+
     Ok(rejected)
 }
 
 /// The times that limit the duration of a round.
-struct Times {
+struct RoundTimes {
     observed_ms: i64,
     /// When the round has sent the directives of its moves.
-    marked_ms: Option<i64>,
+    directives_sent_ms: Option<i64>,
 }
 
-impl Times {
+impl RoundTimes {
     /// Fails if it is too late for the action. Another driver may have deleted the directives of
     /// moves that have not started.
     fn begin(&mut self, action: &Action, now_ms: i64) -> Result<(), ClientError> {
@@ -76,21 +85,29 @@ impl Times {
             action,
             Action::AlterTopics(_) | Action::MoveToDirs(_) | Action::Reassign(_)
         );
-        let marked_ms = self.marked_ms.filter(|_| needs_directives);
-        if now_ms.abs_diff(self.observed_ms) > OBSERVATION_AGE_MAX_MS
-            || marked_ms.is_some_and(|marked_ms| now_ms.abs_diff(marked_ms) > DIRECTIVE_AGE_MAX_MS)
-        {
+        let is_observation_stale = now_ms.abs_diff(self.observed_ms) > OBSERVATION_AGE_MAX_MS;
+        let are_directives_stale = self
+            .directives_sent_ms
+            .is_some_and(|sent_ms| now_ms.abs_diff(sent_ms) > DIRECTIVE_AGE_MAX_MS);
+        if is_observation_stale || (needs_directives && are_directives_stale) {
             let why = "the round was abandoned, because it has taken too long";
             return Err(failure(ErrorCode::RequestTimedOut, why));
         }
-        let is_marking = |change: &ConfigChange| {
-            change.operation != ConfigOperation::Delete && is_about_move(change)
-        };
-        if matches!(action, Action::AlterDefaults(changes) if changes.iter().any(is_marking)) {
-            self.marked_ms.get_or_insert(now_ms);
+
+        if writes_move_directive(action) {
+            self.directives_sent_ms.get_or_insert(now_ms);
         }
         Ok(())
     }
+}
+
+fn writes_move_directive(action: &Action) -> bool {
+    let Action::AlterDefaults(changes) = action else {
+        return false;
+    };
+    changes
+        .iter()
+        .any(|change| change.operation != ConfigOperation::Delete && is_about_move(change))
 }
 
 /// Returns whether the change writes or deletes the directive of a move.
@@ -101,6 +118,7 @@ pub(super) fn is_about_move(change: &ConfigChange) -> bool {
     )
 }
 
+/// The partitions whose change has failed, with the errors.
 type Rejections = Vec<(TopicPartition, ApiError)>;
 
 async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, ClientError> {
@@ -111,23 +129,28 @@ async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, Cli
         Action::MoveToDirs(changes) => return move_to_dirs(client, changes).await,
         Action::Reassign(reassignments) => return reassign(client, reassignments).await,
         Action::Elect(partitions) => {
-            let results = client.elect_leaders(Election::Preferred, Some(partitions));
-            return Ok(rejections(results.await?, ErrorCode::ElectionNotNeeded));
+            let results = client
+                .elect_leaders(Election::Preferred, Some(partitions))
+                .await?;
+            return Ok(rejections(results, ErrorCode::ElectionNotNeeded));
         }
-        Action::Unregister(id) => {
-            // The observation cannot detect a hidden topic whose replicas are all offline.
-            check_visible(client, &[UNUSED_TOPIC]).await?;
-            match client.unregister_broker(*id).await {
-                // The broker is fenced because it is starting.
-                Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => {
-                    return Ok(Vec::new());
-                }
-                result => result?,
-            }
-            info!(broker = id, "balancer unregistered a drained broker");
-        }
+        Action::Unregister(id) => unregister(client, *id).await?,
     }
     Ok(Vec::new())
+}
+
+/// Unregisters a drained broker that is fenced.
+async fn unregister(client: &Client, broker: i32) -> Result<(), ClientError> {
+    // The observation cannot detect a hidden topic whose replicas are all offline.
+    check_visible(client, &[UNUSED_TOPIC]).await?;
+
+    match client.unregister_broker(broker).await {
+        Ok(()) => info!(broker, "balancer unregistered a drained broker"),
+        // The broker is fenced because it is starting.
+        Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
 }
 
 /// Changes the configs of a broker, or the cluster-wide defaults for `None`.
@@ -145,18 +168,19 @@ async fn alter_broker(
     Ok(())
 }
 
+/// Changes the configs of topics. Ignores the topics that have been deleted since the observation.
 async fn alter_topics(
     client: &Client,
     topics: &[(String, Vec<ConfigChange>)],
 ) -> Result<(), ClientError> {
     for batch in topics.chunks(CHANGES_PER_REQUEST_MAX) {
         let mut resources = Vec::new();
+
         for (name, changes) in batch {
-            resources.push((
-                ConfigResource::new(ResourceKind::Topic, name),
-                alterations(changes),
-            ));
+            let resource = ConfigResource::new(ResourceKind::Topic, name);
+            resources.push((resource, alterations(changes)));
         }
+
         for (_, result) in client.alter_resources(&resources, false).await? {
             match result {
                 Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {}
@@ -184,6 +208,8 @@ fn alterations(changes: &[ConfigChange]) -> Vec<Alteration<'_>> {
 /// later than the other metadata. Gives up after a while, because another client may have reverted
 /// the change.
 async fn wait_until_shown(client: &Client, broker: Option<i32>, changes: &[ConfigChange]) {
+    // The result of an append or a subtraction depends on the previous value, so it cannot be
+    // checked.
     let expected = changes
         .iter()
         .rev()
@@ -195,6 +221,7 @@ async fn wait_until_shown(client: &Client, broker: Option<i32>, changes: &[Confi
     let Some((name, value)) = expected else {
         return;
     };
+
     let deadline = Instant::now() + RESPONSE_WAIT_MAX;
     while let Ok(configs) = probe::dynamic_configs(client, broker).await {
         let shown = configs.get(name);
@@ -209,12 +236,18 @@ async fn wait_until_shown(client: &Client, broker: Option<i32>, changes: &[Confi
 async fn move_to_dirs(client: &Client, changes: &[DirChange]) -> Result<Rejections, ClientError> {
     let mut targets = BTreeMap::new();
     for change in changes.iter().cloned() {
-        let (broker, partition) = (change.broker, change.partition);
-        targets.insert(Replica { broker, partition }, change.path);
+        let replica = Replica {
+            broker: change.broker,
+            partition: change.partition,
+        };
+        targets.insert(replica, change.path);
     }
-    let results = client.move_replicas(&targets).await?.into_iter();
-    let results = results.map(|(replica, result)| (replica.partition, result));
-    Ok(rejections(results, ErrorCode::ReplicaNotAvailable))
+
+    let results = client.move_replicas(&targets).await?;
+    let by_partition = results
+        .into_iter()
+        .map(|(replica, result)| (replica.partition, result));
+    Ok(rejections(by_partition, ErrorCode::ReplicaNotAvailable))
 }
 
 async fn reassign(
@@ -223,23 +256,27 @@ async fn reassign(
 ) -> Result<Rejections, ClientError> {
     let mut rejected = Vec::new();
     for batch in reassignments.chunks(CHANGES_PER_REQUEST_MAX) {
-        let changes = batch
+        let changes: Vec<_> = batch
             .iter()
             .cloned()
-            .map(|one| (one.partition, one.expected, one.target));
-        let results = client.reassign_if(&changes.collect::<Vec<_>>()).await?;
+            .map(|change| (change.partition, change.expected, change.target))
+            .collect();
+        let results = client.reassign_if(&changes).await?;
         rejected.extend(rejections(results, ErrorCode::NoReassignmentInProgress));
     }
     Ok(rejected)
 }
 
+/// Returns the errors among `results`, except those with the code `harmless`.
 fn rejections(
     results: impl IntoIterator<Item = (TopicPartition, Result<(), ApiError>)>,
     harmless: ErrorCode,
 ) -> Rejections {
-    let errors =
-        (results.into_iter()).filter_map(|(partition, result)| Some((partition, result.err()?)));
-    errors.filter(|(_, error)| error.code != harmless).collect()
+    results
+        .into_iter()
+        .filter_map(|(partition, result)| Some((partition, result.err()?)))
+        .filter(|(_, error)| error.code != harmless)
+        .collect()
 }
 
 /// Changes the cluster-wide defaults for a command. Unlike the actions of a round, this does not
@@ -273,9 +310,9 @@ mod tests {
 
     #[test]
     fn no_move_starts_long_after_its_directive() {
-        let mut times = Times {
+        let mut times = RoundTimes {
             observed_ms: 0,
-            marked_ms: None,
+            directives_sent_ms: None,
         };
         let directive = set(
             "ottla.balancer.move.AAAAAAAAAAAAAAAAAAA-_w.0.2.1.2",
@@ -284,6 +321,7 @@ mod tests {
         times
             .begin(&Action::AlterDefaults(vec![directive]), 1000)
             .unwrap();
+
         let start = Action::Reassign(Vec::new());
         assert!(times.begin(&start, 16_000).is_ok());
         assert!(times.begin(&start, 16_001).is_err());

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_balancer::{
     Action, Balancer, Cluster, ConfigChange, ConfigOperation, Partition, Reassignment, Replica,
+    Topic,
 };
 use ottla_base::{TopicIdPartition, TopicPartition};
 use ottla_client::{Client, count, join};
@@ -29,20 +30,21 @@ pub async fn start_throttled(
     rate_bytes_per_s: u64,
 ) -> Result<(), OperationError> {
     let observation = Observation::read(client).await?;
-    let (cluster, targets) = (Cluster::clone(&observation.cluster), targets.clone());
+    let cluster = Cluster::clone(&observation.cluster);
+    let targets = targets.clone();
     let actions = spawn_blocking(move || actions(cluster, &targets, rate_bytes_per_s))
         .await
         .map_err(planner_failed)??;
+
     let rejected = execute(&observation, &actions).await?;
-    match join(
-        rejected
-            .iter()
-            .map(|(partition, error)| format!("{partition}: {error}")),
-        "\n",
-    ) {
-        failures if failures.is_empty() => Ok(()),
-        failures => Err(OperationError::Failed(failures)),
+    if rejected.is_empty() {
+        return Ok(());
     }
+
+    let failures = rejected
+        .iter()
+        .map(|(partition, error)| format!("{partition}: {error}"));
+    Err(OperationError::Failed(join(failures, "\n")))
 }
 
 /// Returns the warnings to show before [`start_throttled`]. Each of `moves` has the replicas before
@@ -60,12 +62,15 @@ pub fn throttle_warnings<'a>(
 /// Returns the stage of the moves of [`start_throttled`]. It is complete when they have ended, even
 /// if they were cancelled.
 pub fn throttled_stage(targets: &Targets, progress: &Progress) -> Stage {
-    let mut running = progress.status.running.iter().filter(|one| one.is_own);
-    if running
-        .any(|one| targets.contains_key(&TopicPartition::new(one.topic.as_str(), one.partition)))
-    {
+    let is_running = progress.own_running_moves().any(|running| {
+        let partition = TopicPartition::new(running.topic.as_str(), running.partition);
+        targets.contains_key(&partition)
+    });
+    if is_running {
         return Stage::Running;
     }
+
+    // A request without goals is complete when the driver has cleaned up.
     Request::default().stage(progress)
 }
 
@@ -75,14 +80,14 @@ pub fn check_moved(targets: &Targets, cluster: &Cluster) -> Result<(), Operation
     for topic in &cluster.topics {
         for partition in &topic.partitions {
             let name = TopicPartition::new(topic.name.as_str(), partition.index);
-            if targets
-                .get(&name)
-                .is_some_and(|target| *target != partition.brokers())
+            if let Some(target) = targets.get(&name)
+                && *target != partition.brokers()
             {
                 missed.push(name);
             }
         }
     }
+
     match missed.first() {
         None => Ok(()),
         Some(first) => Err(OperationError::Failed(format!(
@@ -99,22 +104,53 @@ fn actions(
     targets: &Targets,
     rate_bytes_per_s: u64,
 ) -> Result<Vec<Action>, OperationError> {
-    let (mut directives, mut lists, mut reassignments) = (
-        vec![Directive::Limit(rate_bytes_per_s)],
-        Vec::new(),
-        Vec::new(),
-    );
-    let owned = cluster
+    let owned: OwnedMoves = cluster
         .directives
         .iter()
         .filter_map(|directive| match directive {
             Directive::Move(directive) => Some((directive.partition, &directive.target)),
             _ => None,
-        });
-    let owned: BTreeSet<_> = owned.collect();
+        })
+        .collect();
+
+    let mut changes = Changes {
+        directives: vec![Directive::Limit(rate_bytes_per_s)],
+        throttled_replicas: Vec::new(),
+        reassignments: Vec::new(),
+    };
     for topic in &mut cluster.topics {
+        changes.add_topic(topic, targets, &owned)?;
+    }
+
+    if changes.reassignments.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(changes.into_actions(cluster))
+}
+
+/// The partition and the target replicas of each move that already has a directive.
+type OwnedMoves<'a> = BTreeSet<(TopicIdPartition, &'a Vec<i32>)>;
+
+/// The changes that start the moves, except for the rates.
+struct Changes {
+    directives: Vec<Directive>,
+    /// For each topic, the additions to its lists of throttled replicas.
+    throttled_replicas: Vec<(String, Vec<ConfigChange>)>,
+    reassignments: Vec<Reassignment>,
+}
+
+impl Changes {
+    /// Adds the moves of a topic, and marks those that copy data as running in `topic`. Fails if
+    /// another move of one of the partitions is running.
+    fn add_topic(
+        &mut self,
+        topic: &mut Topic,
+        targets: &Targets,
+        owned: &OwnedMoves<'_>,
+    ) -> Result<(), OperationError> {
         let mut leaders = ThrottledReplicas::new(&topic.throttled_leaders);
         let mut followers = ThrottledReplicas::new(&topic.throttled_followers);
+
         for partition in &mut topic.partitions {
             let name = TopicPartition::new(topic.name.as_str(), partition.index);
             let Some(target) = targets.get(&name) else {
@@ -124,10 +160,10 @@ fn actions(
                 topic_id: topic.id,
                 partition: partition.index,
             };
+
             // An interrupted command may have started the move.
-            if partition.target_replicas() == *target
-                && (!partition.is_reassigning() || owned.contains(&(id, target)))
-            {
+            let has_target = partition.target_replicas() == *target;
+            if has_target && (!partition.is_reassigning() || owned.contains(&(id, target))) {
                 continue;
             }
             if partition.is_reassigning() {
@@ -135,90 +171,96 @@ fn actions(
                     "{name} is already moving. Wait for that move, or cancel it"
                 )));
             }
+
+            // A move without new replicas copies nothing, and needs no throttle.
             let current = partition.brokers();
             let added: Vec<i32> = target
                 .iter()
                 .copied()
-                .filter(|id| !current.contains(id))
+                .filter(|broker| !current.contains(broker))
                 .collect();
             if !added.is_empty() {
-                directives.push(Directive::Move(MoveDirective {
+                let throttled_leaders = leaders.add(partition.index, &current);
+                let throttled_followers = followers.add(partition.index, &added);
+                self.directives.push(Directive::Move(MoveDirective {
                     partition: id,
                     target: target.clone(),
-                    throttled_leaders: leaders.add(partition.index, &current),
-                    throttled_followers: followers.add(partition.index, &added),
+                    throttled_leaders,
+                    throttled_followers,
                 }));
                 assume_started(partition, target);
             }
-            reassignments.push(Reassignment {
+
+            self.reassignments.push(Reassignment {
                 partition: name,
                 expected: current,
                 target: Some(target.clone()),
             });
         }
-        let changes = [
-            leaders.change(THROTTLED_LEADERS),
-            followers.change(THROTTLED_FOLLOWERS),
-        ];
-        let changes: Vec<_> = changes.into_iter().flatten().collect();
-        lists.extend((!changes.is_empty()).then(|| (topic.name.clone(), changes)));
-    }
-    if reassignments.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut actions = prepare(cluster, directives, lists);
-    actions.push(Action::Reassign(reassignments));
-    Ok(actions)
-}
 
-/// Returns the actions that write the directives, the lists and the rates. In `cluster`, the moves
-/// are already running.
-fn prepare(
-    mut cluster: Cluster,
-    directives: Vec<Directive>,
-    lists: Vec<(String, Vec<ConfigChange>)>,
-) -> Vec<Action> {
-    let is_old_limit = |directive: &Directive| {
-        matches!(directive, Directive::Limit(_)) && !directives.contains(directive)
-    };
-    let mut defaults: Vec<_> = cluster
-        .directives
-        .extract_if(.., is_old_limit)
-        .map(delete)
-        .collect();
-    defaults.extend(
-        directives
-            .iter()
-            .map(|directive| set(directive, Directive::VALUE)),
-    );
-    // The balancer calculates the rates. The pause excludes its other moves.
-    cluster
-        .directives
-        .extend(directives.into_iter().chain([Directive::Paused]));
-    let rates = Balancer::default().round(&cluster, 0).actions.into_iter();
-    let mut actions = vec![Action::AlterDefaults(defaults), Action::AlterTopics(lists)];
-    actions.extend(rates.filter(|action| matches!(action, Action::AlterBroker(..))));
-    actions
+        let mut config_changes = Vec::new();
+        config_changes.extend(leaders.change(THROTTLED_LEADERS));
+        config_changes.extend(followers.change(THROTTLED_FOLLOWERS));
+        if !config_changes.is_empty() {
+            self.throttled_replicas
+                .push((topic.name.clone(), config_changes));
+        }
+        Ok(())
+    }
+
+    /// Converts the changes to actions, and adds the rates. In `cluster`, the moves must already be
+    /// running.
+    fn into_actions(self, mut cluster: Cluster) -> Vec<Action> {
+        let is_old_limit = |directive: &Directive| {
+            matches!(directive, Directive::Limit(_)) && !self.directives.contains(directive)
+        };
+        let old_limits = cluster.directives.extract_if(.., is_old_limit);
+        let mut defaults: Vec<_> = old_limits.map(delete).collect();
+        for directive in &self.directives {
+            defaults.push(set(directive, Directive::VALUE));
+        }
+
+        // The balancer calculates the rates. The pause excludes its other moves.
+        cluster.directives.extend(self.directives);
+        cluster.directives.insert(Directive::Paused);
+        let round = Balancer::default().round(&cluster, 0);
+        let rates = round
+            .actions
+            .into_iter()
+            .filter(|action| matches!(action, Action::AlterBroker(..)));
+
+        let mut actions = vec![
+            Action::AlterDefaults(defaults),
+            Action::AlterTopics(self.throttled_replicas),
+        ];
+        actions.extend(rates);
+        actions.push(Action::Reassign(self.reassignments));
+        actions
+    }
 }
 
 /// Changes a partition as the controller does when a reassignment starts.
 fn assume_started(partition: &mut Partition, target: &[i32]) {
     let mut old = std::mem::take(&mut partition.replicas);
+
     for &broker in target {
-        let position = old.iter().position(|replica| replica.broker == broker);
-        partition.replicas.push(position.map_or_else(
-            || Replica {
+        let replica = match old.iter().position(|replica| replica.broker == broker) {
+            Some(position) => old.remove(position),
+            None => Replica {
                 broker,
                 is_adding: true,
                 ..Replica::default()
             },
-            |position| old.remove(position),
-        ));
+        };
+        partition.replicas.push(replica);
     }
-    (partition.replicas).extend(old.into_iter().map(|replica| Replica {
-        is_removing: true,
-        ..replica
-    }));
+
+    for replica in old {
+        partition.replicas.push(Replica {
+            is_removing: true,
+            ..replica
+        });
+    }
 }
 
 /// A list of throttled replicas, and the entries to append to it.
@@ -235,25 +277,29 @@ impl<'a> ThrottledReplicas<'a> {
         }
     }
 
-    /// Adds replicas, and returns the brokers of those that the list has lacked.
+    /// Adds replicas, and returns the brokers of those that were not in the list yet.
     fn add(&mut self, partition: i32, brokers: &[i32]) -> Vec<i32> {
-        let mut lacking = Vec::new();
+        let mut added_brokers = Vec::new();
         for &broker in brokers {
             let entry = format!("{partition}:{broker}");
-            if !self
+            let is_listed = self
                 .listed
                 .iter()
-                .any(|listed| *listed == "*" || *listed == entry)
-            {
-                lacking.push(broker);
+                .any(|listed| *listed == "*" || *listed == entry);
+            if !is_listed {
+                added_brokers.push(broker);
                 self.added.push(entry);
             }
         }
-        lacking
+        added_brokers
     }
 
+    /// Returns the change of the config `name` that appends the added entries, if there are any.
     fn change(self, name: &str) -> Option<ConfigChange> {
-        (!self.added.is_empty()).then(|| ConfigChange {
+        if self.added.is_empty() {
+            return None;
+        }
+        Some(ConfigChange {
             name: name.to_owned(),
             operation: ConfigOperation::Append(self.added.join(",")),
         })

@@ -48,13 +48,13 @@ use tokio::task::JoinError;
 pub const PERMISSIONS: &str =
     "alter and alter-configs on cluster; describe and alter-configs on all topics";
 
+/// Converts the failure of a blocking task of the balancer.
 fn planner_failed(error: JoinError) -> ClientError {
-    failure(
-        ErrorCode::UnknownServerError,
-        &format!("the planner failed: {error}"),
-    )
+    let message = format!("the planner failed: {error}");
+    failure(ErrorCode::UnknownServerError, &message)
 }
 
+/// Returns an error that the client has detected itself. The code determines whether it is retried.
 fn failure(code: ErrorCode, message: &str) -> ClientError {
     ApiError::new(code, Some(message)).into()
 }

@@ -1,4 +1,8 @@
 //! Reads the input of the balancer from a cluster.
+//!
+//! An [`Observation`] takes the metadata from one broker, the *source*, and the logs, configs and
+//! traffic from a [`Probe`] of each broker. Brokers apply the metadata log with a delay, so each of
+//! them must first reach the offset that the controller had committed at the beginning.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -7,6 +11,7 @@ use futures::future::join_all;
 use ottla_activity::BalancerActivity;
 use ottla_balancer::{Broker, Cluster, Log, LogDir, Partition, Replica, Topic, Traffic};
 use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::configs::ConfigEntry;
 use ottla_client::repairs::RemoteWait;
 use ottla_client::time::now_ms;
 use ottla_client::{Client, ClientError, Node, Reassignment, join};
@@ -25,13 +30,15 @@ pub(super) const THROTTLED_FOLLOWERS: &str = "follower.replication.throttled.rep
 const TOPICS_PER_REQUEST_MAX: usize = 500;
 /// Number of attempts to read metadata that agrees with the reassignments.
 const ATTEMPTS_MAX: usize = 10;
-/// The level of `metadata.version` 4.3-IV0.
+/// The level of `metadata.version` 4.3-IV0, from which log directories can be cordoned.
 const CORDON_LEVEL: i16 = 30;
 
 /// Only a principal that may describe all topics learns that this one does not exist.
 pub(super) const UNUSED_TOPIC: &str = "permission-check-of-the-balancer";
 
 type Reassignments = BTreeMap<TopicPartition, Reassignment>;
+/// The partitions of a cluster by topic name and index.
+type PartitionsByName<'a> = HashMap<(&'a str, i32), &'a mut Partition>;
 
 /// The state of a cluster. It includes all changes that the controller had committed when the
 /// observation began.
@@ -47,6 +54,7 @@ pub struct Observation {
     pub(super) unidentified: BTreeSet<i32>,
     /// Pinned to the broker that has supplied the metadata.
     pub(super) source: Client,
+    /// Wall-clock time at which the reading of the directives and the metadata began.
     pub(super) time_ms: i64,
     pub(super) enforcement: Enforcement,
 }
@@ -62,7 +70,9 @@ enum Scope {
 /// The responses of the brokers.
 #[derive(Default)]
 struct Probes {
+    /// The brokers that have responded to the first request.
     by_broker: BTreeMap<i32, Probe>,
+    /// The brokers that have failed a request, with the error.
     unresponsive: BTreeMap<i32, String>,
 }
 
@@ -84,6 +94,7 @@ impl Observation {
             .await
     }
 
+    /// Like [`Self::read`], without retries.
     pub(super) async fn read_once(client: &Client) -> Result<Self, ClientError> {
         Self::read_in(client, Scope::All).await
     }
@@ -94,14 +105,16 @@ impl Observation {
             Scope::All => Enforcement::read(&source).await?,
             Scope::Permitted => Enforcement::Unknown,
         };
-        let earlier = source.reassignments().await?;
+
+        // The reassignments are listed before the offset is read, so that metadata at this offset
+        // includes them.
+        let earlier_reassignments = source.reassignments().await?;
         let offset = probe::committed_offset(&source).await?;
         if let Some(id) = source.pinned_broker() {
             probe::wait_for_metadata(&source, id, offset).await?;
         }
-        probes
-            .read(&source.without_retries(RESPONSE_WAIT_MAX), offset, scope)
-            .await?;
+        let probe_client = source.without_retries(RESPONSE_WAIT_MAX);
+        probes.read(&probe_client, offset, scope).await?;
 
         let time_ms = now_ms();
         let defaults = match probe::dynamic_configs(&source, None).await {
@@ -109,22 +122,23 @@ impl Observation {
             defaults => defaults?,
         };
         let nodes = source.describe_nodes(true).await?;
-        let mut topics = topics(&source, earlier).await?;
+        let mut topics = read_topics(&source, earlier_reassignments).await?;
         add_configs(&source, &mut topics, scope).await?;
 
         if scope == Scope::All {
             check_visible(&source, &probes.unknown_topics(&topics)).await?;
             enforcement.verify(&source).await?;
         }
+
         let features = source.features(None).await?.finalized;
         let settings = defaults
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
+        let brokers = nodes
+            .iter()
+            .map(|(node, is_fenced)| (node.id, probes.broker(node, *is_fenced)));
         let mut cluster = Cluster {
-            brokers: (nodes
-                .iter()
-                .map(|(node, is_fenced)| probes.broker(node, *is_fenced)))
-            .collect(),
+            brokers: brokers.collect(),
             topics,
             directives: directives(&defaults, time_ms),
             settings: BalancerSettings::from_configs(settings),
@@ -132,20 +146,28 @@ impl Observation {
             defaults,
         };
 
-        let (mut unresponsive, mut unidentified) = (BTreeMap::new(), BTreeSet::new());
+        let mut unresponsive = BTreeMap::new();
+        let mut unidentified = BTreeSet::new();
         for (node, _) in nodes.iter().filter(|(_, is_fenced)| !is_fenced) {
-            unresponsive.extend(probes.unresponsive.remove_entry(&node.id));
-            unidentified.extend((!probes.by_broker.contains_key(&node.id)).then_some(node.id));
+            if let Some(error) = probes.unresponsive.remove(&node.id) {
+                unresponsive.insert(node.id, error);
+            }
+            if !probes.by_broker.contains_key(&node.id) {
+                unidentified.insert(node.id);
+            }
         }
-        let activity =
-            (probes.by_broker.values()).find_map(|probe| probe.report.as_ref()?.balancer.clone());
+
+        let activity = probes.driver_activity();
         let remote_waits = probes.remote_waits(&cluster.topics);
         let cluster = spawn_blocking(move || {
             probes.add_figures(&mut cluster);
             Arc::new(cluster)
-        });
+        })
+        .await
+        .map_err(planner_failed)?;
+
         Ok(Self {
-            cluster: cluster.await.map_err(planner_failed)?,
+            cluster,
             unresponsive,
             remote_waits,
             activity,
@@ -159,38 +181,60 @@ impl Observation {
     /// Returns the broker that runs the built-in driver whenever there is work: the unfenced Ottla
     /// broker with the lowest id. There is none while the requests may lack authorization.
     pub fn driver(&self) -> Option<i32> {
-        self.first_ottla_broker()
-            .filter(|_| self.distrust().is_none())
+        let id = self.first_ottla_broker()?;
+        self.distrust().is_none().then_some(id)
     }
 
     /// Returns the reason why [`Self::driver`] is `None`, as a clause.
     pub fn why_no_driver(&self) -> String {
-        let distrust = self.first_ottla_broker().and(self.distrust());
-        distrust.unwrap_or("no Ottla broker is running").to_owned()
+        match (self.first_ottla_broker(), self.distrust()) {
+            (Some(_), Some(why)) => why.to_owned(),
+            _ => "no Ottla broker is running".to_owned(),
+        }
     }
 
     /// Names the open requests if they may lack authorization. A command shows this before it
     /// executes them with its principal.
     pub fn request_warning(&self) -> Option<String> {
-        let (why, directives) = (self.distrust()?, self.cluster.directives.iter());
-        let requests = join(
-            directives.filter_map(|directive| describe_request(&self.cluster, directive)),
-            "; ",
-        );
-        (!requests.is_empty()).then(|| {
-            format!(
-                "This command also executes these requests: {requests}. Check them, because {why}."
-            )
-        })
+        let why = self.distrust()?;
+        let requests = self.open_requests();
+        if requests.is_empty() {
+            return None;
+        }
+
+        let requests = join(requests, "; ");
+        Some(format!(
+            "This command also executes these requests: {requests}. Check them, because {why}."
+        ))
     }
 
+    /// Describes the requests that are not complete, such as `decommission broker 4`.
+    pub(super) fn open_requests(&self) -> Vec<String> {
+        self.cluster
+            .directives
+            .iter()
+            .filter_map(|directive| describe_request(&self.cluster, directive))
+            .collect()
+    }
+
+    /// Returns why the stored requests may lack authorization, or `None` if they can be trusted.
     pub(super) fn distrust(&self) -> Option<&'static str> {
         self.enforcement.distrust(&self.cluster)
     }
 
+    /// Returns the unfenced Ottla broker with the lowest id.
     pub(super) fn first_ottla_broker(&self) -> Option<i32> {
-        let mut brokers = self.cluster.brokers.iter();
-        brokers.find_map(|(id, broker)| (broker.is_ottla && !broker.is_fenced).then_some(*id))
+        self.cluster
+            .brokers
+            .iter()
+            .find(|(_, broker)| broker.is_ottla && !broker.is_fenced)
+            .map(|(id, _)| *id)
+    }
+
+    /// Returns whether a built-in driver has work, and its last round has succeeded.
+    pub(super) fn has_working_driver(&self) -> bool {
+        let activity = self.activity.as_ref();
+        activity.is_some_and(|activity| activity.error.is_none())
     }
 
     /// Returns whether a built-in driver is working, and waits for nothing.
@@ -202,11 +246,11 @@ impl Observation {
     /// Returns the names of the settings that are set but have no effect, because Apache Kafka's
     /// brokers hide their values.
     pub fn hidden_settings(&self) -> Vec<&str> {
-        let settings = self
-            .own_configs()
-            .filter(|name| Directive::parse(name).is_none());
-        settings
-            .filter(|_| self.first_ottla_broker().is_none())
+        if self.first_ottla_broker().is_some() {
+            return Vec::new();
+        }
+        self.own_configs()
+            .filter(|name| Directive::parse(name).is_none())
             .collect()
     }
 
@@ -218,37 +262,45 @@ impl Observation {
 }
 
 impl Probes {
-    fn remote_waits(&self, topics: &[Topic]) -> Vec<RemoteWait> {
-        let reports = self
-            .by_broker
+    /// Returns the state that the broker with the built-in driver reports.
+    fn driver_activity(&self) -> Option<BalancerActivity> {
+        self.by_broker
             .values()
-            .flat_map(|probe| &probe.status.remote_topics);
-        let visible = reports.filter(|report| {
-            !report.waits.is_empty() && topics.iter().any(|topic| *topic.name == *report.topic)
-        });
-        visible.flat_map(|report| report.waits.clone()).collect()
+            .find_map(|probe| probe.report.as_ref()?.balancer.clone())
+    }
+
+    /// Returns the waits of tiered storage that concern `topics`.
+    fn remote_waits(&self, topics: &[Topic]) -> Vec<RemoteWait> {
+        let is_observed = |name: &str| topics.iter().any(|topic| topic.name == name);
+        self.by_broker
+            .values()
+            .flat_map(|probe| &probe.status.remote_topics)
+            .filter(|report| !report.waits.is_empty() && is_observed(&report.topic))
+            .flat_map(|report| report.waits.clone())
+            .collect()
     }
 
     /// Finds out which brokers respond, and which of them are Ottla brokers. Returns a client that
     /// is pinned to the best one.
     async fn identify(client: &Client) -> Result<(Client, Self), ClientError> {
-        let patient = client.without_retries(SLOW_RESPONSE_WAIT_MAX);
+        let slow_client = client.without_retries(SLOW_RESPONSE_WAIT_MAX);
         let client = client.without_retries(RESPONSE_WAIT_MAX);
-        // A pinned client has no other broker to try.
+
         let cluster = match client.pinned_broker() {
-            Some(_) => patient.refresh().await?,
-            None => client.refresh().await.inspect_err(|_| {
-                let known = client.cluster();
-                known
-                    .nodes
-                    .keys()
-                    .for_each(|id| probe::keep_connecting(&client, *id));
-            })?,
+            // A pinned client has no other broker to try, so it waits longer.
+            Some(_) => slow_client.refresh().await?,
+            None => refresh_or_keep_connecting(&client).await?,
         };
-        let requests: Vec<_> =
-            (cluster.nodes.keys().map(|id| probe::report(&client, *id))).collect();
-        let (mut probes, mut last_error) = (Self::default(), ClientError::NoController);
-        for (&id, report) in cluster.nodes.keys().zip(join_all(requests).await) {
+        let requests: Vec<_> = cluster
+            .nodes
+            .keys()
+            .map(|id| probe::report(&client, *id))
+            .collect();
+        let reports = join_all(requests).await;
+
+        let mut probes = Self::default();
+        let mut last_error = ClientError::NoController;
+        for (&id, report) in cluster.nodes.keys().zip(reports) {
             match report {
                 Ok(report) => probes.by_broker.entry(id).or_default().report = report,
                 Err(error) if error.is_denied() => return Err(error),
@@ -259,32 +311,40 @@ impl Probes {
                 }
             }
         }
-        // Apache Kafka's brokers hide the values of the settings.
-        let best = (probes.by_broker.iter()).min_by_key(|(_, probe)| probe.report.is_none());
-        let node = best.and_then(|(id, _)| cluster.nodes.get(id));
-        Ok((patient.pinned_to(node.ok_or(last_error)?), probes))
+
+        // An Ottla broker is preferred, because Apache Kafka's brokers hide the values of the
+        // settings.
+        let best = probes
+            .by_broker
+            .iter()
+            .min_by_key(|(_, probe)| probe.report.is_none());
+        let Some(node) = best.and_then(|(id, _)| cluster.nodes.get(id)) else {
+            return Err(last_error);
+        };
+        Ok((slow_client.pinned_to(node), probes))
     }
 
+    /// Reads the state of all identified brokers concurrently, as of `offset` or later. Fails only
+    /// if the principal lacks a permission.
     async fn read(
         &mut self,
         client: &Client,
         offset: i64,
         scope: Scope,
     ) -> Result<(), ClientError> {
+        let with_configs = scope == Scope::All;
         let mut requests = Vec::new();
         for (&id, probe) in &mut self.by_broker {
-            requests.push(async move {
-                (
-                    id,
-                    probe.read(client, id, offset, scope == Scope::All).await,
-                )
-            });
+            requests.push(async move { (id, probe.read(client, id, offset, with_configs).await) });
         }
+
         for (id, result) in join_all(requests).await {
             match result {
                 Ok(()) => {}
                 Err(error) if error.is_denied() => return Err(error),
-                Err(error) => drop(self.unresponsive.insert(id, error.to_string())),
+                Err(error) => {
+                    self.unresponsive.insert(id, error.to_string());
+                }
             }
         }
         Ok(())
@@ -303,102 +363,148 @@ impl Probes {
         names.into_iter().collect()
     }
 
-    fn broker(&self, node: &Node, is_fenced: bool) -> (i32, Broker) {
-        let probe = self.by_broker.get(&node.id);
-        let configured = probe.map_or("", |probe| &probe.configured_dirs);
-        let dirs = probe
-            .into_iter()
-            .flat_map(|probe| &probe.dirs)
-            .map(|dir| LogDir {
-                path: dir.log_dir.clone(),
-                configured_path: probe::configured_path(configured, &dir.log_dir)
-                    .map(str::to_owned),
-                total_bytes: unsigned(dir.total_bytes),
-                usable_bytes: unsigned(dir.usable_bytes),
-                is_full: probe.is_some_and(|probe| probe.status.full_dirs.contains(&dir.log_dir)),
-                is_cordoned: dir.is_cordoned,
-                is_offline: dir.error_code != 0,
-            });
-        let broker = Broker {
+    /// Combines the registration of a broker with its probe.
+    fn broker(&self, node: &Node, is_fenced: bool) -> Broker {
+        let registered = Broker {
             rack: node.rack.clone(),
             is_fenced,
-            is_ottla: probe.is_some_and(|probe| probe.report.is_some()),
-            has_hanging_disk: probe.is_some_and(|probe| !probe.status.hanging_dirs.is_empty()),
-            replicas_max: probe.and_then(|probe| probe.status.replicas_max),
-            dirs: dirs.collect(),
-            configs: probe.and_then(|probe| probe.configs.clone()),
+            ..Broker::default()
         };
-        (node.id, broker)
+        let Some(probe) = self.by_broker.get(&node.id) else {
+            return registered;
+        };
+
+        let dirs = probe.dirs.iter().map(|dir| LogDir {
+            path: dir.log_dir.clone(),
+            configured_path: probe::configured_path(&probe.configured_dirs, &dir.log_dir)
+                .map(str::to_owned),
+            total_bytes: unsigned(dir.total_bytes),
+            usable_bytes: unsigned(dir.usable_bytes),
+            is_full: probe.status.full_dirs.contains(&dir.log_dir),
+            is_cordoned: dir.is_cordoned,
+            is_offline: dir.error_code != 0,
+        });
+        Broker {
+            is_ottla: probe.report.is_some(),
+            has_hanging_disk: !probe.status.hanging_dirs.is_empty(),
+            replicas_max: probe.status.replicas_max,
+            dirs: dirs.collect(),
+            configs: probe.configs.clone(),
+            ..registered
+        }
     }
 
     /// Adds the logs, the damage and the traffic to the partitions, and marks the replicas of
     /// missing brokers as offline.
     fn add_figures(&self, cluster: &mut Cluster) {
-        let mut partitions: HashMap<(&str, i32), &mut Partition> = HashMap::new();
+        let mut partitions = PartitionsByName::new();
         for topic in &mut cluster.topics {
             for partition in &mut topic.partitions {
                 for replica in &mut partition.replicas {
                     let broker = cluster.brokers.get(&replica.broker);
                     replica.is_offline |= broker.is_none_or(|broker| broker.is_fenced);
                 }
-                // A report omits idle partitions.
-                let report =
-                    (partition.leader).and_then(|id| self.by_broker.get(&id)?.report.as_ref());
-                partition.traffic = report
-                    .filter(|report| report.has_traffic)
-                    .map(|_| Traffic::default());
+
+                // A report omits idle partitions, so their traffic is zero rather than unknown.
+                let is_measured = partition.leader.is_some_and(|id| self.has_traffic(id));
+                partition.traffic = is_measured.then(Traffic::default);
+
                 partitions.insert((&topic.name, partition.index), partition);
             }
         }
+
         for (&id, probe) in &self.by_broker {
-            for (index, dir) in probe.dirs.iter().enumerate() {
-                for topic in &dir.topics {
-                    for found in &topic.partitions {
-                        let partition = partitions.get_mut(&(&*topic.name, found.partition_index));
-                        let Some(replica) = replica_on(partition, id) else {
-                            continue;
-                        };
-                        let log = Some(Log {
-                            dir: index,
-                            size_bytes: unsigned(found.partition_size),
-                        });
-                        if found.is_future_key {
-                            // A move ends with the failure of its source, although the broker may
-                            // keep the copy.
-                            replica.future_log = log.filter(|_| !replica.is_offline);
-                        } else {
-                            replica.log = log;
-                        }
-                    }
-                }
-            }
-            for offsets in probe.status.damage.iter().map(|damage| &damage.offsets) {
-                let partition = partitions.get_mut(&(&*offsets.topic, offsets.partition));
-                if let Some(replica) = replica_on(partition, id) {
-                    replica.is_damaged = true;
-                }
-            }
-            for row in probe.report.iter().flat_map(|report| &report.traffic) {
-                if let Some(partition) = partitions.get_mut(&(&*row.topic, row.partition)) {
-                    // If the leader has just changed, the report of the previous one is the only
-                    // one.
-                    partition.traffic = Some(Traffic {
-                        produced_bytes_per_s: row.produced_bytes_per_s,
-                        consumed_bytes_per_s: row.consumed_bytes_per_s,
-                    });
+            add_logs(&mut partitions, id, probe);
+            add_damage(&mut partitions, id, probe);
+            add_traffic(&mut partitions, probe);
+        }
+    }
+
+    /// Returns whether a broker has reported the traffic of its partitions.
+    fn has_traffic(&self, broker: i32) -> bool {
+        let report = self
+            .by_broker
+            .get(&broker)
+            .and_then(|probe| probe.report.as_ref());
+        report.is_some_and(|report| report.has_traffic)
+    }
+}
+
+/// Refreshes the cluster metadata. After a failure, continues to connect to the known brokers in
+/// the background.
+async fn refresh_or_keep_connecting(
+    client: &Client,
+) -> Result<Arc<ottla_client::Cluster>, ClientError> {
+    let refreshed = client.refresh().await;
+    if refreshed.is_err() {
+        for &id in client.cluster().nodes.keys() {
+            probe::keep_connecting(client, id);
+        }
+    }
+    refreshed
+}
+
+/// Adds the directory and the size of each log of a broker to its replica.
+fn add_logs<'a>(partitions: &mut PartitionsByName<'a>, broker: i32, probe: &'a Probe) {
+    for (dir_index, dir) in probe.dirs.iter().enumerate() {
+        for topic in &dir.topics {
+            for reported in &topic.partitions {
+                let name = (&*topic.name, reported.partition_index);
+                let Some(replica) = find_replica(partitions, name, broker) else {
+                    continue;
+                };
+
+                let log = Log {
+                    dir: dir_index,
+                    size_bytes: unsigned(reported.partition_size),
+                };
+                if reported.is_future_key {
+                    // A move ends with the failure of its source, although the broker may keep the
+                    // copy.
+                    replica.future_log = (!replica.is_offline).then_some(log);
+                } else {
+                    replica.log = Some(log);
                 }
             }
         }
     }
 }
 
-fn replica_on<'a>(
-    partition: Option<&'a mut &mut Partition>,
-    broker: i32,
-) -> Option<&'a mut Replica> {
-    (partition?.replicas.iter_mut()).find(|replica| replica.broker == broker)
+fn add_damage<'a>(partitions: &mut PartitionsByName<'a>, broker: i32, probe: &'a Probe) {
+    for damage in &probe.status.damage {
+        let name = (&*damage.offsets.topic, damage.offsets.partition);
+        if let Some(replica) = find_replica(partitions, name, broker) {
+            replica.is_damaged = true;
+        }
+    }
 }
 
+/// Adds the traffic that a broker reports, even if it is not the leader. If the leader has just
+/// changed, only the previous one has figures.
+fn add_traffic<'a>(partitions: &mut PartitionsByName<'a>, probe: &'a Probe) {
+    for row in probe.report.iter().flat_map(|report| &report.traffic) {
+        if let Some(partition) = partitions.get_mut(&(&*row.topic, row.partition)) {
+            partition.traffic = Some(Traffic {
+                produced_bytes_per_s: row.produced_bytes_per_s,
+                consumed_bytes_per_s: row.consumed_bytes_per_s,
+            });
+        }
+    }
+}
+
+fn find_replica<'a, 'b>(
+    partitions: &'b mut PartitionsByName<'a>,
+    name: (&'a str, i32),
+    broker: i32,
+) -> Option<&'b mut Replica> {
+    let partition = partitions.get_mut(&name)?;
+    partition
+        .replicas
+        .iter_mut()
+        .find(|replica| replica.broker == broker)
+}
+
+/// Converts a size from DescribeLogDirs, where -1 means unknown.
 fn unsigned(bytes: i64) -> u64 {
     u64::try_from(bytes).unwrap_or(0)
 }
@@ -425,41 +531,51 @@ pub fn directives(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<
 
 /// Reads the topics with their reassignments. The metadata must already include the `earlier`
 /// reassignments.
-async fn topics(source: &Client, mut earlier: Reassignments) -> Result<Vec<Topic>, ClientError> {
+async fn read_topics(
+    source: &Client,
+    mut earlier: Reassignments,
+) -> Result<Vec<Topic>, ClientError> {
     for _ in 0..ATTEMPTS_MAX {
-        let topics = source.all_topics().await?;
+        let metadata = source.all_topics().await?;
         let later = source.reassignments().await?;
+
         let combined = spawn_blocking(move || {
-            let combined: Option<Vec<_>> = topics
+            let topics: Option<Vec<_>> = metadata
                 .iter()
-                .map(|one| topic(one, &earlier, &later))
+                .map(|topic| combine(topic, &earlier, &later))
                 .collect();
-            combined.ok_or_else(|| earlier.into_iter().chain(later).collect())
+            topics.ok_or_else(|| earlier.into_iter().chain(later).collect())
         });
         match combined.await.map_err(planner_failed)? {
             Ok(topics) => return Ok(topics),
-            Err(all) => earlier = all,
+            // The metadata is behind. Both listings precede the next attempt.
+            Err(both_listings) => earlier = both_listings,
         }
+
         sleep(POLL_INTERVAL).await;
     }
+
     let why = "reassignments start faster than the metadata can be read";
     Err(failure(ErrorCode::RequestTimedOut, why))
 }
 
 /// Combines the metadata of a topic with the reassignments that the controller has listed before
 /// and after it was read. Returns `None` if the metadata lacks a reassignment.
-fn topic(
+fn combine(
     topic: &ottla_client::Topic,
     earlier: &Reassignments,
     later: &Reassignments,
 ) -> Option<Topic> {
-    let partitions = topic.named_partitions().map(|(name, partition)| {
-        let agrees = |running: &&Reassignment| running.replicas == partition.replicas;
+    let mut partitions = Vec::with_capacity(topic.partitions.len());
+    for (name, partition) in topic.named_partitions() {
+        let agrees = |running: &Reassignment| running.replicas == partition.replicas;
         let running = match later.get(&name) {
-            Some(running) => Some(Some(running).filter(agrees)?),
+            Some(running) if agrees(running) => Some(running),
+            Some(_) => return None,
             // The reassignment may have ended after the metadata was read.
-            None => earlier.get(&name).filter(agrees),
+            None => earlier.get(&name).filter(|running| agrees(running)),
         };
+
         let replicas = partition.replicas.iter().map(|id| Replica {
             broker: *id,
             is_in_sync: partition.isr.contains(id),
@@ -468,18 +584,19 @@ fn topic(
             is_removing: running.is_some_and(|running| running.removing.contains(id)),
             ..Replica::default()
         });
-        Some(Partition {
+        partitions.push(Partition {
             index: partition.index,
             replicas: replicas.collect(),
             leader: partition.leader,
             traffic: None,
-        })
-    });
+        });
+    }
+
     Some(Topic {
         id: topic.id,
         name: topic.name.clone(),
         min_isr: 1,
-        partitions: partitions.collect::<Option<_>>()?,
+        partitions,
         ..Topic::default()
     })
 }
@@ -491,10 +608,12 @@ async fn add_configs(
     scope: Scope,
 ) -> Result<(), ClientError> {
     const KEYS: [&str; 3] = [MIN_ISR, THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
+
     let mut deleted = BTreeSet::new();
     for batch in topics.chunks_mut(TOPICS_PER_REQUEST_MAX) {
         let names: Vec<&str> = batch.iter().map(|topic| topic.name.as_str()).collect();
         let mut results = source.selected_topic_configs(&names, &KEYS).await?;
+
         for topic in batch {
             let entries = match results.remove(&topic.name).unwrap_or(Ok(Vec::new())) {
                 Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {
@@ -504,45 +623,50 @@ async fn add_configs(
                 Err(_) if scope == Scope::Permitted => continue,
                 entries => entries?,
             };
-            for entry in entries {
-                let value = entry.value.unwrap_or_default();
-                match entry.name.as_str() {
-                    MIN_ISR => topic.min_isr = value.parse().unwrap_or(1),
-                    THROTTLED_LEADERS => topic.throttled_leaders = value,
-                    THROTTLED_FOLLOWERS => topic.throttled_followers = value,
-                    _ => {}
-                }
-            }
+            apply_configs(topic, entries);
         }
     }
+
     topics.retain(|topic| !deleted.contains(&topic.id));
     Ok(())
 }
 
-/// Fails if the principal may not describe one of these topics, which an earlier listing has
-/// lacked. If one exists, it may have been hidden until now, and the error is retriable.
+fn apply_configs(topic: &mut Topic, entries: Vec<ConfigEntry>) {
+    for entry in entries {
+        let value = entry.value.unwrap_or_default();
+        match entry.name.as_str() {
+            MIN_ISR => topic.min_isr = value.parse().unwrap_or(1),
+            THROTTLED_LEADERS => topic.throttled_leaders = value,
+            THROTTLED_FOLLOWERS => topic.throttled_followers = value,
+            _ => {}
+        }
+    }
+}
+
+/// Fails if the principal may not describe one of these topics, which were missing from an earlier
+/// listing. If one exists, it may have been hidden until now, and the error is retriable.
 pub(super) async fn check_visible(client: &Client, names: &[&str]) -> Result<(), ClientError> {
     if names.is_empty() {
         return Ok(());
     }
-    let denied = ErrorCode::TopicAuthorizationFailed;
     let results = client.topics(names).await?;
-    if results
+
+    let denied = ErrorCode::TopicAuthorizationFailed;
+    let is_any_denied = results
         .iter()
-        .any(|(_, topic)| topic.as_ref().is_err_and(|error| error.code == denied))
-    {
+        .any(|(_, topic)| topic.as_ref().is_err_and(|error| error.code == denied));
+    if is_any_denied {
         let why =
             "the principal may not describe all topics, so the balancer would overlook replicas";
         return Err(failure(denied, why));
     }
-    if results
+
+    let has_appeared = results
         .iter()
-        .any(|(name, topic)| topic.is_ok() && name != UNUSED_TOPIC)
-    {
-        return Err(failure(
-            ErrorCode::RequestTimedOut,
-            "the topics or their ACLs have changed during the observation",
-        ));
+        .any(|(name, topic)| topic.is_ok() && name != UNUSED_TOPIC);
+    if has_appeared {
+        let why = "the topics or their ACLs have changed during the observation";
+        return Err(failure(ErrorCode::RequestTimedOut, why));
     }
     Ok(())
 }
@@ -558,10 +682,9 @@ mod tests {
             adding: vec![2],
             removing: vec![1],
         };
-        let (listed, none) = (
-            BTreeMap::from([(TopicPartition::new("t", 0), running)]),
-            BTreeMap::new(),
-        );
+        let listed = BTreeMap::from([(TopicPartition::new("t", 0), running)]);
+        let none = BTreeMap::new();
+
         let target = |replicas: &[i32], earlier, later| {
             let partition = ottla_client::Partition {
                 index: 0,
@@ -580,8 +703,9 @@ mod tests {
                 partitions: vec![partition],
                 authorized_operations: i32::MIN,
             };
-            topic(&metadata, earlier, later).map(|topic| topic.partitions[0].target_replicas())
+            combine(&metadata, earlier, later).map(|topic| topic.partitions[0].target_replicas())
         };
+
         assert_eq!(
             target(&[1], &none, &listed),
             None,

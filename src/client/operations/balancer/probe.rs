@@ -23,13 +23,14 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The responses of one broker.
 #[derive(Default)]
 pub(super) struct Probe {
-    /// `None` for other brokers than Ottla.
+    /// `None` if the broker is not an Ottla broker.
     pub report: Option<Report>,
+    /// The dynamic configs of this broker. `None` until they have been read.
     pub configs: Option<BTreeMap<String, String>>,
     /// The value of `log.dirs`, or else of `log.dir`.
     pub configured_dirs: String,
     pub dirs: Vec<DescribeLogDirsResult>,
-    /// Empty for other brokers than Ottla.
+    /// Empty if the broker is not an Ottla broker.
     pub status: Status,
 }
 
@@ -41,8 +42,10 @@ pub(super) async fn report(client: &Client, broker: i32) -> Result<Option<Report
         ..Query::default()
     };
     let report = client.activity(broker, &query, RESPONSE_WAIT_MAX).await?;
+
     if report.is_none() {
-        // The broker has not received that request.
+        // The client has not sent the unsupported request, so it is still unknown whether the
+        // broker responds.
         client.api_versions(Some(broker)).await?;
     }
     Ok(report)
@@ -74,19 +77,18 @@ pub(super) async fn wait_for_metadata(
     offset: i64,
 ) -> Result<(), ClientError> {
     let deadline = Instant::now() + RESPONSE_WAIT_MAX;
-    while client
-        .api_versions(Some(broker))
-        .await?
-        .finalized_features_epoch
-        < offset
-    {
+    loop {
+        let versions = client.api_versions(Some(broker)).await?;
+        if versions.finalized_features_epoch >= offset {
+            return Ok(());
+        }
+
         if Instant::now() >= deadline {
             let why = format!("the metadata of broker {broker} is behind that of the controller");
             return Err(failure(ErrorCode::RequestTimedOut, &why));
         }
         sleep(POLL_INTERVAL).await;
     }
-    Ok(())
 }
 
 /// Returns the dynamic configs of a broker, or the cluster-wide defaults for `None`. Hidden values
@@ -99,15 +101,18 @@ pub(super) async fn dynamic_configs(
     Ok(own_values(entries, broker))
 }
 
+/// Returns the values that are set for the broker itself, or all values for the cluster-wide
+/// defaults.
 fn own_values(entries: Vec<ConfigEntry>, broker: Option<i32>) -> BTreeMap<String, String> {
-    let own = (entries.into_iter())
-        .filter(|entry| broker.is_none() || entry.source == ConfigSource::Broker);
-    own.map(|entry| (entry.name, entry.value.unwrap_or_default()))
+    entries
+        .into_iter()
+        .filter(|entry| broker.is_none() || entry.source == ConfigSource::Broker)
+        .map(|entry| (entry.name, entry.value.unwrap_or_default()))
         .collect()
 }
 
 /// Returns the entry of `log.dirs` for a path that DescribeLogDirs has reported. The entry may be
-/// relative.
+/// relative, so the longest one that is a suffix of the path is chosen.
 pub(super) fn configured_path<'a>(log_dirs: &'a str, reported: &str) -> Option<&'a str> {
     let entries = log_dirs
         .split(',')
@@ -117,18 +122,22 @@ pub(super) fn configured_path<'a>(log_dirs: &'a str, reported: &str) -> Option<&
     matching.max_by_key(|entry| normalized(entry).components().count())
 }
 
+/// Resolves `.` and `..` without access to the file system.
 fn normalized(path: &str) -> PathBuf {
     let mut result = PathBuf::new();
     for component in Path::new(path).components() {
         match component {
             Component::CurDir => {}
-            Component::ParentDir => drop(result.pop()),
+            Component::ParentDir => {
+                result.pop();
+            }
             name => result.push(name),
         }
     }
     result
 }
 
+/// Returns the config resource of a broker, or that of the cluster-wide defaults for `None`.
 pub(super) fn broker_resource(broker: Option<i32>) -> ConfigResource {
     let name = broker.map(|id| id.to_string());
     ConfigResource::new(ResourceKind::Broker, name.unwrap_or_default())
@@ -145,10 +154,10 @@ impl Probe {
         with_configs: bool,
     ) -> Result<(), ClientError> {
         wait_for_metadata(client, broker, offset).await?;
+
         let entries = if with_configs {
-            client
-                .describe_configs(&broker_resource(Some(broker)))
-                .await?
+            let resource = broker_resource(Some(broker));
+            client.describe_configs(&resource).await?
         } else {
             Vec::new()
         };
@@ -158,6 +167,7 @@ impl Probe {
         };
         self.configured_dirs = value("log.dirs").or(value("log.dir")).unwrap_or_default();
         self.configs = Some(own_values(entries, Some(broker)));
+
         self.status = client.describe_repairs(broker).await?.unwrap_or_default();
         // This request is the last one, because a disk that hangs delays it.
         self.dirs = client.log_dirs(broker).await?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_activity::{BalancerActivity, Obstacle};
-use ottla_balancer::{Blocked, BrokerState, Cluster, Reason, Status};
+use ottla_balancer::{Blocked, Broker, BrokerState, Cluster, Reason, RunningMove, Status};
 use ottla_client::repairs::RemoteWait;
 use ottla_client::{count, join};
 use ottla_config::balancer::{Directive, is_key};
@@ -37,7 +37,7 @@ pub struct Progress {
     pub status: Status,
     #[serde(skip)]
     pub observation: Observation,
-    /// Whether the step has had the role to execute actions.
+    /// Whether the role of the driver has allowed the step to execute actions.
     #[serde(skip)]
     pub is_driving: bool,
     /// False if the step has executed actions or postponed its round, so that the next step should
@@ -50,39 +50,30 @@ pub struct Progress {
 
 impl Progress {
     pub(super) fn new(observation: Observation, mut status: Status, is_driving: bool) -> Self {
-        let activity = observation.activity.clone().filter(|_| !is_driving);
-        if activity.is_some() {
+        // A driver that only observes takes the obstacles that depend on earlier rounds from the
+        // built-in driver.
+        let mut activity = BalancerActivity::default();
+        if !is_driving && let Some(reported) = &observation.activity {
+            activity = reported.clone();
             status
                 .plan
                 .blocked
                 .retain(|blocked| !needs_history(blocked));
         }
-        let (activity, cluster) = (activity.unwrap_or_default(), &observation.cluster);
-        let throttles = cluster.brokers.iter().filter_map(|(id, broker)| {
-            let configs = broker.configs.as_ref()?;
-            let rate = |side| {
-                configs
-                    .get(&format!("{side}.replication.throttled.rate"))?
-                    .parse()
-                    .ok()
-            };
-            Some((*id, rate("leader").max(rate("follower"))?))
-        });
+
+        let cluster = &observation.cluster;
+        let automation = cluster.settings.auto.iter().map(|kind| kind.name());
+        let throttles = cluster
+            .brokers
+            .iter()
+            .filter_map(|(id, broker)| Some((*id, throttled_rate(broker)?)));
+
         Self {
             driver: observation.driver(),
             driver_error: activity.error,
             is_paused: cluster.directives.contains(&Directive::Paused),
-            automation: cluster
-                .settings
-                .auto
-                .iter()
-                .map(|kind| kind.name())
-                .collect(),
-            requests: (cluster
-                .directives
-                .iter()
-                .filter_map(|directive| describe_request(cluster, directive)))
-            .collect(),
+            automation: automation.collect(),
+            requests: observation.open_requests(),
             driver_obstacles: activity.obstacles,
             throttles: throttles.collect(),
             unresponsive: observation.unresponsive.clone(),
@@ -95,18 +86,22 @@ impl Progress {
         }
     }
 
+    /// Returns the running moves that the balancer has started.
+    pub(super) fn own_running_moves(&self) -> impl Iterator<Item = &RunningMove> {
+        self.status.running.iter().filter(|running| running.is_own)
+    }
+
     /// Returns the number of running and planned moves of the balancer.
     pub fn remaining_moves(&self) -> usize {
-        let running = self.status.running.iter().filter(|running| running.is_own);
-        running.count() + self.status.plan.moves.len()
+        self.own_running_moves().count() + self.status.plan.moves.len()
     }
 
     /// Returns the bytes that these moves still have to copy.
     pub fn remaining_bytes(&self) -> u64 {
-        let running = self.status.running.iter().filter(|running| running.is_own);
-        let running =
-            running.map(|running| running.total_bytes.saturating_sub(running.copied_bytes));
-        running.fold(self.status.plan.copied_bytes, u64::saturating_add)
+        let planned_bytes = self.status.plan.copied_bytes;
+        self.own_running_moves()
+            .map(|running| running.total_bytes.saturating_sub(running.copied_bytes))
+            .fold(planned_bytes, u64::saturating_add)
     }
 
     /// Returns everything that delays the work.
@@ -132,20 +127,21 @@ impl Progress {
     /// Describes the waits of tiered storage that are not among the [`Self::obstacles`]. Moves copy
     /// the records that these keep on the disks.
     pub fn remote_warnings(&self) -> impl Iterator<Item = &String> {
-        let others = self
-            .remote_waits
+        self.remote_waits
             .iter()
-            .filter(|wait| !is_of_follower(wait));
-        others.map(|wait| &wait.message)
+            .filter(|wait| !is_of_follower(wait))
+            .map(|wait| &wait.message)
     }
 
     /// Returns the largest deviation of an active broker from its share, without its sign.
     pub fn deviation_percent(&self) -> f64 {
-        let brokers = self.status.plan.brokers.iter();
-        let active = brokers.filter(|broker| broker.state == BrokerState::Active);
-        active.fold(0.0, |max, broker| {
-            broker.before.deviation_percent.abs().max(max)
-        })
+        self.status
+            .plan
+            .brokers
+            .iter()
+            .filter(|broker| broker.state == BrokerState::Active)
+            .map(|broker| broker.before.deviation_percent.abs())
+            .fold(0.0, f64::max)
     }
 
     /// Returns whether a built-in driver has work.
@@ -156,37 +152,43 @@ impl Progress {
     /// Describes the changes that [`Role::Stop`](super::Role::Stop) would make, each in the
     /// imperative.
     pub fn effects_of_stop(&self) -> Vec<String> {
-        let requests = self.requests.iter();
-        let requests = requests.map(|request| format!("cancel the request: {request}"));
-        let moves = self.status.running.iter().filter(|one| one.is_own).count();
-        let moves = (moves > 0).then(|| format!("cancel {}", count(moves, "running move")));
-        let automation = self.automation.iter().map(|kind| format!("disable {kind}"));
-        requests.chain(moves).chain(automation).collect()
+        let mut effects = Vec::new();
+        for request in &self.requests {
+            effects.push(format!("cancel the request: {request}"));
+        }
+
+        let moves = self.own_running_moves().count();
+        if moves > 0 {
+            effects.push(format!("cancel {}", count(moves, "running move")));
+        }
+
+        for kind in &self.automation {
+            effects.push(format!("disable {kind}"));
+        }
+        effects
     }
 
     /// Describes the work that [`confirm`](super::confirm) would approve, each in the imperative.
     pub fn effects_of_confirmation(&self) -> Vec<String> {
-        let moves = self.status.running.iter().filter(|one| one.is_own).count();
-        let moves = (moves > 0).then(|| format!("supervise {}", count(moves, "running move")));
+        let mut effects = self.requests.clone();
+
+        let moves = self.own_running_moves().count();
+        if moves > 0 {
+            effects.push(format!("supervise {}", count(moves, "running move")));
+        }
+
         let is_setting = |name: &str| {
             matches!(
                 Directive::parse(name),
                 None | Some(Directive::Limit(_) | Directive::Decommissioned(_))
             )
         };
-        let settings = self
-            .observation
-            .cluster
-            .defaults
-            .iter()
-            .filter(|(name, _)| is_key(name) && is_setting(name));
-        let settings = settings.map(|(name, value)| format!("apply {name}={value}"));
-        self.requests
-            .iter()
-            .cloned()
-            .chain(moves)
-            .chain(settings)
-            .collect()
+        for (name, value) in &self.observation.cluster.defaults {
+            if is_key(name) && is_setting(name) {
+                effects.push(format!("apply {name}={value}"));
+            }
+        }
+        effects
     }
 
     /// Returns whether a driver with [`Role::Stop`](super::Role::Stop) is done.
@@ -209,10 +211,22 @@ impl Progress {
     }
 }
 
+/// Returns the larger of a broker's two replication throttles, in bytes per second.
+fn throttled_rate(broker: &Broker) -> Option<u64> {
+    let configs = broker.configs.as_ref()?;
+    let rate = |side: &str| -> Option<u64> {
+        let value = configs.get(&format!("{side}.replication.throttled.rate"))?;
+        value.parse().ok()
+    };
+    rate("leader").max(rate("follower"))
+}
+
 fn is_of_follower(wait: &RemoteWait) -> bool {
     wait.kind == "follower"
 }
 
+/// Returns whether only a driver that remembers its earlier rounds can report the obstacle
+/// correctly.
 fn needs_history(blocked: &Blocked) -> bool {
     matches!(
         blocked.reason,
@@ -248,6 +262,8 @@ fn serialize_as_lines<S: Serializer>(
     serializer.collect_seq(obstacles.iter().map(Obstacle::to_string))
 }
 
+/// Describes a request in the imperative. Returns `None` if the directive is not a request, or if
+/// its topic does not exist.
 pub(super) fn describe_request(cluster: &Cluster, directive: &Directive) -> Option<String> {
     Some(match directive {
         Directive::Balance => "even out the brokers".to_owned(),

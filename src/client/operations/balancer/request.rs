@@ -1,4 +1,8 @@
 //! Requests to the balancer: their preview, their submission and their completion.
+//!
+//! [`Request::preview`] plans as if the directives of the request were already stored.
+//! [`Preview::submit`] stores them, and [`Request::stage`] derives the progress from later
+//! observations.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +34,7 @@ pub enum Goal {
     },
 }
 
+/// The goals of one command, with its options.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     pub goals: Vec<Goal>,
@@ -49,6 +54,7 @@ pub struct Preview {
     pub is_needless: bool,
     /// The directives that [`Self::submit`] writes.
     pub added: Vec<Directive>,
+    /// The directives that [`Self::submit`] deletes, because they contradict those in `added`.
     replaced: Vec<Directive>,
 }
 
@@ -75,98 +81,140 @@ impl Request {
     /// Plans the request without changing anything. Fails if it names a broker, log directory or
     /// topic that does not exist.
     pub async fn preview(&self, cluster: &Cluster) -> Result<Preview, OperationError> {
-        let mut added = Vec::new();
-        for goal in &self.goals {
-            goal.check(cluster)?;
-            added.extend(goal.directive(cluster));
-            if let (Goal::Drain(id) | Goal::DrainDir(id, _), true) = (goal, self.relaxes_racks) {
-                added.push(Directive::RelaxRacks(*id));
-            }
-        }
-        added.extend(self.rate_bytes_per_s.map(Directive::Limit));
+        let added = self.directives(cluster)?;
         let is_replaced = |old: &&Directive| added.iter().any(|new| replaces(new, old));
-        let replaced: Vec<Directive> = cluster
+        let replaced = cluster
             .directives
             .iter()
             .filter(is_replaced)
             .cloned()
             .collect();
-        let warnings: Vec<String> = self
-            .goals
-            .iter()
-            .filter_map(|goal| goal.warning(cluster))
-            .collect();
-        let required = self.goals.iter().filter_map(Goal::cause).max();
-        // The plan counts a running reassignment as complete.
-        let has_own_work = |goal: &Goal| match goal {
-            Goal::Drain(_) | Goal::DrainDir(..) => true,
-            Goal::ReplicationFactor { topic, factor } if !has_factor(cluster, topic, *factor) => {
-                true
-            }
-            _ => goal.is_requested(cluster),
-        };
-        let is_idle = replaced.is_empty()
-            && !has_move_directives(cluster)
-            && !self.goals.iter().any(has_own_work);
-        let (mut cluster, rate) = (cluster.clone(), self.rate_bytes_per_s);
-        let preview = spawn_blocking(move || {
-            let before = refused_partitions(&ottla_balancer::plan(&cluster));
-            cluster
-                .directives
-                .retain(|directive| !replaced.contains(directive));
-            cluster.directives.extend(added.iter().cloned());
-            let mut plan = ottla_balancer::plan(&cluster);
-            plan.warnings.extend(warnings);
-            if let Some(rate) = rate {
-                cluster.directives.extend(replaced.iter().cloned());
-                let moves = plan.moves.iter().map(|one| (&one.from[..], &one.to[..]));
-                plan.warnings
-                    .extend(ottla_balancer::rate_warnings(&cluster, moves, rate));
-            }
-            let after = refused_partitions(&plan);
-            let is_new = |one: &&Blocked| after.get(&one.cause) > before.get(&one.cause);
-            // Balancing is useful even if it cannot move some partitions.
-            let is_fatal =
-                |one: &&Blocked| required.map_or(plan.moves.is_empty(), |cause| one.cause <= cause);
-            Preview {
-                refusals: (plan.refusals().filter(is_new).filter(is_fatal).cloned()).collect(),
-                is_needless: is_idle && plan.moves.is_empty() && plan.blocked.is_empty(),
-                plan,
-                added,
-                replaced,
-            }
-        });
+
+        let request = self.clone();
+        let cluster = cluster.clone();
+        let preview = spawn_blocking(move || request.plan(cluster, added, replaced));
         Ok(preview.await.map_err(planner_failed)?)
+    }
+
+    /// Checks the goals, and returns the directives that represent the request.
+    fn directives(&self, cluster: &Cluster) -> Result<Vec<Directive>, OperationError> {
+        let mut directives = Vec::new();
+        for goal in &self.goals {
+            goal.check(cluster)?;
+            directives.extend(goal.directive(cluster));
+            if self.relaxes_racks
+                && let Goal::Drain(id) | Goal::DrainDir(id, _) = goal
+            {
+                directives.push(Directive::RelaxRacks(*id));
+            }
+        }
+
+        directives.extend(self.rate_bytes_per_s.map(Directive::Limit));
+        Ok(directives)
+    }
+
+    /// Plans without and with the new directives, and compares the results. This is the
+    /// CPU-intensive part of [`Self::preview`].
+    fn plan(
+        &self,
+        mut cluster: Cluster,
+        added: Vec<Directive>,
+        replaced: Vec<Directive>,
+    ) -> Preview {
+        let is_idle = replaced.is_empty()
+            && !has_move_directives(&cluster)
+            && !self
+                .goals
+                .iter()
+                .any(|goal| goal.has_unplanned_work(&cluster));
+        let refused_before = refused_partitions(&ottla_balancer::plan(&cluster));
+
+        cluster
+            .directives
+            .retain(|directive| !replaced.contains(directive));
+        cluster.directives.extend(added.iter().cloned());
+        let mut plan = ottla_balancer::plan(&cluster);
+
+        let goal_warnings = self.goals.iter().filter_map(|goal| goal.warning(&cluster));
+        plan.warnings.extend(goal_warnings);
+        if let Some(rate) = self.rate_bytes_per_s {
+            // The warnings compare the new limit with the one that it replaces.
+            cluster.directives.extend(replaced.iter().cloned());
+            let moves = plan
+                .moves
+                .iter()
+                .map(|planned| (&planned.from[..], &planned.to[..]));
+            let rate_warnings = ottla_balancer::rate_warnings(&cluster, moves, rate);
+            plan.warnings.extend(rate_warnings);
+        }
+
+        Preview {
+            refusals: self.refusals(&plan, &refused_before),
+            is_needless: is_idle && plan.moves.is_empty() && plan.blocked.is_empty(),
+            plan,
+            added,
+            replaced,
+        }
+    }
+
+    /// Returns the obstacles that the request adds and that make it impossible. `refused_before` is
+    /// the result of [`refused_partitions`] without the request.
+    fn refusals(&self, plan: &Plan, refused_before: &BTreeMap<Cause, usize>) -> Vec<Blocked> {
+        let refused_after = refused_partitions(plan);
+        let is_new = |blocked: &Blocked| {
+            refused_after.get(&blocked.cause) > refused_before.get(&blocked.cause)
+        };
+
+        let required_cause = self.goals.iter().filter_map(Goal::cause).max();
+        let is_fatal = |blocked: &Blocked| match required_cause {
+            // A smaller cause has a higher priority.
+            Some(cause) => blocked.cause <= cause,
+            // Balancing is useful even if it cannot move some partitions.
+            None => plan.moves.is_empty(),
+        };
+
+        plan.refusals()
+            .filter(|blocked| is_new(blocked) && is_fatal(blocked))
+            .cloned()
+            .collect()
     }
 
     /// Returns the stage of the request after its submission.
     pub fn stage(&self, progress: &Progress) -> Stage {
-        let (cluster, status) = (&*progress.observation.cluster, &progress.status);
-        let open: Vec<&Goal> =
-            (self.goals.iter().filter(|goal| !goal.is_reached(progress))).collect();
-        let has_plan = !status.plan.moves.is_empty();
+        let cluster = &*progress.observation.cluster;
+        let plan = &progress.status.plan;
+        let open_goals: Vec<&Goal> = self
+            .goals
+            .iter()
+            .filter(|goal| !goal.is_reached(progress))
+            .collect();
+        let has_planned_moves = !plan.moves.is_empty();
+
         // A built-in driver continues with other work, but a command has to complete it.
-        if open.is_empty() && has_plan && progress.driver.is_some() {
+        if open_goals.is_empty() && has_planned_moves && progress.driver.is_some() {
             return Stage::Complete;
         }
-        if has_plan || has_move_directives(cluster) {
+        if has_planned_moves || has_move_directives(cluster) {
             return Stage::Running;
         }
-        if open.is_empty() {
+
+        // Nothing moves, so the request is complete, cancelled, blocked or waiting.
+        if open_goals.is_empty() {
             return Stage::Complete;
         }
-        if open.iter().any(|goal| !goal.is_requested(cluster)) {
+        if open_goals.iter().any(|goal| !goal.is_requested(cluster)) {
             return Stage::Cancelled;
         }
-        let is_own = |one: &&Blocked| {
-            (open.iter()).any(|goal| goal.cause().is_none_or(|own| one.cause <= own))
-        };
-        match join(
-            status.plan.refusals().filter(is_own).map(describe_blocked),
-            "\n",
-        ) {
-            obstacles if obstacles.is_empty() => Stage::Running,
-            obstacles => Stage::Blocked(obstacles),
+
+        let obstacles: Vec<String> = plan
+            .refusals()
+            .filter(|blocked| open_goals.iter().any(|goal| goal.is_blocked_by(blocked)))
+            .map(describe_blocked)
+            .collect();
+        if obstacles.is_empty() {
+            Stage::Running
+        } else {
+            Stage::Blocked(obstacles.join("\n"))
         }
     }
 }
@@ -180,6 +228,7 @@ fn refused_partitions(plan: &Plan) -> BTreeMap<Cause, usize> {
     counts
 }
 
+/// Returns whether a new directive contradicts an existing one, which must then be deleted.
 fn replaces(new: &Directive, old: &Directive) -> bool {
     match (new, old) {
         (Directive::Limit(_), Directive::Limit(_)) => new != old,
@@ -194,14 +243,7 @@ fn replaces(new: &Directive, old: &Directive) -> bool {
 /// Returns whether moves of the balancer are running, or their directives and throttles still
 /// exist.
 fn has_move_directives(cluster: &Cluster) -> bool {
-    let configs = cluster
-        .brokers
-        .values()
-        .filter_map(|broker| broker.configs.as_ref());
-    let mut owned = configs
-        .flat_map(BTreeMap::keys)
-        .filter_map(|name| Directive::parse(name));
-    let is_active = |directive: &Directive| match directive {
+    let is_active_move = |directive: &Directive| match directive {
         Directive::Move(_) => true,
         // The directive of a fenced broker stays until the broker returns.
         Directive::DirMove(_, id) => cluster
@@ -210,8 +252,16 @@ fn has_move_directives(cluster: &Cluster) -> bool {
             .is_some_and(|broker| !broker.is_fenced),
         _ => false,
     };
-    cluster.directives.iter().any(is_active)
-        || owned.any(|directive| matches!(directive, Directive::OwnsRate(..)))
+    if cluster.directives.iter().any(is_active_move) {
+        return true;
+    }
+
+    cluster
+        .brokers
+        .values()
+        .filter_map(|broker| broker.configs.as_ref())
+        .flat_map(BTreeMap::keys)
+        .any(|name| matches!(Directive::parse(name), Some(Directive::OwnsRate(..))))
 }
 
 impl Preview {
@@ -220,6 +270,7 @@ impl Preview {
         if self.refusals.is_empty() {
             return Ok(());
         }
+
         let reasons = join(self.refusals.iter().map(describe_blocked), "\n  ");
         Err(OperationError::Failed(format!(
             "the request is impossible, and nothing was changed:\n  {reasons}"
@@ -230,20 +281,20 @@ impl Preview {
     /// exists stays the same.
     pub async fn submit(&self, client: &Client) -> Result<(), OperationError> {
         self.check()?;
+
         let mut changes: Vec<_> = self.replaced.iter().map(delete).collect();
-        changes.extend(
-            self.added
-                .iter()
-                .map(|directive| set(directive, Directive::VALUE)),
-        );
+        for directive in &self.added {
+            changes.push(set(directive, Directive::VALUE));
+        }
         changes.sort_by(|a, b| a.name.cmp(&b.name));
         changes.dedup();
+
         Ok(alter_defaults(client, &changes).await?)
     }
 }
 
 impl Goal {
-    /// Returns `None` if the topic does not exist.
+    /// Returns the directive that requests this goal, or `None` if its topic does not exist.
     pub(super) fn directive(&self, cluster: &Cluster) -> Option<Directive> {
         Some(match self {
             Self::Balance => Directive::Balance,
@@ -259,35 +310,31 @@ impl Goal {
 
     /// Returns whether the cluster has the directive of this goal.
     pub fn is_requested(&self, cluster: &Cluster) -> bool {
-        (self.directive(cluster)).is_some_and(|directive| cluster.directives.contains(&directive))
+        self.directive(cluster)
+            .is_some_and(|directive| cluster.directives.contains(&directive))
     }
 
     /// Returns whether a running broker still has the cordon that the balancer has set for this
     /// drain.
     pub fn has_cordon(&self, cluster: &Cluster) -> bool {
-        let (id, path) = match self {
-            Self::Drain(id) => (id, "*"),
-            Self::DrainDir(id, path) => {
-                let mut dirs = cluster
-                    .brokers
-                    .get(id)
-                    .into_iter()
-                    .flat_map(|broker| &broker.dirs);
-                (
-                    id,
-                    dirs.find(|dir| dir.path == *path)
-                        .map_or(path.as_str(), LogDir::cordon_path),
-                )
-            }
-            _ => return false,
+        let (Self::Drain(id) | Self::DrainDir(id, _)) = self else {
+            return false;
         };
-        let configs = cluster
-            .brokers
-            .get(id)
-            .and_then(|broker| broker.configs.as_ref());
-        configs.is_some_and(|configs| {
-            configs.contains_key(&Directive::OwnsCordon(path.to_owned()).to_string())
-        })
+        let Some(broker) = cluster.brokers.get(id) else {
+            return false;
+        };
+        let Some(configs) = &broker.configs else {
+            return false;
+        };
+
+        let cordoned_path = match self {
+            Self::DrainDir(_, path) => {
+                let dir = broker.dirs.iter().find(|dir| dir.path == *path);
+                dir.map_or(path.as_str(), LogDir::cordon_path)
+            }
+            _ => "*",
+        };
+        configs.contains_key(&Directive::OwnsCordon(cordoned_path.to_owned()).to_string())
     }
 
     /// Returns the cause of the moves, if the goal is only reached when all of them are complete.
@@ -299,26 +346,51 @@ impl Goal {
         }
     }
 
+    /// Returns whether an obstacle concerns this goal's moves, or moves with a higher priority.
+    fn is_blocked_by(&self, blocked: &Blocked) -> bool {
+        self.cause().is_none_or(|cause| blocked.cause <= cause)
+    }
+
+    /// Returns whether the goal can need work even if the plan has no moves.
+    fn has_unplanned_work(&self, cluster: &Cluster) -> bool {
+        match self {
+            Self::Drain(_) | Self::DrainDir(..) => true,
+            // The plan counts a running reassignment as complete.
+            Self::ReplicationFactor { topic, factor } if !has_factor(cluster, topic, *factor) => {
+                true
+            }
+            _ => self.is_requested(cluster),
+        }
+    }
+
+    /// Returns a warning if the new replication factor equals `min.insync.replicas`.
     fn warning(&self, cluster: &Cluster) -> Option<String> {
         let Self::ReplicationFactor { topic, factor } = self else {
             return None;
         };
-        (find_topic(cluster, topic).ok()?.min_isr == *factor).then(|| {
-            format!(
-                "With min.insync.replicas={factor}, each restart of one of its brokers interrupts \
-                 the writes to {topic} with acks=all."
-            )
-        })
+        let min_isr = find_topic(cluster, topic).ok()?.min_isr;
+        if min_isr != *factor {
+            return None;
+        }
+
+        Some(format!(
+            "With min.insync.replicas={factor}, each restart of one of its brokers interrupts \
+         the writes to {topic} with acks=all."
+        ))
     }
 
+    /// Fails if the goal is invalid in this cluster, for example because it names an unknown
+    /// broker.
     fn check(&self, cluster: &Cluster) -> Result<(), OperationError> {
         let invalid = |why: String| Err(OperationError::Invalid(why));
         match self {
             Self::Balance | Self::BalanceLeaders => Ok(()),
+
             Self::Fill(id) if cluster.directives.contains(&Directive::Drain(*id)) => {
                 invalid(format!("broker {id} is being decommissioned"))
             }
             Self::Fill(id) => running_broker(cluster, *id).map(drop),
+
             Self::Drain(id) if cluster.brokers.contains_key(id) || has_replicas(cluster, *id) => {
                 Ok(())
             }
@@ -326,20 +398,9 @@ impl Goal {
                 "broker {id} is not registered and has no replicas. Registered brokers: {}",
                 join(cluster.brokers.keys(), ", ")
             )),
-            Self::DrainDir(id, path) => match &running_broker(cluster, *id)?.dirs[..] {
-                [] => Err(OperationError::Failed(format!(
-                    "broker {id} has not described its log directories"
-                ))),
-                dirs if dirs.iter().all(|dir| dir.path != *path) => invalid(format!(
-                    "broker {id} has no log directory {path}. It has: {}",
-                    join(dirs.iter().map(|dir| &dir.path), ", ")
-                )),
-                [_] => invalid(format!(
-                    "{path} is the only log directory of broker {id}. Decommission the broker \
-                     instead"
-                )),
-                _ => Ok(()),
-            },
+
+            Self::DrainDir(id, path) => check_log_dir(cluster, *id, path),
+
             Self::ReplicationFactor { factor: 0, .. } => {
                 invalid("the replication factor must be at least 1".to_owned())
             }
@@ -348,8 +409,11 @@ impl Goal {
     }
 
     fn is_reached(&self, progress: &Progress) -> bool {
-        let (cluster, status) = (&*progress.observation.cluster, &progress.status);
+        let cluster = &*progress.observation.cluster;
+        let status = &progress.status;
+
         match self {
+            // The driver deletes these directives when it has nothing left to move.
             Self::Balance | Self::BalanceLeaders | Self::Fill(_) => !self.is_requested(cluster),
             Self::Drain(id) => match cluster.brokers.get(id) {
                 None => !has_replicas(cluster, *id) && !self.is_requested(cluster),
@@ -368,60 +432,88 @@ impl Goal {
     }
 }
 
+/// Fails unless `path` is one of several log directories of a running broker.
+fn check_log_dir(cluster: &Cluster, id: i32, path: &str) -> Result<(), OperationError> {
+    let dirs = &running_broker(cluster, id)?.dirs;
+    if dirs.is_empty() {
+        return Err(OperationError::Failed(format!(
+            "broker {id} has not described its log directories"
+        )));
+    }
+
+    if dirs.iter().all(|dir| dir.path != path) {
+        let paths = join(dirs.iter().map(|dir| &dir.path), ", ");
+        return Err(OperationError::Invalid(format!(
+            "broker {id} has no log directory {path}. It has: {paths}"
+        )));
+    }
+
+    if dirs.len() == 1 {
+        return Err(OperationError::Invalid(format!(
+            "{path} is the only log directory of broker {id}. Decommission the broker instead"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns whether all partitions of a topic have `factor` replicas and no reassignment. This is
+/// also true for a topic that does not exist.
 fn has_factor(cluster: &Cluster, topic: &str, factor: usize) -> bool {
-    let mut partitions = find_topic(cluster, topic)
-        .into_iter()
-        .flat_map(|topic| &topic.partitions);
-    partitions.all(|partition| partition.replicas.len() == factor && !partition.is_reassigning())
+    let Ok(topic) = find_topic(cluster, topic) else {
+        return true;
+    };
+    topic
+        .partitions
+        .iter()
+        .all(|partition| partition.replicas.len() == factor && !partition.is_reassigning())
 }
 
 fn has_replicas(cluster: &Cluster, broker: i32) -> bool {
-    let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
-    (partitions.flat_map(|partition| &partition.replicas)).any(|replica| replica.broker == broker)
+    cluster
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .flat_map(|partition| &partition.replicas)
+        .any(|replica| replica.broker == broker)
 }
 
+/// Returns an unfenced broker, or an error that lists the unfenced brokers.
 pub(super) fn running_broker(cluster: &Cluster, id: i32) -> Result<&Broker, OperationError> {
-    let running = || {
-        cluster
-            .brokers
-            .iter()
-            .filter(|(_, broker)| !broker.is_fenced)
-    };
-    let found = running().find_map(|(other, broker)| (*other == id).then_some(broker));
-    found.ok_or_else(|| OperationError::BrokerNotRunning {
-        id,
-        running: running().map(|(id, _)| *id).collect(),
-    })
+    if let Some(broker) = cluster.brokers.get(&id)
+        && !broker.is_fenced
+    {
+        return Ok(broker);
+    }
+
+    let running = cluster
+        .brokers
+        .iter()
+        .filter(|(_, broker)| !broker.is_fenced)
+        .map(|(id, _)| *id)
+        .collect();
+    Err(OperationError::BrokerNotRunning { id, running })
 }
 
+/// Returns a topic, or an error that suggests a similar name.
 pub(super) fn find_topic<'a>(
     cluster: &'a Cluster,
     name: &str,
 ) -> Result<&'a Topic, OperationError> {
-    let found = cluster.topics.iter().find(|topic| topic.name == name);
-    found.ok_or_else(|| OperationError::UnknownTopic {
+    if let Some(topic) = cluster.topics.iter().find(|topic| topic.name == name) {
+        return Ok(topic);
+    }
+
+    let names = cluster.topics.iter().map(|topic| topic.name.as_str());
+    Err(OperationError::UnknownTopic {
         name: name.to_owned(),
-        similar: nearest_key(name, cluster.topics.iter().map(|topic| topic.name.as_str()))
-            .map(str::to_owned),
+        similar: nearest_key(name, names).map(str::to_owned),
     })
 }
 
 /// Returns the cluster with an additional empty broker for each of `racks`. They have the next ids,
 /// and the log directories of the broker with the median capacity.
 pub fn with_new_brokers(cluster: &Cluster, racks: &[Option<String>]) -> Cluster {
-    let mut models: Vec<&Broker> = cluster
-        .brokers
-        .values()
-        .filter(|one| !one.dirs.is_empty())
-        .collect();
-    models.sort_by_key(|broker| {
-        broker
-            .dirs
-            .iter()
-            .map(|dir| u128::from(dir.total_bytes))
-            .sum::<u128>()
-    });
-    let model = models.get(models.len() / 2);
+    let model = median_broker(cluster);
     let dirs = model
         .into_iter()
         .flat_map(|model| &model.dirs)
@@ -431,26 +523,43 @@ pub fn with_new_brokers(cluster: &Cluster, racks: &[Option<String>]) -> Cluster 
             usable_bytes: dir.total_bytes,
             ..LogDir::default()
         });
-    let new = Broker {
+    let template = Broker {
         is_ottla: model.is_some_and(|model| model.is_ottla),
         dirs: dirs.collect(),
         configs: Some(BTreeMap::new()),
         ..Broker::default()
     };
-    let first_id = cluster
-        .brokers
-        .keys()
-        .last()
-        .map_or(0, |id| id.saturating_add(1));
+
+    let first_id = match cluster.brokers.keys().last() {
+        Some(last_id) => last_id.saturating_add(1),
+        None => 0,
+    };
     let mut cluster = cluster.clone();
     for (id, rack) in (first_id..i32::MAX).zip(racks.iter().cloned()) {
-        cluster.brokers.insert(
-            id,
-            Broker {
-                rack,
-                ..new.clone()
-            },
-        );
+        let broker = Broker {
+            rack,
+            ..template.clone()
+        };
+        cluster.brokers.insert(id, broker);
     }
     cluster
+}
+
+/// Returns the broker with the median capacity, among those whose log directories are known.
+fn median_broker(cluster: &Cluster) -> Option<&Broker> {
+    let capacity_bytes = |broker: &Broker| -> u128 {
+        broker
+            .dirs
+            .iter()
+            .map(|dir| u128::from(dir.total_bytes))
+            .sum()
+    };
+
+    let mut brokers: Vec<&Broker> = cluster
+        .brokers
+        .values()
+        .filter(|broker| !broker.dirs.is_empty())
+        .collect();
+    brokers.sort_by_key(|broker| capacity_bytes(broker));
+    brokers.get(brokers.len() / 2).copied()
 }

@@ -21,61 +21,71 @@ pub async fn plan_topics(
     to: &[i32],
     factor: Option<usize>,
 ) -> Result<Plan, OperationError> {
-    let mut cluster = Arc::unwrap_or_clone(Observation::read_permitted(client).await?.cluster);
+    let Observation { cluster, .. } = Observation::read_permitted(client).await?;
+    let mut cluster = Arc::unwrap_or_clone(cluster);
     for name in names {
         find_topic(&cluster, name)?;
     }
     for id in to {
         running_broker(&cluster, *id)?;
     }
+
     select_topics(&mut cluster, names);
-    let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
-    let mut omitted: BTreeSet<i32> = partitions
-        .flat_map(|partition| partition.brokers())
-        .collect();
-    omitted.extend(cluster.brokers.keys());
-    omitted.retain(|id| match to {
-        [] => {
-            running_broker(&cluster, *id).is_err()
-                || cluster.directives.contains(&Directive::Drain(*id))
-        }
-        _ => !to.contains(id),
-    });
+    let excluded = excluded_brokers(&cluster, to);
+
+    // The plan must not include the work of the cluster's open requests.
     cluster
         .directives
         .retain(|directive| matches!(directive, Directive::Maintenance(_)));
-    let goals: Vec<Goal> = match factor {
-        Some(factor) => {
-            // A broker in maintenance keeps its replicas, but receives no new ones.
-            cluster
-                .directives
-                .extend(omitted.into_iter().map(Directive::Maintenance));
-            (names
-                .iter()
-                .cloned()
-                .map(|topic| Goal::ReplicationFactor { topic, factor }))
-            .collect()
+
+    let mut goals = Vec::new();
+    if let Some(factor) = factor {
+        // A broker in maintenance keeps its replicas, but receives no new ones.
+        let maintenance = excluded.into_iter().map(Directive::Maintenance);
+        cluster.directives.extend(maintenance);
+        for topic in names.iter().cloned() {
+            goals.push(Goal::ReplicationFactor { topic, factor });
         }
-        None => omitted
-            .into_iter()
-            .map(Goal::Drain)
-            .chain([Goal::Balance])
-            .collect(),
-    };
+    } else {
+        goals.extend(excluded.into_iter().map(Goal::Drain));
+        goals.push(Goal::Balance);
+    }
+
     let preview = Request::new(goals).preview(&cluster).await?;
     preview.check()?;
     Ok(preview.plan)
+}
+
+/// Returns the brokers that `to` does not select. This includes brokers that have replicas but are
+/// not registered.
+fn excluded_brokers(cluster: &Cluster, to: &[i32]) -> BTreeSet<i32> {
+    let is_selected = |id: i32| {
+        if !to.is_empty() {
+            return to.contains(&id);
+        }
+        running_broker(cluster, id).is_ok() && !cluster.directives.contains(&Directive::Drain(id))
+    };
+
+    let mut brokers: BTreeSet<i32> = cluster
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .flat_map(|partition| partition.brokers())
+        .collect();
+    brokers.extend(cluster.brokers.keys());
+    brokers.retain(|id| !is_selected(*id));
+    brokers
 }
 
 /// Removes the other topics, and deducts their replicas from the limits of the brokers.
 fn select_topics(cluster: &mut Cluster, names: &[String]) {
     let is_other = |name: &String| !names.is_empty() && !names.contains(name);
     for topic in cluster.topics.extract_if(.., |topic| is_other(&topic.name)) {
-        for replica in topic
+        let replicas = topic
             .partitions
             .iter()
-            .flat_map(|partition| &partition.replicas)
-        {
+            .flat_map(|partition| &partition.replicas);
+        for replica in replicas {
             if let Some(broker) = cluster.brokers.get_mut(&replica.broker) {
                 broker.replicas_max = broker.replicas_max.map(|max| max.saturating_sub(1));
             }

@@ -27,36 +27,40 @@ pub(super) enum Enforcement {
 }
 
 impl Enforcement {
-    /// Call this before the requests are read, and [`Self::verify`] afterwards.
+    /// Tests the active controller. Call this before the requests are read, and [`Self::verify`]
+    /// afterwards.
     pub async fn read(client: &Client) -> Result<Self, ClientError> {
         if !has_authorizer(client).await? {
             return Ok(Self::NotNeeded);
         }
+
         // Without these permissions, each call of `is_enforced` would add a denial to the
         // authorizer log.
-        if !client
-            .may_on_cluster(&[Operation::Alter, Operation::AlterConfigs])
-            .await?
-        {
+        let required = [Operation::Alter, Operation::AlterConfigs];
+        if !client.may_on_cluster(&required).await? {
             return Ok(Self::Unknown);
         }
+
         let epoch = client.describe_quorum().await?.leader_epoch;
-        Ok(if is_enforced(client).await? {
-            Self::Enforced { epoch }
+        if is_enforced(client).await? {
+            Ok(Self::Enforced { epoch })
         } else {
-            Self::Missing
-        })
+            Ok(Self::Missing)
+        }
     }
 
     /// Fails with a retriable error if another controller may have stored requests since
     /// [`Self::read`].
     pub async fn verify(self, client: &Client) -> Result<(), ClientError> {
-        match self {
-            Self::Enforced { epoch } if client.describe_quorum().await?.leader_epoch != epoch => {
-                Err(ClientError::NoController)
-            }
-            _ => Ok(()),
+        let Self::Enforced { epoch } = self else {
+            return Ok(());
+        };
+
+        let quorum = client.describe_quorum().await?;
+        if quorum.leader_epoch != epoch {
+            return Err(ClientError::NoController);
         }
+        Ok(())
     }
 
     /// Returns why the requests may lack authorization, as a clause without a final period.
@@ -80,6 +84,8 @@ pub fn is_unconfirmed(cluster: &Cluster) -> bool {
         && cluster.defaults.keys().any(|name| needs_confirmation(name))
 }
 
+/// Returns whether the cluster has an authorizer. Without one, DescribeAcls fails with
+/// SECURITY_DISABLED. The ACLs in the response do not matter.
 async fn has_authorizer(client: &Client) -> Result<bool, ClientError> {
     let filter = AclFilter {
         resource_type: ResourceType::Cluster,
@@ -90,8 +96,10 @@ async fn has_authorizer(client: &Client) -> Result<bool, ClientError> {
         operation: Operation::AlterConfigs,
         permission: Permission::Any,
     };
+
     match client.describe_acls(&filter).await {
+        Ok(_) => Ok(true),
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(false),
-        acls => acls.map(|_| true),
+        Err(error) => Err(error),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use ottla_base::ErrorCode;
+use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::time::now_ms;
 use ottla_client::{ApiError, Client, ClientError, Topic};
 use serde::Serialize;
@@ -17,7 +17,7 @@ use super::{Filter, GroupView, ListedGroup};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// The groups of a cluster, and the parts of the cluster that they lack.
+/// The groups of a cluster, and the failures that make the list incomplete.
 #[derive(Debug, Serialize)]
 pub struct Overview {
     /// In order of their ids.
@@ -50,11 +50,22 @@ pub struct FailedBroker {
 /// The groups and topics of [`overview_of`].
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
+    /// Selects the groups by id.
     pub group: Filter<'a>,
     /// Selects only the groups that read one of these topics.
     pub reads: Option<Filter<'a>>,
     /// As for [`describe_visible`](super::describe_visible).
     pub may_describe: Filter<'a>,
+}
+
+impl Scope<'_> {
+    /// Returns whether `reads` selects a group with these partitions.
+    fn selects_readers_of(&self, partitions: &BTreeSet<TopicPartition>) -> bool {
+        match self.reads {
+            Some(reads) => partitions.iter().any(|partition| reads(&partition.topic)),
+            None => true,
+        }
+    }
 }
 
 /// Describes the groups of all types like [`describe`](super::describe).
@@ -69,6 +80,7 @@ pub async fn overview(client: &Client, limit: Duration) -> Result<Overview, Clie
     };
     let (overview, topics) =
         tokio::try_join!(overview_of(client, all, limit), client.all_topics())?;
+
     Ok(Overview {
         offline_offsets_partitions: offline_offsets_partitions(&topics),
         ..overview
@@ -83,27 +95,30 @@ pub async fn overview_of(
     limit: Duration,
 ) -> Result<Overview, ClientError> {
     let cluster = client.retry(|| client.refresh()).await?;
+
     let deadline = Instant::now() + limit;
     let mut requests = Vec::new();
     for node in cluster.nodes.values() {
         let request = until(deadline, client.groups_of_coordinator(node, scope.group));
         requests.push(async move { (node.id, request.await) });
     }
-    let (by_id, mut failed) = merge(join_all(requests).await, |group| &group.listed.id);
-    let (mut described, mut failed_groups, mut partitions) =
-        (Vec::new(), Vec::new(), BTreeSet::new());
+    let responses = join_all(requests).await;
+    let (by_id, mut failed) = merge(responses, |group| &group.listed.id);
+
+    let mut described = Vec::new();
+    let mut failed_groups = Vec::new();
+    let mut partitions = BTreeSet::new();
     for group in by_id.into_values() {
-        let visible = group.details.and_then(|(mut group, mut offsets)| {
-            hide_topics(&mut group, &mut offsets, scope.may_describe).map(|()| (group, offsets))
+        let visible = group.details.and_then(|(mut description, mut offsets)| {
+            hide_topics(&mut description, &mut offsets, scope.may_describe)?;
+            Ok((description, offsets))
         });
+
         match visible {
             Ok((description, offsets)) => {
-                let own = partitions_of(&description, &offsets);
-                if scope
-                    .reads
-                    .is_none_or(|reads| own.iter().any(|partition| reads(&partition.topic)))
-                {
-                    partitions.extend(own);
+                let group_partitions = partitions_of(&description, &offsets);
+                if scope.selects_readers_of(&group_partitions) {
+                    partitions.extend(group_partitions);
                     described.push((description, offsets));
                 }
             }
@@ -114,14 +129,18 @@ pub async fn overview_of(
             }),
         }
     }
+
+    // The end offsets are read once for all groups.
     let topics = topics_of(client, &partitions).await?;
     let ends = leaders::ends(client, &topics, partitions, limit, &mut failed).await;
+
     let time_ms = now_ms();
-    let groups = described.into_iter();
+    let groups = described
+        .into_iter()
+        .map(|(group, offsets)| GroupView::new(group, &offsets, &ends, time_ms))
+        .collect();
     Ok(Overview {
-        groups: groups
-            .map(|(group, offsets)| GroupView::new(group, &offsets, &ends, time_ms))
-            .collect(),
+        groups,
         failed_groups,
         failed_brokers: failed_brokers(failed),
         offline_offsets_partitions: None,
@@ -134,16 +153,18 @@ pub async fn list_responding(
     client: &Client,
     limit: Duration,
 ) -> (Vec<ListedGroup>, Vec<FailedBroker>) {
-    let (cluster, deadline) = (client.current_cluster().await, Instant::now() + limit);
+    let cluster = client.current_cluster().await;
+
+    let deadline = Instant::now() + limit;
     let mut requests = Vec::new();
     for &id in cluster.nodes.keys() {
         requests.push(async move { (id, until(deadline, client.list_groups_on(id)).await) });
     }
-    let (by_id, failed) = merge(join_all(requests).await, |group| &group.id);
-    (
-        by_id.into_values().map(ListedGroup::from).collect(),
-        failed_brokers(failed),
-    )
+    let responses = join_all(requests).await;
+
+    let (by_id, failed) = merge(responses, |group| &group.id);
+    let groups = by_id.into_values().map(ListedGroup::from).collect();
+    (groups, failed_brokers(failed))
 }
 
 /// Merges the responses of the brokers by group id. Two brokers can list the same group if its
@@ -152,11 +173,14 @@ fn merge<G>(
     responses: Vec<(i32, Result<Vec<G>, ApiError>)>,
     id: fn(&G) -> &String,
 ) -> (BTreeMap<String, G>, FailedBrokers) {
-    let (mut by_id, mut failed) = (BTreeMap::new(), FailedBrokers::new());
+    let mut by_id = BTreeMap::new();
+    let mut failed = FailedBrokers::new();
     for (broker, response) in responses {
         match response {
             Ok(groups) => by_id.extend(groups.into_iter().map(|group| (id(&group).clone(), group))),
-            Err(error) => drop(failed.insert(broker, error)),
+            Err(error) => {
+                failed.insert(broker, error);
+            }
         }
     }
     (by_id, failed)
@@ -171,14 +195,10 @@ fn failed_brokers(failed: FailedBrokers) -> Vec<FailedBroker> {
 }
 
 fn offline_offsets_partitions(topics: &[Topic]) -> Option<usize> {
-    let partitions = &topics
+    let topic = topics.iter().find(|topic| topic.name == OFFSETS_TOPIC)?;
+    let offline = topic
+        .partitions
         .iter()
-        .find(|topic| topic.name == OFFSETS_TOPIC)?
-        .partitions;
-    Some(
-        partitions
-            .iter()
-            .filter(|partition| partition.leader.is_none())
-            .count(),
-    )
+        .filter(|partition| partition.leader.is_none());
+    Some(offline.count())
 }

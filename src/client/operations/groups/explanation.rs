@@ -1,16 +1,19 @@
-//! The evidence for a verdict as a sentence.
+//! Formats the evidence for a verdict as a sentence.
 
 use ottla_client::count;
 
 use super::verdict::{CURRENT_MS, has_unknown_end, is_past_end, unassigned_topics};
 use super::{Diagnosis, GroupView, OpenTransaction, Rebalances, StallCause, Trend, Verdict};
 
+/// Returns the text for [`Diagnosis::explanation`].
 pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
     let lag = lag_text(group);
     let rates = diagnosis.trend.map(rates_text).unwrap_or_default();
+
     let sentence = match &diagnosis.verdict {
         Verdict::NoMembers => format!("The group has no members, and {lag}"),
         Verdict::Rebalancing { rebalances } => rebalances_text(rebalances.as_ref()),
+
         Verdict::Blocked {
             topic,
             partition,
@@ -21,20 +24,23 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
             partition,
             transaction,
         } => {
-            let (name, offset) = (transaction_text(transaction), transaction.first_offset);
+            let name = transaction_text(transaction);
+            let offset = transaction.first_offset;
             let is_hanging = matches!(diagnosis.verdict, Verdict::Blocked { .. })
                 && transaction.is_ongoing == Some(false);
-            let end = if is_hanging {
+            let suffix = if is_hanging {
                 ", which is not ongoing for any transactional id that you may describe"
             } else {
                 ""
             };
-            format!("The group waits at offset {offset} of {topic}-{partition} for {name}{end}")
+            format!("The group waits at offset {offset} of {topic}-{partition} for {name}{suffix}")
         }
+
         Verdict::Throttled { throttle } => {
             let entity = &throttle.entity;
             format!("The quota for fetches of {entity} throttles the group, which has {lag}")
         }
+
         Verdict::Stuck {
             topic,
             partition,
@@ -43,18 +49,18 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
             stuck_partitions,
             cause,
             ..
-        } => stuck_text(
-            &format!("offset {offset} of {topic}-{partition}"),
-            *stalled_ms,
-            *stuck_partitions,
-            *cause,
-        ),
+        } => {
+            let position = format!("offset {offset} of {topic}-{partition}");
+            stuck_text(&position, *stalled_ms, *stuck_partitions, *cause)
+        }
+
         Verdict::Reading { uncommitted_ms } | Verdict::NotCommitting { uncommitted_ms } => {
             let time = duration_text(*uncommitted_ms);
             format!(
                 "The consumers fetch new records, and have not committed them for at least {time}"
             )
         }
+
         Verdict::Skewed {
             topic,
             partition,
@@ -63,6 +69,7 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
         } => {
             format!("Partition {topic}-{partition} has {lag_percent} % of the lag")
         }
+
         Verdict::FallingBehind => rates,
         Verdict::CatchingUp => {
             let time = duration_text(diagnosis.catch_up_ms.unwrap_or_default());
@@ -73,9 +80,11 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
         Verdict::Current if diagnosis.known_lag == Some(0) => format!("The group has {lag}"),
         Verdict::Current => format!("The group is at most {} behind", duration_text(CURRENT_MS)),
     };
+
     with_unassigned_topic(sentence, group)
 }
 
+/// Ends the sentence, and adds another one if a topic with lag has no reader.
 fn with_unassigned_topic(sentence: String, group: &GroupView) -> String {
     match unassigned_topics(group).first() {
         Some(topic) => format!("{sentence}. No member reads {topic}, which has unread records."),
@@ -95,6 +104,7 @@ fn stuck_text(position: &str, stalled_ms: i64, partitions: usize, cause: StallCa
         StallCause::NotFetching => ". Its consumers do not fetch from the topic",
         StallCause::Unknown => "",
     };
+
     let others = match partitions.saturating_sub(1) {
         0 => String::new(),
         others => format!(
@@ -106,16 +116,19 @@ fn stuck_text(position: &str, stalled_ms: i64, partitions: usize, cause: StallCa
     format!("The group has been at {position} for at least {time}{others}{evidence}")
 }
 
-/// Returns the object of "The group has".
+/// Describes the lag so that the text can follow "The group has".
 fn lag_text(group: &GroupView) -> String {
     let Some(lag) = group.known_lag() else {
         return "an unknown lag".to_owned();
     };
-    let known = group
+
+    let known_partitions = group
         .partitions
         .iter()
-        .filter(|partition| partition.lag.is_some());
-    let (known, all) = (known.count(), group.partitions.len());
+        .filter(|partition| partition.lag.is_some())
+        .count();
+    let all_partitions = group.partitions.len();
+
     let mut text = match lag {
         0 => "no unread records".to_owned(),
         _ if group.has_compacted_lag() => {
@@ -123,11 +136,14 @@ fn lag_text(group: &GroupView) -> String {
         }
         _ => format!("a lag of {}", count(lag as usize, "record")),
     };
-    if let Some(time_lag_ms) = group.time_lag_ms.filter(|_| lag > 0) {
+
+    if lag > 0
+        && let Some(time_lag_ms) = group.time_lag_ms
+    {
         text += &format!(" and {}", duration_text(time_lag_ms));
     }
-    if known < all {
-        text += &format!(" in {known} of {all} partitions");
+    if known_partitions < all_partitions {
+        text += &format!(" in {known_partitions} of {all_partitions} partitions");
     }
     text
 }
@@ -136,10 +152,9 @@ fn rebalances_text(rebalances: Option<&Rebalances>) -> String {
     let Some(recent) = rebalances.filter(|recent| recent.count > 0) else {
         return "The group is assigning partitions to its members".to_owned();
     };
-    let (number, period) = (
-        count(recent.count, "rebalance"),
-        duration_text(recent.period_ms),
-    );
+
+    let number = count(recent.count, "rebalance");
+    let period = duration_text(recent.period_ms);
     let mut text = format!("The group has had {number} in {period}");
     if let Some(reason) = &recent.last_reason {
         text += &format!(" (last reason: {reason})");
@@ -155,43 +170,46 @@ fn transaction_text(transaction: &OpenTransaction) -> String {
     }
 }
 
+/// Returns the reason for [`Verdict::Unknown`].
 fn unknown_text(group: &GroupView) -> String {
-    if let Some(partition) = group
-        .partitions
-        .iter()
-        .find(|partition| is_past_end(partition))
-    {
-        return format!(
-            "The committed offset of {} is after the log end",
-            partition.name()
-        );
+    let partitions = &group.partitions;
+
+    if let Some(partition) = partitions.iter().find(|view| is_past_end(view)) {
+        let name = partition.name();
+        return format!("The committed offset of {name} is after the log end");
     }
-    let Some(partition) = group
-        .partitions
-        .iter()
-        .find(|partition| has_unknown_end(partition))
-    else {
-        return "The group has no committed offsets".to_owned();
-    };
-    let reason = partition.lag_error.as_deref().unwrap_or("no end offset");
-    let (name, reason) = (partition.name(), reason.trim_end_matches('.'));
-    format!("The lag of {name} is unknown: {reason}")
+
+    if let Some(partition) = partitions.iter().find(|view| has_unknown_end(view)) {
+        let name = partition.name();
+        let reason = partition.lag_error.as_deref().unwrap_or("no end offset");
+        let reason = reason.trim_end_matches('.');
+        return format!("The lag of {name} is unknown: {reason}");
+    }
+
+    "The group has no committed offsets".to_owned()
 }
 
 fn rates_text(trend: Trend) -> String {
-    let [read, written] = [trend.read_per_second, trend.written_per_second].map(|rate| {
+    let format_rate = |rate: f64| {
         let decimals = if rate > 0.0 && rate < 10.0 { 2 } else { 0 };
         format!("{rate:.decimals$}")
-    });
+    };
+
+    let read = format_rate(trend.read_per_second);
+    let written = format_rate(trend.written_per_second);
     format!("The group reads {read} records/s while {written} are written")
 }
 
 /// Formats a duration in one unit, rounded down: `90 s`, `12 min`, `5 h` or `3 d`.
 pub fn duration_text(duration_ms: i64) -> String {
+    const MINUTE: i64 = 60;
+    const HOUR: i64 = 60 * MINUTE;
+    const DAY: i64 = 24 * HOUR;
+
     match duration_ms / 1000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds @ 7200..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} d", seconds / 86_400),
+        seconds if seconds < 2 * MINUTE => format!("{seconds} s"),
+        seconds if seconds < 2 * HOUR => format!("{} min", seconds / MINUTE),
+        seconds if seconds < 2 * DAY => format!("{} h", seconds / HOUR),
+        seconds => format!("{} d", seconds / DAY),
     }
 }

@@ -8,16 +8,18 @@ use ottla_base::TopicPartition;
 use super::verdict::CURRENT_MS;
 use super::{PartitionView, Rebalances, Throttle, Trend};
 
-/// Number of commits from which their interval is known. The start of a consumer and each rebalance
-/// cause an early one.
+/// Minimum number of commits that show the commit interval. The start of a consumer and each
+/// rebalance cause an early commit.
 const COMMITS_MIN: usize = 4;
-/// With longer gaps between commits, the rates of the last minute mostly show when the group has
-/// committed.
+/// Longest gap between commits that counts as frequent. With longer gaps, the rates of the last
+/// minute depend more on the times of the commits than on the progress of the group.
 const FREQUENT_MS: i64 = 25_000;
 /// A longer wait counts in full only if it has occurred twice, because a single one may have been a
 /// hang.
 const SINGLE_WAIT_MAX_MS: i64 = 300_000;
 
+/// The observations of Ottla's brokers about one group. The default has no observations, as for a
+/// cluster of Apache Kafka.
 #[derive(Clone, Debug, Default)]
 pub struct BrokerFacts {
     pub rebalances: Option<Rebalances>,
@@ -31,6 +33,7 @@ pub struct BrokerFacts {
     pub fetch_lags: HashMap<String, u64>,
     /// Whether a topic without an entry in `fetch_lags` is known not to be fetched.
     pub has_all_fetches: bool,
+    /// The partitions in which a consumer fetches the same offset repeatedly.
     pub refetches: HashMap<TopicPartition, Refetch>,
     /// Partitions whose first unread record has recently been behind an open transaction.
     pub held: HashSet<TopicPartition>,
@@ -42,8 +45,10 @@ impl BrokerFacts {
         let commits = self.commits.iter().flatten();
         let mut waits_ms: Vec<i64> = commits.map(|commit| commit.waited_ms).collect();
         waits_ms.sort_unstable();
-        let longest_ms = waits_ms.pop().unwrap_or(0).min(SINGLE_WAIT_MAX_MS);
-        longest_ms.max(waits_ms.pop().unwrap_or(0))
+
+        let longest_ms = waits_ms.pop().unwrap_or(0);
+        let second_longest_ms = waits_ms.pop().unwrap_or(0);
+        longest_ms.min(SINGLE_WAIT_MAX_MS).max(second_longest_ms)
     }
 
     /// Returns whether the coordinator observes the group, but does not know its commit interval
@@ -54,6 +59,7 @@ impl BrokerFacts {
             .is_some_and(|commits| commits.len() < COMMITS_MIN)
     }
 
+    /// Returns whether the consumers have recently fetched from the topic of a partition.
     pub(super) fn is_fetched(&self, partition: &PartitionView) -> bool {
         self.fetch_lags.contains_key(&partition.topic)
     }
@@ -63,40 +69,49 @@ impl BrokerFacts {
         let Some(commits) = &self.commits else {
             return false;
         };
-        let latest = commits
-            .iter()
-            .rev()
-            .take(COMMITS_MIN)
-            .map(|commit| commit.sums.time_ms);
-        let times_ms: Vec<i64> = [now_ms].into_iter().chain(latest).collect();
-        let mut gaps_ms = times_ms
-            .iter()
-            .zip(times_ms.iter().skip(1))
-            .map(|(later, earlier)| later.saturating_sub(*earlier));
-        self.is_learning() || gaps_ms.any(|gap_ms| gap_ms > FREQUENT_MS)
+        if self.is_learning() {
+            return true;
+        }
+
+        let mut later_ms = now_ms;
+        for commit in commits.iter().rev().take(COMMITS_MIN) {
+            let time_ms = commit.sums.time_ms;
+            if later_ms.saturating_sub(time_ms) > FREQUENT_MS {
+                return true;
+            }
+            later_ms = time_ms;
+        }
+        false
     }
 
     /// Returns the rates between the first and the last of the known commits.
     pub(super) fn trend_of_commits(&self) -> Option<Trend> {
         let commits = self.commits.as_ref()?;
         let last = commits.last()?.sums;
-        let earlier = commits.iter().rev().map(|commit| commit.sums);
-        let first = earlier
+
+        // Sums from before a change of the partitions or a reset of the offsets are not comparable.
+        let first = commits
+            .iter()
+            .rev()
+            .map(|commit| commit.sums)
             .take_while(|sums| {
                 sums.partitions == last.partitions
                     && sums.committed <= last.committed
                     && sums.end <= last.end
             })
             .last()?;
-        let period_ms = Some(last.time_ms.saturating_sub(first.time_ms))
-            .filter(|period_ms| *period_ms >= CURRENT_MS)?;
+        let period_ms = last.time_ms.saturating_sub(first.time_ms);
+        if period_ms < CURRENT_MS {
+            return None;
+        }
+
         let rate =
             |now: i64, then: i64| now.saturating_sub(then) as f64 * 1000.0 / period_ms as f64;
-        let (written_per_second, read_per_second) = (
-            rate(last.end, first.end),
-            rate(last.committed, first.committed),
-        );
-        // The lag in a sample includes the writes since the commit.
+        let written_per_second = rate(last.end, first.end);
+        let read_per_second = rate(last.committed, first.committed);
+
+        // The lag in a sample includes the writes since the commit, so a small change means
+        // nothing.
         let noise = written_per_second * CURRENT_MS as f64 / period_ms as f64;
         let change = written_per_second - read_per_second;
         Some(Trend {

@@ -52,11 +52,11 @@ pub(super) async fn offsets_on(
     spec: OffsetSpec,
     isolation: Isolation,
 ) -> Result<PartitionResults<i64>, ClientError> {
-    let found = client
+    let results = client
         .lookup_offsets_on(leader, partitions, spec, isolation)
         .await?;
-    let offsets = found.into_iter().map(|(partition, found)| {
-        let offset = found.and_then(|found| found.offset.ok_or_else(no_offset));
+    let offsets = results.into_iter().map(|(partition, result)| {
+        let offset = result.and_then(|entry| entry.offset.ok_or_else(no_offset));
         (partition, offset)
     });
     Ok(offsets.collect())
@@ -67,7 +67,10 @@ pub(super) fn offset_in(
     offsets: &PartitionResults<i64>,
     partition: &TopicPartition,
 ) -> Result<i64, ApiError> {
-    offsets.get(partition).cloned().ok_or_else(no_offset)?
+    match offsets.get(partition) {
+        Some(result) => result.clone(),
+        None => Err(no_offset()),
+    }
 }
 
 fn no_offset() -> ApiError {
@@ -87,6 +90,7 @@ pub(super) async fn ends(
     failed: &mut FailedBrokers,
 ) -> Ends {
     let (by_leader, mut ends) = group_by_leader(topics, partitions);
+
     let deadline = Instant::now() + limit;
     let mut requests = Vec::new();
     for (leader, partitions) in by_leader {
@@ -104,6 +108,7 @@ pub(super) async fn ends(
             (leader, partitions, offsets)
         });
     }
+
     for (id, partitions, offsets) in join_all(requests).await {
         for partition in partitions {
             let offset = match &offsets {
@@ -113,10 +118,12 @@ pub(super) async fn ends(
             let leader = Some(id);
             ends.insert(partition, End { leader, offset });
         }
+
         if let Err(error) = offsets {
             failed.insert(id, error);
         }
     }
+
     ends
 }
 
@@ -126,31 +133,30 @@ fn group_by_leader(
     partitions: BTreeSet<TopicPartition>,
 ) -> (BTreeMap<i32, Vec<TopicPartition>>, Ends) {
     let topics: HashMap<&str, &Topic> = topics.iter().map(|topic| (&*topic.name, topic)).collect();
+
     let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
     let mut without_leader = Ends::new();
     for partition in partitions {
-        let found = topics
-            .get(&*partition.topic)
-            .and_then(|topic| topic.partition(partition.partition));
-        let (code, reason) = match found.map(|found| found.leader) {
-            Some(Some(leader)) => {
-                by_leader.entry(leader).or_default().push(partition);
-                continue;
-            }
-            Some(None) => (ErrorCode::LeaderNotAvailable, "the partition has no leader"),
+        let topic = topics.get(&*partition.topic);
+        let metadata = topic.and_then(|topic| topic.partition(partition.partition));
+        if let Some(leader) = metadata.and_then(|metadata| metadata.leader) {
+            by_leader.entry(leader).or_default().push(partition);
+            continue;
+        }
+
+        let (code, reason) = match metadata {
+            Some(_) => (ErrorCode::LeaderNotAvailable, "the partition has no leader"),
             None => (
                 ErrorCode::UnknownTopicOrPartition,
                 "the partition does not exist, or the user may not describe the topic",
             ),
         };
-        let offset = Err(ApiError::new(code, Some(reason)));
-        without_leader.insert(
-            partition,
-            End {
-                leader: None,
-                offset,
-            },
-        );
+        let end = End {
+            leader: None,
+            offset: Err(ApiError::new(code, Some(reason))),
+        };
+        without_leader.insert(partition, end);
     }
+
     (by_leader, without_leader)
 }

@@ -47,6 +47,7 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Selects groups or topics by name.
 pub type Filter<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
+/// A group as ListGroups reports it.
 #[derive(Debug, Serialize)]
 pub struct ListedGroup {
     pub group: String,
@@ -72,39 +73,47 @@ pub async fn list(
     kind: Option<GroupKind>,
     state: Option<GroupState>,
 ) -> Result<Vec<ListedGroup>, ClientError> {
-    let groups = client.list_groups().await?.into_iter().filter(|group| {
+    let is_selected = |group: &ottla_client::ListedGroup| {
         // Brokers that do not report the type only have classic groups.
-        let found = group.kind.unwrap_or(GroupKind::Classic);
-        kind.is_none_or(|expected| found == expected)
+        let actual_kind = group.kind.unwrap_or(GroupKind::Classic);
+        kind.is_none_or(|kind| actual_kind == kind)
             && state.is_none_or(|state| group.state == Some(state))
-    });
-    Ok(groups.map(ListedGroup::from).collect())
+    };
+
+    let groups = client.list_groups().await?;
+    Ok(groups
+        .into_iter()
+        .filter(is_selected)
+        .map(ListedGroup::from)
+        .collect())
 }
 
 fn kind_name(kind: GroupKind) -> String {
     kind.name().to_lowercase()
 }
 
-/// Finds a group of any type.
+/// Finds a group of any type. Share groups and streams groups have their own describe requests,
+/// which are tried in turn.
 pub async fn find(client: &Client, id: &str) -> Result<Group, OperationError> {
     match client.describe_groups(&[id]).await?.remove(id) {
         Some(Ok(group)) if group.state != GroupState::Dead => return Ok(group),
         Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => return Err(error.into()),
         _ => {}
     }
+
     // Other errors are ignored, because brokers without support for share groups or streams groups
     // reject these requests.
     let denied = ErrorCode::TopicAuthorizationFailed;
-    match client
+    let mut share_groups = client
         .describe_share_groups(&[id])
         .await
-        .unwrap_or_default()
-        .remove(id)
-    {
+        .unwrap_or_default();
+    match share_groups.remove(id) {
         Some(Ok(group)) => return Ok(group),
         Some(Err(error)) if error.code == denied => return Err(error.into()),
         _ => {}
     }
+
     match client.describe_streams_group(id).await {
         Ok(group) => Ok(group.as_group()),
         Err(error) if error.code() == Some(denied) => Err(error.into()),
@@ -132,14 +141,18 @@ pub async fn offsets(
     if !is_share {
         return client.group_offsets(group).await;
     }
-    let offsets = client.share_offsets(group).await?.into_iter();
-    let offsets = offsets.filter_map(|(partition, offset)| {
-        let offset = offset.ok()?;
-        let committed = OffsetAndEpoch {
-            offset: offset.start?,
-            leader_epoch: offset.leader_epoch,
-        };
-        Some((partition, committed))
-    });
-    Ok(offsets.collect())
+
+    let mut offsets = CommittedOffsets::new();
+    for (partition, result) in client.share_offsets(group).await? {
+        if let Ok(share_offset) = result
+            && let Some(start) = share_offset.start
+        {
+            let committed = OffsetAndEpoch {
+                offset: start,
+                leader_epoch: share_offset.leader_epoch,
+            };
+            offsets.insert(partition, committed);
+        }
+    }
+    Ok(offsets)
 }

@@ -38,44 +38,48 @@ pub struct Observations {
     applications_by_group: HashMap<String, Vec<usize>>,
     /// The brokers that have reported.
     brokers: Vec<i32>,
+    /// Whether every broker has reported all its applications.
     has_all_fetches: bool,
 }
 
 impl From<ClusterActivity> for Observations {
     fn from(mut activity: ClusterActivity) -> Self {
+        let are_reports_complete = activity
+            .brokers
+            .iter()
+            .all(|report| !report.is_truncated && !report.has_overflowed);
         let mut observations = Self {
-            brokers: activity.brokers.iter().map(|one| one.broker).collect(),
-            has_all_fetches: activity.missing.is_empty()
-                && activity
-                    .brokers
-                    .iter()
-                    .all(|one| !one.is_truncated && !one.has_overflowed),
+            brokers: activity
+                .brokers
+                .iter()
+                .map(|report| report.broker)
+                .collect(),
+            has_all_fetches: activity.missing.is_empty() && are_reports_complete,
             ..Self::default()
         };
-        for (index, one) in activity.applications.into_iter().enumerate() {
-            for group in &one.application.groups {
-                observations
-                    .applications_by_group
-                    .entry(group.clone())
-                    .or_default()
-                    .push(index);
-            }
-            observations.applications.push(one.application);
+
+        for entry in activity.applications {
+            observations.add_application(entry.application);
         }
+
         // After a change of the coordinator, the newer samples replace the older ones.
         activity.progress.sort_by_key(GroupProgress::sampled_ms);
         for progress in activity.progress {
-            observations
-                .progress
-                .insert(progress.group.clone(), progress);
+            let group = progress.group.clone();
+            observations.progress.insert(group, progress);
         }
+
         for rebalance in activity.rebalances {
             let of_group = observations.rebalances.entry(rebalance.group.clone());
             of_group.or_default().push(rebalance);
         }
-        let refusals = activity.refusals.into_iter().map(|merged| merged.refusal);
-        let is_fetch = |refusal: &Refusal| matches!(&refusal.cause, Cause::Quota { api } if api == "Fetch" || api == "ShareFetch");
-        observations.throttled_fetches = refusals.filter(is_fetch).collect();
+
+        observations.throttled_fetches = activity
+            .refusals
+            .into_iter()
+            .map(|merged| merged.refusal)
+            .filter(is_throttled_fetch)
+            .collect();
         observations
     }
 }
@@ -99,21 +103,17 @@ impl Observations {
 
     /// Returns the lag of the last 10 minutes, the oldest first. Only groups with members have it.
     pub fn recent_lags(&self, group: &str) -> Vec<i64> {
-        let progress = self.progress.get(group).into_iter();
-        progress
-            .flat_map(|progress| &progress.lags)
-            .copied()
-            .collect()
+        match self.progress.get(group) {
+            Some(progress) => progress.lags.iter().copied().collect(),
+            None => Vec::new(),
+        }
     }
 
     /// Sets `stalled_ms` of the partitions, and returns the verdict as [`diagnose`] does. Uses the
     /// samples of the coordinator if `own_samples` is empty.
     pub fn diagnose(&self, group: &mut GroupView, own_samples: &[Sample]) -> Diagnosis {
         let progress = self.progress.get(&group.group);
-        let stalls = progress.into_iter().flat_map(|progress| &progress.stalls);
-        let stalls: HashMap<(&str, i32), &Stall> = stalls
-            .map(|stall| ((stall.topic.as_str(), stall.partition), stall))
-            .collect();
+
         // Coordinators do not sample share groups.
         let is_observed = progress.is_some()
             || (self.brokers.contains(&group.coordinator_id) && group.r#type != "share");
@@ -125,118 +125,168 @@ impl Observations {
             ..BrokerFacts::default()
         };
         self.add_fetches(group, &mut facts);
-        for partition in &mut group.partitions {
-            let stall = stalls.get(&(partition.topic.as_str(), partition.partition));
-            partition.stalled_ms =
-                stall.and_then(|stall| stalled_ms(stall, partition, group.time_ms));
-            // The time behind a transaction that has ended is no stall of the consumer.
-            if partition.open_transaction.is_none()
-                && let Some(until_ms) = stall.and_then(|stall| held_until_ms(stall, partition))
-            {
-                let readable_ms = group.time_ms.saturating_sub(until_ms);
-                partition.stalled_ms = partition.stalled_ms.min(Some(readable_ms));
-                if readable_ms <= RECENT_MS {
-                    facts.held.insert(partition.name());
-                }
-            }
+        add_stalls(progress, group, &mut facts);
+
+        match progress {
+            Some(progress) if own_samples.is_empty() => diagnose(group, &samples(progress), &facts),
+            _ => diagnose(group, own_samples, &facts),
         }
-        match progress.filter(|_| own_samples.is_empty()) {
-            Some(progress) => diagnose(group, &samples(progress), &facts),
-            None => diagnose(group, own_samples, &facts),
+    }
+
+    fn add_application(&mut self, application: Application) {
+        let index = self.applications.len();
+        for group in &application.groups {
+            let indexes = self.applications_by_group.entry(group.clone()).or_default();
+            indexes.push(index);
         }
+        self.applications.push(application);
     }
 
     /// Adds the fetches of the group's applications. A Fetch request names no group, so the client
     /// id must connect them.
     fn add_fetches(&self, group: &GroupView, facts: &mut BrokerFacts) {
-        let indexes = self
-            .applications_by_group
-            .get(&group.group)
-            .into_iter()
-            .flatten();
-        for application in indexes.filter_map(|index| self.applications.get(*index)) {
-            // The fetches of a shared client id, such as `rdkafka`, may belong to another group.
-            let Some(id) = application
-                .client_id
-                .as_deref()
-                .filter(|_| application.groups.len() == 1)
-            else {
-                continue;
-            };
-            if !group.members.is_empty()
-                && group
-                    .members
-                    .iter()
-                    .all(|member| application_id(&member.client_id) != id)
-            {
-                continue;
-            }
-            facts.has_all_fetches = self.has_all_fetches;
-            for reads in &application.reads {
-                let Some(topic) = &reads.topic else { continue };
-                if let Some(lag) = reads.lag_max
-                    && group.time_ms.saturating_sub(reads.last_seen_ms) <= RECENT_MS
-                {
-                    let known = facts.fetch_lags.entry(topic.clone()).or_default();
-                    *known = lag.max(*known);
-                }
-                for refetch in reads
-                    .refetches
-                    .iter()
-                    .filter(|_| !OWN_CLIENT_IDS.contains(&id))
-                {
-                    facts.refetches.insert(
-                        TopicPartition::new(topic.as_str(), refetch.partition),
-                        *refetch,
-                    );
-                }
+        let Some(indexes) = self.applications_by_group.get(&group.group) else {
+            return;
+        };
+
+        for application in indexes
+            .iter()
+            .filter_map(|index| self.applications.get(*index))
+        {
+            if fetches_for_group(application, group) {
+                facts.has_all_fetches = self.has_all_fetches;
+                add_application_fetches(application, group.time_ms, facts);
             }
         }
     }
 
+    /// Counts the rebalances of the last [`REBALANCES_PERIOD_MS`]. Returns `None` if the
+    /// coordinator has reported none at all.
     fn recent_rebalances(&self, group: &GroupView) -> Option<Rebalances> {
-        let all = self.rebalances(&group.group);
-        let ages_ms = all
+        let rebalances = self.rebalances(&group.group);
+        let latest = rebalances.first()?;
+
+        let mut ages_ms: Vec<i64> = rebalances
             .iter()
-            .map(|rebalance| group.time_ms.saturating_sub(rebalance.time_ms));
-        let mut ages_ms: Vec<i64> = ages_ms
+            .map(|rebalance| group.time_ms.saturating_sub(rebalance.time_ms))
             .filter(|age_ms| *age_ms <= REBALANCES_PERIOD_MS)
             .collect();
         ages_ms.dedup_by(|older, newer| older.saturating_sub(*newer) < BURST_MS);
+
         Some(Rebalances {
             count: ages_ms.len(),
             period_ms: REBALANCES_PERIOD_MS,
-            last_reason: Some(all.first()?.reason.clone()),
+            last_reason: Some(latest.reason.clone()),
         })
     }
 
+    /// Returns the throttle of a member whose fetches a quota has recently delayed.
     fn throttle(&self, group: &GroupView) -> Option<Throttle> {
-        let client = &self
+        let refusal = self
             .throttled_fetches
             .iter()
             .filter(|refusal| group.time_ms.saturating_sub(refusal.last_ms) <= THROTTLED_MS)
-            .find(|refusal| group.members.iter().any(|member| is_about(refusal, member)))?
-            .client;
-        let (principal, client_id) = (client.principal.as_ref()?, client.client_id.as_ref()?);
+            .find(|refusal| group.members.iter().any(|member| is_about(refusal, member)))?;
+
+        let principal = refusal.client.principal.as_ref()?;
+        let client_id = refusal.client.client_id.as_ref()?;
         Some(Throttle {
             entity: format!("{principal} with client id {client_id}"),
         })
     }
 }
 
+/// Returns whether the fetches of an application that has used the group can be attributed to it.
+fn fetches_for_group(application: &Application, group: &GroupView) -> bool {
+    let Some(client_id) = &application.client_id else {
+        return false;
+    };
+    // The fetches of a shared client id, such as `rdkafka`, may belong to another group.
+    if application.groups.len() != 1 {
+        return false;
+    }
+
+    let has_client_id = |member: &MemberView| application_id(&member.client_id) == client_id;
+    group.members.is_empty() || group.members.iter().any(has_client_id)
+}
+
+/// Adds the recent fetches and the repeated fetches of one application.
+fn add_application_fetches(application: &Application, now_ms: i64, facts: &mut BrokerFacts) {
+    let client_id = application.client_id.as_deref();
+    let is_own_client = client_id.is_some_and(|id| OWN_CLIENT_IDS.contains(&id));
+
+    for reads in &application.reads {
+        let Some(topic) = &reads.topic else { continue };
+
+        let is_recent = now_ms.saturating_sub(reads.last_seen_ms) <= RECENT_MS;
+        if is_recent && let Some(lag) = reads.lag_max {
+            let lag_max = facts.fetch_lags.entry(topic.clone()).or_default();
+            *lag_max = lag.max(*lag_max);
+        }
+
+        if !is_own_client {
+            for refetch in &reads.refetches {
+                let partition = TopicPartition::new(topic.as_str(), refetch.partition);
+                facts.refetches.insert(partition, *refetch);
+            }
+        }
+    }
+}
+
+/// Sets `stalled_ms` of the partitions, and adds those that a transaction has recently held back to
+/// `facts`.
+fn add_stalls(progress: Option<&GroupProgress>, group: &mut GroupView, facts: &mut BrokerFacts) {
+    let stalls: HashMap<(&str, i32), &Stall> = progress
+        .into_iter()
+        .flat_map(|progress| &progress.stalls)
+        .map(|stall| ((stall.topic.as_str(), stall.partition), stall))
+        .collect();
+
+    for partition in &mut group.partitions {
+        let Some(stall) = stalls
+            .get(&(partition.topic.as_str(), partition.partition))
+            .copied()
+        else {
+            partition.stalled_ms = None;
+            continue;
+        };
+        partition.stalled_ms = stalled_ms(stall, partition, group.time_ms);
+
+        // The time behind a transaction that has ended is not a stall of the consumer.
+        if partition.open_transaction.is_none()
+            && let Some(until_ms) = held_until_ms(stall, partition)
+        {
+            let readable_ms = group.time_ms.saturating_sub(until_ms);
+            partition.stalled_ms = partition.stalled_ms.map(|ms| ms.min(readable_ms));
+            if readable_ms <= RECENT_MS {
+                facts.held.insert(partition.name());
+            }
+        }
+    }
+}
+
+fn is_throttled_fetch(refusal: &Refusal) -> bool {
+    matches!(&refusal.cause, Cause::Quota { api } if api == "Fetch" || api == "ShareFetch")
+}
+
+/// Returns whether the refused client has the client id and the host of a member.
 fn is_about(refusal: &Refusal, member: &MemberView) -> bool {
     refusal.client.client_id.as_deref() == Some(application_id(&member.client_id))
         && member.host.parse() == Ok(refusal.client.host)
 }
 
+/// Returns for how long a partition has had unread records without commit progress. Returns `None`
+/// if the stall that the coordinator has observed is over.
 fn stalled_ms(stall: &Stall, partition: &PartitionView, now_ms: i64) -> Option<i64> {
     if partition.offset != Some(stall.offset) || !partition.has_lag() {
         return None;
     }
+
     let stalled_ms = now_ms.saturating_sub(stall.since_ms);
     match partition.first_unread {
         // The stall began with only transaction markers and aborted records to read.
         Some(offset) if offset >= stall.end => Some(stalled_ms.min(partition.time_lag_ms?)),
+        // The records have not been read, and a single offset of lag may be a transaction marker.
         None if stall.end.saturating_sub(stall.offset) <= 1 => None,
         _ => Some(stalled_ms),
     }
@@ -246,13 +296,15 @@ fn stalled_ms(stall: &Stall, partition: &PartitionView, now_ms: i64) -> Option<i
 fn held_until_ms(stall: &Stall, partition: &PartitionView) -> Option<i64> {
     let offset = partition.offset.filter(|offset| *offset == stall.offset)?;
     let first_unread = partition.first_unread.unwrap_or(offset.saturating_add(1));
-    let holds = stall
+    stall
         .holds
         .iter()
-        .filter(|hold| hold.offset <= first_unread);
-    holds.map(|hold| hold.until_ms).max()
+        .filter(|hold| hold.offset <= first_unread)
+        .map(|hold| hold.until_ms)
+        .max()
 }
 
+/// Converts the samples of the coordinator, which have only sums over the partitions.
 fn samples(progress: &GroupProgress) -> Vec<Sample> {
     let samples = progress.sums.iter().map(|sums| Sample {
         time_ms: sums.time_ms,
@@ -287,11 +339,13 @@ mod tests {
                 stable: None,
             })
         };
+
         let mut progress = Progress::default();
         for time_s in (since_s..NOW_MS / 1000).step_by(10) {
             progress.record("g", &positions(time_s), time_s * 1000);
         }
         activity.progress = progress.latest(None);
+
         let partitions = positions(NOW_MS / 1000).map(|position| PartitionView {
             topic: "t".to_owned(),
             partition: position.partition,
@@ -300,6 +354,7 @@ mod tests {
             lag: Some(position.end - position.offset),
             ..PartitionView::default()
         });
+
         let mut group = GroupView {
             group: "g".to_owned(),
             state: "Stable",
@@ -312,6 +367,7 @@ mod tests {
             partitions: partitions.into(),
             ..GroupView::default()
         };
+
         Observations::from(activity)
             .diagnose(&mut group, &[])
             .explanation
@@ -333,14 +389,13 @@ mod tests {
                 time_ms: NOW_MS - age_s * 1000,
                 reason: "a member has joined".to_owned(),
             });
-            verdict(
-                400,
-                ClusterActivity {
-                    rebalances: rebalances.into(),
-                    ..ClusterActivity::default()
-                },
-            )
+            let activity = ClusterActivity {
+                rebalances: rebalances.into(),
+                ..ClusterActivity::default()
+            };
+            verdict(400, activity)
         };
+
         assert_eq!(with([100, 101, 103]), STUCK);
         assert_eq!(with([10, 100, 400]), STUCK);
         assert!(with([10, 100, 200]).starts_with("The group has had 3 rebalances in 5 min"));
@@ -367,14 +422,13 @@ mod tests {
                 refusal,
                 brokers: vec![1],
             }];
-            verdict(
-                400,
-                ClusterActivity {
-                    refusals,
-                    ..ClusterActivity::default()
-                },
-            )
+            let activity = ClusterActivity {
+                refusals,
+                ..ClusterActivity::default()
+            };
+            verdict(400, activity)
         };
+
         assert!(
             with("billing", 5)
                 .starts_with("The quota for fetches of User:a with client id billing throttles")

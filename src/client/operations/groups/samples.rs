@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use super::{GroupView, PartitionView};
 
-/// Shortest period for a trend. Most consumers commit every 5 s, so shorter periods only show that
-/// rhythm.
+/// Shortest period for a trend. Most consumers commit every 5 s, so the rates of a shorter period
+/// mostly reflect the times of the commits.
 const TREND_MIN_MS: i64 = 15_000;
 /// Preferred period for a trend.
 const TREND_MS: i64 = 60_000;
@@ -47,26 +47,26 @@ pub struct Trend {
 }
 
 impl Sample {
+    /// Returns the current offsets of a group.
     pub fn of(group: &GroupView) -> Self {
         let offsets = |partition: &PartitionView| {
-            let (committed, end) = (partition.offset?, partition.end?);
+            let committed = partition.offset?;
+            let end = partition.end?;
             Some((partition.name(), Offsets { committed, end }))
         };
-        Self::new(
-            group.time_ms,
-            group.partitions.iter().filter_map(offsets).collect(),
-        )
+        let partitions = group.partitions.iter().filter_map(offsets).collect();
+        Self::new(group.time_ms, partitions)
     }
 
     /// Computes the sums. A committed offset after the end counts as the end.
     pub fn new(time_ms: i64, partitions: BTreeMap<TopicPartition, Offsets>) -> Self {
         let mut sums = Offsets::default();
         for offsets in partitions.values() {
-            sums.committed = sums
-                .committed
-                .saturating_add(offsets.committed.min(offsets.end));
+            let committed = offsets.committed.min(offsets.end);
+            sums.committed = sums.committed.saturating_add(committed);
             sums.end = sums.end.saturating_add(offsets.end);
         }
+
         Self {
             time_ms,
             sums,
@@ -84,6 +84,7 @@ pub(super) struct History<'a> {
 }
 
 impl<'a> History<'a> {
+    /// Ignores the samples that are not older than the description of the group.
     pub fn new(group: &GroupView, samples: &'a [Sample]) -> Self {
         let count = samples.partition_point(|sample| sample.time_ms < group.time_ms);
         Self {
@@ -104,28 +105,35 @@ impl<'a> History<'a> {
             && sample.sums.end <= self.now.sums.end
     }
 
-    pub fn trend(&self) -> Option<Trend> {
-        let mut first = None;
-        for sample in self
-            .earlier
-            .iter()
-            .rev()
-            .take_while(|sample| self.is_comparable(sample))
-        {
-            first = Some(sample);
+    /// Returns the newest sample that is at least [`TREND_MS`] old, or else the oldest one. The
+    /// search ends at the first sample that is not comparable.
+    fn trend_start(&self) -> Option<&'a Sample> {
+        let mut start = None;
+        for sample in self.earlier.iter().rev() {
+            if !self.is_comparable(sample) {
+                break;
+            }
+            start = Some(sample);
             if self.age_ms(sample) >= TREND_MS {
                 break;
             }
         }
-        let first = first?;
+        start
+    }
+
+    /// Returns the rates of about the last minute, or `None` if the samples span too little time.
+    pub fn trend(&self) -> Option<Trend> {
+        let first = self.trend_start()?;
         let period_ms = self.age_ms(first);
         if period_ms < TREND_MIN_MS || first.partition_count == 0 {
             return None;
         }
+
         let rate =
             |now: i64, then: i64| now.saturating_sub(then) as f64 * 1000.0 / period_ms as f64;
         let written_per_second = rate(self.now.sums.end, first.sums.end);
         let read_per_second = rate(self.now.sums.committed, first.sums.committed);
+
         Some(Trend {
             period_ms,
             written_per_second,
@@ -137,50 +145,64 @@ impl<'a> History<'a> {
     /// Returns for how long a partition has had unread records without commit progress, as far as
     /// the samples show.
     pub fn stalled_ms(&self, partition: &PartitionView) -> Option<i64> {
-        let (name, offset) = (partition.name(), partition.offset?);
+        let name = partition.name();
+        let offset = partition.offset?;
+
         // If the records have not been read, one offset of lag in each partition may be a
         // transaction marker.
         let first_unread = partition.first_unread.unwrap_or(offset.saturating_add(1));
         if !partition.has_lag() || partition.end? <= first_unread {
             return None;
         }
-        let was_stalled = |sample: &&Sample| {
-            if let Some(then) = sample.partitions.get(&name) {
-                return then.committed == offset && then.end > first_unread;
-            }
-            let lag = sample.sums.end.saturating_sub(sample.sums.committed);
-            let had_records = match partition.time_lag_ms {
-                Some(age_ms) => lag > 0 && age_ms >= self.age_ms(sample),
-                None => lag > sample.partition_count as i64,
-            };
-            self.is_comparable(sample)
-                && sample.sums.committed == self.now.sums.committed
-                && had_records
+
+        let was_stalled = |sample: &&Sample| match sample.partitions.get(&name) {
+            Some(then) => then.committed == offset && then.end > first_unread,
+            None => self.do_sums_show_stall(sample, partition),
         };
-        let stalled = self.earlier.iter().rev().take_while(was_stalled);
-        stalled
+        let sampled_ms = self
+            .earlier
+            .iter()
+            .rev()
+            .take_while(was_stalled)
             .map(|sample| self.age_ms(sample))
-            .max()
-            .max(partition.stalled_ms)
+            .max();
+        sampled_ms.max(partition.stalled_ms)
+    }
+
+    /// Returns whether the whole group has committed nothing since a sample, although it already
+    /// had unread records. This is for samples without the offsets of `partition`.
+    fn do_sums_show_stall(&self, sample: &Sample, partition: &PartitionView) -> bool {
+        let lag = sample.sums.end.saturating_sub(sample.sums.committed);
+        let had_records = match partition.time_lag_ms {
+            Some(age_ms) => lag > 0 && age_ms >= self.age_ms(sample),
+            // One offset of lag in each partition may be a transaction marker.
+            None => lag > sample.partition_count as i64,
+        };
+
+        self.is_comparable(sample)
+            && sample.sums.committed == self.now.sums.committed
+            && had_records
     }
 
     /// Returns whether all unread records of a partition were written within the last `period_ms`.
     pub fn is_recent(&self, partition: &PartitionView, period_ms: i64) -> bool {
-        if partition
-            .time_lag_ms
-            .is_some_and(|age_ms| age_ms <= period_ms)
+        if let Some(age_ms) = partition.time_lag_ms
+            && age_ms <= period_ms
         {
             return true;
         }
+
         // Timestamps can be much older than the write, for example in the output of a stream
-        // processor.
-        let Some(sample) = self
+        // processor. The records are also recent if the group has passed the end offset of a sample
+        // within the period.
+        let oldest_in_period = self
             .earlier
             .iter()
-            .find(|sample| self.age_ms(sample) <= period_ms)
-        else {
+            .find(|sample| self.age_ms(sample) <= period_ms);
+        let Some(sample) = oldest_in_period else {
             return false;
         };
+
         match sample.partitions.get(&partition.name()) {
             Some(then) => partition.first_unread.or(partition.offset) >= Some(then.end),
             // Sums can hide the lag of a quiet partition, so a known age takes precedence.

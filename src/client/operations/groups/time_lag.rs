@@ -27,6 +27,8 @@ const POSITIONS_MAX: usize = 1000;
 const IN_FLIGHT_MAX: usize = 8;
 /// Tolerance for producers whose clock is ahead.
 const CLOCK_SKEW_MAX_MS: i64 = 10_000;
+/// The reason for an unknown lag in time if the user may not read the topic.
+const READ_DENIED: &str = "requires read on the topic";
 
 /// Unread offsets of a partition. Groups at the same position share one read.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,9 +41,16 @@ struct Position {
 
 /// Content of the log at a [`Position`].
 struct Unread {
+    /// Number of unread offsets before the log start offset.
     deleted: i64,
     first: Result<FirstRecord, ApiError>,
     open_transaction: Option<OpenTransaction>,
+}
+
+/// The log start offsets and the last stable offsets of the partitions of one leader.
+struct LogBounds {
+    starts: PartitionResults<i64>,
+    last_stable: PartitionResults<i64>,
 }
 
 type Reads = BTreeMap<Position, Result<Unread, ApiError>>;
@@ -67,49 +76,70 @@ pub async fn add_time_lag(
     let positions = select_positions(groups, &may_read);
     let mut topics = topic_names(positions.iter().map(|position| &position.partition));
     topics.retain(|topic| may_describe_configs(topic));
+
     let deadline = Instant::now() + limit;
     let (mut reads, configs) = tokio::join!(
         read_all(client, &positions, deadline),
         read_configs(client, &topics, deadline),
     );
     add_transactional_ids(client, &mut reads, Instant::now() + limit).await;
+
     for group in groups {
         for partition in &mut group.partitions {
             if !partition.has_lag() {
                 continue;
             }
-            let result = match position(partition).map(|position| reads.get(&position)) {
-                _ if !may_read(&partition.topic) => Err(reason(&denied())),
-                None => Err("the end offset is unknown".to_owned()),
-                Some(None) => Err(format!(
-                    "only the {POSITIONS_MAX} partitions with the largest lag are read"
-                )),
-                Some(Some(Err(error))) => Err(reason(error)),
-                Some(Some(Ok(unread))) => apply(unread, partition, group.time_ms),
+
+            let result = if may_read(&partition.topic) {
+                find_read(&reads, partition)
+                    .and_then(|unread| apply(unread, partition, group.time_ms))
+            } else {
+                Err(READ_DENIED.to_owned())
             };
             partition.time_lag_error = result.err();
-            partition.is_compacted = is_compacted(&configs, &partition.topic);
-            if let Some(age_ms) = partition.time_lag_ms.filter(|_| partition.has_lag()) {
-                match expiry(&configs, &partition.topic, age_ms) {
-                    Ok((expiry, has_size_limit)) => {
-                        partition.expiry = Some(expiry);
-                        partition.has_size_limit = has_size_limit;
-                    }
-                    Err(reason) => partition.expiry_error = Some(reason),
-                }
-            }
+            add_retention(partition, &configs);
         }
         group.update_totals();
     }
 }
 
-fn denied() -> ApiError {
-    ApiError::new(ErrorCode::TopicAuthorizationFailed, None)
+/// Returns the result of the read at the position of a partition, or the reason why there is none.
+fn find_read<'a>(reads: &'a Reads, partition: &PartitionView) -> Result<&'a Unread, String> {
+    let Some(position) = position(partition) else {
+        return Err("the end offset is unknown".to_owned());
+    };
+
+    match reads.get(&position) {
+        Some(Ok(unread)) => Ok(unread),
+        Some(Err(error)) => Err(reason(error)),
+        None => Err(format!(
+            "only the {POSITIONS_MAX} partitions with the largest lag are read"
+        )),
+    }
 }
 
+/// Sets the fields of the view that depend on the configs of the topic.
+fn add_retention(partition: &mut PartitionView, configs: &Result<TopicConfigs, ApiError>) {
+    partition.is_compacted = is_compacted(configs, &partition.topic);
+
+    // The read may have shown that the partition has no unread records.
+    if partition.has_lag()
+        && let Some(age_ms) = partition.time_lag_ms
+    {
+        match expiry(configs, &partition.topic, age_ms) {
+            Ok((expiry, has_size_limit)) => {
+                partition.expiry = Some(expiry);
+                partition.has_size_limit = has_size_limit;
+            }
+            Err(reason) => partition.expiry_error = Some(reason),
+        }
+    }
+}
+
+/// Formats the error of a read for the user.
 fn reason(error: &ApiError) -> String {
     match error.code {
-        ErrorCode::TopicAuthorizationFailed => "requires read on the topic".to_owned(),
+        ErrorCode::TopicAuthorizationFailed => READ_DENIED.to_owned(),
         _ => error.to_string(),
     }
 }
@@ -125,28 +155,32 @@ fn position(partition: &PartitionView) -> Option<Position> {
 
 /// Returns the positions to read, with the largest lag first.
 fn select_positions(groups: &[GroupView], may_read: &impl Fn(&str) -> bool) -> Vec<Position> {
-    let partitions = groups.iter().flat_map(|group| &group.partitions);
-    let partitions =
-        partitions.filter(|partition| partition.has_lag() && may_read(&partition.topic));
-    let distinct: BTreeSet<Position> = partitions.filter_map(position).collect();
+    let distinct: BTreeSet<Position> = groups
+        .iter()
+        .flat_map(|group| &group.partitions)
+        .filter(|partition| partition.has_lag() && may_read(&partition.topic))
+        .filter_map(position)
+        .collect();
+
     let mut positions = Vec::from_iter(distinct);
     positions.sort_by_key(|position| Reverse(position.end.saturating_sub(position.offset)));
     positions.truncate(POSITIONS_MAX);
     positions
 }
 
+/// Reads the positions on all leaders concurrently.
 async fn read_all(client: &Client, positions: &[Position], deadline: Instant) -> Reads {
     let mut by_leader: BTreeMap<i32, Vec<Position>> = BTreeMap::new();
     for position in positions {
-        by_leader
-            .entry(position.leader)
-            .or_default()
-            .push(position.clone());
+        let of_leader = by_leader.entry(position.leader).or_default();
+        of_leader.push(position.clone());
     }
+
     let mut requests = Vec::new();
     for (leader, positions) in by_leader {
         requests.push(read_on_leader(client, leader, positions, deadline));
     }
+
     let reads = join_all(requests).await;
     reads.into_iter().flatten().collect()
 }
@@ -157,43 +191,57 @@ async fn read_on_leader(
     positions: Vec<Position>,
     deadline: Instant,
 ) -> Reads {
+    let bounds = match read_bounds(client, leader, &positions, deadline).await {
+        Ok(bounds) => bounds,
+        Err(error) => {
+            let failed = |position| (position, Err(of_broker(leader, &error)));
+            return positions.into_iter().map(failed).collect();
+        }
+    };
+
+    let mut reads = Reads::new();
+    for chunk in positions.chunks(IN_FLIGHT_MAX) {
+        let mut requests = Vec::new();
+        for position in chunk {
+            requests.push(read_one(client, position, &bounds, deadline));
+        }
+        let results = join_all(requests).await;
+        reads.extend(chunk.iter().cloned().zip(results));
+    }
+
+    reads
+}
+
+async fn read_bounds(
+    client: &Client,
+    leader: i32,
+    positions: &[Position],
+    deadline: Instant,
+) -> Result<LogBounds, ApiError> {
     let partitions: BTreeSet<_> = positions
         .iter()
         .map(|position| position.partition.clone())
         .collect();
     let partitions = Vec::from_iter(partitions);
+
+    // With `read_committed`, the latest offset is the last stable offset.
     let lookup = |spec| {
-        until(
-            deadline,
-            offsets_on(client, leader, &partitions, spec, Isolation::ReadCommitted),
-        )
+        let request = offsets_on(client, leader, &partitions, spec, Isolation::ReadCommitted);
+        until(deadline, request)
     };
-    let (starts, stables) =
-        match tokio::try_join!(lookup(OffsetSpec::Earliest), lookup(OffsetSpec::Latest)) {
-            Ok(offsets) => offsets,
-            Err(error) => {
-                let failed = |position| (position, Err(of_broker(leader, &error)));
-                return positions.into_iter().map(failed).collect();
-            }
-        };
-    let mut reads = Reads::new();
-    for chunk in positions.chunks(IN_FLIGHT_MAX) {
-        let mut requests = Vec::new();
-        for position in chunk {
-            requests.push(read_one(client, position, &starts, &stables, deadline));
-        }
-        let results = join_all(requests).await;
-        reads.extend(chunk.iter().cloned().zip(results));
-    }
-    reads
+    let (starts, last_stable) =
+        tokio::try_join!(lookup(OffsetSpec::Earliest), lookup(OffsetSpec::Latest))?;
+    Ok(LogBounds {
+        starts,
+        last_stable,
+    })
 }
 
-/// `starts` has the log start offsets, and `stables` the last stable offsets.
+/// Finds the first unread record at a position.
 async fn read_one(
     client: &Client,
     position: &Position,
-    starts: &PartitionResults<i64>,
-    stables: &PartitionResults<i64>,
+    bounds: &LogBounds,
     deadline: Instant,
 ) -> Result<Unread, ApiError> {
     // `until` would still send the request.
@@ -201,94 +249,136 @@ async fn read_one(
         let reason = "the time for reading records has expired";
         return Err(ApiError::new(ErrorCode::RequestTimedOut, Some(reason)));
     }
-    let (leader, partition, end) = (position.leader, &position.partition, position.end);
-    let from = offset_in(starts, partition)?.max(position.offset);
-    let stable = offset_in(stables, partition)?.min(end);
+
+    let Position {
+        leader,
+        ref partition,
+        offset,
+        end,
+    } = *position;
+    let from = offset_in(&bounds.starts, partition)?.max(offset);
+    let stable = offset_in(&bounds.last_stable, partition)?.min(end);
     let read = |offsets, isolation| {
-        until(
-            deadline,
-            client.first_record(leader, partition, offsets, isolation),
-        )
+        let request = client.first_record(leader, partition, offsets, isolation);
+        until(deadline, request)
     };
+
     let mut first = read(from..stable, Isolation::ReadCommitted).await;
     let mut open_transaction = None;
     if first == Ok(FirstRecord::Absent) && stable < end {
+        // No committed record is left before the last stable offset, so the search continues after
+        // it.
         first = read(from.max(stable)..end, Isolation::ReadUncommitted).await;
+
         // A group that is past the last stable offset reads uncommitted records, so the transaction
         // does not block it.
         if from <= stable {
-            let producers = until(deadline, client.producers(partition, Some(leader))).await;
-            let mut producers = producers.unwrap_or_default().into_iter();
-            let producer = producers.find(|producer| producer.current_txn_start_offset == stable);
-            open_transaction = Some(OpenTransaction {
-                first_offset: stable,
-                producer_id: producer.map(|producer| producer.producer_id.0),
-                transactional_id: None,
-                is_ongoing: None,
-            });
+            open_transaction = Some(transaction_at(client, position, stable, deadline).await);
         }
     }
+
     Ok(Unread {
-        deleted: from - position.offset,
+        deleted: from - offset,
         first: first.map_err(|error| of_broker(leader, &error)),
         open_transaction,
     })
 }
 
+/// Returns the open transaction that starts at `first_offset`, with its producer id if the leader
+/// reports it.
+async fn transaction_at(
+    client: &Client,
+    position: &Position,
+    first_offset: i64,
+    deadline: Instant,
+) -> OpenTransaction {
+    let request = client.producers(&position.partition, Some(position.leader));
+    let producers = until(deadline, request).await.unwrap_or_default();
+    let producer = producers
+        .iter()
+        .find(|producer| producer.current_txn_start_offset == first_offset);
+
+    OpenTransaction {
+        first_offset,
+        producer_id: producer.map(|producer| producer.producer_id.0),
+        transactional_id: None,
+        is_ongoing: None,
+    }
+}
+
+/// Sets `transactional_id` and `is_ongoing` of the open transactions, as far as the transaction
+/// coordinators report them.
 async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Instant) {
-    let open: Vec<(&TopicPartition, &mut OpenTransaction)> = reads
-        .iter_mut()
-        .filter_map(|(position, unread)| {
-            Some((
-                &position.partition,
-                unread.as_mut().ok()?.open_transaction.as_mut()?,
-            ))
-        })
-        .collect();
+    let mut transactions: Vec<(&TopicPartition, &mut OpenTransaction)> = Vec::new();
+    for (position, read) in reads {
+        if let Ok(unread) = read
+            && let Some(transaction) = &mut unread.open_transaction
+        {
+            transactions.push((&position.partition, transaction));
+        }
+    }
+
     let filter = TransactionFilter {
-        producer_ids: open
+        producer_ids: transactions
             .iter()
-            .filter_map(|(_, open)| open.producer_id)
+            .filter_map(|(_, transaction)| transaction.producer_id)
             .collect(),
         ..TransactionFilter::default()
     };
+    // An empty filter would list all transactions.
     if filter.producer_ids.is_empty() {
         return;
     }
     let Ok(listed) = until(deadline, client.list_transactions(&filter)).await else {
         return;
     };
-    let mut described = BTreeMap::new();
-    for one in &listed {
-        if Instant::now() < deadline
-            && let Ok(found) =
-                until(deadline, client.describe_transaction(&one.transactional_id)).await
-        {
-            described.insert(one.producer_id, found.partitions);
+
+    let mut partitions_by_producer = BTreeMap::new();
+    for entry in &listed {
+        // `until` would still send the request.
+        if Instant::now() >= deadline {
+            break;
+        }
+        let request = client.describe_transaction(&entry.transactional_id);
+        if let Ok(described) = until(deadline, request).await {
+            partitions_by_producer.insert(entry.producer_id, described.partitions);
         }
     }
-    for (partition, open) in open {
-        let found = listed
+
+    for (partition, transaction) in transactions {
+        let entry = listed
             .iter()
-            .find(|listed| Some(listed.producer_id) == open.producer_id);
-        open.transactional_id = found.map(|listed| listed.transactional_id.clone());
-        open.is_ongoing = match found {
-            Some(listed) => described
-                .get(&listed.producer_id)
+            .find(|entry| Some(entry.producer_id) == transaction.producer_id);
+        transaction.transactional_id = entry.map(|entry| entry.transactional_id.clone());
+        transaction.is_ongoing = match entry {
+            Some(entry) => partitions_by_producer
+                .get(&entry.producer_id)
                 .map(|partitions| partitions.contains(partition)),
-            None => open.producer_id.map(|_| false),
+            None if transaction.producer_id.is_some() => Some(false),
+            None => None,
         };
-        if open.is_ongoing == Some(false) {
-            // The transaction may have ended between the requests.
-            let producers = until(deadline, client.producers(partition, None))
-                .await
-                .unwrap_or_default();
-            let is_open = producers
-                .iter()
-                .any(|one| one.current_txn_start_offset == open.first_offset);
-            open.is_ongoing = is_open.then_some(false);
+
+        // The transaction may have ended between the requests.
+        if transaction.is_ongoing == Some(false)
+            && !is_still_open(client, partition, transaction.first_offset, deadline).await
+        {
+            transaction.is_ongoing = None;
         }
     }
+}
+
+/// Returns whether the leader confirms that a transaction is open at `first_offset`.
+async fn is_still_open(
+    client: &Client,
+    partition: &TopicPartition,
+    first_offset: i64,
+    deadline: Instant,
+) -> bool {
+    let request = client.producers(partition, None);
+    let producers = until(deadline, request).await.unwrap_or_default();
+    producers
+        .iter()
+        .any(|producer| producer.current_txn_start_offset == first_offset)
 }
 
 async fn read_configs(
@@ -308,8 +398,12 @@ fn apply(unread: &Unread, partition: &mut PartitionView, now_ms: i64) -> Result<
     partition
         .open_transaction
         .clone_from(&unread.open_transaction);
+
     match *unread.first.as_ref().map_err(reason)? {
-        FirstRecord::Absent => (partition.lag, partition.time_lag_ms) = (Some(0), Some(0)),
+        FirstRecord::Absent => {
+            partition.lag = Some(0);
+            partition.time_lag_ms = Some(0);
+        }
         FirstRecord::Undecided { next_offset } => {
             return Err(format!(
                 "the search for the first unread record stopped at offset {next_offset}"
@@ -326,28 +420,33 @@ fn apply(unread: &Unread, partition: &mut PartitionView, now_ms: i64) -> Result<
     Ok(())
 }
 
+/// Returns the age of a record, or the reason why its timestamp is not plausible.
 fn age_ms(timestamp_ms: i64, now_ms: i64) -> Result<i64, &'static str> {
-    match now_ms.saturating_sub(timestamp_ms) {
-        _ if timestamp_ms < 0 => Err("the first unread record has no timestamp"),
-        age_ms if age_ms < -CLOCK_SKEW_MAX_MS => {
-            Err("the timestamp of the first unread record is in the future")
-        }
-        age_ms => Ok(age_ms.max(0)),
+    if timestamp_ms < 0 {
+        return Err("the first unread record has no timestamp");
     }
+
+    let age_ms = now_ms.saturating_sub(timestamp_ms);
+    if age_ms < -CLOCK_SKEW_MAX_MS {
+        return Err("the timestamp of the first unread record is in the future");
+    }
+    Ok(age_ms.max(0))
 }
 
+fn config_value<'a>(entries: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
+    let entry = entries.iter().find(|entry| entry.name == name)?;
+    entry.value.as_deref()
+}
+
+/// Returns whether a topic is known to be compacted.
 fn is_compacted(configs: &Result<TopicConfigs, ApiError>, topic: &str) -> bool {
-    let entries = configs
-        .as_ref()
-        .ok()
-        .and_then(|configs| configs.get(topic)?.as_ref().ok());
-    let policy = entries
-        .into_iter()
-        .flatten()
-        .find(|entry| entry.name == "cleanup.policy");
-    policy
-        .and_then(|entry| entry.value.as_ref())
-        .is_some_and(|policy| policy.contains("compact"))
+    let Ok(configs) = configs else {
+        return false;
+    };
+    let Some(Ok(entries)) = configs.get(topic) else {
+        return false;
+    };
+    config_value(entries, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Returns the effect of `retention.ms`, and whether `retention.bytes` applies too.
@@ -356,31 +455,29 @@ fn expiry(
     topic: &str,
     age_ms: i64,
 ) -> Result<(Expiry, bool), String> {
-    let entries = match configs.as_ref().map_err(ToString::to_string)?.get(topic) {
+    let configs = configs.as_ref().map_err(ToString::to_string)?;
+    let entries = match configs.get(topic) {
         Some(Ok(entries)) => entries.as_slice(),
         Some(Err(error)) if error.code != ErrorCode::TopicAuthorizationFailed => {
             return Err(error.to_string());
         }
+        // The request was denied, or it has omitted the topic because of `may_describe_configs`.
         _ => return Err("requires describe-configs on the topic".to_owned()),
     };
-    let value = |name: &str| {
-        entries
-            .iter()
-            .find(|entry| entry.name == name)?
-            .value
-            .clone()
-    };
-    let number = |name: &str| value(name)?.parse::<i64>().ok();
-    let (Some(policy), Some(retention_ms)) = (value("cleanup.policy"), number("retention.ms"))
-    else {
-        return Err("the broker has not returned the retention of the topic".to_owned());
-    };
+
+    let number = |name: &str| config_value(entries, name)?.parse::<i64>().ok();
+    let missing = "the broker has not returned the retention of the topic";
+    let policy = config_value(entries, "cleanup.policy").ok_or(missing)?;
+    let retention_ms = number("retention.ms").ok_or(missing)?;
+
     let deletes = policy.contains("delete");
     let has_size_limit = deletes && number("retention.bytes").is_some_and(|bytes| bytes >= 0);
-    if retention_ms < 0 || !deletes {
-        return Ok((Expiry::NoTimeLimit, has_size_limit));
-    }
-    Ok((Expiry::InMs((retention_ms - age_ms).max(0)), has_size_limit))
+    let expiry = if deletes && retention_ms >= 0 {
+        Expiry::InMs((retention_ms - age_ms).max(0))
+    } else {
+        Expiry::NoTimeLimit
+    };
+    Ok((expiry, has_size_limit))
 }
 
 #[cfg(test)]
@@ -412,6 +509,7 @@ mod tests {
             partitions: (0..=1500).map(partition).collect(),
             ..GroupView::default()
         };
+
         let positions = select_positions(&[group.clone(), group], &|_: &str| true);
         let ends: Vec<i64> = positions.iter().map(|position| position.end).collect();
         assert_eq!(ends, (501..=1500).rev().collect::<Vec<i64>>());

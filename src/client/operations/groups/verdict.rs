@@ -1,5 +1,17 @@
 //! Verdict of a group: whether it keeps up with its topics, and if not, why. Sends no requests and
 //! reads no clock.
+//!
+//! [`diagnose`] combines the current [`GroupView`], earlier [`Sample`]s and the [`BrokerFacts`].
+//! Several verdicts can apply at once, so the order of the checks in `Evidence::verdict` and
+//! `Evidence::progress` is their precedence.
+//!
+//! The checks use these terms for a partition with lag:
+//!
+//! - *behind*: it has unread records that were written more than `CURRENT_MS` ago.
+//! - *held*: an open transaction hides its first unread record, or has recently done so.
+//! - *late*: it is not held, and its first unread record is older than `LATE_MS` or of unknown age.
+//! - *stalled*: it has readable records, and its committed offset does not advance.
+//! - *overdue*: it has been stalled for much longer than the group usually takes to commit.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -26,13 +38,13 @@ const UNCOMMITTED_MS: i64 = 900_000;
 /// A growing or skewed lag is a problem from this age on. Bursts and leader changes cause shorter
 /// delays.
 const LATE_MS: i64 = 60_000;
-/// A backlog explains the stall of another partition of its member, unless that has more than this
-/// multiple of its lag.
+/// A member's backlog in one partition explains its stall in another, unless the lag of the stalled
+/// partition exceeds the backlog by more than this factor.
 const BACKLOG_FACTOR: i64 = 10;
 /// A group is skewed if one partition has at least this share of the lag, and at least this lag.
 const SKEWED_PERCENT: i64 = 75;
 const SKEWED_LAG_MIN: i64 = 100;
-/// Number of recent rebalances from which they count as the cause of a problem.
+/// Minimum number of recent rebalances that count as the cause of a problem.
 const FREQUENT_REBALANCES: usize = 3;
 
 /// Behaviour of the consumers of a stuck group.
@@ -186,7 +198,9 @@ impl Verdict {
 pub fn diagnose(group: &GroupView, samples: &[Sample], facts: &BrokerFacts) -> Diagnosis {
     let history = History::new(group, samples);
     let evidence = Evidence::new(group, &history, facts);
-    let (verdict, known_lag) = (evidence.verdict(), group.known_lag());
+    let verdict = evidence.verdict();
+    let known_lag = group.known_lag();
+
     let trend = match verdict {
         Verdict::Stuck { .. } | Verdict::Blocked { .. } | Verdict::Waiting { .. } => {
             history.trend()
@@ -200,20 +214,29 @@ pub fn diagnose(group: &GroupView, samples: &[Sample], facts: &BrokerFacts) -> D
         }
         _ => None,
     };
+
+    let unknown_partitions = group
+        .partitions
+        .iter()
+        .filter(|partition| partition.lag.is_none())
+        .count();
     let mut diagnosis = Diagnosis {
         verdict,
         explanation: String::new(),
         known_lag,
-        unknown_partitions: group
-            .partitions
-            .iter()
-            .filter(|partition| partition.lag.is_none())
-            .count(),
+        unknown_partitions,
         trend,
         catch_up_ms,
     };
     diagnosis.explanation = explanation(group, &diagnosis);
     diagnosis
+}
+
+/// A partition whose consumer makes no progress.
+#[derive(Clone, Copy)]
+struct Stall<'a> {
+    partition: &'a PartitionView,
+    duration_ms: i64,
 }
 
 /// The inputs of a verdict.
@@ -232,16 +255,18 @@ impl<'a> Evidence<'a> {
         let lagging = group.partitions.iter().filter(|partition| {
             partition.has_lag() && !unassigned.contains(partition.topic.as_str())
         });
+        let trend = if facts.commits_rarely(group.time_ms) {
+            facts.trend_of_commits()
+        } else {
+            history.trend()
+        };
+
         Self {
             group,
             history,
             facts,
+            trend,
             lagging: lagging.collect(),
-            trend: if facts.commits_rarely(group.time_ms) {
-                facts.trend_of_commits()
-            } else {
-                history.trend()
-            },
         }
     }
 
@@ -250,6 +275,7 @@ impl<'a> Evidence<'a> {
         if let Some(stuck) = self.refetching() {
             return stuck;
         }
+
         let progress = self.progress();
         if matches!(progress, Verdict::Blocked { .. }) {
             return progress;
@@ -257,6 +283,7 @@ impl<'a> Evidence<'a> {
         if self.group.members.is_empty() {
             return Verdict::NoMembers;
         }
+
         let is_problem = matches!(
             progress,
             Verdict::Stuck { .. }
@@ -264,86 +291,107 @@ impl<'a> Evidence<'a> {
                 | Verdict::Skewed { .. }
                 | Verdict::FallingBehind
         );
-        let has_no_progress = match progress {
-            Verdict::Behind | Verdict::Reading { .. } => self
-                .behind()
-                .any(|one| self.stalled_ms(one) >= self.usual_stall_max_ms()),
-            Verdict::Unknown => {
-                self.group.known_lag().is_none()
-                    && self.group.partitions.iter().any(|one| one.end > Some(0))
-            }
-            _ => false,
-        };
-        let rebalances = self
-            .facts
-            .rebalances
-            .clone()
-            .filter(|recent| recent.count >= FREQUENT_REBALANCES);
-        if rebalances.is_some() && (is_problem || has_no_progress) {
+        if let Some(recent) = &self.facts.rebalances
+            && recent.count >= FREQUENT_REBALANCES
+            && (is_problem || self.lacks_commits(&progress))
+        {
+            let rebalances = Some(recent.clone());
             return Verdict::Rebalancing { rebalances };
         }
+
+        // A single rebalance must not hide a problem.
         if is_rebalancing(GroupState::parse(self.group.state)) && !is_problem {
             return Verdict::Rebalancing { rebalances: None };
         }
         progress
     }
 
+    /// Returns whether the group fails to commit, although the verdict `progress` reports no
+    /// problem.
+    fn lacks_commits(&self, progress: &Verdict) -> bool {
+        match progress {
+            Verdict::Behind | Verdict::Reading { .. } => self
+                .behind()
+                .any(|partition| self.stalled_ms(partition) >= self.usual_stall_max_ms()),
+            Verdict::Unknown => {
+                let has_records = |partition: &PartitionView| partition.end > Some(0);
+                self.group.known_lag().is_none() && self.group.partitions.iter().any(has_records)
+            }
+            _ => false,
+        }
+    }
+
     /// Returns the verdict without regard to rebalances.
     fn progress(&self) -> Verdict {
-        let waits = || {
-            self.lagging
-                .iter()
-                .filter_map(|partition| self.wait_at_transaction(partition))
-        };
-        if let Some(blocked) = waits().find(|wait| matches!(wait, Verdict::Blocked { .. })) {
+        let is_blocked = |wait: &Verdict| matches!(wait, Verdict::Blocked { .. });
+        if let Some(blocked) = self.transaction_waits().find(is_blocked) {
             return blocked;
         }
-        let stuck = self.stuck();
-        if stuck.is_none() && self.behind().next().is_none() {
-            let is_unknown = self.group.known_lag().is_none()
-                || self
-                    .group
-                    .partitions
-                    .iter()
-                    .any(|one| has_unknown_end(one) || is_past_end(one));
-            return if is_unknown {
-                Verdict::Unknown
-            } else if unassigned_topics(self.group).is_empty() {
-                Verdict::Current
-            } else {
-                Verdict::Behind
-            };
+
+        // A quota can cause a stall, so it takes precedence.
+        if let Some(stuck) = self.stuck() {
+            return self.throttled().unwrap_or(stuck);
         }
+
+        if self.behind().next().is_none() {
+            return self.verdict_without_delay();
+        }
+
+        // Short transactions and rare commits explain a lag without being a problem.
         let is_late = self.behind().any(|partition| self.is_late(partition));
-        if stuck.is_none()
-            && let Some(healthy) = waits()
-                .next()
-                .filter(|_| !is_late)
-                .or_else(|| self.reading())
-        {
-            return healthy;
+        if !is_late && let Some(waiting) = self.transaction_waits().next() {
+            return waiting;
         }
-        if let Some(throttle) = self.facts.throttle.clone() {
-            return Verdict::Throttled { throttle };
+        if let Some(reading) = self.reading() {
+            return reading;
         }
-        // Replayed records have old timestamps, so the lag must also exceed the writes between two
-        // commits.
-        let recent_writes = self
-            .trend
-            .map(|trend| (trend.written_per_second * CURRENT_MS as f64 / 1000.0) as i64);
-        let has_backlog = self.group.known_lag() > recent_writes;
-        stuck.unwrap_or_else(
-            || match self.trend.map(|trend| trend.lag_change_per_second) {
-                Some(change) if change < 0.0 => Verdict::CatchingUp,
-                Some(change) if is_late && has_backlog && change > 0.0 => {
-                    self.skewed().unwrap_or(Verdict::FallingBehind)
-                }
-                _ if is_late && !self.facts.commits_rarely(self.group.time_ms) => {
-                    self.skewed().unwrap_or(Verdict::Behind)
-                }
-                _ => Verdict::Behind,
-            },
-        )
+
+        self.throttled()
+            .unwrap_or_else(|| self.verdict_from_trend(is_late))
+    }
+
+    /// Returns the verdict of a group in which no partition is behind.
+    fn verdict_without_delay(&self) -> Verdict {
+        let is_unknown =
+            |partition: &PartitionView| has_unknown_end(partition) || is_past_end(partition);
+        if self.group.known_lag().is_none() || self.group.partitions.iter().any(is_unknown) {
+            return Verdict::Unknown;
+        }
+
+        // `lagging` omits the topics that no member reads.
+        if unassigned_topics(self.group).is_empty() {
+            Verdict::Current
+        } else {
+            Verdict::Behind
+        }
+    }
+
+    /// Returns the verdict of a group that is behind without a specific cause. `is_late` is whether
+    /// one of its partitions is late.
+    fn verdict_from_trend(&self, is_late: bool) -> Verdict {
+        if let Some(trend) = self.trend {
+            if trend.lag_change_per_second < 0.0 {
+                return Verdict::CatchingUp;
+            }
+
+            // Replayed records have old timestamps, so the lag must also exceed the writes between
+            // two commits.
+            let recent_writes = (trend.written_per_second * CURRENT_MS as f64 / 1000.0) as i64;
+            let has_backlog = self.group.known_lag() > Some(recent_writes);
+            if is_late && has_backlog && trend.lag_change_per_second > 0.0 {
+                return self.skewed().unwrap_or(Verdict::FallingBehind);
+            }
+        }
+
+        if is_late && !self.facts.commits_rarely(self.group.time_ms) {
+            return self.skewed().unwrap_or(Verdict::Behind);
+        }
+        Verdict::Behind
+    }
+
+    fn throttled(&self) -> Option<Verdict> {
+        let throttle = self.facts.throttle.clone()?;
+        Some(Verdict::Throttled { throttle })
     }
 
     /// Returns the partitions that are not current.
@@ -373,6 +421,7 @@ impl<'a> Evidence<'a> {
             .unwrap_or(0)
     }
 
+    /// Returns the longest stall that the commit interval of the group explains.
     fn usual_stall_max_ms(&self) -> i64 {
         self.facts
             .commit_interval_ms()
@@ -389,41 +438,64 @@ impl<'a> Evidence<'a> {
         self.stalled_ms(partition) >= limit_ms.max(self.usual_stall_max_ms())
     }
 
+    /// Returns [`Verdict::Stuck`] if a consumer has fetched the same unread record for too long.
     fn refetching(&self) -> Option<Verdict> {
-        let refetched = self.group.partitions.iter().filter_map(|partition| {
-            let refetch = self.facts.refetches.get(&partition.name())?;
-            let next = partition
-                .first_unread
-                .or(partition.offset)
-                .filter(|next| *next >= refetch.offset);
-            let is_unread = partition
-                .offset
-                .is_none_or(|offset| offset <= refetch.offset && partition.has_lag());
-            // A consumer of delayed records retries each of them for about its commit interval.
-            let usual_ms = self.facts.commit_interval_ms().saturating_mul(2);
-            let limit_ms = usual_ms.max(if next.is_some() { CURRENT_MS } else { STUCK_MS });
-            let refetched_ms = refetch.last_ms.saturating_sub(refetch.first_ms);
-            let stalled_ms = self.stalled_ms(partition).max(refetched_ms);
-            (is_unread && refetched_ms >= limit_ms && !self.is_held(partition)).then_some((
-                stalled_ms,
-                partition,
-                next.unwrap_or(refetch.offset),
-            ))
-        });
-        let (stalled_ms, partition, offset) = refetched
-            .clone()
-            .max_by_key(|(stalled_ms, ..)| *stalled_ms)?;
-        Some(Verdict::Stuck {
-            topic: partition.topic.clone(),
-            partition: partition.partition,
-            offset,
-            member: partition.member.clone(),
-            stalled_ms,
-            stuck_partitions: refetched.count(),
-            cause: StallCause::Refetching,
-        })
+        let refetched: Vec<(Stall<'a>, i64)> = self
+            .group
+            .partitions
+            .iter()
+            .filter_map(|partition| self.refetch_stall(partition))
+            .collect();
+
+        let &(longest, offset) = refetched
+            .iter()
+            .max_by_key(|(stall, _)| stall.duration_ms)?;
+        Some(longest.verdict(offset, refetched.len(), StallCause::Refetching))
     }
 
+    /// Returns the stall of a partition that is fetched repeatedly, with the offset to report.
+    fn refetch_stall(&self, partition: &'a PartitionView) -> Option<(Stall<'a>, i64)> {
+        let refetch = self.facts.refetches.get(&partition.name())?;
+        let is_unread = partition
+            .offset
+            .is_none_or(|offset| offset <= refetch.offset && partition.has_lag());
+        if !is_unread || self.is_held(partition) {
+            return None;
+        }
+
+        let next_offset = partition.first_unread.or(partition.offset);
+        let (offset, limit_ms) = match next_offset {
+            // The consumer fetches the first unread record.
+            Some(next_offset) if next_offset >= refetch.offset => (next_offset, CURRENT_MS),
+            _ => (refetch.offset, STUCK_MS),
+        };
+
+        // A consumer of delayed records retries each of them for about its commit interval.
+        let usual_ms = self.facts.commit_interval_ms().saturating_mul(2);
+        let refetched_ms = refetch.last_ms.saturating_sub(refetch.first_ms);
+        if refetched_ms < limit_ms.max(usual_ms) {
+            return None;
+        }
+
+        let duration_ms = self.stalled_ms(partition).max(refetched_ms);
+        Some((
+            Stall {
+                partition,
+                duration_ms,
+            },
+            offset,
+        ))
+    }
+
+    /// Returns the verdict of each partition that waits at an open transaction.
+    fn transaction_waits(&self) -> impl Iterator<Item = Verdict> {
+        self.lagging
+            .iter()
+            .filter_map(|partition| self.wait_at_transaction(partition))
+    }
+
+    /// Returns [`Verdict::Waiting`] or [`Verdict::Blocked`] if an open transaction has delayed a
+    /// partition for more than [`CURRENT_MS`].
     fn wait_at_transaction(&self, view: &PartitionView) -> Option<Verdict> {
         let transaction = view.open_transaction.clone()?;
         let stalled_ms = self.history.stalled_ms(view);
@@ -431,116 +503,153 @@ impl<'a> Evidence<'a> {
         if waited_ms <= CURRENT_MS || self.history.is_recent(view, CURRENT_MS) {
             return None;
         }
+
         let hanging_ms = HANGING_AGE_MIN.as_millis() as i64;
         let is_hanging = match transaction.is_ongoing {
             Some(true) => false,
-            // Timestamps can be old, and coordinators list only the ids that the user may describe.
-            // A group without members has no samples, so it suffices that the user may read the
-            // brokers' observations.
+            // Timestamps can be old, and coordinators list only the ids that the user may describe,
+            // so the samples must confirm the wait. A group without members has no samples, so it
+            // suffices that the user may read the brokers' observations.
             Some(false) => {
                 let is_unsampled = self.group.members.is_empty() && self.facts.commits.is_some();
                 waited_ms > hanging_ms && (is_unsampled || stalled_ms > Some(CURRENT_MS))
             }
             None => stalled_ms > Some(hanging_ms),
         };
-        let (topic, partition) = (view.topic.clone(), view.partition);
-        Some(if is_hanging {
-            Verdict::Blocked {
+
+        let topic = view.topic.clone();
+        let partition = view.partition;
+        if is_hanging {
+            Some(Verdict::Blocked {
                 topic,
                 partition,
                 transaction,
-            }
+            })
         } else {
-            Verdict::Waiting {
+            Some(Verdict::Waiting {
                 topic,
                 partition,
                 transaction,
-            }
-        })
+            })
+        }
     }
 
+    /// Returns [`Verdict::Stuck`] or [`Verdict::NotCommitting`] if partitions are overdue.
     fn stuck(&self) -> Option<Verdict> {
-        let mut stalls: Vec<(i64, &PartitionView)> = Vec::new();
+        let stalls = self.unexplained_stalls();
+        let longest = *stalls
+            .iter()
+            .max_by_key(|stall| (stall.duration_ms, stall.partition.lag))?;
+
+        // Consumers that fetch and have an unknown commit interval may be working normally.
+        let is_fetched = |stall: &Stall<'_>| self.facts.is_fetched(stall.partition);
+        if self.facts.is_learning() && stalls.iter().all(is_fetched) {
+            let uncommitted_ms = longest.duration_ms;
+            return Some(Verdict::NotCommitting { uncommitted_ms });
+        }
+
+        let cause = if is_fetched(&longest) {
+            StallCause::NotCommitting
+        } else if self.facts.has_all_fetches {
+            StallCause::NotFetching
+        } else {
+            StallCause::Unknown
+        };
+        let offset = longest
+            .partition
+            .first_unread
+            .or(longest.partition.offset)?;
+        Some(longest.verdict(offset, stalls.len(), cause))
+    }
+
+    /// Returns the overdue partitions, except those whose member is busy with the backlog of
+    /// another partition.
+    fn unexplained_stalls(&self) -> Vec<Stall<'a>> {
+        let mut stalls = Vec::new();
         // For each member, the largest lag of a partition in which it has recently advanced through
         // old records.
         let mut backlogs: HashMap<&Option<String>, i64> = HashMap::new();
+
         for &partition in &self.lagging {
-            let stalled_ms = self.stalled_ms(partition);
+            let duration_ms = self.stalled_ms(partition);
             if self.is_overdue(partition) {
-                stalls.push((stalled_ms, partition));
-            } else if !self.is_held(partition)
-                && partition.time_lag_ms > Some(stalled_ms.saturating_add(CURRENT_MS))
-            {
+                stalls.push(Stall {
+                    partition,
+                    duration_ms,
+                });
+                continue;
+            }
+
+            let has_old_records =
+                partition.time_lag_ms > Some(duration_ms.saturating_add(CURRENT_MS));
+            if has_old_records && !self.is_held(partition) {
                 let backlog = backlogs.entry(&partition.member).or_default();
                 *backlog = partition.lag.unwrap_or(0).max(*backlog);
             }
         }
+
         // A slow consumer processes all fetched records of one partition before it turns to the
         // next.
-        stalls.retain(|(_, partition)| {
-            let backlog = backlogs.get(&partition.member);
-            backlog
-                .is_none_or(|backlog| Some(backlog.saturating_mul(BACKLOG_FACTOR)) < partition.lag)
+        stalls.retain(|stall| match backlogs.get(&stall.partition.member) {
+            Some(backlog) => stall.partition.lag > Some(backlog.saturating_mul(BACKLOG_FACTOR)),
+            None => true,
         });
-        if self.facts.is_learning()
-            && stalls
-                .iter()
-                .all(|(_, partition)| self.facts.is_fetched(partition))
-        {
-            let uncommitted_ms = stalls.iter().map(|(stalled_ms, _)| *stalled_ms).max()?;
-            return Some(Verdict::NotCommitting { uncommitted_ms });
-        }
-        longest_stall(&stalls, |partition| {
-            match (self.facts.is_fetched(partition), self.facts.has_all_fetches) {
-                (true, _) => StallCause::NotCommitting,
-                (false, true) => StallCause::NotFetching,
-                (false, false) => StallCause::Unknown,
-            }
-        })
+        stalls
     }
 
+    /// Returns [`Verdict::Reading`] if the lag only exists because the consumers commit rarely.
+    ///
     /// Fetches near the log end do not suffice for this verdict, because the client of a slow
     /// application prefetches.
     fn reading(&self) -> Option<Verdict> {
-        let is_growing = self
-            .facts
-            .trend_of_commits()
-            .is_some_and(|trend| trend.lag_change_per_second > 0.0);
-        let is_usual = self.facts.is_learning() || self.facts.commit_interval_ms() > CURRENT_MS;
-        let lag_max = self
-            .behind()
-            .filter_map(|partition| partition.lag)
-            .max()?
-            .unsigned_abs();
+        let may_commit_rarely =
+            self.facts.is_learning() || self.facts.commit_interval_ms() > CURRENT_MS;
+        let trend = self.facts.trend_of_commits();
+        let is_lag_growing = trend.is_some_and(|trend| trend.lag_change_per_second > 0.0);
+        if !may_commit_rarely || is_lag_growing {
+            return None;
+        }
+
+        let lag_max = self.behind().filter_map(|partition| partition.lag).max()?;
         let awaits_commit = |partition: &PartitionView| {
-            let is_near_end = self
-                .facts
-                .fetch_lags
-                .get(&partition.topic)
-                .is_some_and(|lag| *lag <= lag_max / 2);
+            let fetch_lag = self.facts.fetch_lags.get(&partition.topic);
+            let is_near_end = fetch_lag.is_some_and(|lag| *lag <= lag_max.unsigned_abs() / 2);
             is_near_end && (self.stalled_ms(partition) > 0 || !self.is_late(partition))
         };
+        if !self.behind().all(awaits_commit) {
+            return None;
+        }
+
         let uncommitted_ms = self
             .behind()
             .map(|partition| self.stalled_ms(partition))
             .max()?;
-        (is_usual && !is_growing && uncommitted_ms > 0 && self.behind().all(awaits_commit))
-            .then_some(Verdict::Reading { uncommitted_ms })
+        (uncommitted_ms > 0).then_some(Verdict::Reading { uncommitted_ms })
     }
 
+    /// Returns [`Verdict::Skewed`] if one late partition has most of the lag.
     fn skewed(&self) -> Option<Verdict> {
-        let known = self
+        let with_known_lag = self
             .group
             .partitions
             .iter()
             .filter(|partition| partition.lag.is_some());
+        if with_known_lag.count() < 2 {
+            return None;
+        }
+
         let largest = self
             .behind()
             .filter(|partition| self.is_late(partition))
             .max_by_key(|partition| partition.lag)?;
-        let lag = largest.lag.filter(|lag| *lag >= SKEWED_LAG_MIN)?;
-        let lag_percent = (lag as f64 * 100.0 / self.group.known_lag()? as f64) as i64;
-        (known.count() > 1 && lag_percent >= SKEWED_PERCENT).then(|| Verdict::Skewed {
+        let lag = largest.lag?;
+        let total_lag = self.group.known_lag()?;
+        let lag_percent = (lag as f64 * 100.0 / total_lag as f64) as i64;
+        if lag < SKEWED_LAG_MIN || lag_percent < SKEWED_PERCENT {
+            return None;
+        }
+
+        Some(Verdict::Skewed {
             topic: largest.topic.clone(),
             partition: largest.partition,
             member: largest.member.clone(),
@@ -549,20 +658,41 @@ impl<'a> Evidence<'a> {
     }
 }
 
+impl Stall<'_> {
+    /// Returns the verdict of a group whose longest stall is this one.
+    fn verdict(self, offset: i64, stuck_partitions: usize, cause: StallCause) -> Verdict {
+        Verdict::Stuck {
+            topic: self.partition.topic.clone(),
+            partition: self.partition.partition,
+            offset,
+            member: self.partition.member.clone(),
+            stalled_ms: self.duration_ms,
+            stuck_partitions,
+            cause,
+        }
+    }
+}
+
 /// Returns the topics with lag that no member reads, although the members read other topics.
 pub(super) fn unassigned_topics(group: &GroupView) -> BTreeSet<&str> {
-    let topics = |is_wanted: fn(&PartitionView) -> bool| -> BTreeSet<&str> {
-        let wanted = group
-            .partitions
-            .iter()
-            .filter(|partition| is_wanted(partition));
-        wanted.map(|partition| partition.topic.as_str()).collect()
-    };
-    let assigned = topics(|partition| partition.member.is_some());
+    let assigned: BTreeSet<&str> = group
+        .partitions
+        .iter()
+        .filter(|partition| partition.member.is_some())
+        .map(|partition| partition.topic.as_str())
+        .collect();
+    // In a share group, a partition with several members has no `member` either.
     if assigned.is_empty() || group.r#type == "share" {
         return BTreeSet::new();
     }
-    &topics(PartitionView::has_lag) - &assigned
+
+    group
+        .partitions
+        .iter()
+        .filter(|partition| partition.has_lag())
+        .map(|partition| partition.topic.as_str())
+        .filter(|topic| !assigned.contains(topic))
+        .collect()
 }
 
 fn is_rebalancing(state: GroupState) -> bool {
@@ -575,28 +705,12 @@ fn is_rebalancing(state: GroupState) -> bool {
     )
 }
 
+/// Returns whether the lag is unknown because the end offset is missing.
 pub(super) fn has_unknown_end(partition: &PartitionView) -> bool {
     partition.lag.is_none() && partition.end.is_none()
 }
 
+/// Returns whether the committed offset is after the end offset.
 pub(super) fn is_past_end(partition: &PartitionView) -> bool {
     partition.end.is_some() && partition.offset > partition.end
-}
-
-fn longest_stall(
-    stalls: &[(i64, &PartitionView)],
-    cause: impl Fn(&PartitionView) -> StallCause,
-) -> Option<Verdict> {
-    let &(stalled_ms, partition) = stalls
-        .iter()
-        .max_by_key(|(stalled_ms, partition)| (*stalled_ms, partition.lag))?;
-    Some(Verdict::Stuck {
-        topic: partition.topic.clone(),
-        partition: partition.partition,
-        offset: partition.first_unread.or(partition.offset)?,
-        member: partition.member.clone(),
-        stalled_ms,
-        stuck_partitions: stalls.len(),
-        cause: cause(partition),
-    })
 }

@@ -134,8 +134,8 @@ pub async fn describe(client: &Client, id: &str) -> Result<GroupView, OperationE
     describe_visible(client, id, &|_| true).await
 }
 
-/// Like [`describe`], for a client with more permissions than its user. Treats the topics that
-/// `may_describe` rejects as a broker does.
+/// Like [`describe`], for a client with more permissions than its user. Hides the topics that
+/// `may_describe` rejects, as a broker would for that user.
 pub async fn describe_visible(
     client: &Client,
     id: &str,
@@ -147,6 +147,7 @@ pub async fn describe_visible(
         _ => GroupOffsets::Committed(client.group_offsets(id).await?),
     };
     hide_topics(&mut group, &mut offsets, may_describe)?;
+
     let partitions = partitions_of(&group, &offsets);
     let mut failed = FailedBrokers::new();
     let mut retries = 0;
@@ -160,9 +161,11 @@ pub async fn describe_visible(
             &mut failed,
         )
         .await;
+
         if retries == LEADER_RETRIES || !has_changing_leader(&ends) {
             return Ok(GroupView::new(group, &offsets, &ends, now_ms()));
         }
+
         retries += 1;
         sleep(LEADER_BACKOFF).await;
     }
@@ -176,14 +179,12 @@ pub(super) fn hide_topics(
     may_describe: Filter<'_>,
 ) -> Result<(), ApiError> {
     let partitions = partitions_of(group, offsets);
-    let topics: BTreeSet<&str> = partitions
+    let mut hidden: BTreeSet<&str> = partitions
         .iter()
         .map(|partition| &*partition.topic)
         .collect();
-    let hidden: BTreeSet<&str> = topics
-        .into_iter()
-        .filter(|topic| !may_describe(topic))
-        .collect();
+    hidden.retain(|topic| !may_describe(topic));
+
     let is_visible = |partition: &TopicPartition| !hidden.contains(&*partition.topic);
     for member in &mut group.members {
         if group.kind != GroupKind::Classic && !member.assignment.iter().all(is_visible) {
@@ -191,6 +192,7 @@ pub(super) fn hide_topics(
         }
         member.assignment.retain(is_visible);
     }
+
     match offsets {
         GroupOffsets::Committed(offsets) => offsets.retain(|partition, _| is_visible(partition)),
         GroupOffsets::Share(offsets) => offsets.retain(|partition, _| is_visible(partition)),
@@ -198,6 +200,7 @@ pub(super) fn hide_topics(
     Ok(())
 }
 
+/// Returns the metadata of the topics of `partitions`. Omits the topics with errors.
 pub(super) async fn topics_of(
     client: &Client,
     partitions: &BTreeSet<TopicPartition>,
@@ -205,6 +208,7 @@ pub(super) async fn topics_of(
     if partitions.is_empty() {
         return Ok(Vec::new());
     }
+
     let names = topic_names(partitions);
     let topics = client.retry(|| client.topics(&names)).await?;
     Ok(topics
@@ -213,14 +217,17 @@ pub(super) async fn topics_of(
         .collect())
 }
 
+/// Returns whether an end offset is missing because of a leader change, so that a retry can
+/// succeed.
 fn has_changing_leader(ends: &Ends) -> bool {
-    let mut errors = ends.values().filter_map(|end| end.offset.as_ref().err());
-    errors.any(|error| {
-        matches!(
-            error.code,
-            ErrorCode::NotLeaderOrFollower | ErrorCode::OffsetNotAvailable
-        )
-    })
+    ends.values()
+        .filter_map(|end| end.offset.as_ref().err())
+        .any(|error| {
+            matches!(
+                error.code,
+                ErrorCode::NotLeaderOrFollower | ErrorCode::OffsetNotAvailable
+            )
+        })
 }
 
 /// Returns the partitions that are assigned to a member or have an offset.
@@ -232,33 +239,38 @@ pub(super) fn partitions_of(group: &Group, offsets: &GroupOffsets) -> BTreeSet<T
     }
 }
 
+/// Returns the id of the member that reads each assigned partition. It is `None` if several members
+/// do, which is possible in a share group.
+fn sole_readers(group: &Group) -> BTreeMap<&TopicPartition, Option<&String>> {
+    let mut readers = BTreeMap::new();
+    for member in &group.members {
+        for partition in &member.assignment {
+            readers
+                .entry(partition)
+                .and_modify(|id| *id = None)
+                .or_insert(Some(&member.id));
+        }
+    }
+    readers
+}
+
 impl GroupView {
     pub(super) fn new(group: Group, offsets: &GroupOffsets, ends: &Ends, time_ms: i64) -> Self {
-        let mut readers: BTreeMap<&TopicPartition, Option<&String>> = BTreeMap::new();
-        for member in &group.members {
-            for partition in &member.assignment {
-                // Several members of a share group can read the same partition.
-                readers
-                    .entry(partition)
-                    .and_modify(|id| *id = None)
-                    .or_insert(Some(&member.id));
-            }
-        }
+        let readers = sole_readers(&group);
         let mut partitions = Vec::new();
         for partition in partitions_of(&group, offsets) {
             let member = readers.get(&partition).copied().flatten().cloned();
             partitions.push(PartitionView::new(&partition, offsets, ends, member));
         }
+
+        let coordinator = &group.coordinator;
         let mut view = Self {
             group: group.id,
             r#type: kind_name(group.kind),
             protocol: group.protocol,
             state: group.state.name(),
-            coordinator: format!(
-                "{} (broker {})",
-                group.coordinator.address, group.coordinator.id
-            ),
-            coordinator_id: group.coordinator.id,
+            coordinator: format!("{} (broker {})", coordinator.address, coordinator.id),
+            coordinator_id: coordinator.id,
             assignor: group.assignor,
             time_ms,
             members: group.members.into_iter().map(member_view).collect(),
@@ -288,8 +300,10 @@ impl GroupView {
     pub fn committed_lag(&self) -> Option<i64> {
         let is_known =
             |partition: &PartitionView| partition.lag.is_some() || partition.end.is_some();
+        if !self.partitions.iter().all(is_known) {
+            return None;
+        }
         self.known_lag()
-            .filter(|_| self.partitions.iter().all(is_known))
     }
 
     /// Returns whether `retention.bytes` can delete an unread record before `expires_in_ms`.
@@ -312,19 +326,23 @@ impl GroupView {
         self.update_totals();
     }
 
+    /// Derives `lag`, `time_lag_ms` and `expires_in_ms` from the partitions.
     pub(super) fn update_totals(&mut self) {
         let is_complete = self
             .partitions
             .iter()
             .all(|partition| partition.lag.is_some());
-        self.lag = self.known_lag().filter(|_| is_complete);
-        let committed = self
+        self.lag = if is_complete { self.known_lag() } else { None };
+
+        // The result is `None` if the lag in time of one of the partitions is unknown.
+        let time_lags: Option<Vec<i64>> = self
             .partitions
             .iter()
-            .filter(|partition| partition.offset.is_some());
-        let time_lags: Option<Vec<i64>> =
-            committed.map(|partition| partition.time_lag_ms).collect();
+            .filter(|partition| partition.offset.is_some())
+            .map(|partition| partition.time_lag_ms)
+            .collect();
         self.time_lag_ms = time_lags.and_then(|time_lags| time_lags.into_iter().max());
+
         let expiries = self
             .partitions
             .iter()
@@ -344,27 +362,37 @@ impl PartitionView {
         member: Option<String>,
     ) -> Self {
         let (offset, share_lag, offset_error) = match offsets {
-            GroupOffsets::Committed(offsets) => {
-                (offsets.get(name).map(|found| found.offset), None, None)
-            }
+            GroupOffsets::Committed(offsets) => (
+                offsets.get(name).map(|committed| committed.offset),
+                None,
+                None,
+            ),
             GroupOffsets::Share(offsets) => match offsets.get(name) {
-                Some(Ok(found)) => (found.start, found.lag, None),
+                Some(Ok(share)) => (share.start, share.lag, None),
                 Some(Err(error)) => (None, None, Some(error)),
                 None => (None, None, None),
             },
         };
-        let found = ends.get(name);
-        let end = found.and_then(|found| found.offset.as_ref().ok().copied());
+
+        let log_end = ends.get(name);
+        let (end, end_error) = match log_end.map(|log_end| &log_end.offset) {
+            Some(Ok(end)) => (Some(*end), None),
+            Some(Err(error)) => (None, Some(error)),
+            None => (None, None),
+        };
+
         // Clients can commit offsets after the end.
         let lag = share_lag.or_else(|| Some((end? - offset?).max(0)));
-        let lag_error = lag.is_none().then(|| {
-            let error = offset_error.or_else(|| found?.offset.as_ref().err());
-            error.map_or_else(|| "no committed offset".to_owned(), ToString::to_string)
-        });
+        let lag_error = match (lag, offset_error.or(end_error)) {
+            (Some(_), _) => None,
+            (None, Some(error)) => Some(error.to_string()),
+            (None, None) => Some("no committed offset".to_owned()),
+        };
+
         Self {
             topic: name.topic.to_string(),
             partition: name.partition,
-            leader: found.and_then(|found| found.leader),
+            leader: log_end.and_then(|log_end| log_end.leader),
             offset,
             end,
             lag,
