@@ -40,8 +40,8 @@ const OPTIONS: &str = "\
 --idempotent                    With --producer: allow idempotent writes.
 --force                         Remove ACLs without confirmation.";
 
-/// Entries to add to each resource, or to remove from it.
-type Selection = BTreeMap<ResourcePattern, BTreeSet<AclEntry>>;
+/// ACL entries, grouped by the resource that they apply to.
+type AclsByResource = BTreeMap<ResourcePattern, BTreeSet<AclEntry>>;
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(
@@ -49,7 +49,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         &[SERVER, CONTROLLER, OPTIONS],
         arguments,
     )?;
-    check(&options)?;
+    check_options(&options)?;
+
     let result = if options.has("add") {
         block_on(add(&options))
     } else if options.has("remove") {
@@ -60,9 +61,11 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     result.map_err(|stop| stop.on_stdout("Error while executing ACL command: "))
 }
 
-fn check(options: &Options) -> Result<(), Stop> {
+/// Rejects invalid combinations of options.
+fn check_options(options: &Options) -> Result<(), Stop> {
     options.exactly_one(&[BOOTSTRAP_SERVER, BOOTSTRAP_CONTROLLER])?;
     options.exactly_one(&["list", "add", "remove"])?;
+
     let roles_and_principals = [
         "producer",
         "consumer",
@@ -74,6 +77,7 @@ fn check(options: &Options) -> Result<(), Stop> {
     options.exclude("list", &roles_and_principals)?;
     options.exclude("producer", &["operation", "deny-principal", "deny-host"])?;
     options.exclude("consumer", &["operation", "deny-principal", "deny-host"])?;
+
     let has = |name| options.has(name);
     let problem = if has("principal") && !has("list") {
         "--principal requires --list."
@@ -97,25 +101,29 @@ async fn add(options: &Options) -> Result<(), Stop> {
         let message = format!("--resource-pattern-type {pattern} is not possible with --add.");
         return Err(options.usage(message));
     }
-    let selection = selection(options)?;
-    if selection.values().any(BTreeSet::is_empty) {
+
+    let requested = requested_acls(options)?;
+    if requested.values().any(BTreeSet::is_empty) {
         return Err(options.usage("--add requires --allow-principal or --deny-principal."));
     }
+
     let client = connect(options).await?;
-    for (resource, entries) in selection {
+    for (resource, entries) in requested {
         let existing = client
             .describe_acls(&AclFilter::of_resource(&resource))
             .await?;
+
         let acls = entries.into_iter().map(|entry| Acl {
             resource: resource.clone(),
             entry,
         });
-        let (known, new): (Vec<Acl>, Vec<Acl>) = acls.partition(|acl| existing.contains(acl));
-        for acl in known {
+        let (duplicates, new): (Vec<Acl>, Vec<Acl>) = acls.partition(|acl| existing.contains(acl));
+        for acl in duplicates {
             println!("Acl {acl} already exists.");
         }
+
         if !new.is_empty() {
-            let entries = lines(new.iter().map(|acl| &acl.entry));
+            let entries = indented_lines(new.iter().map(|acl| &acl.entry));
             println!("Adding ACLs for resource `{resource}`: \n {entries}\n");
             client.create_acls(&new).await?;
         }
@@ -123,10 +131,12 @@ async fn add(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Removes the requested ACLs. If no principal is given, removes all ACLs of each resource.
 async fn remove(options: &Options) -> Result<(), Stop> {
-    let selection = selection(options)?;
+    let requested = requested_acls(options)?;
     let client = connect(options).await?;
-    for (resource, entries) in selection {
+
+    for (resource, entries) in requested {
         let filter = AclFilter::of_resource(&resource);
         let (question, filters) = if entries.is_empty() {
             let question = format!(
@@ -137,11 +147,12 @@ async fn remove(options: &Options) -> Result<(), Stop> {
             let question = format!(
                 "Are you sure you want to remove ACLs: \n {}\n from resource filter `{resource}`? \
                  (y/n)",
-                lines(&entries)
+                indented_lines(&entries)
             );
             let filters = entries.iter().map(|entry| filter.clone().with_entry(entry));
             (question, filters.collect())
         };
+
         if options.has("force") || confirm(&question)? {
             client.delete_acls(&filters).await?;
         }
@@ -149,71 +160,74 @@ async fn remove(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Prints a question and returns whether the answer on standard input is `y`.
 fn confirm(question: &str) -> Result<bool, Stop> {
     println!("{question}");
+
     let mut answer = String::new();
-    if stdin().read_line(&mut answer).map_err(Stop::failed)? == 0 {
+    let read_bytes = stdin().read_line(&mut answer).map_err(Stop::failed)?;
+    if read_bytes == 0 {
         bail!("no answer; use --force to remove ACLs without confirmation");
     }
+
     Ok(answer.trim().eq_ignore_ascii_case("y"))
 }
 
 async fn list(options: &Options) -> Result<(), Stop> {
     let resources = resources(options)?;
     let principals: Vec<String> = principals(options, "principal")?;
+
     let client = connect(options).await?;
     let filters = match resources.as_slice() {
         [] => vec![AclFilter::default()],
         resources => resources.iter().map(AclFilter::of_resource).collect(),
     };
-    let mut found = Selection::new();
+    let mut acls = AclsByResource::new();
     for filter in &filters {
         for acl in client.describe_acls(filter).await? {
-            found.entry(acl.resource).or_default().insert(acl.entry);
+            acls.entry(acl.resource).or_default().insert(acl.entry);
         }
     }
+
     if principals.is_empty() {
-        print_entries(&found, |_| true);
+        print_entries(&acls, |_| true);
     }
     for principal in &principals {
         println!("ACLs for principal `{principal}`");
-        print_entries(&found, |entry| entry.principal == *principal);
+        print_entries(&acls, |entry| entry.principal == *principal);
     }
     Ok(())
 }
 
-fn print_entries(found: &Selection, is_wanted: impl Fn(&AclEntry) -> bool) {
-    for (resource, entries) in found {
+fn print_entries(acls: &AclsByResource, is_wanted: impl Fn(&AclEntry) -> bool) {
+    for (resource, entries) in acls {
         let entries: Vec<&AclEntry> = entries.iter().filter(|entry| is_wanted(entry)).collect();
         if !entries.is_empty() {
             let resource = terminal::name(resource);
-            println!(
-                "Current ACLs for resource `{resource}`:\n{}\n",
-                lines(entries)
-            );
+            let entries = indented_lines(entries);
+            println!("Current ACLs for resource `{resource}`:\n{entries}\n");
         }
     }
 }
 
-fn lines(entries: impl IntoIterator<Item = impl Display>) -> String {
-    join(
-        entries
-            .into_iter()
-            .map(|entry| format!("\t{}", terminal::name(entry))),
-        "\n",
-    )
+fn indented_lines(entries: impl IntoIterator<Item = impl Display>) -> String {
+    let lines = entries
+        .into_iter()
+        .map(|entry| format!("\t{}", terminal::name(entry)));
+    join(lines, "\n")
 }
 
 /// Returns the ACL entries that the options describe, by resource. The entries are empty if no
 /// principal is given.
-fn selection(options: &Options) -> Result<Selection, Stop> {
-    let (producer, consumer) = (options.has("producer"), options.has("consumer"));
-    let mut selection = Selection::new();
-    let operations = if producer || consumer {
+fn requested_acls(options: &Options) -> Result<AclsByResource, Stop> {
+    let is_producer = options.has("producer");
+    let is_consumer = options.has("consumer");
+    let operations = if is_producer || is_consumer {
         Vec::new()
     } else {
         operations(options)?
     };
+
     // Called only for validation, so that an invalid principal is reported before an invalid
     // resource.
     entries(options, &operations)?;
@@ -224,26 +238,33 @@ fn selection(options: &Options) -> Result<Selection, Stop> {
              --delegation-token or --user-principal.",
         ));
     }
+
+    let mut acls = AclsByResource::new();
     for resource in resources {
         let mut operations = operations.clone();
         let resource_type = resource.resource_type;
-        if producer && (resource_type != ResourceType::Cluster || options.has("idempotent")) {
+        let needs_producer_operations =
+            is_producer && (resource_type != ResourceType::Cluster || options.has("idempotent"));
+        if needs_producer_operations {
             operations.extend_from_slice(resource_type.producer_operations());
         }
-        if consumer {
+        if is_consumer {
             operations.extend_from_slice(resource_type.consumer_operations());
         }
+
         // `--producer` and `--consumer` imply no operations for some resource types. Skip those
         // resources.
         if !operations.is_empty() {
             let entries = entries(options, &operations)?;
             check_operations(options, resource_type, &entries)?;
-            selection.insert(resource, entries);
+            acls.insert(resource, entries);
         }
     }
-    Ok(selection)
+
+    Ok(acls)
 }
 
+/// Fails if an entry has an operation that does not exist for this type of resource.
 fn check_operations(
     options: &Options,
     resource: ResourceType,
@@ -254,6 +275,7 @@ fn check_operations(
     if entries.iter().all(|entry| is_possible(entry.operation)) {
         return Ok(());
     }
+
     let message = format!(
         "Operations on {resource} are ALL, {}.",
         join(possible, ", ")
@@ -261,11 +283,13 @@ fn check_operations(
     Err(options.usage(message))
 }
 
+/// Parses `--operation`. The default is all operations.
 fn operations(options: &Options) -> Result<Vec<Operation>, Stop> {
     let parse = |name: &str| {
         let unknown = || options.usage(format!("Unknown operation {name}."));
         Operation::parse(name.trim()).ok_or_else(unknown)
     };
+
     if options.has("operation") {
         options.values("operation").map(parse).collect()
     } else {
@@ -273,6 +297,7 @@ fn operations(options: &Options) -> Result<Vec<Operation>, Stop> {
     }
 }
 
+/// Returns an entry for each combination of principal, host and operation.
 fn entries(options: &Options, operations: &[Operation]) -> Result<BTreeSet<AclEntry>, Stop> {
     let mut entries = BTreeSet::new();
     for (permission, principal_option, host_option) in [
@@ -284,6 +309,7 @@ fn entries(options: &Options, operations: &[Operation]) -> Result<BTreeSet<AclEn
         } else {
             vec!["*"]
         };
+
         for principal in principals(options, principal_option)? {
             for host in &hosts {
                 entries.extend(operations.iter().map(|operation| AclEntry {
@@ -295,9 +321,11 @@ fn entries(options: &Options, operations: &[Operation]) -> Result<BTreeSet<AclEn
             }
         }
     }
+
     Ok(entries)
 }
 
+/// Returns the values of `option`, which must have the form `TYPE:NAME`.
 fn principals(options: &Options, option: &str) -> Result<Vec<String>, Stop> {
     let check = |principal: &str| match principal.trim() {
         principal if principal.contains(':') => Ok(principal.to_owned()),
@@ -308,6 +336,7 @@ fn principals(options: &Options, option: &str) -> Result<Vec<String>, Stop> {
     options.values(option).map(check).collect()
 }
 
+/// Returns the resource patterns that `--topic`, `--group` and the other resource options name.
 fn resources(options: &Options) -> Result<Vec<ResourcePattern>, Stop> {
     let pattern_type = pattern_type(options)?;
     let pattern = |resource_type, name: &str| ResourcePattern {
@@ -315,6 +344,7 @@ fn resources(options: &Options) -> Result<Vec<ResourcePattern>, Stop> {
         name: name.trim().to_owned(),
         pattern_type,
     };
+
     let mut resources = Vec::new();
     for (option, resource_type) in [
         ("topic", ResourceType::Topic),
@@ -323,16 +353,17 @@ fn resources(options: &Options) -> Result<Vec<ResourcePattern>, Stop> {
         ("delegation-token", ResourceType::DelegationToken),
         ("user-principal", ResourceType::User),
     ] {
-        resources.extend(
-            options
-                .values(option)
-                .map(|name| pattern(resource_type, name)),
-        );
+        for name in options.values(option) {
+            resources.push(pattern(resource_type, name));
+        }
     }
+
+    // `--idempotent` implies the cluster, because IdempotentWrite is an operation on the cluster.
     let with_cluster = options.has("cluster") || options.has("idempotent");
     if with_cluster && pattern_type == PatternType::Literal {
         resources.push(pattern(ResourceType::Cluster, CLUSTER));
     }
+
     Ok(resources)
 }
 

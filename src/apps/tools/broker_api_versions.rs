@@ -29,6 +29,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         arguments,
     )?;
     options.required(BOOTSTRAP_SERVER)?;
+
     block_on(async {
         print_api_versions(&connect(&options).await?).await;
         Ok(())
@@ -38,11 +39,17 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 /// Prints the APIs of each node, or the error of its ApiVersions request.
 pub async fn print_api_versions(client: &Client) {
     for node in client.cluster().nodes.values() {
-        let (host, port, id) = (&node.address.host, node.address.port, node.id);
+        let host = &node.address.host;
+        let port = node.address.port;
+        let id = node.id;
         let rack = node.rack.as_deref().unwrap_or("null");
         print!("{host}:{port} (id: {id} rack: {rack} isFenced: false) -> ");
+
         match client.api_versions(Some(id)).await {
-            Ok(response) => println!("(\n\t{}\n)", lines(&response.api_keys).join(",\n\t")),
+            Ok(response) => {
+                let lines = describe_apis(&response.api_keys);
+                println!("(\n\t{}\n)", lines.join(",\n\t"));
+            }
             Err(error) => println!("ERROR: {error}"),
         }
     }
@@ -50,35 +57,48 @@ pub async fn print_api_versions(client: &Client) {
 
 /// Describes all APIs in the order of their keys. APIs that the broker lacks are listed as
 /// unsupported.
-fn lines(apis: &[ApiVersion]) -> Vec<String> {
-    let known = (0..=KEY_MAX).filter(|key| !CONTROLLER_APIS.contains(key));
-    let known = known.filter_map(|key| {
-        Some((
-            key,
-            format!("{}({key}): UNSUPPORTED", schema::message(key)?.name),
-        ))
-    });
-    let mut lines: BTreeMap<i16, String> = known.collect();
-    lines.extend(apis.iter().map(|api| (api.api_key, line(api))));
+fn describe_apis(apis: &[ApiVersion]) -> Vec<String> {
+    let mut lines = BTreeMap::new();
+    for key in (0..=KEY_MAX).filter(|key| !CONTROLLER_APIS.contains(key)) {
+        if let Some(message) = schema::message(key) {
+            lines.insert(key, format!("{}({key}): UNSUPPORTED", message.name));
+        }
+    }
+
+    for api in apis {
+        lines.insert(api.api_key, describe_api(api));
+    }
     lines.into_values().collect()
 }
 
-fn line(api: &ApiVersion) -> String {
-    let (key, min, max) = (api.api_key, api.min_version, api.max_version);
+/// Formats the version range of an API, and the highest version that this tool also supports.
+fn describe_api(api: &ApiVersion) -> String {
+    let key = api.api_key;
+    let min = api.min_version;
+    let max = api.max_version;
     let versions = if min == max {
         min.to_string()
     } else {
         format!("{min} to {max}")
     };
+
     let (name, usable) = match schema::message(key) {
-        Some(own) if own.last < min => (own.name, " [unusable: node too new]".to_owned()),
-        Some(own) if max < own.first => (own.name, " [unusable: node too old]".to_owned()),
-        Some(own) => (own.name, format!(" [usable: {}]", own.last.min(max))),
+        Some(message) if message.last < min => {
+            (message.name, " [unusable: node too new]".to_owned())
+        }
+        Some(message) if max < message.first => {
+            (message.name, " [unusable: node too old]".to_owned())
+        }
+        Some(message) => (
+            message.name,
+            format!(" [usable: {}]", message.last.min(max)),
+        ),
         None => match REMOVED_APIS.iter().find(|(removed, _)| *removed == key) {
             Some((_, name)) => (*name, " [unusable: node too new]".to_owned()),
             None => ("UNKNOWN", String::new()),
         },
     };
+
     format!("{name}({key}): {versions}{usable}")
 }
 
@@ -90,8 +110,9 @@ mod tests {
     fn versions_are_compared_with_those_of_the_tool() {
         let text = |key, min, max| {
             let api = ApiVersion::default().with_api_key(key);
-            line(&api.with_min_version(min).with_max_version(max))
+            describe_api(&api.with_min_version(min).with_max_version(max))
         };
+
         assert_eq!(text(17, 0, 1), "SaslHandshake(17): 0 to 1 [usable: 1]");
         assert_eq!(text(47, 0, 0), "OffsetDelete(47): 0 [usable: 0]");
         assert_eq!(

@@ -1,9 +1,8 @@
 //! `kafka-client-metrics`: subscriptions to the metrics that clients send to brokers (KIP-714).
 
 use ottla_base::ids::{random_id, uuid_to_string};
-use ottla_client::Client;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ResourceKind};
-use ottla_client::terminal;
+use ottla_client::{Client, join, terminal};
 
 use super::configs::subscriptions;
 use super::connect::{BOOTSTRAP_SERVER, SERVER, block_on, connect};
@@ -23,30 +22,21 @@ const OPTIONS: &str = "\
                        client_source_address or client_source_port.
 --metrics <PREFIX,...>     Prefixes of the names of the metrics.";
 
+/// Each config of a subscription, and the option that sets it.
+const CONFIG_OPTIONS: [(&str, &str); 3] = [
+    ("interval.ms", "interval"),
+    ("metrics", "metrics"),
+    ("match", "match"),
+];
+
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(
         "Manages subscriptions to the metrics of clients.",
         &[SERVER, OPTIONS],
         arguments,
     )?;
-    options.exactly_one(&["alter", "delete", "describe", "list"])?;
-    options.required(BOOTSTRAP_SERVER)?;
-    for action in ["delete", "describe", "list"] {
-        options.exclude(action, &["generate-name", "interval", "match", "metrics"])?;
-    }
-    options.exclude("list", &["name"])?;
-    if options.has("alter") && options.has("name") == options.has("generate-name") {
-        bail!("One of --name or --generate-name must be specified with --alter.");
-    }
-    if options
-        .value("interval")
-        .is_some_and(|interval| !interval.is_empty())
-    {
-        options.number::<i32>("interval")?;
-    }
-    if options.has("delete") {
-        options.required("name")?;
-    }
+    check_options(&options)?;
+
     block_on(async {
         let client = connect(&options).await?;
         let result = execute(&client, &options).await;
@@ -54,64 +44,103 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     })
 }
 
+fn check_options(options: &Options) -> Result<(), Stop> {
+    options.exactly_one(&["alter", "delete", "describe", "list"])?;
+    options.required(BOOTSTRAP_SERVER)?;
+    for action in ["delete", "describe", "list"] {
+        options.exclude(action, &["generate-name", "interval", "match", "metrics"])?;
+    }
+    options.exclude("list", &["name"])?;
+
+    if options.has("alter") && options.has("name") == options.has("generate-name") {
+        bail!("One of --name or --generate-name must be specified with --alter.");
+    }
+    // An empty interval is valid: it resets the config.
+    let interval = options.value("interval").unwrap_or_default();
+    if !interval.is_empty() {
+        options.number::<i32>("interval")?;
+    }
+    if options.has("delete") {
+        options.required("name")?;
+    }
+    Ok(())
+}
+
 async fn execute(client: &Client, options: &Options) -> Result<(), Stop> {
     let name = options.value("name");
     if options.has("list") {
-        println!(
-            "{}",
-            ottla_client::join(
-                subscriptions(client).await?.iter().map(terminal::name),
-                "\n"
-            )
-        );
+        let names = subscriptions(client).await?;
+        println!("{}", join(names.iter().map(terminal::name), "\n"));
         return Ok(());
     }
     if options.has("describe") {
         return describe(client, name).await;
     }
+
     let name = name.map_or_else(|| uuid_to_string(random_id()), str::to_owned);
     let resource = ConfigResource::new(ResourceKind::ClientMetrics, name);
-    let changes = if options.has("alter") {
-        let keys = [
-            ("interval.ms", "interval"),
-            ("metrics", "metrics"),
-            ("match", "match"),
-        ];
-        let given = keys.into_iter().filter_map(|(key, option)| {
-            let items = options.values(option).flat_map(|value| value.split(','));
-            let items: Vec<&str> = items.filter(|item| !item.is_empty()).collect();
-            // An empty value resets the config.
-            let value = Some(items.join(",")).filter(|value| !value.is_empty());
-            options.has(option).then(|| (key.to_owned(), value))
-        });
-        given.collect()
+    if options.has("alter") {
+        alter(client, &resource, options).await
     } else {
-        let configs = client.describe_configs(&resource).await?;
-        configs
-            .into_iter()
-            .map(|config| (config.name, None))
-            .collect::<Vec<_>>()
-    };
-    client.alter_configs(&resource, &changes, false).await?;
-    let is_altered = options.has("alter");
-    let done = if is_altered { "Altered" } else { "Deleted" };
-    println!("{done} client metrics config for {}.", resource.name);
+        delete(client, &resource).await
+    }
+}
+
+async fn alter(client: &Client, resource: &ConfigResource, options: &Options) -> Result<(), Stop> {
+    let mut changes = Vec::new();
+    for (key, option) in CONFIG_OPTIONS {
+        if !options.has(option) {
+            continue;
+        }
+
+        let items: Vec<&str> = options
+            .values(option)
+            .flat_map(|value| value.split(','))
+            .filter(|item| !item.is_empty())
+            .collect();
+        // An empty value resets the config.
+        let value = if items.is_empty() {
+            None
+        } else {
+            Some(items.join(","))
+        };
+        changes.push((key.to_owned(), value));
+    }
+
+    client.alter_configs(resource, &changes, false).await?;
+    println!("Altered client metrics config for {}.", resource.name);
     Ok(())
 }
 
+/// Deletes a subscription by resetting all of its configs.
+async fn delete(client: &Client, resource: &ConfigResource) -> Result<(), Stop> {
+    let configs = client.describe_configs(resource).await?;
+    let changes: Vec<_> = configs
+        .into_iter()
+        .map(|config| (config.name, None))
+        .collect();
+
+    client.alter_configs(resource, &changes, false).await?;
+    println!("Deleted client metrics config for {}.", resource.name);
+    Ok(())
+}
+
+/// Prints the configs of the subscription `name`, or of all subscriptions.
 async fn describe(client: &Client, name: Option<&str>) -> Result<(), Stop> {
     let mut names = subscriptions(client).await?;
     if let Some(name) = name {
-        names.retain(|known| known == name);
+        names.retain(|existing| existing == name);
         if names.is_empty() {
             println!(
                 "The client metric resource {name} doesn't exist and doesn't have dynamic config."
             );
         }
     }
+
     for name in names {
         let resource = ConfigResource::new(ResourceKind::ClientMetrics, name);
         println!("Client metrics configs for {} are:", resource.name);
+
         let mut configs = client.describe_configs(&resource).await?;
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         for ConfigEntry { name, value, .. } in configs {

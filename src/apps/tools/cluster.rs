@@ -12,9 +12,11 @@ use super::options::Options;
 use super::table::Table;
 
 const CONNECTION: &str = "\
---bootstrap-server|-b <HOST:PORT,...>      Brokers to connect to first. The others are found through them.
+--bootstrap-server|-b <HOST:PORT,...>      Brokers to connect to first. The others are found \
+                       through them.
 --bootstrap-controller|-C <HOST:PORT,...>  Controllers to connect to, instead of brokers.
---command-config|-c <FILE>                 Properties file with the settings of the client, such as its credentials.
+--command-config|-c <FILE>                 Properties file with the settings of the client, such \
+                       as its credentials.
 --config <FILE>                            Deprecated name of --command-config.";
 
 const COMMANDS: &str = "\
@@ -31,15 +33,18 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let (command, options) =
         Options::parse_command("Manages a cluster.", COMMANDS, &[CONNECTION], arguments)?;
     options.warn_deprecated();
+
     block_on(async {
         let client = connect(&options).await?;
         match command {
             "cluster-id" => print_id(&client),
             "unregister" => {
-                unregister(&client, options.required_number("id")?).await?;
+                let id = options.required_number("id")?;
+                unregister_broker(&client, id).await?;
             }
             "unregister-controller" => {
-                unregister_controller(&client, options.required_number("id")?).await?;
+                let id = options.required_number("id")?;
+                unregister_controller(&client, id).await?;
             }
             "api-versions" => print_api_versions(&client).await,
             _ => list_endpoints(&client, options.has("include-fenced-brokers")).await?,
@@ -55,7 +60,8 @@ fn print_id(client: &Client) {
     }
 }
 
-async fn unregister(client: &Client, id: i32) -> Result<(), Stop> {
+/// Unregisters a broker. Unlike for a controller, a cluster without the API is not a failure.
+async fn unregister_broker(client: &Client, id: i32) -> Result<(), Stop> {
     match client.unregister_broker(id).await {
         Ok(()) => println!("Broker {id} is no longer registered."),
         Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {
@@ -73,36 +79,38 @@ async fn unregister_controller(client: &Client, id: i32) -> Result<(), Stop> {
         }
         return Err(error.into());
     }
+
     println!("Controller {id} is no longer registered.");
     Ok(())
 }
 
 async fn list_endpoints(client: &Client, with_fenced: bool) -> Result<(), Stop> {
     let nodes = client.describe_nodes(with_fenced).await?;
-    let hosts = nodes.iter().map(|(node, _)| node.address.host.len());
-    let racks = nodes
-        .iter()
-        .filter_map(|(node, _)| Some(node.rack.as_ref()?.len()));
     let is_controller = client.settings().endpoints == Endpoints::Controllers;
+    let endpoint_type = if is_controller {
+        "controller"
+    } else {
+        "broker"
+    };
+
+    let host_lengths = nodes.iter().map(|(node, _)| node.address.host.len());
+    let host_width = host_lengths.max().unwrap_or(100);
+    let racks = nodes.iter().filter_map(|(node, _)| node.rack.as_deref());
+    let rack_width = racks.map(str::len).max().unwrap_or(10);
+
     let mut table = Table::new(&nodes);
     table.fixed("ID", 10, |(node, _)| node.id);
-    table.fixed("HOST", hosts.max().unwrap_or(100), |(node, _)| {
-        &node.address.host
-    });
+    table.fixed("HOST", host_width, |(node, _)| &node.address.host);
     table.fixed("PORT", 10, |(node, _)| node.address.port);
-    table.fixed("RACK", racks.max().unwrap_or(10), |(node, _)| {
+    table.fixed("RACK", rack_width, |(node, _)| {
         node.rack.as_deref().unwrap_or("null")
     });
     if !is_controller {
         let state = |is_fenced| if is_fenced { "fenced" } else { "unfenced" };
         table.fixed("STATE", 10, |(_, is_fenced)| state(*is_fenced));
     }
-    let kind = if is_controller {
-        "controller"
-    } else {
-        "broker"
-    };
-    table.fixed("ENDPOINT_TYPE", 15, |_| kind);
+    table.fixed("ENDPOINT_TYPE", 15, |_| endpoint_type);
+
     println!("{table}");
     Ok(())
 }

@@ -36,11 +36,13 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Stop>>) -> Result<T, Sto
     let runtime = Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
-        .build();
-    let runtime = runtime.map_err(Stop::failed)?;
+        .build()
+        .map_err(Stop::failed)?;
+
     // With a trait object, the scheduler is not compiled again for each tool.
     let work: Pin<&mut dyn Future<Output = _>> = pin!(work);
     let result = runtime.block_on(work);
+
     // Do not wait for requests in flight.
     runtime.shutdown_background();
     result
@@ -81,6 +83,7 @@ pub fn load(
     // Apply the defaults after loading instead of reading the file twice, because the file may be a
     // pipe.
     let mut config = ClientConfig::load(file.map(Path::new), &overrides, &environment)?;
+
     for (key, value) in defaults {
         if config.get(key).is_none() {
             config.set(key, value);
@@ -98,6 +101,7 @@ pub async fn connect(options: &Options) -> Result<Client, Stop> {
 /// Like [`connect`], with a time limit for each operation instead of `default.api.timeout.ms`.
 pub async fn connect_within(options: &Options, limit: Option<Duration>) -> Result<Client, Stop> {
     let config = load(options.value(COMMAND_CONFIG), Vec::new(), &[])?;
+
     let servers = options.value(BOOTSTRAP_SERVER);
     let controllers = options.value(BOOTSTRAP_CONTROLLER);
     let (bootstrap, endpoints) = match (servers, controllers) {
@@ -112,6 +116,7 @@ pub async fn connect_within(options: &Options, limit: Option<Duration>) -> Resul
             );
         }
     };
+
     let mut settings = ClientSettings::new(bootstrap, &config)?;
     settings.endpoints = endpoints;
     settings.api_timeout = limit.unwrap_or(settings.api_timeout);
@@ -127,9 +132,11 @@ pub async fn connect_with(options: &Options, config: &ClientConfig) -> Result<Ar
 /// Connects to the cluster. Retries can take a minute, so the first closed connection prints a
 /// warning with its likely cause.
 async fn connect_client(settings: ClientSettings) -> Result<Client, Stop> {
-    let (limit, mut has_warned) = (settings.api_timeout, false);
+    let limit = settings.api_timeout;
+    let mut has_warned = false;
     let warn = |error: &ClientError| {
-        if error.is_connection_closed() && !std::mem::replace(&mut has_warned, true) {
+        if error.is_connection_closed() && !has_warned {
+            has_warned = true;
             eprintln!(
                 "Warning: {error}; retrying. If this port requires TLS or SASL, set \
                  security.protocol and the credentials in the file for --{COMMAND_CONFIG}. \
@@ -137,5 +144,6 @@ async fn connect_client(settings: ClientSettings) -> Result<Client, Stop> {
             );
         }
     };
+
     Ok(Client::connect_within(settings, limit, warn).await?)
 }

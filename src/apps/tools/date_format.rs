@@ -16,6 +16,7 @@ fn format_in_zone(pattern: &str, timestamp_ms: i64, zone: &TimeZone) -> String {
         return timestamp_ms.to_string();
     };
     let time = zone.to_datetime(timestamp);
+
     let mut text = String::new();
     let mut rest = pattern;
     while let Some(letter) = rest.chars().next() {
@@ -27,9 +28,12 @@ fn format_in_zone(pattern: &str, timestamp_ms: i64, zone: &TimeZone) -> String {
             rest = tail;
             continue;
         }
+
+        // The number of repetitions of a letter is the minimum width of its field.
         let tail = rest.trim_start_matches(letter);
         let width = (rest.len() - tail.len()) / letter.len_utf8();
         rest = tail;
+
         let value = match letter {
             'y' if width == 2 => time.year() % 100,
             'y' => time.year(),
@@ -58,6 +62,7 @@ mod tests {
         let format = |pattern| format_in_zone(pattern, 1_796_119_205_007, &TimeZone::UTC);
         assert_eq!(format("yyyy-MM-dd HH:mm:ss:SSS"), "2026-12-01 10:00:05:007");
         assert_eq!(format("d.M.yy 'at' H''"), "1.12.26 at 10'");
+
         let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("a time zone");
         assert_eq!(format_in_zone("HH:mm", 1_796_119_205_007, &berlin), "11:00");
     }

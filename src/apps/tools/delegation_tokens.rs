@@ -26,6 +26,7 @@ const OPTIONS: &str = "\
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse("Manages delegation tokens.", &[SERVER, OPTIONS], arguments)?;
+
     options.exactly_one(&ACTIONS)?;
     let action = ACTIONS
         .into_iter()
@@ -33,7 +34,21 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         .unwrap_or_default();
     options.required(BOOTSTRAP_SERVER)?;
     options.required(COMMAND_CONFIG)?;
-    let excluded: &[&str] = match action {
+    options.exclude(action, excluded_options(action))?;
+
+    block_on(async {
+        match action {
+            "create" => create(&options).await,
+            "renew" => renew(&options).await,
+            "expire" => expire(&options).await,
+            _ => describe(&options).await,
+        }
+    })
+}
+
+/// Returns the options that cannot be used with `action`.
+fn excluded_options(action: &str) -> &'static [&'static str] {
+    match action {
         "create" => &["hmac", "renew-time-period", "expiry-time-period"],
         "renew" => &[
             "renewer-principal",
@@ -52,30 +67,24 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
             "hmac",
             "expiry-time-period",
         ],
-    };
-    options.exclude(action, excluded)?;
-    block_on(async {
-        match action {
-            "create" => create(&options).await,
-            "renew" => renew(&options).await,
-            "expire" => expire(&options).await,
-            _ => describe(&options).await,
-        }
-    })
+    }
 }
 
 async fn create(options: &Options) -> Result<(), Stop> {
     let lifetime_ms: i64 = options.required_number("max-life-time-period")?;
     let renewers = principals(options, "renewer-principal")?;
     let owners = principals(options, "owner-principal")?;
+
     println!(
         "Calling create token operation with renewers :{} , max-life-time-period :{lifetime_ms}",
         list(&renewers)
     );
+
     let client = connect(options).await?;
     let token = client
         .create_token(owners.first(), &renewers, lifetime_ms)
         .await?;
+
     println!("Created delegation token with tokenId : {}", token.id);
     print_tokens(&[token]);
     Ok(())
@@ -85,11 +94,11 @@ async fn renew(options: &Options) -> Result<(), Stop> {
     let period_ms: i64 = options.required_number("renew-time-period")?;
     let hmac = options.required("hmac")?;
     println!("Calling renew token operation with hmac :{hmac} , renew-time-period :{period_ms}");
+
     let hmac = BASE64.decode(hmac).map_err(Stop::failed)?;
-    let expires_ms = connect(options)
-        .await?
-        .renew_token(&hmac, period_ms)
-        .await?;
+    let client = connect(options).await?;
+    let expires_ms = client.renew_token(&hmac, period_ms).await?;
+
     print!(
         "Completed renew operation. New expiry date : {}",
         date(expires_ms)
@@ -101,11 +110,11 @@ async fn expire(options: &Options) -> Result<(), Stop> {
     let period_ms: i64 = options.required_number("expiry-time-period")?;
     let hmac = options.required("hmac")?;
     println!("Calling expire token operation with hmac :{hmac} , expire-time-period :{period_ms}");
+
     let hmac = BASE64.decode(hmac).map_err(Stop::failed)?;
-    let expires_ms = connect(options)
-        .await?
-        .expire_token(&hmac, period_ms)
-        .await?;
+    let client = connect(options).await?;
+    let expires_ms = client.expire_token(&hmac, period_ms).await?;
+
     print!(
         "Completed expire operation. New expiry date : {}",
         date(expires_ms)
@@ -123,7 +132,10 @@ async fn describe(options: &Options) -> Result<(), Stop> {
             list(&owners)
         );
     }
-    let tokens = connect(options).await?.tokens(&owners).await?;
+
+    let client = connect(options).await?;
+    let tokens = client.tokens(&owners).await?;
+
     print!("Total number of tokens : {}", tokens.len());
     print_tokens(&tokens);
     Ok(())
@@ -148,6 +160,7 @@ fn print_tokens(tokens: &[DelegationToken]) {
     table.fixed("ISSUEDATE", 15, |token| date(token.issued_ms));
     table.fixed("EXPIRYDATE", 15, |token| date(token.expires_ms));
     table.fixed("MAXDATE", 15, |token| date(token.max_ms));
+
     println!("\n{}", table.to_string().replace('\n', "\n\n"));
 }
 

@@ -15,6 +15,7 @@ const OPTIONS: &str = "\
 --offset-json-file <FILE>  First offsets to keep: {\"partitions\": [{\"topic\": \"orders\", \
                        \"partition\": 1, \"offset\": 5}], \"version\": 1}";
 
+/// An element of `partitions` in the JSON file.
 #[derive(Deserialize)]
 struct Offset {
     topic: String,
@@ -29,24 +30,13 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         arguments,
     )?;
     options.required(BOOTSTRAP_SERVER)?;
-    let file = options.required(FILE)?;
-    let mut offsets = BTreeMap::new();
-    for Offset {
-        topic,
-        partition,
-        offset,
-    } in json_file::read(file, "partitions")?
-    {
-        let partition = TopicPartition::new(topic, partition);
-        if offsets.contains_key(&partition) {
-            bail!("{file} contains {partition} more than once.");
-        }
-        offsets.insert(partition, offset);
-    }
+    let offsets = read_offsets(options.required(FILE)?)?;
+
     block_on(async {
         let client = connect(&options).await?;
         println!("Executing records delete operation");
         let results = client.delete_records(&offsets).await;
+
         println!("Records delete operation completed:");
         for (partition, result) in results {
             match result {
@@ -58,4 +48,19 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         }
         Ok(())
     })
+}
+
+/// Reads the first offset to keep for each partition.
+fn read_offsets(file: &str) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
+    let entries: Vec<Offset> = json_file::read(file, "partitions")?;
+
+    let mut offsets = BTreeMap::new();
+    for entry in entries {
+        let partition = TopicPartition::new(entry.topic, entry.partition);
+        if offsets.contains_key(&partition) {
+            bail!("{file} contains {partition} more than once.");
+        }
+        offsets.insert(partition, entry.offset);
+    }
+    Ok(offsets)
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::Client;
 use ottla_client::features::FeatureChange;
 use ottla_metadata::MetadataVersion;
 use ottla_metadata::features::{
@@ -10,6 +9,7 @@ use ottla_metadata::features::{
 };
 
 use super::connect::{CONTROLLER, SERVER, block_on, connect};
+use super::table::or_dash;
 use super::{Options, Stop, bail};
 
 const COMMANDS: &str = "\
@@ -37,8 +37,10 @@ version-mapping              Print the feature levels of a release.
 feature-dependencies         Print which features a level of another feature requires.
 --feature <NAME=LEVEL>       A feature and its level. Can be repeated.";
 
-/// The next metadata version, which brokers with unstable versions support.
-const UNSTABLE_VERSION: (i16, &str) = (34, "4.5-IV0");
+/// Feature level of the next metadata version, which brokers with unstable versions support.
+const UNSTABLE_LEVEL: i16 = 34;
+/// Name of the metadata version [`UNSTABLE_LEVEL`].
+const UNSTABLE_NAME: &str = "4.5-IV0";
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let (command, options) = Options::parse_command(
@@ -47,34 +49,25 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         &[SERVER, CONTROLLER],
         arguments,
     )?;
+
     match command {
-        "version-mapping" => return print_release(&options),
-        "feature-dependencies" => return print_dependencies(&options),
-        _ => {}
+        "version-mapping" => print_release(&options),
+        "feature-dependencies" => print_dependencies(&options),
+        "describe" => block_on(describe(&options)),
+        _ => block_on(update(command, &options)),
     }
-    block_on(async {
-        if command == "describe" {
-            let node = options.number("node-id")?;
-            return describe(&connect(&options).await?, node).await;
-        }
-        let levels = levels(command, &options)?;
-        if levels.is_empty() {
-            let message = format!("You must specify at least one feature to {command}");
-            return Err(Stop::failed(message));
-        }
-        update(&connect(&options).await?, command, &options, &levels).await
-    })
 }
 
-async fn describe(client: &Client, node: Option<i32>) -> Result<(), Stop> {
+async fn describe(options: &Options) -> Result<(), Stop> {
+    let node = options.number("node-id")?;
+    let client = connect(options).await?;
     let features = client.features(node).await?;
-    let epoch = features
-        .epoch
-        .map_or("-".to_owned(), |epoch| epoch.to_string());
+
+    let epoch = or_dash(features.epoch);
     for (name, range) in &features.supported {
-        let level = features.finalized.get(name).copied().unwrap_or(0);
-        let [min, max, level] =
-            [*range.start(), *range.end(), level].map(|level| level_text(name, level));
+        let min = level_text(name, *range.start());
+        let max = level_text(name, *range.end());
+        let level = level_text(name, features.finalized.get(name).copied().unwrap_or(0));
         println!(
             "Feature: {name:<40}  SupportedMinVersion: {min:<15}  SupportedMaxVersion: {max:<15}  \
              FinalizedVersionLevel: {level:<15}  Epoch: {epoch}"
@@ -84,25 +77,20 @@ async fn describe(client: &Client, node: Option<i32>) -> Result<(), Stop> {
 }
 
 /// Returns the requested levels by feature.
-fn levels(command: &str, options: &Options) -> Result<BTreeMap<String, i16>, Stop> {
-    let mut levels = BTreeMap::new();
+fn requested_levels(command: &str, options: &Options) -> Result<BTreeMap<String, i16>, Stop> {
     if let Some(release) = options.value("release-version") {
         if options.has("metadata") || options.has("feature") {
-            let message = "--release-version cannot be used with --feature or --metadata.";
-            return Err(Stop::failed(message));
+            bail!("--release-version cannot be used with --feature or --metadata.");
         }
-        let version = parse_version(release)?;
-        levels.insert(METADATA_VERSION.to_owned(), version);
-        // An upgrade to level 0 is invalid.
-        let others =
-            release_levels(version).filter(|(_, level)| command != "upgrade" || *level > 0);
-        levels.extend(others.map(|(name, level)| (name.to_owned(), level)));
-        return Ok(levels);
+        return release_levels(command, release);
     }
+
+    let mut levels = BTreeMap::new();
     if let Some(version) = options.value("metadata") {
         println!(" `metadata` flag is deprecated and may be removed in a future release.");
         levels.insert(METADATA_VERSION.to_owned(), parse_version(version)?);
     }
+
     for feature in options.values("feature") {
         let (name, level) = if command == "disable" {
             (feature, 0)
@@ -110,26 +98,43 @@ fn levels(command: &str, options: &Options) -> Result<BTreeMap<String, i16>, Sto
             parse_level(feature)?
         };
         if levels.insert(name.to_owned(), level).is_some() {
-            let message = format!("Feature {name} was specified more than once.");
-            return Err(Stop::failed(message));
+            bail!("Feature {name} was specified more than once.");
         }
     }
     Ok(levels)
 }
 
-async fn update(
-    client: &Client,
-    command: &str,
-    options: &Options,
-    levels: &BTreeMap<String, i16>,
-) -> Result<(), Stop> {
+/// Returns the levels that `command` sets for `--release-version`.
+fn release_levels(command: &str, release: &str) -> Result<BTreeMap<String, i16>, Stop> {
+    let version = parse_version(release)?;
+
+    let mut levels = BTreeMap::from([(METADATA_VERSION.to_owned(), version)]);
+    for (name, level) in default_levels(version) {
+        // An upgrade to level 0 is invalid.
+        if command != "upgrade" || level > 0 {
+            levels.insert(name.to_owned(), level);
+        }
+    }
+    Ok(levels)
+}
+
+/// Runs `upgrade`, `downgrade` or `disable`, and prints the result for each feature.
+async fn update(command: &str, options: &Options) -> Result<(), Stop> {
+    let levels = requested_levels(command, options)?;
+    if levels.is_empty() {
+        bail!("You must specify at least one feature to {command}");
+    }
+
     let change = match command {
         "upgrade" => FeatureChange::Upgrade,
         _ if options.has("unsafe") => FeatureChange::UnsafeDowngrade,
         _ => FeatureChange::SafeDowngrade,
     };
+
     let dry_run = options.has("dry-run");
-    let results = client.update_features(levels, change, dry_run).await?;
+    let client = connect(options).await?;
+    let results = client.update_features(&levels, change, dry_run).await?;
+
     let mut failures = 0;
     for (name, result) in &results {
         let level = levels.get(name).copied().unwrap_or(0);
@@ -151,9 +156,9 @@ async fn update(
             }
         }
     }
+
     if failures > 0 {
-        let message = format!("{failures} out of {} operation(s) failed.", levels.len());
-        return Err(Stop::failed(message));
+        bail!("{failures} out of {} operation(s) failed.", levels.len());
     }
     Ok(())
 }
@@ -162,8 +167,9 @@ fn print_release(options: &Options) -> Result<(), Stop> {
     let latest = MetadataVersion::LATEST.to_string();
     let release = options.value("release-version").unwrap_or(&latest);
     let version = parse_version(release)?;
+
     println!("{METADATA_VERSION}={version} ({release})");
-    for (name, level) in release_levels(version) {
+    for (name, level) in default_levels(version) {
         println!("{name}={level}");
     }
     Ok(())
@@ -174,18 +180,20 @@ fn print_dependencies(options: &Options) -> Result<(), Stop> {
     for feature in options.values("feature") {
         let (name, level) = parse_level(feature)?;
         if name == METADATA_VERSION {
-            let version = version_name(level);
-            let version = version
-                .ok_or_else(|| Stop::failed(format!("Unknown {METADATA_VERSION} {level}")))?;
+            let Some(version) = version_name(level) else {
+                bail!("Unknown {METADATA_VERSION} {level}");
+            };
             println!("{name}={level} ({version}) has no dependencies.");
             continue;
         }
-        let supported = ottla_metadata::features::find(name);
-        let supported =
-            supported.ok_or_else(|| Stop::failed(format!("Unknown feature: {name}")))?;
+
+        let Some(supported) = ottla_metadata::features::find(name) else {
+            bail!("Unknown feature: {name}");
+        };
         if !(supported.min..=supported.max).contains(&level) {
             bail!("Feature {name} has no level {level}.");
         }
+
         if name == ELR_VERSION && level > 0 {
             let required = MetadataVersion::ELR;
             println!(
@@ -200,27 +208,26 @@ fn print_dependencies(options: &Options) -> Result<(), Stop> {
 }
 
 /// Default levels of all features except `metadata.version`, in Kafka's order.
-fn release_levels(version: i16) -> impl Iterator<Item = (&'static str, i16)> {
-    let first = [KRAFT_VERSION, TRANSACTION_VERSION, "group.version"];
-    let rank = move |name: &str| {
-        first
-            .iter()
-            .position(|first| *first == name)
-            .unwrap_or(first.len())
+fn default_levels(version: i16) -> impl Iterator<Item = (&'static str, i16)> {
+    let listed_first = [KRAFT_VERSION, TRANSACTION_VERSION, "group.version"];
+    let rank = |name: &str| {
+        let position = listed_first.iter().position(|listed| *listed == name);
+        position.unwrap_or(listed_first.len())
     };
+
     let mut features: Vec<_> = SUPPORTED
         .iter()
         .filter(|feature| feature.name != METADATA_VERSION)
         .collect();
     features.sort_by_key(|feature| rank(feature.name));
-    features.into_iter().map(move |feature| {
-        (
-            feature.name,
-            feature.default_level(MetadataVersion(version)),
-        )
-    })
+
+    let version = MetadataVersion(version);
+    features
+        .into_iter()
+        .map(move |feature| (feature.name, feature.default_level(version)))
 }
 
+/// Formats a feature level. The levels of `metadata.version` have names, such as `4.4-IV2`.
 fn level_text(feature: &str, level: i16) -> String {
     if feature == METADATA_VERSION {
         version_name(level).unwrap_or_else(|| format!("UNKNOWN {level}"))
@@ -231,34 +238,39 @@ fn level_text(feature: &str, level: i16) -> String {
 
 fn version_name(level: i16) -> Option<String> {
     if MetadataVersion::RANGE.contains(&level) {
-        return Some(MetadataVersion(level).to_string());
+        Some(MetadataVersion(level).to_string())
+    } else if level == UNSTABLE_LEVEL {
+        Some(UNSTABLE_NAME.to_owned())
+    } else {
+        None
     }
-    (level == UNSTABLE_VERSION.0).then(|| UNSTABLE_VERSION.1.to_owned())
 }
 
 /// Parses a metadata version or release, such as `4.4-IV2`, `4.4` or `4.4.0`.
 fn parse_version(text: &str) -> Result<i16, Stop> {
-    let (unstable_level, unstable_name) = UNSTABLE_VERSION;
-    if text == unstable_name {
-        return Ok(unstable_level);
+    if text == UNSTABLE_NAME {
+        return Ok(UNSTABLE_LEVEL);
     }
+
     // Require a dot, so that a plain feature level such as `21` is rejected.
-    let version = MetadataVersion::parse(text).filter(|_| text.contains('.'));
-    version.map(|version| version.0).ok_or_else(|| {
-        let first = MetadataVersion::MIN;
-        Stop::failed(format!(
-            "Unknown {METADATA_VERSION} '{text}'. Supported versions are {first} to \
-             {unstable_name}."
-        ))
-    })
+    if let Some(version) = MetadataVersion::parse(text)
+        && text.contains('.')
+    {
+        return Ok(version.0);
+    }
+
+    let first = MetadataVersion::MIN;
+    bail!(
+        "Unknown {METADATA_VERSION} '{text}'. Supported versions are {first} to {UNSTABLE_NAME}."
+    );
 }
 
+/// Parses `NAME=LEVEL`.
 fn parse_level(feature: &str) -> Result<(&str, i16), Stop> {
-    let parts = feature.split_once('=');
-    let level = parts.and_then(|(name, level)| Some((name.trim(), level.trim().parse().ok()?)));
-    level.ok_or_else(|| {
-        Stop::failed(format!(
-            "Can't parse {feature}: expected NAME=LEVEL, such as group.version=1"
-        ))
-    })
+    if let Some((name, level)) = feature.split_once('=')
+        && let Ok(level) = level.trim().parse()
+    {
+        return Ok((name.trim(), level));
+    }
+    bail!("Can't parse {feature}: expected NAME=LEVEL, such as group.version=1");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ottla_base::TopicPartition;
-use ottla_client::{Isolation, OffsetSpec, Topic};
+use ottla_client::{Client, Isolation, OffsetSpec, Topic};
 
 use super::connect::{BOOTSTRAP_SERVER, SERVER, block_on, connect};
 use super::topic_filter::TopicFilter;
@@ -42,10 +42,12 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     options.required(BOOTSTRAP_SERVER)?;
     let spec = offset_spec(options.value("time").unwrap_or("latest"))?;
     let rules = rules(&options)?;
+
     block_on(async {
         let client = connect(&options).await?;
         let topics = client.all_topics().await?;
         let topics = TopicFilter::select(topics, None, options.has("exclude-internal-topics"))?;
+
         let mut specs = BTreeMap::new();
         for partition in topics.iter().flat_map(Topic::topic_partitions) {
             for rule in &rules {
@@ -57,27 +59,37 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         if specs.is_empty() {
             bail!("Could not match any topic-partitions with the specified filters");
         }
-        let offsets = client
-            .lookup_offsets(&specs, Isolation::ReadUncommitted)
-            .await;
-        let mut lines = BTreeMap::new();
-        for (partition, result) in offsets {
-            match result {
-                Ok(found) => {
-                    let offset = found.offset.map(|offset| {
-                        format!("{}:{}:{offset}", partition.topic, partition.partition)
-                    });
-                    // Kafka's tool sorts partitions as strings, so orders-10 comes before orders-2.
-                    lines.extend(offset.map(|line| (partition.to_string(), line)));
-                }
-                Err(error) => eprintln!("No offset of {partition}: {error}"),
-            }
-        }
-        lines.values().for_each(|line| println!("{line}"));
+
+        print_offsets(&client, &specs).await;
         Ok(())
     })
 }
 
+/// Looks up the offsets and prints them. A partition without a matching offset is left out.
+async fn print_offsets(client: &Client, specs: &BTreeMap<TopicPartition, OffsetSpec>) {
+    let results = client
+        .lookup_offsets(specs, Isolation::ReadUncommitted)
+        .await;
+
+    // Kafka's tool sorts partitions as strings, so orders-10 comes before orders-2.
+    let mut lines = BTreeMap::new();
+    for (partition, result) in results {
+        match result.map(|listed| listed.offset) {
+            Ok(Some(offset)) => {
+                let line = format!("{}:{}:{offset}", partition.topic, partition.partition);
+                lines.insert(partition.to_string(), line);
+            }
+            Ok(None) => {}
+            Err(error) => eprintln!("No offset of {partition}: {error}"),
+        }
+    }
+
+    for line in lines.values() {
+        println!("{line}");
+    }
+}
+
+/// Parses the value of `--time`.
 fn offset_spec(time: &str) -> Result<OffsetSpec, Stop> {
     Ok(match time {
         "latest" => OffsetSpec::Latest,
@@ -87,17 +99,18 @@ fn offset_spec(time: &str) -> Result<OffsetSpec, Stop> {
         "latest-tiered" => OffsetSpec::LatestTiered,
         "earliest-pending-upload" => OffsetSpec::EarliestPendingUpload,
         time => {
-            let invalid = |_| {
-                Stop::failed(format!(
+            let Ok(timestamp_ms) = time.parse() else {
+                bail!(
                     "Invalid --time {time}: expected a timestamp in milliseconds, or latest, \
                      earliest and so on."
-                ))
+                );
             };
-            OffsetSpec::from_timestamp(time.parse().map_err(invalid)?)
+            OffsetSpec::from_timestamp(timestamp_ms)
         }
     })
 }
 
+/// Returns the rules of `--topic-partitions`, or one rule for `--topic` and `--partitions`.
 fn rules(options: &Options) -> Result<Vec<Rule>, Stop> {
     if let Some(rules) = options.value("topic-partitions") {
         if options.has("topic") || options.has("partitions") {
@@ -105,40 +118,36 @@ fn rules(options: &Options) -> Result<Vec<Rule>, Stop> {
         }
         return rules.split(',').map(Rule::parse).collect();
     }
-    let ids = options.value("partitions").filter(|ids| !ids.is_empty());
-    let ids = ids.map(|ids| {
-        let invalid = |_| {
-            Stop::failed(format!(
-                "Invalid --partitions {ids}: expected numbers, separated by commas."
-            ))
-        };
-        ids.split(',')
-            .map(|id| id.parse().map_err(invalid))
-            .collect()
-    });
+
+    let topics = TopicFilter::new(options.value("topic").unwrap_or(".*"))?;
+    let ids = parse_partition_ids(options.value("partitions").unwrap_or_default())?;
     Ok(vec![Rule {
-        topics: TopicFilter::new(options.value("topic").unwrap_or(".*"))?,
-        partitions: Partitions::OneOf(ids.transpose()?.unwrap_or_default()),
+        topics,
+        partitions: Partitions::OneOf(ids),
     }])
+}
+
+fn parse_partition_ids(ids: &str) -> Result<Vec<i32>, Stop> {
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let Ok(parsed) = ids.split(',').map(str::parse).collect() else {
+        bail!("Invalid --partitions {ids}: expected numbers, separated by commas.");
+    };
+    Ok(parsed)
 }
 
 impl Rule {
     /// Parses a topic with an optional partition or range of partitions, such as `orders:0-3`.
     fn parse(rule: &str) -> Result<Self, Stop> {
-        let invalid = || {
-            Stop::failed(format!(
-                "Invalid topic and partitions {rule}: expected TOPIC:FROM-TO."
-            ))
+        let number = |text: &str, default: i32| match text.parse() {
+            Ok(id) if id >= 0 => Ok(id),
+            _ if text.is_empty() => Ok(default),
+            _ => bail!("Invalid topic and partitions {rule}: expected TOPIC:FROM-TO."),
         };
+
         let (topic, range) = rule.split_once(':').unwrap_or((rule, ""));
-        let number = |text: &str, default| match text {
-            "" => Ok(default),
-            text => text
-                .parse()
-                .ok()
-                .filter(|id: &i32| *id >= 0)
-                .ok_or_else(invalid),
-        };
         let range = match range.split_once('-') {
             Some((from, to)) => number(from, 0)?..number(to, i32::MAX)?,
             None if range.is_empty() => 0..i32::MAX,
@@ -147,6 +156,7 @@ impl Rule {
                 id..id.saturating_add(1)
             }
         };
+
         Ok(Self {
             topics: TopicFilter::new(if topic.is_empty() { ".*" } else { topic })?,
             partitions: Partitions::In(range),
@@ -154,12 +164,15 @@ impl Rule {
     }
 
     fn includes(&self, partition: &TopicPartition) -> Result<bool, Stop> {
+        if !self.topics.matches(&partition.topic)? {
+            return Ok(false);
+        }
+
         let id = partition.partition;
-        Ok(self.topics.matches(&partition.topic)?
-            && match &self.partitions {
-                Partitions::In(range) => range.contains(&id),
-                Partitions::OneOf(ids) => ids.is_empty() || ids.contains(&id),
-            })
+        Ok(match &self.partitions {
+            Partitions::In(range) => range.contains(&id),
+            Partitions::OneOf(ids) => ids.is_empty() || ids.contains(&id),
+        })
     }
 }
 
@@ -177,6 +190,7 @@ mod tests {
             });
             Some(ids.collect::<Vec<_>>())
         };
+
         assert_eq!(included("orders:1"), Some(vec![1]));
         assert_eq!(included("o.*:1-3"), Some(vec![1, 2]));
         assert_eq!(included("orders:3-"), Some(vec![3, 4]));

@@ -22,6 +22,7 @@ const OPTIONS: &str = "\
 --path-to-json-file <FILE>  Partitions in a file: {\"partitions\": [{\"topic\": \"orders\", \
                        \"partition\": 1}]}";
 
+/// An element of `partitions` in the JSON file.
 #[derive(Deserialize)]
 struct Selected {
     topic: String,
@@ -34,6 +35,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         &[SERVER, OPTIONS],
         arguments,
     )?;
+
     options.required(BOOTSTRAP_SERVER)?;
     let election = match options.required("election-type")?.to_lowercase().as_str() {
         "preferred" => Election::Preferred,
@@ -44,11 +46,12 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     };
     let partitions = partitions(&options)?;
     options.warn_deprecated();
+
     block_on(async {
         let client = connect(&options).await?;
         match client.elect_leaders(election, partitions.as_deref()).await {
-            Ok(results) => print(election, &results),
-            Err(error) => Err(refused(error)),
+            Ok(results) => print_results(election, &results),
+            Err(error) => Err(report_request_error(error)),
         }
     })
 }
@@ -57,31 +60,40 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 fn partitions(options: &Options) -> Result<Option<Vec<TopicPartition>>, Stop> {
     options.exactly_one(&["topic", ALL, FILE])?;
     let partition = options.number("partition")?;
+
     if let Some(path) = options.value(FILE) {
-        let mut partitions = BTreeSet::new();
-        for Selected { topic, partition } in json_file::read(path, "partitions")? {
-            let partition = TopicPartition::new(topic, partition);
-            if !partitions.insert(partition.clone()) {
-                bail!("{path} contains {partition} more than once.");
-            }
-        }
-        return Ok(Some(partitions.into_iter().collect()));
+        return read_partitions(path).map(Some);
     }
+
     match (options.value("topic"), partition) {
         (Some(topic), Some(partition)) => Ok(Some(vec![TopicPartition::new(topic, partition)])),
         (None, None) => Ok(None),
-        _ => Err(Stop::failed(
-            "--topic and --partition can only be used together.",
-        )),
+        _ => bail!("--topic and --partition can only be used together."),
     }
 }
 
-fn print(election: Election, results: &PartitionResults<()>) -> Result<(), Stop> {
+/// Reads the partitions in a JSON file, and sorts them.
+fn read_partitions(path: &str) -> Result<Vec<TopicPartition>, Stop> {
+    let mut partitions = BTreeSet::new();
+    for Selected { topic, partition } in json_file::read(path, "partitions")? {
+        let partition = TopicPartition::new(topic, partition);
+        if !partitions.insert(partition.clone()) {
+            bail!("{path} contains {partition} more than once.");
+        }
+    }
+    Ok(partitions.into_iter().collect())
+}
+
+/// Prints the partitions grouped by result. Fails if an election has failed.
+fn print_results(election: Election, results: &PartitionResults<()>) -> Result<(), Stop> {
     let kind = match election {
         Election::Preferred => "PREFERRED",
         Election::Unclean => "UNCLEAN",
     };
-    let (mut elected, mut unneeded, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+
+    let mut elected = Vec::new();
+    let mut unneeded = Vec::new();
+    let mut failed = Vec::new();
     for (partition, result) in results {
         match result {
             Ok(()) => elected.push(partition.to_string()),
@@ -91,32 +103,29 @@ fn print(election: Election, results: &PartitionResults<()>) -> Result<(), Stop>
             Err(error) => failed.push((partition, error)),
         }
     }
+
     if !elected.is_empty() {
         let elected = elected.join(", ");
         println!("Successfully completed leader election ({kind}) for partitions {elected}");
     }
     if !unneeded.is_empty() {
-        println!(
-            "Valid replica already elected for partitions {}",
-            unneeded.join(", ")
-        );
+        let unneeded = unneeded.join(", ");
+        println!("Valid replica already elected for partitions {unneeded}");
     }
     for (partition, error) in &failed {
         let error = error.java_text();
         println!("Error completing leader election ({kind}) for partition: {partition}: {error}");
     }
-    if failed.is_empty() {
-        return Ok(());
+
+    if !failed.is_empty() {
+        bail!("{} partitions have no new leader.", failed.len());
     }
-    Err(Stop::failed(format!(
-        "{} partitions have no new leader.",
-        failed.len()
-    )))
+    Ok(())
 }
 
 /// Handles an error of the whole ElectLeaders request. Like Kafka's tool, it prints the reason to
 /// standard output.
-fn refused(error: ClientError) -> Stop {
+fn report_request_error(error: ClientError) -> Stop {
     if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) {
         println!("Not authorized to perform leader election");
     } else if matches!(error, ClientError::TimedOut { .. }) {

@@ -45,6 +45,7 @@ use std::process::ExitCode;
 use options::Options;
 use stop::{Stop, bail};
 
+/// Entry point of a tool. It receives the arguments without the program name.
 type Run = fn(&[String]) -> Result<(), Stop>;
 
 /// Name (without `.sh`) and entry point of each tool.
@@ -102,11 +103,12 @@ pub fn run(program: &str, arguments: &[String]) -> Option<ExitCode> {
     let name = program.rsplit('/').next()?;
     let name = name.strip_suffix(".sh").unwrap_or(name);
     let (_, run) = TOOLS.iter().find(|(tool, _)| *tool == name)?;
+
     ottla_client::terminal::escape_only_for_terminal();
-    Some(match run(arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(stop) => stop.report(),
-    })
+    match run(arguments) {
+        Ok(()) => Some(ExitCode::SUCCESS),
+        Err(stop) => Some(stop.report()),
+    }
 }
 
 /// Names of all tools.

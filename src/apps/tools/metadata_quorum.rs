@@ -26,7 +26,8 @@ add-controller                  Add the controller whose configuration file --co
 remove-controller               Remove a controller.
 --controller-id|-i <ID>         Node id of the controller.
 --controller-directory-id|-d <ID>  Id of its metadata log directory, from describe --replication.
---unregister                    Also remove its registration. Stop the controller first, or it registers again.
+--unregister                    Also remove its registration. Stop the controller first, or it \
+                       registers again.
 --dry-run                       Only show what would change.";
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
@@ -36,103 +37,102 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         &[SERVER, CONTROLLER],
         arguments,
     )?;
+
     block_on(async {
         match command {
             "describe" => describe(&options).await,
-            "add-controller" => add(&options).await,
-            _ => remove(&options).await,
+            "add-controller" => add_controller(&options).await,
+            _ => remove_controller(&options).await,
         }
     })
 }
 
 async fn describe(options: &Options) -> Result<(), Stop> {
-    let (status, replication) = (options.has("status"), options.has("replication"));
-    if status == replication {
+    let wants_status = options.has("status");
+    if wants_status == options.has("replication") {
         bail!("Specify either --status or --replication.");
     }
-    let is_human = options.has("human-readable");
-    if is_human && status {
+    let is_human_readable = options.has("human-readable");
+    if is_human_readable && wants_status {
         bail!("--human-readable requires --replication.");
     }
+
     let client = connect(options).await?;
     let quorum = client.describe_quorum().await?;
-    let leader = quorum.leader();
-    let leader = leader.ok_or_else(|| Stop::failed("The quorum has no leader at the moment."))?;
-    if status {
+    let Some(leader) = quorum.leader() else {
+        bail!("The quorum has no leader at the moment.");
+    };
+
+    if wants_status {
         print_status(&client, &quorum, leader);
     } else {
-        print_replication(&quorum, leader, is_human);
+        print_replication(&quorum, leader, is_human_readable);
     }
     Ok(())
 }
 
 fn print_status(client: &Client, quorum: &Quorum, leader: &QuorumReplica) {
-    let last = quorum
+    let slowest = quorum
         .voters
         .iter()
-        .min_by_key(|voter| voter.log_end_offset);
-    let last = last.unwrap_or(leader);
-    let lag_ms = match (leader.last_caught_up_ms, last.last_caught_up_ms) {
-        _ if last.id == leader.id => 0,
-        (Some(leader), Some(last)) => leader - last,
+        .min_by_key(|voter| voter.log_end_offset)
+        .unwrap_or(leader);
+    let lag = leader.log_end_offset - slowest.log_end_offset;
+    let lag_ms = match (leader.last_caught_up_ms, slowest.last_caught_up_ms) {
+        _ if slowest.id == leader.id => 0,
+        (Some(leader_ms), Some(slowest_ms)) => leader_ms - slowest_ms,
         _ => -1,
     };
+
     let cluster = client.cluster();
-    println!(
-        "ClusterId:              {}",
-        cluster.id.as_deref().unwrap_or("null")
-    );
+    let cluster_id = cluster.id.as_deref().unwrap_or("null");
+    let voters = replicas_json(quorum, &quorum.voters);
+    let observers = replicas_json(quorum, &quorum.observers);
+
+    println!("ClusterId:              {cluster_id}");
     println!("LeaderId:               {}", quorum.leader);
     println!("LeaderEpoch:            {}", quorum.leader_epoch);
     println!("HighWatermark:          {}", quorum.high_watermark);
-    println!(
-        "MaxFollowerLag:         {}",
-        leader.log_end_offset - last.log_end_offset
-    );
+    println!("MaxFollowerLag:         {lag}");
     println!("MaxFollowerLagTimeMs:   {lag_ms}");
-    println!(
-        "CurrentVoters:          {}",
-        replicas(quorum, &quorum.voters)
-    );
-    println!(
-        "CurrentObservers:       {}",
-        replicas(quorum, &quorum.observers)
-    );
+    println!("CurrentVoters:          {voters}");
+    println!("CurrentObservers:       {observers}");
 }
 
-fn replicas(quorum: &Quorum, replicas: &[QuorumReplica]) -> String {
-    let replica = |replica: &QuorumReplica| {
-        let mut fields = vec![format!("\"id\": {}", replica.id)];
-        if !replica.directory.is_nil() {
-            let directory = uuid_to_string(replica.directory);
-            fields.push(format!("\"directoryId\": \"{directory}\""));
-        }
-        let endpoints = quorum
-            .endpoints
-            .get(&replica.id)
-            .map_or(&[][..], Vec::as_slice);
-        if !endpoints.is_empty() {
-            let endpoints = join(
-                endpoints.iter().map(|endpoint| format!("\"{endpoint}\"")),
-                ", ",
-            );
-            fields.push(format!("\"endpoints\": [{endpoints}]"));
-        }
-        format!("{{{}}}", fields.join(", "))
-    };
-    format!("[{}]", join(replicas.iter().map(replica), ", "))
+fn replicas_json(quorum: &Quorum, replicas: &[QuorumReplica]) -> String {
+    let objects = replicas.iter().map(|replica| replica_json(quorum, replica));
+    format!("[{}]", join(objects, ", "))
 }
 
-fn print_replication(quorum: &Quorum, leader: &QuorumReplica, is_human: bool) {
+/// Formats a replica as a JSON object. An unknown directory id or empty endpoints are left out.
+fn replica_json(quorum: &Quorum, replica: &QuorumReplica) -> String {
+    let mut fields = vec![format!("\"id\": {}", replica.id)];
+    if !replica.directory.is_nil() {
+        let directory = uuid_to_string(replica.directory);
+        fields.push(format!("\"directoryId\": \"{directory}\""));
+    }
+    if let Some(endpoints) = quorum.endpoints.get(&replica.id)
+        && !endpoints.is_empty()
+    {
+        let quoted = endpoints.iter().map(|endpoint| format!("\"{endpoint}\""));
+        fields.push(format!("\"endpoints\": [{}]", join(quoted, ", ")));
+    }
+
+    format!("{{{}}}", fields.join(", "))
+}
+
+fn print_replication(quorum: &Quorum, leader: &QuorumReplica, is_human_readable: bool) {
     let now = now_ms();
     let time = |time: Option<i64>| match time {
-        Some(time) if is_human => format!("{} ms ago", (now - time).max(0)),
+        Some(time) if is_human_readable => format!("{} ms ago", (now - time).max(0)),
         time => time.unwrap_or(-1).to_string(),
     };
+
     let followers = quorum.voters.iter().filter(|voter| voter.id != leader.id);
     let mut rows = vec![(leader, "Leader")];
     rows.extend(followers.map(|replica| (replica, "Follower")));
     rows.extend(quorum.observers.iter().map(|replica| (replica, "Observer")));
+
     let mut table = Table::new(&rows);
     table.tabbed("NodeId", |(replica, _)| replica.id);
     table.tabbed("DirectoryId", |(replica, _)| {
@@ -149,17 +149,21 @@ fn print_replication(quorum: &Quorum, leader: &QuorumReplica, is_human: bool) {
         time(replica.last_caught_up_ms)
     });
     table.tabbed("Status", |(_, status)| status);
+
     println!("{table}");
 }
 
-async fn add(options: &Options) -> Result<(), Stop> {
-    let file = options.value(COMMAND_CONFIG);
-    let file = file.ok_or_else(|| {
-        Stop::failed("Specify the configuration file of the new controller with --command-config.")
-    })?;
-    let controller = Controller::read(&load(Some(file), Vec::new(), &[])?).map_err(|problem| {
+/// Adds a voter. `--command-config` is the configuration file of that controller, and also has the
+/// settings of the client.
+async fn add_controller(options: &Options) -> Result<(), Stop> {
+    let Some(file) = options.value(COMMAND_CONFIG) else {
+        bail!("Specify the configuration file of the new controller with --command-config.");
+    };
+    let config = load(Some(file), Vec::new(), &[])?;
+    let controller = Controller::read(&config).map_err(|problem| {
         Stop::failed(format!("{file} does not configure a controller: {problem}"))
     })?;
+
     let verb = if options.has("dry-run") {
         "DRY RUN of adding"
     } else {
@@ -169,6 +173,7 @@ async fn add(options: &Options) -> Result<(), Stop> {
             .await?;
         "Added"
     };
+
     println!(
         "{verb} controller {} with directory id {} and endpoints: {}",
         controller.id,
@@ -205,57 +210,83 @@ enum ControllerConfigError {
 
 impl Controller {
     fn read(config: &ClientConfig) -> Result<Self, ControllerConfigError> {
-        let required = |key| {
-            config
-                .get(key)
-                .ok_or(ControllerConfigError::MissingKey(key))
-        };
-        let id = required("node.id")?
-            .trim()
-            .parse()
-            .ok()
-            .filter(|id| *id >= 0);
-        if !required("process.roles")?.contains("controller") {
+        let node_id = required(config, "node.id")?;
+        if !required(config, "process.roles")?.contains("controller") {
             return Err(ControllerConfigError::MissingRole);
         }
-        let directory = match config.get("metadata.log.dir") {
-            Some(directory) => directory,
-            None => required("log.dirs")?.split(',').next().unwrap_or_default(),
+
+        let directory = read_directory_id(config)?;
+        let listener_names = required(config, "controller.listener.names")?;
+        let id = match node_id.trim().parse() {
+            Ok(id) if id >= 0 => id,
+            _ => return Err(ControllerConfigError::InvalidNodeId),
         };
-        let directory = directory.trim();
-        let properties = MetaProperties::read(Path::new(directory))?;
-        let properties =
-            properties.ok_or_else(|| ControllerConfigError::NotFormatted(directory.to_owned()))?;
-        // Advertised listeners replace those with the same name.
-        let listeners: Vec<Endpoint> = ["advertised.listeners", "listeners"]
-            .into_iter()
-            .filter_map(|key| config.get(key))
-            .flat_map(|listeners| listeners.split(',').filter_map(endpoint))
-            .collect();
-        let endpoint = |name: &str| {
-            let name = name.trim();
-            let found = listeners
-                .iter()
-                .find(|listener| listener.listener.eq_ignore_ascii_case(name));
-            found
-                .cloned()
-                .ok_or_else(|| ControllerConfigError::MissingListener(name.to_owned()))
-        };
-        let names = required("controller.listener.names")?.split(',');
+        let endpoints = find_endpoints(config, listener_names)?;
+
         Ok(Self {
-            id: id.ok_or(ControllerConfigError::InvalidNodeId)?,
-            directory: properties.directory_id,
-            endpoints: names.map(endpoint).collect::<Result<_, _>>()?,
+            id,
+            directory,
+            endpoints,
         })
     }
 }
 
+fn required<'a>(
+    config: &'a ClientConfig,
+    key: &'static str,
+) -> Result<&'a str, ControllerConfigError> {
+    config
+        .get(key)
+        .ok_or(ControllerConfigError::MissingKey(key))
+}
+
+/// Reads the id of the metadata log directory, which defaults to the first of `log.dirs`.
+fn read_directory_id(config: &ClientConfig) -> Result<Uuid, ControllerConfigError> {
+    let directory = match config.get("metadata.log.dir") {
+        Some(directory) => directory,
+        None => required(config, "log.dirs")?
+            .split(',')
+            .next()
+            .unwrap_or_default(),
+    };
+    let directory = directory.trim();
+
+    match MetaProperties::read(Path::new(directory))? {
+        Some(properties) => Ok(properties.directory_id),
+        None => Err(ControllerConfigError::NotFormatted(directory.to_owned())),
+    }
+}
+
+/// Returns the endpoint of each listener in the comma-separated list `names`.
+fn find_endpoints(
+    config: &ClientConfig,
+    names: &str,
+) -> Result<Vec<Endpoint>, ControllerConfigError> {
+    // Advertised listeners come first, so that they replace those with the same name.
+    let listeners: Vec<Endpoint> = ["advertised.listeners", "listeners"]
+        .into_iter()
+        .filter_map(|key| config.get(key))
+        .flat_map(|listeners| listeners.split(',').filter_map(parse_endpoint))
+        .collect();
+
+    let mut endpoints = Vec::new();
+    for name in names.split(',').map(str::trim) {
+        let endpoint = listeners
+            .iter()
+            .find(|endpoint| endpoint.listener.eq_ignore_ascii_case(name))
+            .ok_or_else(|| ControllerConfigError::MissingListener(name.to_owned()))?;
+        endpoints.push(endpoint.clone());
+    }
+    Ok(endpoints)
+}
+
 /// Parses an entry of `listeners`. As in Kafka's tool, an empty host defaults to localhost.
-fn endpoint(entry: &str) -> Option<Endpoint> {
+fn parse_endpoint(entry: &str) -> Option<Endpoint> {
     let (name, address) = entry.trim().split_once("://")?;
     let (host, port) = address.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let host = if host.is_empty() { "localhost" } else { host };
+
     Some(Endpoint {
         listener: name.to_uppercase(),
         address: Address {
@@ -265,23 +296,24 @@ fn endpoint(entry: &str) -> Option<Endpoint> {
     })
 }
 
-async fn remove(options: &Options) -> Result<(), Stop> {
+/// Removes a voter, and with `--unregister` also its registration.
+async fn remove_controller(options: &Options) -> Result<(), Stop> {
     let id: i32 = options.required_number("controller-id")?;
     if id < 0 {
         bail!("Invalid negative --controller-id: {id}");
     }
     let directory = options.required("controller-directory-id")?;
-    let directory = uuid_from_string(directory).ok_or_else(|| {
-        Stop::failed(format!(
-            "{directory} is not a valid --controller-directory-id."
-        ))
-    })?;
+    let Some(directory) = uuid_from_string(directory) else {
+        bail!("{directory} is not a valid --controller-directory-id.");
+    };
+
     let unregisters = options.has("unregister");
     let controller = format!("KRaft controller {id}");
     let voter = format!(
         "{controller} with directory id {}",
         uuid_to_string(directory)
     );
+
     if options.has("dry-run") {
         println!("DRY RUN of removing {voter}");
         if unregisters {
@@ -289,22 +321,26 @@ async fn remove(options: &Options) -> Result<(), Stop> {
         }
         return Ok(());
     }
+
     let still_registered = |error: ClientError| {
         Stop::Failed(format!(
             "{error}\nController {id} was not unregistered. To do only that, run: kafka-cluster \
              unregister-controller --id {id}"
         ))
     };
+
     let client = connect(options).await?;
-    let removed = client.remove_voter(id, directory).await;
-    removed.map_err(|error| match error.code() {
-        // The controller is not a voter, or the quorum is static.
-        Some(ErrorCode::VoterNotFound | ErrorCode::UnsupportedVersion) if unregisters => {
-            still_registered(error)
-        }
-        _ => error.into(),
-    })?;
+    if let Err(error) = client.remove_voter(id, directory).await {
+        return Err(match error.code() {
+            // The controller is not a voter, or the quorum is static.
+            Some(ErrorCode::VoterNotFound | ErrorCode::UnsupportedVersion) if unregisters => {
+                still_registered(error)
+            }
+            _ => error.into(),
+        });
+    }
     println!("Removed {voter}");
+
     if unregisters {
         client
             .unregister_controller(id)
@@ -317,11 +353,11 @@ async fn remove(options: &Options) -> Result<(), Stop> {
 
 #[cfg(test)]
 mod tests {
-    use super::endpoint;
+    use super::parse_endpoint;
 
     #[test]
     fn listeners_are_parsed() {
-        let text = |entry| endpoint(entry).map(|endpoint| endpoint.to_string());
+        let text = |entry| parse_endpoint(entry).map(|endpoint| endpoint.to_string());
         assert_eq!(
             text("CONTROLLER://:9093").as_deref(),
             Some("CONTROLLER://localhost:9093")

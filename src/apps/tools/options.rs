@@ -21,6 +21,8 @@ use ottla_client::join;
 use super::Stop;
 
 const HELP: &str = "--help  Print usage information.";
+/// Tools with subcommands also accept `-h`.
+const COMMAND_HELP: &str = "--help|-h  Print usage information.";
 const VERSION: &str = "--version  Print the version of Apache Kafka that this tool corresponds to.";
 
 /// One line of an option table. It defines an option or a subcommand.
@@ -29,6 +31,7 @@ struct Entry {
     /// The first column, such as `--topic <TOPIC>`.
     usage: &'static str,
     name: &'static str,
+    /// The second name, or an empty string.
     alias: &'static str,
     argument: Argument,
     /// Name of the option that replaces a deprecated one.
@@ -36,6 +39,7 @@ struct Entry {
     help: String,
 }
 
+/// Whether an option takes a value: `--list`, `--topic <TOPIC>` or `--state [STATE]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Argument {
     None,
@@ -61,18 +65,21 @@ impl Entry {
     fn new(usage: &'static str, help: &'static str) -> Self {
         let (names, argument) = usage.split_once(' ').unwrap_or((usage, ""));
         let (name, alias) = names.split_once('|').unwrap_or((names, ""));
+        let argument = match argument.chars().next() {
+            None => Argument::None,
+            Some('[') => Argument::Optional,
+            Some(_) => Argument::Required,
+        };
+        let replacement = help
+            .strip_prefix("Deprecated name of --")
+            .and_then(|name| name.strip_suffix('.'));
+
         Self {
             usage,
             name: name.trim_start_matches('-'),
             alias: alias.trim_start_matches('-'),
-            argument: match argument.chars().next() {
-                None => Argument::None,
-                Some('[') => Argument::Optional,
-                Some(_) => Argument::Required,
-            },
-            replacement: help
-                .strip_prefix("Deprecated name of --")
-                .and_then(|name| name.strip_suffix('.')),
+            argument,
+            replacement,
             help: help.to_owned(),
         }
     }
@@ -104,14 +111,16 @@ impl Options {
         tables: &[&'static str],
         arguments: &[String],
     ) -> Result<Self, Stop> {
-        let tables = tables.iter().chain(&[HELP, VERSION]);
-        let mut options = Self::new(
-            description,
-            tables.flat_map(|table| Entry::parse_all(table)).collect(),
-        );
+        let definitions = tables
+            .iter()
+            .chain(&[HELP, VERSION])
+            .flat_map(|table| Entry::parse_all(table))
+            .collect();
+        let mut options = Self::new(description, definitions);
         if arguments.is_empty() {
             return Err(options.usage(description));
         }
+
         options.read(arguments)?;
         if options.has("help") {
             return Err(options.usage(description));
@@ -130,12 +139,10 @@ impl Options {
         arguments: &[String],
     ) -> Result<Self, Stop> {
         let is_help = |argument: &String| argument == "--help" || argument == "-h";
+        let wants_help = arguments.is_empty() || arguments.iter().any(is_help);
+
         match Self::parse(description, tables, arguments) {
-            Err(Stop::Usage { usage, .. })
-                if arguments.is_empty() || arguments.iter().any(is_help) =>
-            {
-                Err(Stop::Help(usage))
-            }
+            Err(Stop::Usage { usage, .. }) if wants_help => Err(Stop::Help(usage)),
             parsed => parsed,
         }
     }
@@ -151,45 +158,67 @@ impl Options {
         arguments: &[String],
     ) -> Result<(&'static str, Self), Stop> {
         let entries = Entry::parse_all(commands);
-        let list = entries.iter().filter(|entry| entry.is_command());
-        let list = list.map(|command| format!("\n  {:26}  {}", command.name, command.help));
-        let description = format!("{description}\n\nCommands:{}", list.collect::<String>());
-        let shared = shared
+        let command_list: String = entries
             .iter()
-            .chain(&["--help|-h  Print usage information."]);
-        let shared: Vec<Entry> = shared.flat_map(|table| Entry::parse_all(table)).collect();
+            .filter(|entry| entry.is_command())
+            .map(|command| format!("\n  {:26}  {}", command.name, command.help))
+            .collect();
+        let description = format!("{description}\n\nCommands:{command_list}");
+
+        // Options can precede the subcommand, so the arguments are first read with the options of
+        // all subcommands.
+        let shared: Vec<Entry> = shared
+            .iter()
+            .chain(&[COMMAND_HELP])
+            .flat_map(|table| Entry::parse_all(table))
+            .collect();
         let mut definitions = shared.clone();
         for option in entries.iter().filter(|entry| !entry.is_command()) {
-            if !definitions.iter().any(|known| known.name == option.name) {
+            if !definitions
+                .iter()
+                .any(|defined| defined.name == option.name)
+            {
                 definitions.push(option.clone());
             }
         }
+
         let mut options = Self::new(&description, definitions);
         options.read(arguments)?;
         if options.has("help") {
             return Err(Stop::Help(options.usage_text()));
         }
-        if options.rest.is_empty() {
-            return Err(options.usage("too few arguments"));
+
+        let command = options.take_command(&entries, &shared)?;
+        Ok((command, options))
+    }
+
+    /// Removes the subcommand from [`Self::rest`] and returns its name. Fails if the command line
+    /// has an option of another subcommand.
+    fn take_command(&mut self, commands: &[Entry], shared: &[Entry]) -> Result<&'static str, Stop> {
+        if self.rest.is_empty() {
+            return Err(self.usage("too few arguments"));
         }
-        let name = options.rest.remove(0);
-        let mut own = entries
+        let name = self.rest.remove(0);
+
+        let mut entries = commands
             .iter()
             .skip_while(|entry| !(entry.is_command() && entry.name == name));
-        let command = own.next();
-        let command = command.ok_or_else(|| options.usage(format!("invalid choice: '{name}'")))?;
-        let own = own.take_while(|entry| !entry.is_command());
-        let allowed: Vec<&str> = shared.iter().chain(own).map(|option| option.name).collect();
-        match options
-            .given
+        let Some(command) = entries.next() else {
+            return Err(self.usage(format!("invalid choice: '{name}'")));
+        };
+
+        let command_options = entries.take_while(|entry| !entry.is_command());
+        let allowed: Vec<&str> = shared
             .iter()
-            .find(|(name, _)| !allowed.contains(name))
-        {
-            Some((option, _)) => {
-                Err(options.usage(format!("unrecognized arguments: '--{option}'")))
+            .chain(command_options)
+            .map(|option| option.name)
+            .collect();
+        for (option, _) in &self.given {
+            if !allowed.contains(option) {
+                return Err(self.usage(format!("unrecognized arguments: '--{option}'")));
             }
-            None => Ok((command.name, options)),
         }
+        Ok(command.name)
     }
 
     fn new(description: &str, definitions: Vec<Entry>) -> Self {
@@ -202,6 +231,7 @@ impl Options {
         }
     }
 
+    /// Sorts the arguments into options and [`Self::rest`]. `--` ends the options.
     fn read(&mut self, arguments: &[String]) -> Result<(), Stop> {
         let mut arguments = arguments.iter().peekable();
         while let Some(argument) = arguments.next() {
@@ -209,56 +239,61 @@ impl Options {
                 self.rest.extend(arguments.cloned());
                 break;
             }
+
             let Some(name) = option_name(argument) else {
                 self.rest.push(argument.clone());
                 continue;
             };
-            let (name, inline) = match name.split_once('=') {
+
+            let (name, inline_value) = match name.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (name, None),
             };
-            let found = self
-                .definitions
-                .iter()
-                .find(|option| option.name == name || option.alias == name);
-            let option =
-                found.ok_or_else(|| self.usage(format!("{name} is not a recognized option")))?;
-            let (name, argument) = (option.replacement.unwrap_or(option.name), option.argument);
-            let deprecated = option.replacement.map(|_| option.name);
-            let value = match argument {
+            let option = self.definition(name)?;
+            let name = option.replacement.unwrap_or(option.name);
+            let deprecated_name = option.replacement.map(|_| option.name);
+
+            let value = match option.argument {
                 Argument::None => None,
-                Argument::Required => match inline.or_else(|| arguments.next().cloned()) {
-                    Some(value) => Some(value),
+                Argument::Required | Argument::Optional if inline_value.is_some() => inline_value,
+                Argument::Required => match arguments.next() {
+                    Some(value) => Some(value.clone()),
                     None => return Err(self.usage(format!("Option {name} requires an argument"))),
                 },
-                Argument::Optional => inline.or_else(|| {
-                    arguments
-                        .next_if(|next| option_name(next).is_none())
-                        .cloned()
-                }),
+                Argument::Optional => arguments
+                    .next_if(|next| option_name(next).is_none())
+                    .cloned(),
             };
+
             // The old and the new name cannot be used together.
-            if self.has(name)
-                && deprecated.is_some() != self.deprecated().any(|(_, new)| new == name)
-            {
+            let had_deprecated_name = self.deprecated().any(|(_, new)| new == name);
+            if self.has(name) && deprecated_name.is_some() != had_deprecated_name {
                 return Err(self.usage(format!(
                     "--{name} and its deprecated name exclude each other."
                 )));
             }
+
             self.given.push((name, value));
-            self.deprecated.extend(deprecated);
+            self.deprecated.extend(deprecated_name);
         }
         Ok(())
+    }
+
+    /// Looks up an option by its name or alias.
+    fn definition(&self, name: &str) -> Result<&Entry, Stop> {
+        self.definitions
+            .iter()
+            .find(|option| option.name == name || option.alias == name)
+            .ok_or_else(|| self.usage(format!("{name} is not a recognized option")))
     }
 
     /// Returns the deprecated options in the command line, with their new names, in the order of
     /// the tables.
     pub fn deprecated(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
-        let used = self
-            .definitions
+        self.definitions
             .iter()
-            .filter(|option| self.deprecated.contains(&option.name));
-        used.filter_map(|option| Some((option.name, option.replacement?)))
+            .filter(|option| self.deprecated.contains(&option.name))
+            .filter_map(|option| Some((option.name, option.replacement?)))
     }
 
     /// Prints a warning for each deprecated option, in the wording that most of Kafka's tools use.
@@ -289,14 +324,15 @@ impl Options {
 
     /// Returns all values of an option that can be repeated.
     pub fn values<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
-        let given = self.given.iter().filter(move |(given, _)| *given == name);
-        given.filter_map(|(_, value)| value.as_deref())
+        self.given
+            .iter()
+            .filter(move |(given, _)| *given == name)
+            .filter_map(|(_, value)| value.as_deref())
     }
 
     /// Returns the value as a number. `None` if the option is not given.
     pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Stop> {
-        let value = self.value(name);
-        value
+        self.value(name)
             .map(|value| self.parse_number(name, value))
             .transpose()
     }
@@ -306,6 +342,7 @@ impl Options {
         value.parse().map_err(invalid)
     }
 
+    /// Returns the value of an option, or a usage error if it has none.
     pub fn required(&self, name: &str) -> Result<&str, Stop> {
         let missing = || self.usage(format!("Missing required argument \"[{name}]\""));
         self.value(name).ok_or_else(missing)
@@ -320,6 +357,7 @@ impl Options {
         if names.iter().filter(|name| self.has(name)).count() == 1 {
             return Ok(());
         }
+
         let names = join(names.iter().map(|name| format!("[{name}]")), ", ");
         Err(self.usage(format!(
             "Exactly one of the following arguments is required: {names}"
@@ -328,10 +366,11 @@ impl Options {
 
     /// Fails if `used` is given together with one of the others.
     pub fn exclude(&self, used: &str, others: &[&str]) -> Result<(), Stop> {
-        match others
-            .iter()
-            .find(|other| self.has(used) && self.has(other))
-        {
+        if !self.has(used) {
+            return Ok(());
+        }
+
+        match others.iter().find(|other| self.has(other)) {
             Some(other) => Err(self.usage(format!(
                 "Option \"[{used}]\" can't be used with option \"[{other}]\""
             ))),
@@ -348,12 +387,9 @@ impl Options {
     }
 
     fn usage_text(&self) -> String {
-        let width = self
-            .definitions
-            .iter()
-            .map(|option| option.usage.len())
-            .max();
-        let width = width.unwrap_or(0);
+        let lengths = self.definitions.iter().map(|option| option.usage.len());
+        let width = lengths.max().unwrap_or(0);
+
         let mut usage = format!("{}\n\nOptions:\n", self.description);
         for option in &self.definitions {
             let _ = writeln!(usage, "  {:width$}  {}", option.usage, option.help);
@@ -395,6 +431,7 @@ mod tests {
         assert_eq!(options.values("topic").collect::<Vec<_>>(), ["a", "b"]);
         assert!(options.has("list") && options.has("state") && options.value("state").is_none());
         assert_eq!(options.rest, ["rest", "-1"]);
+
         // A required argument can look like an option.
         assert_eq!(
             parse("--topic --list").expect("parsed").value("topic"),

@@ -32,12 +32,16 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Replicas of one partition, by broker.
 type Replicas = BTreeMap<i32, ReplicaRecords>;
 
+/// The next offset to compare in each partition.
+type Offsets = BTreeMap<TopicPartition, i64>;
+
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(
         "Checks that all replicas have the same records.",
         &[OPTIONS],
         arguments,
     )?;
+
     let brokers = options.required("broker-list")?;
     let start = OffsetSpec::from_timestamp(options.number("time")?.unwrap_or(-1));
     let limits = FetchLimits {
@@ -45,31 +49,27 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         max_wait: Duration::from_millis(options.number("max-wait-ms")?.unwrap_or(1000)),
     };
     let interval = Duration::from_millis(options.number("report-interval-ms")?.unwrap_or(30_000));
+
     block_on(async {
-        let client =
-            Client::connect(ClientSettings::new(brokers, &load(None, Vec::new(), &[])?)?).await?;
-        let topics = TopicFilter::select(
-            client.all_topics().await?,
-            options.value("topics-include"),
-            false,
-        )?;
+        let config = load(None, Vec::new(), &[])?;
+        let client = Client::connect(ClientSettings::new(brokers, &config)?).await?;
+
+        let topics = client.all_topics().await?;
+        let topics = TopicFilter::select(topics, options.value("topics-include"), false)?;
         if topics.is_empty() {
             bail!("No topics found.");
         }
-        let partitions = topics.iter().flat_map(Topic::topic_partitions);
-        let specs = partitions.map(|partition| (partition, start)).collect();
-        let found = client
-            .lookup_offsets(&specs, Isolation::ReadUncommitted)
-            .await;
-        let mut offsets = BTreeMap::new();
-        for (partition, result) in found {
-            offsets.insert(partition, result?.offset.unwrap_or_default());
-        }
+        let mut offsets = start_offsets(&client, &topics, start).await?;
+
         println!("{}: verification process is started", now());
-        let mut reported = Instant::now();
+        let mut last_report = Instant::now();
         loop {
-            let max_lag = compare(&client, &topics, &mut offsets, limits).await?;
-            if let Some((lag, partition)) = max_lag.filter(|_| reported.elapsed() > interval) {
+            let fetched = fetch_all_replicas(&client, &topics, &offsets, limits).await;
+            let max_lag = compare_partitions(&topics, fetched, &mut offsets)?;
+
+            if let Some((lag, partition)) = max_lag
+                && last_report.elapsed() > interval
+            {
                 let offset = offsets.get(&partition).copied().unwrap_or_default();
                 println!(
                     "{}: max lag is {lag} for partition {partition} at offset {offset} among {} \
@@ -77,25 +77,43 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
                     now(),
                     offsets.len()
                 );
-                reported = Instant::now();
+                last_report = Instant::now();
             }
         }
     })
 }
 
-/// Fetches the next records from all replicas, compares them, and advances the offsets. Returns the
-/// partition with the most records that are not yet compared.
-async fn compare(
+async fn start_offsets(
     client: &Client,
     topics: &[Topic],
-    offsets: &mut BTreeMap<TopicPartition, i64>,
+    start: OffsetSpec,
+) -> Result<Offsets, Stop> {
+    let partitions = topics.iter().flat_map(Topic::topic_partitions);
+    let specs = partitions.map(|partition| (partition, start)).collect();
+    let results = client
+        .lookup_offsets(&specs, Isolation::ReadUncommitted)
+        .await;
+
+    let mut offsets = Offsets::new();
+    for (partition, result) in results {
+        offsets.insert(partition, result?.offset.unwrap_or_default());
+    }
+    Ok(offsets)
+}
+
+/// Fetches the next records from all replicas, with one concurrent request for each broker.
+async fn fetch_all_replicas(
+    client: &Client,
+    topics: &[Topic],
+    offsets: &Offsets,
     limits: FetchLimits,
-) -> Result<Option<(i64, TopicPartition)>, Stop> {
-    let ids: BTreeMap<String, Uuid> = topics
+) -> BTreeMap<TopicPartition, Replicas> {
+    let topic_ids: BTreeMap<String, Uuid> = topics
         .iter()
         .map(|topic| (topic.name.clone(), topic.id))
         .collect();
-    let mut by_broker: BTreeMap<i32, BTreeMap<TopicPartition, i64>> = BTreeMap::new();
+
+    let mut by_broker: BTreeMap<i32, Offsets> = BTreeMap::new();
     for (name, partition) in topics.iter().flat_map(Topic::named_partitions) {
         let offset = offsets.get(&name).copied().unwrap_or_default();
         for broker in &partition.replicas {
@@ -105,21 +123,12 @@ async fn compare(
                 .insert(name.clone(), offset);
         }
     }
+
     let fetches = by_broker.iter().map(async |(broker, offsets)| {
-        let fetched = client.fetch_replicas(*broker, offsets, &ids, limits).await;
-        if let Err(error) = &fetched {
-            eprintln!("Broker {broker}: {error}");
-        }
-        let fetched = fetched.unwrap_or_default();
-        // Back off to avoid a busy loop: a broker responds immediately if a partition has an error,
-        // for example after its deletion.
-        if fetched.len() < offsets.len()
-            && fetched.values().all(|records| records.batches.is_empty())
-        {
-            sleep(PAUSE).await;
-        }
-        (*broker, fetched)
+        let partitions = fetch_from_broker(client, *broker, offsets, &topic_ids, limits).await;
+        (*broker, partitions)
     });
+
     let mut fetched: BTreeMap<TopicPartition, Replicas> = BTreeMap::new();
     for (broker, partitions) in join_all(fetches).await {
         for (partition, records) in partitions {
@@ -129,6 +138,44 @@ async fn compare(
                 .insert(broker, records);
         }
     }
+    fetched
+}
+
+/// Fetches from the replicas on one broker. Partitions with an error are missing from the result.
+async fn fetch_from_broker(
+    client: &Client,
+    broker: i32,
+    offsets: &Offsets,
+    topic_ids: &BTreeMap<String, Uuid>,
+    limits: FetchLimits,
+) -> BTreeMap<TopicPartition, ReplicaRecords> {
+    let fetched = match client
+        .fetch_replicas(broker, offsets, topic_ids, limits)
+        .await
+    {
+        Ok(fetched) => fetched,
+        Err(error) => {
+            eprintln!("Broker {broker}: {error}");
+            BTreeMap::new()
+        }
+    };
+
+    // Back off to avoid a busy loop: a broker responds immediately if a partition has an error,
+    // for example after its deletion.
+    let has_errors = fetched.len() < offsets.len();
+    if has_errors && fetched.values().all(|records| records.batches.is_empty()) {
+        sleep(PAUSE).await;
+    }
+    fetched
+}
+
+/// Compares the fetched records and advances the offsets. Returns the highest number of records
+/// that are not yet compared, and its partition.
+fn compare_partitions(
+    topics: &[Topic],
+    mut fetched: BTreeMap<TopicPartition, Replicas>,
+    offsets: &mut Offsets,
+) -> Result<Option<(i64, TopicPartition)>, Stop> {
     let mut max_lag = None;
     for (partition, described) in topics.iter().flat_map(Topic::named_partitions) {
         let replicas = fetched.remove(&partition).unwrap_or_default();
@@ -136,11 +183,13 @@ async fn compare(
             .values()
             .map(|records| records.high_watermark)
             .max();
+
         let offset = offsets.entry(partition.clone()).or_default();
         // Skip the partition until all of its replicas respond again.
         if replicas.len() == described.replicas.len() {
             *offset = compare_replicas(&partition, replicas, *offset)?;
         }
+
         let lag = high_watermark.unwrap_or(-1) - *offset;
         max_lag = max_lag.max(Some((lag, partition)));
     }
@@ -155,15 +204,18 @@ fn compare_replicas(
     mut offset: i64,
 ) -> Result<i64, Stop> {
     loop {
+        // The batch of the first replica is the reference for the others.
         let mut first: Option<(i32, Batch)> = None;
         for (broker, records) in &mut replicas {
             let Some(batch) = next_batch(records) else {
                 return Ok(offset);
             };
+
             let Some((other, expected)) = &first else {
                 first = Some((*broker, batch));
                 continue;
             };
+
             if expected.last_offset != batch.last_offset {
                 println!(
                     "{}: partition {partition}: replica {other}'s offset {} doesn't match replica \
@@ -185,6 +237,7 @@ fn compare_replicas(
                 );
             }
         }
+
         match first {
             Some((_, batch)) => offset = batch.last_offset + 1,
             None => return Ok(offset),
@@ -192,6 +245,7 @@ fn compare_replicas(
     }
 }
 
+/// The fields of a record batch that must be equal on all replicas.
 struct Batch {
     last_offset: i64,
     checksum: u32,
@@ -200,16 +254,18 @@ struct Batch {
 /// Removes the first batch. Returns `None` at the high watermark and before an incomplete batch.
 fn next_batch(records: &mut ReplicaRecords) -> Option<Batch> {
     let header = AnyBatch::parse(&records.batches).ok()?;
-    if header.size_bytes() > records.batches.len() || header.last_offset() >= records.high_watermark
-    {
+    let is_incomplete = header.size_bytes() > records.batches.len();
+    if is_incomplete || header.last_offset() >= records.high_watermark {
         return None;
     }
+
     let bytes = records.batches.split_to(header.size_bytes());
     let checksum = match &header {
         AnyBatch::Current(header) => header.crc,
         // Message formats v0 and v1 store the CRC directly after the offset and the size.
         _ => u32::from_be_bytes(*bytes.get(12..)?.first_chunk()?),
     };
+
     Some(Batch {
         last_offset: header.last_offset(),
         checksum,

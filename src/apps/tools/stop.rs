@@ -16,6 +16,7 @@ macro_rules! bail {
 }
 pub(crate) use bail;
 
+/// The error type of all tools. It also represents `--help` and `--version`.
 #[derive(Debug)]
 pub enum Stop {
     /// Invalid arguments, or `--help`: the message and the usage are printed to standard error.

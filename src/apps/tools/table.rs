@@ -10,6 +10,7 @@ pub struct Table<'a, T> {
     rows: &'a [T],
     /// The heading, and a line for each row.
     lines: Vec<String>,
+    /// Text to insert before the next column.
     separator: &'static str,
 }
 
@@ -26,20 +27,23 @@ impl<'a, T> Table<'a, T> {
     pub fn column<C: ToString>(&mut self, name: &str, width_min: usize, cell: impl Fn(&'a T) -> C) {
         let cells = self.cells(name, cell);
         let longest = cells.iter().map(|cell| cell.chars().count()).max();
-        self.add(&cells, longest.unwrap_or(0).max(width_min));
+        self.push_column(&cells, longest.unwrap_or(0).max(width_min));
     }
 
     /// Adds a column with a fixed width. Longer cells are not truncated. A width of 0 disables
     /// padding.
     pub fn fixed<C: ToString>(&mut self, name: &str, width: usize, cell: impl Fn(&'a T) -> C) {
         let cells = self.cells(name, cell);
-        self.add(&cells, width);
+        self.push_column(&cells, width);
     }
 
     /// Adds a column in the format of newer tools, in which a tab follows each column.
     pub fn tabbed<C: ToString>(&mut self, name: &str, cell: impl Fn(&'a T) -> C) {
         self.column(name, 0, cell);
-        self.lines.iter_mut().for_each(|line| line.push('\t'));
+
+        for line in &mut self.lines {
+            line.push('\t');
+        }
         self.separator = "";
     }
 
@@ -48,15 +52,17 @@ impl<'a, T> Table<'a, T> {
         self.separator = "";
     }
 
+    /// Returns the heading and the text of each row, with control characters escaped.
     fn cells<C: ToString>(&self, name: &str, cell: impl Fn(&'a T) -> C) -> Vec<String> {
         let cells = self.rows.iter().map(|row| terminal::name(cell(row)));
         std::iter::once(name.to_owned()).chain(cells).collect()
     }
 
-    fn add(&mut self, cells: &[String], width: usize) {
+    fn push_column(&mut self, cells: &[String], width: usize) {
         for (line, cell) in self.lines.iter_mut().zip(cells) {
             *line += self.separator;
             *line += cell;
+
             // Pad manually: `format!` panics for widths above 65535, and the assignment of a group
             // member can be longer than that.
             line.extend(repeat_n(' ', width.saturating_sub(cell.chars().count())));
@@ -87,6 +93,7 @@ mod tests {
         table.column("ID", 3, |row| row.0);
         table.fixed("N", 4, |row| row.1);
         table.fixed("END", 0, |_| "-");
+
         assert_eq!(
             table.to_string(),
             "ID    N    END\ngröße 1    -\na     20   -"

@@ -17,6 +17,7 @@ impl TopicFilter {
         let pattern = pattern.trim().replace(',', "|").replace(' ', "");
         // Strip surrounding quotes, which a pattern from a properties file may still have.
         let pattern = pattern.trim_matches(['"', '\'']);
+
         JavaPattern::whole(pattern, Limits::NAMES)
             .map(Self)
             .map_err(|error| invalid_regex(pattern, &error))
@@ -33,12 +34,15 @@ impl TopicFilter {
         exclude_internal: bool,
     ) -> Result<Vec<Topic>, Stop> {
         let filter = pattern.map(Self::new).transpose()?;
+
         let mut selected = Vec::new();
         for topic in topics {
-            let is_match = filter
-                .as_ref()
-                .map_or(Ok(true), |filter| filter.matches(&topic.name))?;
-            if is_match && !(exclude_internal && topic.is_internal) {
+            let is_match = match &filter {
+                Some(filter) => filter.matches(&topic.name)?,
+                None => true,
+            };
+            let is_excluded = exclude_internal && topic.is_internal;
+            if is_match && !is_excluded {
                 selected.push(topic);
             }
         }
@@ -58,6 +62,7 @@ mod tests {
                 .matches(name)
                 .expect("a result")
         };
+
         assert!(matches("orders", "orders") && !matches("orders", "old-orders"));
         assert!(matches("a, b.*", "bc") && matches("\"a\"", "a"));
         assert!(matches(r"[\w-.]+", "a-b.c"));

@@ -46,6 +46,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         arguments,
     )?;
     options.required(BOOTSTRAP_SERVER)?;
+
     block_on(async {
         match command {
             "list" => list(&options).await,
@@ -67,10 +68,14 @@ async fn list(options: &Options) -> Result<(), Stop> {
         id_pattern: options.value("transactional-id-pattern").map(str::to_owned),
         ..TransactionFilter::default()
     };
+
     let client = connect(options).await?;
-    let found = client.list_transactions(&filter).await;
-    let found = found.map_err(failed("Failed to list transactions"))?;
-    let mut table = Table::new(&found);
+    let transactions = client
+        .list_transactions(&filter)
+        .await
+        .map_err(failed("Failed to list transactions"))?;
+
+    let mut table = Table::new(&transactions);
     table.tabbed("TransactionalId", |listed| &listed.transactional_id);
     table.tabbed("Coordinator", |listed| listed.coordinator);
     table.tabbed("ProducerId", |listed| listed.producer_id);
@@ -82,25 +87,26 @@ async fn list(options: &Options) -> Result<(), Stop> {
 async fn describe(options: &Options) -> Result<(), Stop> {
     let id = options.required("transactional-id")?;
     let client = connect(options).await?;
-    let found = client.describe_transaction(id).await;
-    let found = found.map_err(failed(format!(
-        "Failed to describe the transaction of {id}"
-    )))?;
-    let rows = [found];
+    let transaction = client
+        .describe_transaction(id)
+        .await
+        .map_err(failed(format!(
+            "Failed to describe the transaction of {id}"
+        )))?;
+
+    let rows = [transaction];
     let mut table = Table::new(&rows);
-    table.tabbed("CoordinatorId", |found| found.coordinator);
+    table.tabbed("CoordinatorId", |row| row.coordinator);
     table.tabbed("TransactionalId", |_| id);
-    table.tabbed("ProducerId", |found| found.producer_id);
-    table.tabbed("ProducerEpoch", |found| found.producer_epoch);
-    table.tabbed("TransactionState", |found| &found.state);
-    table.tabbed("TransactionTimeoutMs", |found| found.timeout_ms);
-    table.tabbed("CurrentTransactionStartTimeMs", |found| {
-        or_none(found.start_ms)
+    table.tabbed("ProducerId", |row| row.producer_id);
+    table.tabbed("ProducerEpoch", |row| row.producer_epoch);
+    table.tabbed("TransactionState", |row| &row.state);
+    table.tabbed("TransactionTimeoutMs", |row| row.timeout_ms);
+    table.tabbed("CurrentTransactionStartTimeMs", |row| or_none(row.start_ms));
+    table.tabbed("TransactionDurationMs", |row| {
+        or_none(row.start_ms.map(|start| now_ms() - start))
     });
-    table.tabbed("TransactionDurationMs", |found| {
-        or_none(found.start_ms.map(|start| now_ms() - start))
-    });
-    table.tabbed("TopicPartitions", |found| join(&found.partitions, ","));
+    table.tabbed("TopicPartitions", |row| join(&row.partitions, ","));
     println!("{table}");
     Ok(())
 }
@@ -114,6 +120,7 @@ async fn describe_producers(options: &Options) -> Result<(), Stop> {
     let broker = options.number("broker-id")?;
     let client = connect(options).await?;
     let producers = producers(&client, &partition, broker).await?;
+
     let mut table = Table::new(&producers);
     table.tabbed("ProducerId", |producer| producer.producer_id.0);
     table.tabbed("ProducerEpoch", |producer| producer.producer_epoch);
@@ -129,13 +136,14 @@ async fn describe_producers(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Returns the producer states of a partition from `broker`, or by default from the leader.
 async fn producers(
     client: &Client,
     partition: &TopicPartition,
     broker: Option<i32>,
 ) -> Result<Vec<ProducerState>, Stop> {
-    let found = client.producers(partition, broker).await;
-    found.map_err(failed(format!(
+    let result = client.producers(partition, broker).await;
+    result.map_err(failed(format!(
         "Failed to describe the producers of {partition}"
     )))
 }
@@ -150,21 +158,11 @@ async fn abort(options: &Options) -> Result<(), Stop> {
              --producer-epoch and --coordinator-epoch."
         );
     }
+
     let client = connect(options).await?;
     let target = if let Some(start) = start {
-        let is_meant = |producer: &ProducerState| {
-            is_open(producer) && producer.current_txn_start_offset == start
-        };
-        let mut producers = producers(&client, &partition, None).await?.into_iter();
-        let producer = producers.find(is_meant).ok_or_else(|| {
-            let message =
-                format!("{partition} has no open transaction that starts at offset {start}.");
-            Stop::failed(message)
-        })?;
-        AbortTarget::from(&OpenTransaction {
-            partition,
-            producer,
-        })
+        let transaction = open_transaction_at(&client, partition, start).await?;
+        AbortTarget::from(&transaction)
     } else {
         AbortTarget {
             partition,
@@ -173,14 +171,33 @@ async fn abort(options: &Options) -> Result<(), Stop> {
             coordinator_epoch: options.required_number::<i32>("coordinator-epoch")?.max(0),
         }
     };
+
     let result = client.abort_transaction(&target).await;
     result.map_err(failed("Failed to abort the transaction"))
+}
+
+/// Finds the open transaction whose first offset is `start`.
+async fn open_transaction_at(
+    client: &Client,
+    partition: TopicPartition,
+    start: i64,
+) -> Result<OpenTransaction, Stop> {
+    for producer in producers(client, &partition, None).await? {
+        if is_open(&producer) && producer.current_txn_start_offset == start {
+            return Ok(OpenTransaction {
+                partition,
+                producer,
+            });
+        }
+    }
+    bail!("{partition} has no open transaction that starts at offset {start}.");
 }
 
 async fn find_hanging(options: &Options) -> Result<(), Stop> {
     let topic = options.value("topic");
     let broker = options.number("broker-id")?;
     let partition: Option<i32> = options.number("partition")?;
+
     if topic.is_none() && broker.is_none() {
         bail!("Specify --topic or --broker-id to limit the search.");
     }
@@ -188,20 +205,25 @@ async fn find_hanging(options: &Options) -> Result<(), Stop> {
         bail!("--partition requires --topic.");
     }
     let minutes: u32 = options.number("max-transaction-timeout")?.unwrap_or(15);
+
     let client = connect(options).await?;
     let mut topics = match topic {
         Some(name) => vec![client.topic(name).await?],
         None => client.all_topics().await?,
     };
     if let Some(index) = partition {
-        topics
-            .iter_mut()
-            .for_each(|topic| topic.partitions.retain(|found| found.index == index));
+        for topic in &mut topics {
+            topic
+                .partitions
+                .retain(|partition| partition.index == index);
+        }
     }
+
     let min_age = Duration::from_secs(60 * u64::from(minutes));
     let hanging = client
         .hanging_transactions(&topics, broker, min_age)
         .await?;
+
     let mut table = Table::new(&hanging);
     table.tabbed("Topic", |open| &open.partition.topic);
     table.tabbed("Partition", |open| open.partition.partition);
@@ -219,7 +241,8 @@ async fn find_hanging(options: &Options) -> Result<(), Stop> {
 
 async fn terminate(options: &Options) -> Result<(), Stop> {
     let id = options.required("transactionalId")?;
-    let result = connect(options).await?.terminate_transaction(id).await;
+    let client = connect(options).await?;
+    let result = client.terminate_transaction(id).await;
     result.map_err(failed(format!(
         "Failed to terminate the transaction of {id}"
     )))
@@ -227,10 +250,8 @@ async fn terminate(options: &Options) -> Result<(), Stop> {
 
 fn partition(options: &Options) -> Result<TopicPartition, Stop> {
     let topic = options.required("topic")?;
-    Ok(TopicPartition::new(
-        topic,
-        options.required_number("partition")?,
-    ))
+    let index = options.required_number("partition")?;
+    Ok(TopicPartition::new(topic, index))
 }
 
 /// Returns a function that prefixes an error with `what`, the description of the failed operation.

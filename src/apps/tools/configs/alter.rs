@@ -18,17 +18,23 @@ const CLIENT_QUOTAS: [&str; 4] = [
 ];
 const IP_QUOTA: &str = "connection_creation_rate";
 
+/// Applies the changes to the configs, the SCRAM credentials or the quotas of the entity.
 pub async fn alter(client: &Client, entities: &Entities, changes: &Changes) -> Result<(), Stop> {
-    let (Some(kind), Some(name)) = (entities.types.first(), entities.names.first()) else {
+    let Some(kind) = entities.types.first() else {
         return Ok(());
     };
+    let Some(name) = entities.names.first() else {
+        return Ok(());
+    };
+
     if let Some(resource_kind) = kind.resource_kind() {
         alter_resource(client, &ConfigResource::new(resource_kind, name), changes).await?;
-    } else if changes_users(entities, changes)? {
-        alter_user(client, name, changes).await?;
+    } else if are_scram_changes(entities, changes)? {
+        alter_credentials(client, name, changes).await?;
     } else {
         alter_quotas(client, entities, changes).await?;
     }
+
     if name.is_empty() {
         println!(
             "Completed updating default config for {} in the cluster.",
@@ -53,6 +59,7 @@ async fn alter_resource(
             bail!("Invalid broker logger(s): {}", unknown.join(","));
         }
     }
+
     let set = changes
         .set
         .iter()
@@ -64,65 +71,68 @@ async fn alter_resource(
 
 /// Returns whether the changes are SCRAM credentials. Fails if the entities cannot have one of the
 /// configs, or if credentials and quotas are mixed.
-fn changes_users(entities: &Entities, changes: &Changes) -> Result<bool, Stop> {
+fn are_scram_changes(entities: &Entities, changes: &Changes) -> Result<bool, Stop> {
     let quotas: &[&str] = if entities.has_type(EntityType::Ip) {
         &[IP_QUOTA]
     } else {
         &CLIENT_QUOTAS
     };
-    let can_log_in = entities.types == [EntityType::User];
-    let (known, others): (Vec<&str>, Vec<&str>) =
+    let (quota_keys, other_keys): (Vec<&str>, Vec<&str>) =
         changes.keys().partition(|key| quotas.contains(key));
-    match others
-        .iter()
-        .find(|key| !can_log_in || Mechanism::parse(key).is_none())
-    {
-        Some(key) => Err(Stop::Failed(format!(
-            "{key} is not a config of {}. They have: {}{}",
-            entities.plurals(),
-            quotas.join(", "),
-            if can_log_in {
-                ", SCRAM-SHA-256, SCRAM-SHA-512"
-            } else {
-                ""
-            },
-        ))),
-        None if others.is_empty() => Ok(false),
-        None if !known.is_empty() => Err(Stop::failed(
-            "Change quotas and SCRAM credentials separately",
-        )),
-        None if entities.names.iter().any(String::is_empty) => Err(Stop::failed(
-            "There are no default SCRAM credentials. Specify a user.",
-        )),
-        None => Ok(true),
+    if other_keys.is_empty() {
+        return Ok(false);
     }
-}
 
-async fn alter_user(client: &Client, user: &str, changes: &Changes) -> Result<(), Stop> {
-    let deleted = changes
-        .deleted
-        .iter()
-        .filter_map(|key| Mechanism::parse(key));
-    let mut scram_changes: Vec<_> = deleted.map(ScramChange::Delete).collect();
-    for (key, value) in &changes.set {
-        scram_changes.extend(
-            Mechanism::parse(key)
-                .map(|mechanism| credential(mechanism, value))
-                .transpose()?,
+    let is_user = entities.types == [EntityType::User];
+    let is_credential = |key: &str| is_user && Mechanism::parse(key).is_some();
+    if let Some(key) = other_keys.iter().find(|key| !is_credential(key)) {
+        let mechanisms = if is_user {
+            ", SCRAM-SHA-256, SCRAM-SHA-512"
+        } else {
+            ""
+        };
+        bail!(
+            "{key} is not a config of {}. They have: {}{mechanisms}",
+            entities.plurals(),
+            quotas.join(", ")
         );
     }
+
+    if !quota_keys.is_empty() {
+        bail!("Change quotas and SCRAM credentials separately");
+    }
+    if entities.has_default() {
+        bail!("There are no default SCRAM credentials. Specify a user.");
+    }
+    Ok(true)
+}
+
+async fn alter_credentials(client: &Client, user: &str, changes: &Changes) -> Result<(), Stop> {
+    let mut scram_changes: Vec<_> = changes
+        .deleted
+        .iter()
+        .filter_map(|key| Mechanism::parse(key))
+        .map(ScramChange::Delete)
+        .collect();
+    for (key, value) in &changes.set {
+        if let Some(mechanism) = Mechanism::parse(key) {
+            scram_changes.push(parse_credential(mechanism, value)?);
+        }
+    }
+
     Ok(client.alter_scram_user(user, &scram_changes).await?)
 }
 
 /// Parses `iterations=8192,password=secret`. The iterations are optional, and -1 stands for the
 /// default.
-fn credential(mechanism: Mechanism, text: &str) -> Result<ScramChange, Stop> {
+fn parse_credential(mechanism: Mechanism, text: &str) -> Result<ScramChange, Stop> {
     let invalid = || {
         let name = mechanism.name();
         Stop::Failed(format!(
             "Invalid value of {name}: expected [iterations=8192,password=...]"
         ))
     };
+
     let (iterations, password) = match text.strip_prefix("iterations=") {
         Some(rest) => {
             let (number, rest) = rest.split_once(',').ok_or_else(invalid)?;
@@ -136,6 +146,7 @@ fn credential(mechanism: Mechanism, text: &str) -> Result<ScramChange, Stop> {
         None => (ITERATIONS_MIN, text),
     };
     let password = password.strip_prefix("password=").ok_or_else(invalid)?;
+
     if iterations < ITERATIONS_MIN {
         bail!("{iterations} iterations are less than the minimum {ITERATIONS_MIN}");
     }
@@ -147,6 +158,7 @@ fn credential(mechanism: Mechanism, text: &str) -> Result<ScramChange, Stop> {
 }
 
 async fn alter_quotas(client: &Client, entities: &Entities, changes: &Changes) -> Result<(), Stop> {
+    // Only quotas that are set can be deleted.
     let current = quotas(client, entities).await?;
     let is_set = |key: &String| {
         current
@@ -162,27 +174,30 @@ async fn alter_quotas(client: &Client, entities: &Entities, changes: &Changes) -
     if !missing.is_empty() {
         bail!("Invalid config(s): {}", missing.join(","));
     }
+
     let mut limits: Vec<(String, Option<f64>)> = changes
         .deleted
         .iter()
         .map(|key| (key.clone(), None))
         .collect();
     for (key, value) in &changes.set {
-        let invalid = |_| {
-            Stop::Failed(format!(
-                "Cannot parse quota configuration value for {key}: {value}"
-            ))
+        let Ok(limit) = value.parse() else {
+            bail!("Cannot parse quota configuration value for {key}: {value}");
         };
-        limits.push((key.clone(), Some(value.parse().map_err(invalid)?)));
+        limits.push((key.clone(), Some(limit)));
     }
+
     let parts = entities.types.iter().zip(&entities.names);
-    let parts = parts.filter_map(|(kind, name)| {
-        Some((
-            kind.quota_kind()?,
-            Some(name.clone()).filter(|name| !name.is_empty()),
-        ))
-    });
-    Ok(client
-        .alter_quotas(&parts.collect(), &limits, false)
-        .await?)
+    let entity = parts
+        .filter_map(|(kind, name)| {
+            // The default entity has no name in the request.
+            let name = if name.is_empty() {
+                None
+            } else {
+                Some(name.clone())
+            };
+            Some((kind.quota_kind()?, name))
+        })
+        .collect();
+    Ok(client.alter_quotas(&entity, &limits, false).await?)
 }

@@ -6,6 +6,7 @@ use ottla_config::properties;
 
 use crate::{Options, Stop, bail};
 
+/// The configs to set, with their values, and the keys of the configs to delete.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
     pub set: BTreeMap<String, String>,
@@ -14,24 +15,14 @@ pub struct Changes {
 
 impl Changes {
     pub fn new(options: &Options) -> Result<Self, Stop> {
-        let set = match (
-            options.value("add-config"),
-            options.value("add-config-file"),
-        ) {
+        let add_config = options.value("add-config");
+        let add_config_file = options.value("add-config-file");
+        let set = match (add_config, add_config_file) {
             (Some(_), Some(_)) => {
                 bail!("--add-config and --add-config-file exclude each other");
             }
             (Some(text), None) => parse(text)?,
-            (None, Some(path)) => {
-                let bytes = std::fs::read(path)
-                    .map_err(|error| Stop::Failed(format!("{path}: {error}")))?;
-                let entries = properties::parse(&properties::latin1(&bytes));
-                let entries = entries.map_err(|error| Stop::Failed(format!("{path}: {error}")))?;
-                entries
-                    .into_iter()
-                    .map(|entry| (entry.key, entry.value))
-                    .collect()
-            }
+            (None, Some(path)) => read_file(path)?,
             (None, None) if options.has("delete-config") => BTreeMap::new(),
             (None, None) => {
                 bail!(
@@ -39,25 +30,36 @@ impl Changes {
                 );
             }
         };
+
         let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '$' | '.' | '_' | '-');
         if let Some(key) = set.keys().find(|key| !key.chars().all(is_legal)) {
             bail!("Invalid character found for config key: {key}");
         }
+
         let deleted = options
             .values("delete-config")
-            .flat_map(|keys| keys.split(','));
-        let deleted = deleted
+            .flat_map(|keys| keys.split(','))
             .map(|key| key.trim().to_owned())
-            .filter(|key| !key.is_empty());
-        Ok(Self {
-            set,
-            deleted: deleted.collect(),
-        })
+            .filter(|key| !key.is_empty())
+            .collect();
+        Ok(Self { set, deleted })
     }
 
+    /// Returns the keys of all configs that are set or deleted.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         self.set.keys().chain(&self.deleted).map(String::as_str)
     }
+}
+
+/// Reads the configs in a properties file.
+fn read_file(path: &str) -> Result<BTreeMap<String, String>, Stop> {
+    let bytes = std::fs::read(path).map_err(|error| Stop::Failed(format!("{path}: {error}")))?;
+    let entries = properties::parse(&properties::latin1(&bytes))
+        .map_err(|error| Stop::Failed(format!("{path}: {error}")))?;
+    Ok(entries
+        .into_iter()
+        .map(|entry| (entry.key, entry.value))
+        .collect())
 }
 
 /// Parses `key=value,key=[value,value]`. As in Kafka's tool, all brackets are removed, even in the
@@ -65,31 +67,34 @@ impl Changes {
 fn parse(text: &str) -> Result<BTreeMap<String, String>, Stop> {
     // Java's `split` drops empty items at the end.
     let text = text.trim_end_matches(',');
-    let pair = |(item, number): (&str, usize)| match split_outside_brackets(item, '=').as_slice() {
-        [key, value] => Ok((
-            key.trim().to_owned(),
-            value.replace(['[', ']'], "").trim().to_owned(),
-        )),
-        // The item may be the part of a password after a comma, so the message does not quote it.
-        _ => Err(Stop::Failed(format!(
-            "Invalid entity config in item {number}: expected key=value, or key=[value,value] for \
-             a value with commas"
-        ))),
-    };
-    split_outside_brackets(text, ',')
-        .into_iter()
-        .zip(1..)
-        .map(pair)
-        .collect()
+
+    let mut configs = BTreeMap::new();
+    for (item, number) in split_outside_brackets(text, ',').into_iter().zip(1..) {
+        let [key, value] = split_outside_brackets(item, '=')[..] else {
+            // The item may be the part of a password after a comma, so the message does not quote
+            // it.
+            bail!(
+                "Invalid entity config in item {number}: expected key=value, or key=[value,value] \
+                 for a value with commas"
+            );
+        };
+        let value = value.replace(['[', ']'], "");
+        configs.insert(key.trim().to_owned(), value.trim().to_owned());
+    }
+    Ok(configs)
 }
 
 fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
     let mut is_inside = false;
-    let is_end = |c: char| {
-        is_inside = (is_inside || c == '[') && c != ']';
+    let is_separator = |c: char| {
+        match c {
+            '[' => is_inside = true,
+            ']' => is_inside = false,
+            _ => {}
+        }
         c == separator && !is_inside
     };
-    text.split(is_end).collect()
+    text.split(is_separator).collect()
 }
 
 #[cfg(test)]
@@ -106,6 +111,7 @@ mod tests {
                 .map(|(key, value)| (key.into(), value.into()))
                 .into()
         );
+
         for invalid in ["", "a", "a=b=c", "a=1,,b=2"] {
             assert!(parse(invalid).is_err(), "{invalid}");
         }

@@ -12,6 +12,8 @@ use ottla_config::Value;
 use super::entities::{Entities, EntityType};
 use crate::{Stop, bail};
 
+/// Prints the configs of the entities, or their quotas and SCRAM credentials. With `all`, configs
+/// that are not set on the entity itself are included.
 pub async fn describe(client: &Client, entities: &Entities, all: bool) -> Result<(), Stop> {
     let Some(kind) = entities.types.first().copied() else {
         return Ok(());
@@ -20,12 +22,14 @@ pub async fn describe(client: &Client, entities: &Entities, all: bool) -> Result
         let name = entities.names.first().map(String::as_str);
         return describe_resources(client, kind, resource_kind, name, all).await;
     }
+
     for quota in quotas(client, entities).await? {
         print_quota(&quota);
     }
-    let has_default = entities.names.iter().any(String::is_empty);
-    if kind == EntityType::User && !entities.has_type(EntityType::Client) && !has_default {
-        print_users(client, entities).await?;
+
+    // Only a named user has credentials, not the default user or a pair of user and client id.
+    if entities.types == [EntityType::User] && !entities.has_default() {
+        print_credentials(client, entities).await?;
     }
     Ok(())
 }
@@ -35,6 +39,7 @@ pub async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<Quota>, 
     if entities.names.len() > entities.types.len() {
         bail!("More entity names specified than entity types");
     }
+
     let mut names = entities.names.iter();
     let filter = entities.types.iter().filter_map(|kind| {
         let condition = match names.next() {
@@ -47,6 +52,7 @@ pub async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<Quota>, 
     Ok(client.quotas(&filter.collect::<Vec<_>>()).await?)
 }
 
+/// Prints the configs of the resource `name`, or of all resources of this kind.
 async fn describe_resources(
     client: &Client,
     kind: EntityType,
@@ -54,12 +60,12 @@ async fn describe_resources(
     name: Option<&str>,
     all: bool,
 ) -> Result<(), Stop> {
-    let problem = name
-        .filter(|_| kind == EntityType::Topic)
-        .and_then(topic_name::problem);
-    if let Some(problem) = problem {
+    if kind == EntityType::Topic
+        && let Some(problem) = name.and_then(topic_name::problem)
+    {
         return Err(Stop::Failed(problem));
     }
+
     let names = match name {
         Some(name) if !all && !exists(client, resource_kind, name).await? => {
             println!(
@@ -71,6 +77,7 @@ async fn describe_resources(
         Some(name) => vec![name.to_owned()],
         None => resource_names(client, resource_kind).await?,
     };
+
     for name in names {
         let resource = ConfigResource::new(resource_kind, name);
         match resource.name.as_str() {
@@ -80,14 +87,21 @@ async fn describe_resources(
                 println!("{which} configs for {} {name} are:", kind.singular());
             }
         }
-        let mut configs = client.describe_public_configs(&resource).await?;
-        configs.sort_by(|a, b| a.name.cmp(&b.name));
-        let source = dynamic_source(&resource);
-        let is_shown =
-            |config: &&ConfigEntry| all || source.is_none_or(|source| config.source == source);
-        for config in configs.iter().filter(is_shown) {
-            println!("  {}", terminal::name(line(config)));
-        }
+
+        print_configs(client, &resource, all).await?;
+    }
+    Ok(())
+}
+
+async fn print_configs(client: &Client, resource: &ConfigResource, all: bool) -> Result<(), Stop> {
+    let mut configs = client.describe_public_configs(resource).await?;
+    if !all && let Some(source) = dynamic_source(resource) {
+        configs.retain(|config| config.source == source);
+    }
+    configs.sort_by(|a, b| a.name.cmp(&b.name));
+
+    for config in &configs {
+        println!("  {}", terminal::name(format_config(config)));
     }
     Ok(())
 }
@@ -101,29 +115,31 @@ async fn exists(client: &Client, kind: ResourceKind, name: &str) -> Result<bool,
             topics.iter().any(|(_, topic)| topic.is_ok())
         }
         ResourceKind::Broker | ResourceKind::BrokerLogger => {
-            name.is_empty()
-                || client
-                    .cluster()
-                    .nodes
-                    .keys()
-                    .any(|id| id.to_string() == name)
+            let cluster = client.cluster();
+            name.is_empty() || cluster.nodes.keys().any(|id| id.to_string() == name)
         }
-        ResourceKind::ClientMetrics => subscriptions(client)
-            .await?
-            .iter()
-            .any(|known| known == name),
-        ResourceKind::Group => match configured_groups(client).await? {
-            Some(groups) => {
-                groups.iter().any(|group| group == name)
-                    || client
-                        .list_groups()
-                        .await?
-                        .iter()
-                        .any(|group| group.id == name)
-            }
-            None => true,
-        },
+        ResourceKind::ClientMetrics => {
+            let subscriptions = subscriptions(client).await?;
+            subscriptions
+                .iter()
+                .any(|subscription| subscription == name)
+        }
+        ResourceKind::Group => group_exists(client, name).await?,
     })
+}
+
+/// Returns whether a group has configs or is known to a coordinator. If the groups with configs
+/// cannot be listed, it is assumed to exist.
+async fn group_exists(client: &Client, id: &str) -> Result<bool, Stop> {
+    let Some(configured) = configured_groups(client).await? else {
+        return Ok(true);
+    };
+    if configured.iter().any(|group| group == id) {
+        return Ok(true);
+    }
+
+    let groups = client.list_groups().await?;
+    Ok(groups.iter().any(|group| group.id == id))
 }
 
 /// Returns the names of all resources of a kind. For brokers, the list includes the empty name,
@@ -141,14 +157,12 @@ async fn resource_names(client: &Client, kind: ResourceKind) -> Result<Vec<Strin
         }
         ResourceKind::ClientMetrics => subscriptions(client).await?,
         ResourceKind::Group => {
-            let groups = client
-                .list_groups()
-                .await?
-                .into_iter()
-                .map(|group| group.id);
-            let mut groups: BTreeSet<String> = groups.collect();
-            groups.extend(configured_groups(client).await?.into_iter().flatten());
-            groups.into_iter().collect()
+            let listed = client.list_groups().await?;
+            let configured = configured_groups(client).await?.unwrap_or_default();
+
+            let mut ids: BTreeSet<String> = listed.into_iter().map(|group| group.id).collect();
+            ids.extend(configured);
+            ids.into_iter().collect()
         }
     })
 }
@@ -183,17 +197,18 @@ fn dynamic_source(resource: &ConfigResource) -> Option<ConfigSource> {
     }
 }
 
-fn line(config: &ConfigEntry) -> String {
-    let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
+fn format_config(config: &ConfigEntry) -> String {
     let synonyms = config.synonyms.iter().map(|synonym| {
         let source = synonym.source.name();
-        format!("{source}:{}={}", synonym.name, value(&synonym.value))
+        let value = synonym.value.as_deref().unwrap_or("null");
+        format!("{source}:{}={value}", synonym.name)
     });
     let synonyms = join(synonyms, ", ");
-    let (name, value) = (&config.name, value(&config.value));
+
+    let value = config.value.as_deref().unwrap_or("null");
     format!(
-        "{name}={value} sensitive={} synonyms={{{synonyms}}}",
-        config.is_sensitive
+        "{}={value} sensitive={} synonyms={{{synonyms}}}",
+        config.name, config.is_sensitive
     )
 }
 
@@ -209,8 +224,11 @@ fn print_quota(quota: &Quota) {
             None => format!("the default {kind}"),
         }
     });
-    let limits = quota.limits.iter();
-    let limits = limits.map(|(name, limit)| format!("{name}={}", Value::Double(*limit).to_text()));
+    let limits = quota
+        .limits
+        .iter()
+        .map(|(name, limit)| format!("{name}={}", Value::Double(*limit).to_text()));
+
     println!(
         "Quota configs for {} are {}",
         join(parts, ", "),
@@ -218,13 +236,13 @@ fn print_quota(quota: &Quota) {
     );
 }
 
-async fn print_users(client: &Client, entities: &Entities) -> Result<(), Stop> {
+/// Prints the SCRAM mechanisms of the named user, or of all users.
+async fn print_credentials(client: &Client, entities: &Entities) -> Result<(), Stop> {
     let names: Vec<&str> = entities.names.iter().map(String::as_str).collect();
     for (user, credentials) in client.scram_users(&names).await? {
         match credentials {
             Ok(credentials) => {
-                let credentials = credentials.iter();
-                let credentials = credentials.map(|(mechanism, iterations)| {
+                let credentials = credentials.iter().map(|(mechanism, iterations)| {
                     format!("{}=iterations={iterations}", mechanism.name())
                 });
                 let credentials = join(credentials, ", ");

@@ -22,17 +22,43 @@ pub enum EntityType {
 
 use EntityType::{Broker, BrokerLogger, Client, ClientMetrics, Group, Ip, Topic, User};
 
-/// For each entity type: its `--entity-type` value, the option that selects one entity, and the
-/// option that selects the default entity.
-const TYPES: [(EntityType, &str, &str, Option<&str>); 8] = [
-    (Topic, "topics", "topic", None),
-    (Client, "clients", "client", Some("client-defaults")),
-    (User, "users", "user", Some("user-defaults")),
-    (Broker, "brokers", "broker", Some("broker-defaults")),
-    (BrokerLogger, "broker-loggers", "broker-logger", None),
-    (Ip, "ips", "ip", Some("ip-defaults")),
-    (ClientMetrics, "client-metrics", "client-metrics", None),
-    (Group, "groups", "group", None),
+/// How the command line refers to an entity type.
+#[derive(Clone, Copy)]
+struct Syntax {
+    kind: EntityType,
+    /// The value of `--entity-type`.
+    plural: &'static str,
+    /// The option that selects one entity.
+    option: &'static str,
+    /// The option that selects the default entity, if the type has one.
+    defaults_option: Option<&'static str>,
+}
+
+impl Syntax {
+    const fn new(
+        kind: EntityType,
+        plural: &'static str,
+        option: &'static str,
+        defaults_option: Option<&'static str>,
+    ) -> Self {
+        Self {
+            kind,
+            plural,
+            option,
+            defaults_option,
+        }
+    }
+}
+
+const TYPES: [Syntax; 8] = [
+    Syntax::new(Topic, "topics", "topic", None),
+    Syntax::new(Client, "clients", "client", Some("client-defaults")),
+    Syntax::new(User, "users", "user", Some("user-defaults")),
+    Syntax::new(Broker, "brokers", "broker", Some("broker-defaults")),
+    Syntax::new(BrokerLogger, "broker-loggers", "broker-logger", None),
+    Syntax::new(Ip, "ips", "ip", Some("ip-defaults")),
+    Syntax::new(ClientMetrics, "client-metrics", "client-metrics", None),
+    Syntax::new(Group, "groups", "group", None),
 ];
 
 /// Types and names, in the order in which Kafka's tool uses them. There can be fewer names than
@@ -44,10 +70,19 @@ pub struct Entities {
 }
 
 impl EntityType {
+    /// Parses a value of `--entity-type`.
+    fn parse(value: &str) -> Result<Self, Stop> {
+        let Some(syntax) = TYPES.iter().find(|syntax| syntax.plural == value) else {
+            let names = TYPES.map(|syntax| syntax.plural).join(", ");
+            bail!("Invalid entity type {value}: must be one of {names}");
+        };
+        Ok(syntax.kind)
+    }
+
     /// Name in the plural, as on the command line.
     pub fn plural(self) -> &'static str {
-        let row = TYPES.iter().find(|(kind, ..)| *kind == self);
-        row.map_or("", |(_, name, ..)| name)
+        let syntax = TYPES.iter().find(|syntax| syntax.kind == self);
+        syntax.map_or("", |syntax| syntax.plural)
     }
 
     pub fn singular(self) -> &'static str {
@@ -55,6 +90,7 @@ impl EntityType {
         plural.strip_suffix('s').unwrap_or(plural)
     }
 
+    /// Returns the resource type for DescribeConfigs, or `None` for an entity that has quotas.
     pub fn resource_kind(self) -> Option<ResourceKind> {
         match self {
             Topic => Some(ResourceKind::Topic),
@@ -77,46 +113,60 @@ impl EntityType {
 }
 
 impl Entities {
+    /// Reads either the generic options, such as `--entity-type`, or shorthands such as `--topic`.
     pub fn new(options: &Options) -> Result<Self, Stop> {
-        let mut types = Vec::new();
-        for value in options.values("entity-type") {
-            let row = TYPES.iter().find(|(_, name, ..)| *name == value);
-            let names = || TYPES.map(|(_, name, ..)| name).join(", ");
-            let unknown = || {
-                Stop::Failed(format!(
-                    "Invalid entity type {value}: must be one of {}",
-                    names()
-                ))
-            };
-            types.push(row.ok_or_else(unknown)?.0);
-        }
-        let names = options.given().filter_map(|(option, value)| match option {
-            "entity-name" => value,
-            "entity-default" => Some(""),
-            _ => None,
-        });
-        let mut names: Vec<String> = names.map(str::to_owned).collect();
-        let is_generic = !types.is_empty() || !names.is_empty();
-        let before = types.len();
-        for (kind, _, option, _) in TYPES {
-            types.extend(options.has(option).then_some(kind));
-            names.extend(options.value(option).map(str::to_owned));
-        }
-        for (kind, _, _, option) in TYPES {
-            if option.is_some_and(|option| options.has(option)) {
-                types.push(kind);
-                names.push(String::new());
-            }
-        }
-        if is_generic && types.len() > before {
+        let generic = Self::from_generic_options(options)?;
+        let shorthand = Self::from_shorthand_options(options);
+
+        let has_generic = !generic.types.is_empty() || !generic.names.is_empty();
+        if has_generic && !shorthand.types.is_empty() {
             bail!(
                 "--entity-type, --entity-name and --entity-default cannot be combined with \
                  options such as --topic"
             );
         }
-        let entities = Self { types, names };
+
+        let entities = if has_generic { generic } else { shorthand };
         entities.check()?;
         Ok(entities)
+    }
+
+    fn from_generic_options(options: &Options) -> Result<Self, Stop> {
+        let types = options
+            .values("entity-type")
+            .map(EntityType::parse)
+            .collect::<Result<_, _>>()?;
+        let names = options
+            .given()
+            .filter_map(|(option, value)| match option {
+                "entity-name" => value,
+                "entity-default" => Some(""),
+                _ => None,
+            })
+            .map(str::to_owned)
+            .collect();
+        Ok(Self { types, names })
+    }
+
+    fn from_shorthand_options(options: &Options) -> Self {
+        let mut types = Vec::new();
+        let mut names = Vec::new();
+        for syntax in TYPES {
+            if let Some(name) = options.value(syntax.option) {
+                types.push(syntax.kind);
+                names.push(name.to_owned());
+            }
+        }
+
+        for syntax in TYPES {
+            if let Some(option) = syntax.defaults_option
+                && options.has(option)
+            {
+                types.push(syntax.kind);
+                names.push(String::new());
+            }
+        }
+        Self { types, names }
     }
 
     /// Checks the combination of types, and the form of the names.
@@ -128,10 +178,10 @@ impl Entities {
                 bail!("Only 'users' and 'clients' can be specified together");
             }
         }
+
+        let is_broker = self.has_type(Broker) || self.has_type(BrokerLogger);
         for name in self.names.iter().filter(|name| !name.is_empty()) {
-            if (self.has_type(Broker) || self.has_type(BrokerLogger))
-                && name.parse::<i32>().is_err()
-            {
+            if is_broker && name.parse::<i32>().is_err() {
                 bail!("The id of a broker must be a number: {name}");
             }
             if self.has_type(Ip) && (name.as_str(), 0).to_socket_addrs().is_err() {
@@ -151,8 +201,11 @@ impl Entities {
         Ok(())
     }
 
+    /// Fails unless each type has a name, or selects a default entity that exists.
     pub fn check_alter(&self) -> Result<(), Stop> {
-        if self.names.len() != self.types.len() || (!self.can_have_default() && !self.has_name()) {
+        let is_complete = self.names.len() == self.types.len();
+        let is_selectable = self.has_name() || self.can_have_default();
+        if !is_complete || !is_selectable {
             bail!("Specify which {} to alter", self.plurals());
         }
         Ok(())
@@ -160,6 +213,11 @@ impl Entities {
 
     pub fn has_type(&self, kind: EntityType) -> bool {
         self.types.contains(&kind)
+    }
+
+    /// Returns whether one of the entities is the default entity of its type.
+    pub fn has_default(&self) -> bool {
+        self.names.iter().any(String::is_empty)
     }
 
     fn has_name(&self) -> bool {
@@ -172,6 +230,7 @@ impl Entities {
             .any(|kind| self.has_type(*kind))
     }
 
+    /// Names the types for a message, such as `users and clients`.
     pub fn plurals(&self) -> String {
         join(self.types.iter().map(|kind| kind.plural()), " and ")
     }

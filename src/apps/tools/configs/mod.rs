@@ -47,16 +47,8 @@ const REPEATABLE: [&str; 3] = ["entity-type", "entity-name", "delete-config"];
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(DESCRIPTION, &[SERVER, CONTROLLER, OPTIONS], arguments)?;
-    options.exactly_one(&["alter", "describe"])?;
-    options.exclude("describe", &["add-config", "delete-config"])?;
-    for (name, _) in options
-        .given()
-        .filter(|(name, _)| !REPEATABLE.contains(name))
-    {
-        if options.values(name).nth(1).is_some() {
-            return Err(options.usage(format!("Option {name} can only be given once")));
-        }
-    }
+    check_options(&options)?;
+
     let entities = Entities::new(&options)?;
     if options.has("describe") {
         entities.check_describe(options.has("entity-default"))?;
@@ -65,10 +57,23 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
             describe::describe(&client, &entities, options.has("all")).await
         });
     }
+
     entities.check_alter()?;
     let changes = Changes::new(&options)?;
     block_on(async {
         let client = connect(&options).await?;
         alter::alter(&client, &entities, &changes).await
     })
+}
+
+fn check_options(options: &Options) -> Result<(), Stop> {
+    options.exactly_one(&["alter", "describe"])?;
+    options.exclude("describe", &["add-config", "delete-config"])?;
+
+    for (name, _) in options.given() {
+        if !REPEATABLE.contains(&name) && options.values(name).count() > 1 {
+            return Err(options.usage(format!("Option {name} can only be given once")));
+        }
+    }
+    Ok(())
 }

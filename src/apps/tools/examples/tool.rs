@@ -10,10 +10,14 @@ fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
     let name = arguments.next().unwrap_or_default();
     let arguments: Vec<String> = arguments.collect();
+
     if name == "install-tools" {
-        ottla_tools::names().for_each(|name| println!("{name}"));
+        for name in ottla_tools::names() {
+            println!("{name}");
+        }
         return ExitCode::SUCCESS;
     }
+
     ottla_tools::run(&name, &arguments).unwrap_or_else(|| {
         eprintln!("unknown tool {name}");
         ExitCode::FAILURE

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, TopicPartition};
-use ottla_client::terminal;
-use ottla_client::{Client, ClientError, GroupKind, GroupState, ListedGroup, PartitionResults};
+use ottla_client::{
+    Client, ClientError, CommittedOffsets, GroupKind, GroupState, ListedGroup, PartitionResults,
+};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
 use crate::groups::reset::{self, CURRENT_AND_EXPORT, POSITIONS, Plan, RELATIVE_POSITIONS};
 use crate::groups::{
-    self, Deletions, check_describe, connect, delete, describe, filter, number, print_deleted,
-    print_error, report, requires, rethrown,
+    self, Deletions, check_describe, connect, delete, describe, execution_exception, number,
+    parse_list, parse_states, print_deleted, print_error, print_ids, report, requires,
 };
 use crate::table::{Table, or_dash};
 use crate::{Options, Stop};
@@ -41,18 +42,23 @@ const STATES: [GroupState; 7] = [
     GroupState::Reconciling,
 ];
 
+/// Partition number under which an error of a whole topic is listed.
+const WHOLE_TOPIC: i32 = -1;
+
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let positions = [POSITIONS, RELATIVE_POSITIONS, CURRENT_AND_EXPORT];
     let tables = [&[SERVER, groups::OPTIONS, OPTIONS], &positions[..]].concat();
     let options = Options::parse("Manages consumer groups.", &tables, arguments)?;
     options.exactly_one(&ACTIONS)?;
+
     if let Some(regex) = options.value("validate-regex") {
         validate_regex(regex);
         return Ok(());
     }
+
     options.required(BOOTSTRAP_SERVER)?;
     check_options(&options)?;
-    report("consumer", block_on(act(&options)))
+    report("consumer", block_on(execute(&options)))
 }
 
 fn check_options(options: &Options) -> Result<(), Stop> {
@@ -62,8 +68,10 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     requires(options, "delete-offsets", &["group"])?;
     requires(options, "delete-offsets", &["topic"])?;
     requires(options, "type", &["list"])?;
+
     options.exclude("group", &["all-groups", "list"])?;
     options.exclude("topic", &["list", "describe", "delete"])?;
+
     if options.has("reset-offsets") {
         reset::check_options(options)?;
         if !options.has("dry-run") && !options.has("execute") {
@@ -76,14 +84,17 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-async fn act(options: &Options) -> Result<(), Stop> {
+async fn execute(options: &Options) -> Result<(), Stop> {
+    // Report an invalid number before connecting.
     for name in ["to-offset", "shift-by"] {
         number(options, name)?;
     }
+
     let client = connect(options).await?;
     if options.has("list") {
         return list(&client, options).await;
     }
+
     let all = if options.has("all-groups") {
         consumer_groups(&client).await?
     } else {
@@ -95,19 +106,19 @@ async fn act(options: &Options) -> Result<(), Stop> {
         .collect();
     groups.sort_unstable();
     groups.dedup();
+
     if options.has("describe") {
         describe::describe(&client, options, &groups).await
     } else if options.has("delete") {
-        print_deleted(
-            "consumer",
-            &delete(&client, &groups, Deletions::new()).await?,
-        );
+        let results = delete(&client, &groups, Deletions::new()).await?;
+        print_deleted("consumer", &results);
         Ok(())
     } else if options.has("reset-offsets") {
         reset(&client, options, &groups).await
     } else {
+        let group = options.required("group")?;
         let topics: Vec<&str> = options.values("topic").collect();
-        delete_topic_offsets(&client, options, options.required("group")?, &topics).await
+        delete_topic_offsets(&client, options, group, &topics).await
     }
 }
 
@@ -133,37 +144,37 @@ async fn consumer_groups(client: &Client) -> Result<Vec<ListedGroup>, ClientErro
 }
 
 async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
-    let (has_type, has_state) = (options.has("type"), options.has("state"));
-    let types = filter(options, "type", |name| {
+    let shows_type = options.has("type");
+    let shows_state = options.has("state");
+    let types = parse_list(options, "type", |name| {
         GroupKind::parse(name)
             .filter(|kind| matches!(kind, GroupKind::Classic | GroupKind::Consumer))
     })?;
-    let states = filter(options, "state", |name| {
-        Some(GroupState::parse(name)).filter(|state| STATES.contains(state))
-    })?;
+    let states = parse_states(options, &STATES)?;
+
     let mut groups = consumer_groups(client).await?;
-    if !has_type && !has_state {
-        groups
-            .iter()
-            .for_each(|group| println!("{}", terminal::name(&group.id)));
+    if !shows_type && !shows_state {
+        print_ids(&groups);
         return Ok(());
     }
-    // A broker that does not report group types supports only classic groups.
+
     groups.retain(|group| {
-        (types.is_empty() || types.contains(&group.kind.unwrap_or(GroupKind::Classic)))
-            && (states.is_empty() || group.state.is_some_and(|state| states.contains(&state)))
+        // A broker that does not report group types supports only classic groups.
+        let kind = group.kind.unwrap_or(GroupKind::Classic);
+        let has_type = types.is_empty() || types.contains(&kind);
+        has_type && groups::has_state(group, &states)
     });
+
     let longest = groups.iter().map(|group| group.id.chars().count()).max();
+    let id_width = longest.unwrap_or(0).max(15) + 10;
     let mut table = Table::new(&groups);
-    table.fixed("GROUP", longest.unwrap_or(0).max(15) + 10, |group| {
-        &group.id
-    });
-    if has_type {
+    table.fixed("GROUP", id_width, |group| &group.id);
+    if shows_type {
         table.fixed("TYPE", 20, |group| {
             group.kind.map_or("Unknown", GroupKind::name)
         });
     }
-    if has_state {
+    if shows_state {
         table.fixed("STATE", 20, |group| {
             group.state.map_or("Unknown", GroupState::name)
         });
@@ -172,6 +183,7 @@ async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Computes and prints the new offsets of each inactive group. With `--execute`, commits them.
 async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<(), Stop> {
     let mut plan = Plan::new();
     for (id, group) in client.describe_groups(groups).await? {
@@ -182,23 +194,19 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
                 continue;
             }
             // A missing group is not an error, because committing the offsets creates it.
-            Err(error) if error.code != ErrorCode::GroupIdNotFound => return Err(rethrown(error)),
+            Err(error) if error.code != ErrorCode::GroupIdNotFound => {
+                return Err(execution_exception(error));
+            }
             _ => {}
         }
-        let committed = client.group_offsets(&id).await.map_err(rethrown)?;
-        let partitions = if options.has("all-topics") {
-            committed.keys().cloned().collect()
-        } else if options.has("topic") {
-            let topics: Vec<&str> = options.values("topic").collect();
-            reset::parse_topics(client, options, &topics).await?
-        } else if options.has("from-file") {
-            Vec::new()
-        } else {
-            return Err(
-                options.usage("--reset-offsets requires --topic, --all-topics or --from-file")
-            );
-        };
+
+        let committed = client
+            .group_offsets(&id)
+            .await
+            .map_err(execution_exception)?;
+        let partitions = partitions_to_reset(client, options, &committed).await?;
         let offsets = reset::new_offsets(client, options, &id, &partitions, &committed).await?;
+
         if options.has("execute") {
             client
                 .commit_offsets(&id, &offsets)
@@ -207,8 +215,27 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
         }
         plan.insert(id, offsets);
     }
+
     reset::print_plan(&plan, options, GroupKind::Consumer);
     Ok(())
+}
+
+/// Returns the partitions that the options select. With `--from-file`, the list is empty.
+async fn partitions_to_reset(
+    client: &Client,
+    options: &Options,
+    committed: &CommittedOffsets,
+) -> Result<Vec<TopicPartition>, Stop> {
+    if options.has("all-topics") {
+        Ok(committed.keys().cloned().collect())
+    } else if options.has("topic") {
+        let topics: Vec<&str> = options.values("topic").collect();
+        reset::parse_topics(client, options, &topics).await
+    } else if options.has("from-file") {
+        Ok(Vec::new())
+    } else {
+        Err(options.usage("--reset-offsets requires --topic, --all-topics or --from-file"))
+    }
 }
 
 /// Deletes the offsets of topics, or of some of their partitions.
@@ -219,25 +246,29 @@ pub async fn delete_topic_offsets(
     topics: &[&str],
 ) -> Result<(), Stop> {
     let (mut partitions, names) = reset::split_topics(options, topics)?;
+
     let mut results = BTreeMap::new();
-    for (name, topic) in reset::describe(client, &names).await? {
+    for (name, topic) in reset::describe_topics(client, &names).await? {
         match topic {
             Ok(topic) => partitions.extend(topic.topic_partitions()),
-            Err(error) => drop(results.insert(TopicPartition::new(name, -1), Err(error))),
+            Err(error) => {
+                results.insert(TopicPartition::new(name, WHOLE_TOPIC), Err(error));
+            }
         }
     }
+
     print_deleted_offsets(client, group, &partitions, results).await
 }
 
 /// Deletes offsets and prints the result for each partition. `results` contains earlier topic-level
-/// errors, under partition -1.
+/// errors, under [`WHOLE_TOPIC`].
 pub async fn print_deleted_offsets(
     client: &Client,
     group: &str,
     partitions: &[TopicPartition],
     mut results: PartitionResults<()>,
 ) -> Result<(), Stop> {
-    let error = match client.delete_offsets(group, partitions).await {
+    let first_error = match client.delete_offsets(group, partitions).await {
         Ok(deleted) => {
             let error = deleted.values().find_map(|result| result.clone().err());
             results.extend(deleted);
@@ -250,7 +281,8 @@ pub async fn print_deleted_offsets(
         }
         Err(error) => return Err(error.into()),
     };
-    match error.map(|error| error.code) {
+
+    match first_error.map(|error| error.code) {
         None => println!("Request succeeded for deleting offsets from group {group}."),
         Some(
             code @ (ErrorCode::InvalidGroupId
@@ -265,6 +297,7 @@ pub async fn print_deleted_offsets(
         ) => print_error("Encountered some partition-level error, see the follow-up details."),
         Some(code) => print_error(&format!("Encountered some unknown error: {}", code.name())),
     }
+
     let rows: Vec<_> = results.into_iter().collect();
     let mut table = Table::new(&rows);
     table.column("TOPIC", 15, |(partition, _)| &partition.topic);

@@ -8,6 +8,7 @@ pub fn parse(line: &str) -> Vec<String> {
     let mut cells = vec![String::new()];
     let mut is_quoted = false;
     let mut characters = line.chars().peekable();
+
     while let Some(character) = characters.next() {
         let Some(cell) = cells.last_mut() else { break };
         match character {

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::TopicPartition;
-use ottla_client::{Client, Group, GroupKind, GroupMember, GroupState, OffsetAndEpoch, join};
+use ottla_client::{
+    Client, CommittedOffsets, Group, GroupKind, GroupMember, GroupState, OffsetAndEpoch, join,
+};
 
 use crate::groups::{exception, print_error};
 use crate::table::{Table, or_dash};
@@ -23,14 +25,17 @@ pub async fn describe(client: &Client, options: &Options, ids: &[&str]) -> Resul
         }
         groups.push(group);
     }
+
     let is_verbose = options.has("verbose");
     if options.has("members") {
-        groups
-            .iter()
-            .for_each(|group| print_members(group, is_verbose));
+        for group in &groups {
+            print_members(group, is_verbose);
+        }
     } else if options.has("state") {
-        for group in groups.iter().filter(|group| explain_state(group)) {
-            println!("\n{}", state_table(group, is_verbose));
+        for group in &groups {
+            if explain_state(group) {
+                println!("\n{}", state_table(group, is_verbose));
+            }
         }
     } else {
         print_offsets(client, &groups, is_verbose).await?;
@@ -46,6 +51,7 @@ pub fn explain_state(group: &Group) -> bool {
         kind => kind,
     };
     let name = format!("{} group '{}'", kind.name(), group.id);
+
     match group.state {
         GroupState::Dead => print_error(&format!("{name} does not exist.")),
         GroupState::Empty if kind == GroupKind::Streams => {
@@ -55,37 +61,31 @@ pub fn explain_state(group: &Group) -> bool {
         GroupState::Stable => {}
         _ => eprintln!("\nWarning: {name} is rebalancing."),
     }
+
     group.state != GroupState::Dead
 }
 
 /// Formats the state of a group of any type.
 pub fn state_table(group: &Group, is_verbose: bool) -> String {
+    // The columns and their widths differ between Kafka's tools for the group types.
     let (state_width, epoch_width) = match group.kind {
         GroupKind::Share => (15, 12),
         GroupKind::Streams => (25, 15),
         GroupKind::Classic | GroupKind::Consumer => (20, 15),
     };
+
     let rows = [group];
     let mut table = Table::new(&rows);
     table.column("GROUP", 15, |group| &group.id);
-    table.column("COORDINATOR (ID)", 25, |group| {
-        let node = &group.coordinator;
-        let space = if group.kind == GroupKind::Streams {
-            " "
-        } else {
-            "  "
-        };
-        format!(
-            "{}:{}{space}({})",
-            node.address.host, node.address.port, node.id
-        )
-    });
+    table.column("COORDINATOR (ID)", 25, |group| coordinator(group));
+
     if matches!(group.kind, GroupKind::Classic | GroupKind::Consumer) {
         let assignor = Some(&group.assignor).filter(|assignor| !assignor.is_empty());
         table.fixed("ASSIGNMENT-STRATEGY", 20, |_| or_dash(assignor));
     } else if group.kind == GroupKind::Streams {
         table.column("ASSIGNOR", 15, |group| &group.assignor);
     }
+
     table.fixed("STATE", state_width, |group| group.state.name());
     if is_verbose {
         table.fixed("GROUP-EPOCH", epoch_width, |group| or_dash(group.epoch));
@@ -99,55 +99,81 @@ pub fn state_table(group: &Group, is_verbose: bool) -> String {
     table.to_string()
 }
 
+/// Formats the address and the id of the coordinator of a group.
+fn coordinator(group: &Group) -> String {
+    let node = &group.coordinator;
+    let space = if group.kind == GroupKind::Streams {
+        " "
+    } else {
+        "  "
+    };
+    format!(
+        "{}:{}{space}({})",
+        node.address.host, node.address.port, node.id
+    )
+}
+
 /// A partition in the table of offsets.
 struct OffsetRow<'a> {
     partition: &'a TopicPartition,
     committed: Option<OffsetAndEpoch>,
+    /// The log end offset.
     end: Option<i64>,
+    /// The member that the partition is assigned to.
     member: Option<&'a GroupMember>,
 }
 
 async fn print_offsets(client: &Client, groups: &[Group], is_verbose: bool) -> Result<(), Stop> {
     let ids: Vec<&str> = groups.iter().map(|group| group.id.as_str()).collect();
     let committed = client.committed_offsets(&ids).await?;
+
     let members = groups.iter().flat_map(|group| &group.members);
     let assigned = members.flat_map(|member| &member.assignment);
     let partitions = committed.values().flat_map(BTreeMap::keys).chain(assigned);
     let ends = client.end_offsets(&partitions.cloned().collect()).await?;
+
+    let no_offsets = CommittedOffsets::new();
     for group in groups {
-        let none = BTreeMap::new();
-        let committed = committed.get(&group.id).unwrap_or(&none);
-        let offset_row = |partition, member| OffsetRow {
-            partition,
-            committed: committed.get(partition).copied(),
-            end: ends.get(partition).copied(),
-            member,
-        };
-        // Members with the most partitions come first, and partitions without a member last.
-        let mut members: Vec<&GroupMember> = group.members.iter().collect();
-        members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
-        let mut rows = Vec::new();
-        for member in members {
-            let partitions: BTreeSet<&TopicPartition> = member.assignment.iter().collect();
-            rows.extend(
-                partitions
-                    .into_iter()
-                    .map(|partition| offset_row(partition, Some(member))),
-            );
-        }
-        let assigned: BTreeSet<&TopicPartition> = rows.iter().map(|row| row.partition).collect();
-        let others = committed
-            .keys()
-            .filter(|partition| !assigned.contains(partition));
-        let others: Vec<OffsetRow<'_>> = others
-            .map(|partition| offset_row(partition, None))
-            .collect();
-        rows.extend(others);
+        let committed = committed.get(&group.id).unwrap_or(&no_offsets);
+        let rows = offset_rows(group, committed, &ends);
         if explain_state(group) && !rows.is_empty() {
             println!("\n{}", offset_table(&group.id, &rows, is_verbose));
         }
     }
     Ok(())
+}
+
+/// Returns a row for each partition that is assigned or has a committed offset. Members with the
+/// most partitions come first, and partitions without a member last.
+fn offset_rows<'a>(
+    group: &'a Group,
+    committed: &'a CommittedOffsets,
+    ends: &BTreeMap<TopicPartition, i64>,
+) -> Vec<OffsetRow<'a>> {
+    let offset_row = |partition, member| OffsetRow {
+        partition,
+        committed: committed.get(partition).copied(),
+        end: ends.get(partition).copied(),
+        member,
+    };
+
+    let mut members: Vec<&GroupMember> = group.members.iter().collect();
+    members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
+    let mut rows = Vec::new();
+    for member in members {
+        let sorted: BTreeSet<&TopicPartition> = member.assignment.iter().collect();
+        for partition in sorted {
+            rows.push(offset_row(partition, Some(member)));
+        }
+    }
+
+    let assigned: BTreeSet<&TopicPartition> = rows.iter().map(|row| row.partition).collect();
+    for partition in committed.keys() {
+        if !assigned.contains(partition) {
+            rows.push(offset_row(partition, None));
+        }
+    }
+    rows
 }
 
 fn offset_table(group: &str, rows: &[OffsetRow<'_>], is_verbose: bool) -> String {
@@ -160,12 +186,13 @@ fn offset_table(group: &str, rows: &[OffsetRow<'_>], is_verbose: bool) -> String
             or_dash(row.committed.and_then(|committed| committed.leader_epoch))
         });
     }
+
     let offset = |row: &OffsetRow<'_>| row.committed.map(|committed| committed.offset);
     table.fixed("CURRENT-OFFSET", 15, |row| or_dash(offset(row)));
     table.fixed("LOG-END-OFFSET", 15, |row| or_dash(row.end));
-    table.fixed("LAG", 15, |row| {
-        or_dash(row.end.zip(offset(row)).map(|(end, offset)| end - offset))
-    });
+    let lag = |row: &OffsetRow<'_>| Some(row.end? - offset(row)?);
+    table.fixed("LAG", 15, |row| or_dash(lag(row)));
+
     table.column("CONSUMER-ID", 15, |row| {
         or_dash(row.member.map(|member| &member.id))
     });
@@ -184,6 +211,7 @@ fn print_members(group: &Group, is_verbose: bool) {
     } else {
         &[]
     };
+
     let mut table = Table::new(members);
     table.column("GROUP", 15, |_| &group.id);
     table.column("CONSUMER-ID", 15, |member| &member.id);
@@ -195,6 +223,7 @@ fn print_members(group: &Group, is_verbose: bool) {
     table.column("HOST", 15, |member| &member.host);
     table.column("CLIENT-ID", 15, |member| &member.client_id);
     table.fixed("#PARTITIONS", 15, |member| member.assignment.len());
+
     if is_verbose {
         table.fixed("CURRENT-EPOCH", 15, |member| or_dash(member.epoch));
         table.column("CURRENT-ASSIGNMENT", 20, |member| {
@@ -204,13 +233,15 @@ fn print_members(group: &Group, is_verbose: bool) {
         table.column("TARGET-ASSIGNMENT", 20, |member| {
             assignment(member.target.as_deref().unwrap_or_default())
         });
+
         // Only groups that are being migrated to the consumer protocol have both kinds of members.
-        let has = |is_upgraded| {
-            members
-                .iter()
-                .any(|member| member.is_upgraded == Some(is_upgraded))
-        };
-        if has(true) && has(false) {
+        let has_upgraded = members
+            .iter()
+            .any(|member| member.is_upgraded == Some(true));
+        let has_classic = members
+            .iter()
+            .any(|member| member.is_upgraded == Some(false));
+        if has_upgraded && has_classic {
             table.fixed("UPGRADED", 0, |member| or_dash(member.is_upgraded));
         }
     } else {
@@ -225,6 +256,7 @@ pub fn assignment(partitions: &[TopicPartition]) -> String {
     if partitions.is_empty() {
         return "-".to_owned();
     }
+
     let mut topics: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
     for partition in partitions {
         topics
@@ -232,9 +264,9 @@ pub fn assignment(partitions: &[TopicPartition]) -> String {
             .or_default()
             .insert(partition.partition);
     }
-    let topics = topics.iter();
-    join(
-        topics.map(|(topic, partitions)| format!("{topic}:{}", join(partitions, ","))),
-        ";",
-    )
+
+    let topics = topics
+        .iter()
+        .map(|(topic, partitions)| format!("{topic}:{}", join(partitions, ",")));
+    join(topics, ";")
 }

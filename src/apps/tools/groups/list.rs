@@ -18,28 +18,28 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse("Lists groups of all types.", &[SERVER, OPTIONS], arguments)?;
     options.required(BOOTSTRAP_SERVER)?;
     options.exactly_one(&["list"])?;
-    let kind = match options.value("group-type") {
-        Some(name) => Some(
-            GroupKind::parse(name)
-                .ok_or_else(|| Stop::Failed(format!("unknown group type {name}")))?,
-        ),
-        None => None,
-    };
+    let kind = options.value("group-type").map(parse_kind).transpose()?;
     options.exclude("consumer", &["group-type", "protocol", "share", "streams"])?;
     options.exclude("share", &["group-type", "protocol", "streams"])?;
     options.exclude("streams", &["group-type", "protocol"])?;
-    let result = block_on(async { Ok(connect(&options).await?.list_groups().await?) });
-    let mut groups =
-        result.map_err(|stop| stop.on_stdout("Error while executing groups command : "))?;
+
+    let mut groups = block_on(list_groups(&options))
+        .map_err(|stop| stop.on_stdout("Error while executing groups command : "))?;
     groups.retain(|group| is_selected(group, &options, kind));
     print(&groups);
     Ok(())
 }
 
+fn parse_kind(name: &str) -> Result<GroupKind, Stop> {
+    GroupKind::parse(name).ok_or_else(|| Stop::Failed(format!("unknown group type {name}")))
+}
+
+async fn list_groups(options: &Options) -> Result<Vec<ListedGroup>, Stop> {
+    let client = connect(options).await?;
+    Ok(client.list_groups().await?)
+}
+
 fn is_selected(group: &ListedGroup, options: &Options, kind: Option<GroupKind>) -> bool {
-    let has_protocol = options
-        .value("protocol")
-        .is_none_or(|protocol| group.protocol == protocol);
     if options.has("consumer") {
         group.kind == Some(GroupKind::Consumer) || matches!(&*group.protocol, "" | "consumer")
     } else if options.has("share") {
@@ -47,7 +47,10 @@ fn is_selected(group: &ListedGroup, options: &Options, kind: Option<GroupKind>) 
     } else if options.has("streams") {
         group.kind == Some(GroupKind::Streams)
     } else {
-        has_protocol && kind.is_none_or(|kind| group.kind == Some(kind))
+        let protocol = options.value("protocol");
+        let has_protocol = protocol.is_none_or(|protocol| group.protocol == protocol);
+        let has_kind = kind.is_none_or(|kind| group.kind == Some(kind));
+        has_protocol && has_kind
     }
 }
 
@@ -58,11 +61,9 @@ fn print(groups: &[ListedGroup]) {
     let cells = groups
         .iter()
         .flat_map(|group| [&*group.id, kind(group), &*group.protocol]);
-    let width = cells
-        .map(|cell| cell.chars().count())
-        .max()
-        .unwrap_or(0)
-        .max(20);
+    let longest = cells.map(|cell| cell.chars().count()).max();
+    let width = longest.unwrap_or(0).max(20);
+
     let mut table = Table::new(groups);
     table.fixed("GROUP", width, |group| &group.id);
     table.fixed("TYPE", width, kind);

@@ -47,6 +47,7 @@ const TIMEOUT_MS: i64 = 30_000;
 /// Connects to the cluster. `--timeout` limits each operation.
 pub async fn connect(options: &Options) -> Result<Client, Stop> {
     let timeout_ms = number(options, "timeout")?.unwrap_or(TIMEOUT_MS);
+    // A negative timeout is treated as 0.
     let timeout = Duration::from_millis(timeout_ms.try_into().unwrap_or_default());
     connect_within(options, Some(timeout)).await
 }
@@ -86,7 +87,7 @@ pub fn exception(error: impl Into<ClientError>) -> String {
 
 /// Formats an error like a Java exception that is wrapped in an `ExecutionException`, as Kafka's
 /// tools print it.
-pub fn rethrown(error: impl Into<ClientError>) -> Stop {
+pub fn execution_exception(error: impl Into<ClientError>) -> Stop {
     let error = exception(error);
     Stop::Failed(format!("java.util.concurrent.ExecutionException: {error}"))
 }
@@ -101,6 +102,7 @@ pub fn requires(options: &Options, action: &str, names: &[&str]) -> Result<(), S
     if !options.has(action) || names.iter().any(|name| options.has(name)) {
         return Ok(());
     }
+
     let names = join(names.iter().map(|name| format!("--{name}")), " or ");
     Err(options.usage(format!("--{action} requires {names}")))
 }
@@ -112,9 +114,11 @@ pub fn check_describe(options: &Options) -> Result<(), Stop> {
         requires(options, option, &["describe"])?;
     }
     requires(options, "state", &["describe", "list"])?;
+
     if options.has("describe") && options.value("state").is_some() {
         return Err(options.usage("--state takes no value with --describe"));
     }
+
     options.exclude("members", &["offsets", "state"])?;
     options.exclude("offsets", &["state"])
 }
@@ -147,18 +151,15 @@ pub async fn list(
     kind: GroupKind,
     states: &[GroupState],
 ) -> Result<(), Stop> {
-    let parse = |name: &str| Some(GroupState::parse(name)).filter(|state| states.contains(state));
-    let states = filter(options, "state", parse)?;
+    let states = parse_states(options, states)?;
     let mut groups = listed(client, kind).await?;
     if !options.has("state") {
-        groups
-            .iter()
-            .for_each(|group| println!("{}", terminal::name(&group.id)));
+        print_ids(&groups);
         return Ok(());
     }
-    groups.retain(|group| {
-        states.is_empty() || group.state.is_some_and(|state| states.contains(&state))
-    });
+
+    groups.retain(|group| has_state(group, &states));
+
     let mut table = Table::new(&groups);
     table.column("GROUP", 15, |group| &group.id);
     table.fixed("STATE", 0, |group| {
@@ -168,19 +169,42 @@ pub async fn list(
     Ok(())
 }
 
-/// Parses the list of values of an option.
-pub fn filter<T>(
+/// Prints one group id per line.
+pub fn print_ids(groups: &[ListedGroup]) {
+    for group in groups {
+        println!("{}", terminal::name(&group.id));
+    }
+}
+
+/// Returns whether the group is in one of the states. An empty list matches all groups.
+pub fn has_state(group: &ListedGroup, states: &[GroupState]) -> bool {
+    states.is_empty() || group.state.is_some_and(|state| states.contains(&state))
+}
+
+/// Parses the list in `--state`, which may only contain `valid` states.
+pub fn parse_states(options: &Options, valid: &[GroupState]) -> Result<Vec<GroupState>, Stop> {
+    parse_list(options, "state", |name| {
+        let state = GroupState::parse(name);
+        valid.contains(&state).then_some(state)
+    })
+}
+
+/// Parses the comma-separated values of an option. `parse` returns `None` for an invalid value.
+pub fn parse_list<T>(
     options: &Options,
     name: &str,
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<Vec<T>, Stop> {
-    let values = options.value(name).filter(|values| !values.is_empty());
-    let values = values.into_iter().flat_map(|values| values.split(','));
-    let parsed = values.map(|value| {
-        parse(value.trim())
-            .ok_or_else(|| options.usage(format!("invalid {name} '{value}' of groups")))
-    });
-    parsed.collect()
+    let values = options.value(name).unwrap_or_default();
+    if values.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let invalid = |value: &str| options.usage(format!("invalid {name} '{value}' of groups"));
+    values
+        .split(',')
+        .map(|value| parse(value.trim()).ok_or_else(|| invalid(value)))
+        .collect()
 }
 
 /// Why a group was not deleted. The message is the exception that Kafka's tools print.
@@ -217,23 +241,32 @@ pub async fn undeletable(
     kind: GroupKind,
     ids: &[&str],
 ) -> Result<Deletions, ClientError> {
-    let known = listed(client, kind).await?;
-    let reason = |id: &str| {
-        let id = id.to_owned();
-        match known.iter().find(|group| group.id == id) {
-            None if kind == GroupKind::Share => Some(DeletionError::ShareGroupNotFound { id }),
-            None => Some(DeletionError::NotFound { kind, id }),
-            Some(group) => match group.state {
-                None | Some(GroupState::Empty) => None,
-                Some(GroupState::Dead) => Some(DeletionError::Dead { kind, id }),
-                Some(_) => Some(DeletionError::NotEmpty { kind, id }),
-            },
+    let groups = listed(client, kind).await?;
+
+    let mut errors = Deletions::new();
+    for id in ids {
+        if let Err(error) = check_deletable(&groups, kind, (*id).to_owned()) {
+            errors.insert((*id).to_owned(), Err(error));
         }
-    };
-    let reasons = ids
-        .iter()
-        .filter_map(|id| Some(((*id).to_owned(), Err(reason(id)?))));
-    Ok(reasons.collect())
+    }
+    Ok(errors)
+}
+
+/// Fails unless `id` is one of `groups`, and is empty or has an unknown state.
+fn check_deletable(
+    groups: &[ListedGroup],
+    kind: GroupKind,
+    id: String,
+) -> Result<(), DeletionError> {
+    match groups.iter().find(|group| group.id == id) {
+        None if kind == GroupKind::Share => Err(DeletionError::ShareGroupNotFound { id }),
+        None => Err(DeletionError::NotFound { kind, id }),
+        Some(group) => match group.state {
+            None | Some(GroupState::Empty) => Ok(()),
+            Some(GroupState::Dead) => Err(DeletionError::Dead { kind, id }),
+            Some(_) => Err(DeletionError::NotEmpty { kind, id }),
+        },
+    }
 }
 
 /// Deletes groups, except for those that already have a result.
@@ -242,13 +275,15 @@ pub async fn delete(
     groups: &[&str],
     mut results: Deletions,
 ) -> Result<Deletions, ClientError> {
-    let accepted = groups
+    let deletable: Vec<&str> = groups
         .iter()
         .copied()
-        .filter(|group| !results.contains_key(*group));
-    let deleted = client.delete_groups(&accepted.collect::<Vec<_>>()).await?;
-    let deleted = deleted.into_iter();
-    results.extend(deleted.map(|(group, result)| (group, result.map_err(DeletionError::Api))));
+        .filter(|group| !results.contains_key(*group))
+        .collect();
+
+    for (group, result) in client.delete_groups(&deletable).await? {
+        results.insert(group, result.map_err(DeletionError::Api));
+    }
     Ok(results)
 }
 
@@ -256,6 +291,7 @@ pub async fn delete(
 pub fn print_deleted(kind: &str, results: &Deletions) {
     let deleted = results.iter().filter(|(_, result)| result.is_ok());
     let deleted = join(deleted.map(|(group, _)| format!("'{group}'")), ", ");
+
     if results.values().all(Result::is_ok) {
         // `kafka-streams-groups` prints an empty pair of quotes if there are no groups.
         let is_quoted = kind == "streams" && deleted.is_empty();
@@ -263,12 +299,14 @@ pub fn print_deleted(kind: &str, results: &Deletions) {
         println!("Deletion of requested {kind} groups ({deleted}) was successful.");
         return;
     }
+
     print_error(&format!("Deletion of some {kind} groups failed:"));
     for (group, result) in results {
         if let Err(reason) = result {
             println!("* Group '{group}' could not be deleted due to: {reason}");
         }
     }
+
     if !deleted.is_empty() {
         let end = if kind == "streams" { "." } else { "" };
         println!("\nThese {kind} groups were deleted successfully: {deleted}{end}");

@@ -13,7 +13,7 @@ use ottla_config::compound_values::java_duration_ms;
 
 use crate::groups::csv;
 use crate::groups::times::timestamp_ms;
-use crate::groups::{exception, number, print_error, rethrown};
+use crate::groups::{exception, execution_exception, number, print_error};
 use crate::table::Table;
 use crate::{Options, Stop, bail};
 
@@ -29,6 +29,7 @@ const SCENARIOS: [&str; 8] = [
     "shift-by",
 ];
 
+// The options for the new offsets are in three tables, because not every tool has all of them.
 pub const POSITIONS: &str = "\
 --to-earliest            Reset to the start of the log.
 --to-latest              Reset to the end of the log.
@@ -50,7 +51,8 @@ pub type Plan = BTreeMap<String, BTreeMap<TopicPartition, i64>>;
 pub fn check_options(options: &Options) -> Result<(), Stop> {
     options.exclude("dry-run", &["execute"])?;
     for (index, used) in SCENARIOS.iter().enumerate() {
-        options.exclude(used, SCENARIOS.get(index + 1..).unwrap_or_default())?;
+        let later = SCENARIOS.get(index + 1..).unwrap_or_default();
+        options.exclude(used, later)?;
     }
     Ok(())
 }
@@ -64,6 +66,7 @@ pub async fn new_offsets(
     committed: &CommittedOffsets,
 ) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
     check_partitions(client, partitions).await?;
+
     let offsets = if let Some(file) = options.value("from-file") {
         let Some(requested) = read_plan(options, file)?.remove(group) else {
             print_error(&format!("No reset plan for group {group} found."));
@@ -72,33 +75,49 @@ pub async fn new_offsets(
         check_topics(client, &requested).await?;
         client.within_log(&requested).await
     } else {
-        let Some(position) = position(options)? else {
-            let scenarios = join(SCENARIOS.map(|scenario| format!("--{scenario}")), ", ");
-            return Err(options.usage(format!("--reset-offsets requires one of {scenarios}")));
-        };
-        let unknown = partitions
-            .iter()
-            .find(|partition| !committed.contains_key(partition));
-        if let (GroupPosition::ShiftBy(_), Some(partition)) = (position, unknown) {
-            return Err(options.usage(format!(
-                "{partition} has no committed offset that can be shifted"
-            )));
-        }
+        let position = required_position(options, partitions, committed)?;
         client.group_position(position, partitions, committed).await
     };
-    let offsets = offsets.map_err(rethrown)?;
+    let offsets = offsets.map_err(execution_exception)?;
+
     print_adjustments(&offsets);
-    Ok(plain(offsets))
+    Ok(without_adjustments(offsets))
+}
+
+/// Returns the target position. Fails if there is none, or if `--shift-by` is given for a
+/// partition without a committed offset.
+fn required_position(
+    options: &Options,
+    partitions: &[TopicPartition],
+    committed: &CommittedOffsets,
+) -> Result<GroupPosition, Stop> {
+    let Some(position) = position(options)? else {
+        let scenarios = join(SCENARIOS.map(|scenario| format!("--{scenario}")), ", ");
+        return Err(options.usage(format!("--reset-offsets requires one of {scenarios}")));
+    };
+
+    let uncommitted = partitions
+        .iter()
+        .find(|partition| !committed.contains_key(partition));
+    if let GroupPosition::ShiftBy(_) = position
+        && let Some(partition) = uncommitted
+    {
+        return Err(options.usage(format!(
+            "{partition} has no committed offset that can be shifted"
+        )));
+    }
+    Ok(position)
 }
 
 /// Returns only the new offsets, without the information on how they were adjusted.
-pub fn plain(offsets: NewOffsets) -> BTreeMap<TopicPartition, i64> {
-    let offsets = offsets.into_iter();
+pub fn without_adjustments(offsets: NewOffsets) -> BTreeMap<TopicPartition, i64> {
     offsets
+        .into_iter()
         .map(|(partition, new)| (partition, new.offset))
         .collect()
 }
 
+/// Prints a warning for each new offset that differs from the requested position.
 fn print_adjustments(offsets: &NewOffsets) {
     for (partition, new) in offsets {
         let offset = new.offset;
@@ -126,7 +145,7 @@ fn print_adjustments(offsets: &NewOffsets) {
 
 /// Returns the target position that an option such as `--to-earliest` selects, if one is given.
 pub fn position(options: &Options) -> Result<Option<GroupPosition>, Stop> {
-    Ok(Some(if let Some(offset) = number(options, "to-offset")? {
+    let position = if let Some(offset) = number(options, "to-offset")? {
         GroupPosition::Offset(offset)
     } else if options.has("to-earliest") {
         GroupPosition::Earliest
@@ -145,7 +164,8 @@ pub fn position(options: &Options) -> Result<Option<GroupPosition>, Stop> {
         GroupPosition::Current
     } else {
         return Ok(None);
-    }))
+    };
+    Ok(Some(position))
 }
 
 /// Parses topics with optional partitions, such as `orders:0,2`. A topic without partitions expands
@@ -156,7 +176,7 @@ pub async fn parse_topics(
     topics: &[&str],
 ) -> Result<Vec<TopicPartition>, Stop> {
     let (mut partitions, names) = split_topics(options, topics)?;
-    for (_, topic) in describe(client, &names).await? {
+    for (_, topic) in describe_topics(client, &names).await? {
         let topic = topic.map_err(|error| Stop::Failed(error.message))?;
         partitions.extend(topic.topic_partitions());
     }
@@ -176,19 +196,24 @@ pub fn split_topics<'a>(
             names.push(*topic);
             continue;
         };
+
         for index in indexes.split(',') {
-            let invalid =
-                || options.usage(format!("{topic}: expected TOPIC or TOPIC:PARTITION,..."));
-            partitions.push(TopicPartition::new(
-                name,
-                index.parse().map_err(|_| invalid())?,
-            ));
+            let Ok(index) = index.parse() else {
+                return Err(
+                    options.usage(format!("{topic}: expected TOPIC or TOPIC:PARTITION,..."))
+                );
+            };
+            partitions.push(TopicPartition::new(name, index));
         }
     }
     Ok((partitions, names))
 }
 
-pub async fn describe(client: &Client, names: &[&str]) -> Result<TopicResults<Topic>, ClientError> {
+/// Returns the metadata of each topic, or its error. Sends no request if `names` is empty.
+pub async fn describe_topics(
+    client: &Client,
+    names: &[&str],
+) -> Result<TopicResults<Topic>, ClientError> {
     if names.is_empty() {
         return Ok(Vec::new());
     }
@@ -198,33 +223,30 @@ pub async fn describe(client: &Client, names: &[&str]) -> Result<TopicResults<To
 /// Fails unless all partitions exist and have a leader.
 async fn check_partitions(client: &Client, partitions: &[TopicPartition]) -> Result<(), Stop> {
     let mut topics = BTreeMap::new();
-    for (name, topic) in describe(client, &topic_names(partitions)).await? {
-        topics.insert(name, topic.map_err(rethrown)?);
+    for (name, topic) in describe_topics(client, &topic_names(partitions)).await? {
+        topics.insert(name, topic.map_err(execution_exception)?);
     }
-    let find = |partition: &&TopicPartition| {
-        topics
-            .get(&*partition.topic)?
-            .partition(partition.partition)
-    };
-    let (found, missing): (Vec<_>, Vec<_>) = partitions
-        .iter()
-        .partition(|partition| find(partition).is_some());
-    let leaderless =
-        |partition: &&TopicPartition| find(partition).is_some_and(|found| found.leader.is_none());
-    let leaderless: Vec<&TopicPartition> = found.into_iter().filter(leaderless).collect();
+
+    let mut missing = Vec::new();
+    let mut leaderless = Vec::new();
+    for partition in partitions {
+        let topic = topics.get(&*partition.topic);
+        match topic.and_then(|topic| topic.partition(partition.partition)) {
+            None => missing.push(partition),
+            Some(described) if described.leader.is_none() => leaderless.push(partition),
+            Some(_) => {}
+        }
+    }
+
     if !missing.is_empty() {
         let missing = join(missing, ",");
-        Err(Stop::Failed(format!(
-            "The partitions \"{missing}\" do not exist"
-        )))
-    } else if !leaderless.is_empty() {
-        let leaderless = join(leaderless, ",");
-        Err(Stop::Failed(format!(
-            "The partitions \"{leaderless}\" have no leader"
-        )))
-    } else {
-        Ok(())
+        bail!("The partitions \"{missing}\" do not exist");
     }
+    if !leaderless.is_empty() {
+        let leaderless = join(leaderless, ",");
+        bail!("The partitions \"{leaderless}\" have no leader");
+    }
+    Ok(())
 }
 
 /// Fails if a file contains a topic that does not exist.
@@ -234,8 +256,9 @@ async fn check_topics(
 ) -> Result<(), Stop> {
     for partition in offsets.keys() {
         let topic = &partition.topic;
-        for (_, described) in describe(client, &[topic]).await? {
+        for (_, described) in describe_topics(client, &[topic]).await? {
             let Err(mut error) = described else { continue };
+
             let reason = match error.code {
                 ErrorCode::UnknownTopicOrPartition => {
                     format!("because metadata for topic `{topic}` could not be found")
@@ -244,7 +267,7 @@ async fn check_topics(
                 _ => format!("due to unexpected error for topic `{topic}`"),
             };
             error.message = format!("Failed to fetch metadata for partition {partition} {reason}");
-            return Err(rethrown(error));
+            return Err(execution_exception(error));
         }
     }
     Ok(())
@@ -259,11 +282,12 @@ pub fn read_offsets(file: &str) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
 /// Reads new offsets from a CSV file, with or without a column for the group.
 fn read_plan(options: &Options, file: &str) -> Result<Plan, Stop> {
     let lines = read_csv(file)?;
-    match &options.values("group").collect::<Vec<_>>()[..] {
-        // The group column is optional if `--group` selects a single group.
-        [group] if lines.first().is_some_and(|line| line.len() < 4) => {
-            parse_plan(file, &lines, Some(*group))
-        }
+    let groups: Vec<&str> = options.values("group").collect();
+
+    // The group column is optional if `--group` selects a single group.
+    let lacks_group_column = lines.first().is_some_and(|line| line.len() < 4);
+    match groups[..] {
+        [group] if lacks_group_column => parse_plan(file, &lines, Some(group)),
         _ => parse_plan(file, &lines, None),
     }
 }
@@ -280,63 +304,97 @@ fn read_csv(file: &str) -> Result<Vec<Vec<String>>, Stop> {
 fn parse_plan(file: &str, lines: &[Vec<String>], only_group: Option<&str>) -> Result<Plan, Stop> {
     let mut plan = Plan::new();
     for line in lines {
-        let mut cells = line.iter().map(|cell| cell.trim());
-        let group = only_group.or_else(|| cells.next()).unwrap_or_default();
-        let topic = cells.next().unwrap_or_default();
-        let number = |cell: Option<&str>| match cell.unwrap_or_default() {
-            // A missing column defaults to 0.
-            "" => Some(0),
-            cell => cell.parse::<i64>().ok(),
-        };
-        let (partition, offset) = (number(cells.next()), number(cells.next()));
-        let partition = partition.and_then(|partition| i32::try_from(partition).ok());
-        let (Some(partition), Some(offset), None) = (partition, offset, cells.next()) else {
+        let Some((group, partition, offset)) = parse_plan_line(line, only_group) else {
             bail!("{file}: invalid line {}", line.join(","));
         };
-        let offsets = plan.entry(group.to_owned()).or_default();
-        offsets.insert(TopicPartition::new(topic, partition), offset);
+        plan.entry(group.to_owned())
+            .or_default()
+            .insert(partition, offset);
     }
     Ok(plan)
 }
 
+/// Returns the group, partition and offset of a line, or `None` if the line is invalid.
+fn parse_plan_line<'a>(
+    line: &'a [String],
+    only_group: Option<&'a str>,
+) -> Option<(&'a str, TopicPartition, i64)> {
+    let number = |cell: Option<&str>| match cell.unwrap_or_default() {
+        // A missing column defaults to 0.
+        "" => Some(0),
+        cell => cell.parse::<i64>().ok(),
+    };
+
+    let mut cells = line.iter().map(|cell| cell.trim());
+    let group = only_group.or_else(|| cells.next()).unwrap_or_default();
+    let topic = cells.next().unwrap_or_default();
+    let partition = i32::try_from(number(cells.next())?).ok()?;
+    let offset = number(cells.next())?;
+    if cells.next().is_some() {
+        return None;
+    }
+    Some((group, TopicPartition::new(topic, partition), offset))
+}
+
+/// The new offset of a group in one partition.
+struct PlanRow<'a> {
+    group: &'a str,
+    partition: &'a TopicPartition,
+    offset: i64,
+}
+
 /// Prints new offsets as a table, or as CSV with `--export`.
 pub fn print_plan(plan: &Plan, options: &Options, kind: GroupKind) {
-    let rows = plan.iter().flat_map(|(group, offsets)| {
-        let offsets = offsets.iter();
-        offsets.map(move |(partition, offset)| (group, partition, offset))
-    });
-    let rows: Vec<_> = rows.collect();
+    let mut rows = Vec::new();
+    for (group, offsets) in plan {
+        for (partition, &offset) in offsets {
+            rows.push(PlanRow {
+                group,
+                partition,
+                offset,
+            });
+        }
+    }
+
     if options.has("export") {
         // Omit the group column if `--group` selects a single group.
-        let has_groups = options.values("group").count() != 1;
-        for (group, TopicPartition { topic, partition }, offset) in rows {
-            let group = if has_groups {
-                csv::quote(group) + ","
-            } else {
-                String::new()
-            };
-            println!("{group}{},{partition},{offset}", csv::quote(topic));
-        }
-        println!();
+        let has_group_column = options.values("group").count() != 1;
+        print_csv(&rows, has_group_column);
     } else if plan.is_empty() {
         println!();
     } else {
-        let mut table = Table::new(&rows);
-        if kind == GroupKind::Streams {
-            table.fixed("GROUP", 30, |row| row.0);
-            table.fixed("TOPIC", 30, |row| &row.1.topic);
-        } else {
-            table.column("GROUP", 15, |row| row.0);
-            table.column("TOPIC", 15, |row| &row.1.topic);
-        }
-        table.fixed("PARTITION", 10, |row| row.1.partition);
-        table.fixed(
-            "NEW-OFFSET",
-            if kind == GroupKind::Streams { 15 } else { 0 },
-            |row| row.2,
-        );
-        println!("\n{table}");
+        print_table(&rows, kind);
     }
+}
+
+fn print_csv(rows: &[PlanRow<'_>], has_group_column: bool) {
+    for row in rows {
+        let group = if has_group_column {
+            csv::quote(row.group) + ","
+        } else {
+            String::new()
+        };
+        let topic = csv::quote(&row.partition.topic);
+        println!("{group}{topic},{},{}", row.partition.partition, row.offset);
+    }
+    println!();
+}
+
+fn print_table(rows: &[PlanRow<'_>], kind: GroupKind) {
+    let is_streams = kind == GroupKind::Streams;
+    let offset_width = if is_streams { 15 } else { 0 };
+
+    let mut table = Table::new(rows);
+    if is_streams {
+        table.fixed("GROUP", 30, |row| row.group);
+        table.fixed("TOPIC", 30, |row| &row.partition.topic);
+    } else {
+        table.column("GROUP", 15, |row| row.group);
+        table.column("TOPIC", 15, |row| &row.partition.topic);
+    }
+    table.fixed("PARTITION", 10, |row| row.partition.partition);
+    table.fixed("NEW-OFFSET", offset_width, |row| row.offset);
+    println!("\n{table}");
 }
 
 /// Prints the error for a group whose offsets cannot be reset because it has members.

@@ -29,6 +29,7 @@ const OPTIONS: &str = "\
 --topic <TOPIC[:PARTITION,...]>  Topic whose offsets are reset or deleted. Can be repeated.
 --all-topics                     Reset the offsets of all topics of the group.";
 
+/// States that a share group can have.
 const STATES: &[GroupState] = &[GroupState::Stable, GroupState::Dead, GroupState::Empty];
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
@@ -43,7 +44,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     options.required(BOOTSTRAP_SERVER)?;
     options.exactly_one(&ACTIONS)?;
     check_options(&options)?;
-    report("share", block_on(act(&options)))
+
+    report("share", block_on(execute(&options)))
 }
 
 fn check_options(options: &Options) -> Result<(), Stop> {
@@ -51,6 +53,7 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     requires(options, "delete", &["group", "all-groups"])?;
     requires(options, "delete-offsets", &["group"])?;
     requires(options, "delete-offsets", &["topic"])?;
+
     requires(options, "reset-offsets", &["group"])?;
     requires(
         options,
@@ -75,12 +78,13 @@ fn check_options(options: &Options) -> Result<(), Stop> {
         options.exclude("topic", &["all-topics", "from-file"])?;
         options.exclude("all-topics", &["from-file"])?;
     }
+
     options.exclude("delete", &["all-topics"])?;
     options.exclude("group", &["all-groups", "list"])?;
     options.exclude("topic", &["list", "describe", "delete"])
 }
 
-async fn act(options: &Options) -> Result<(), Stop> {
+async fn execute(options: &Options) -> Result<(), Stop> {
     let client = connect(options).await?;
     if options.has("list") {
         return list(&client, options, GroupKind::Share, STATES).await;
@@ -91,15 +95,21 @@ async fn act(options: &Options) -> Result<(), Stop> {
     if options.has("delete-offsets") {
         return delete_offsets(&client, options).await;
     }
+
     let groups = selected(&client, options, GroupKind::Share).await?;
     let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
     if options.has("delete") {
         let undeletable = undeletable(&client, GroupKind::Share, &groups).await?;
-        print_deleted("share", &delete(&client, &groups, undeletable).await?);
+        let results = delete(&client, &groups, undeletable).await?;
+        print_deleted("share", &results);
         return Ok(());
     }
+    describe(&client, options, &groups).await
+}
+
+async fn describe(client: &Client, options: &Options, groups: &[&str]) -> Result<(), Stop> {
     let is_verbose = options.has("verbose");
-    for (_, group) in client.describe_share_groups(&groups).await? {
+    for (_, group) in client.describe_share_groups(groups).await? {
         let group = group.map_err(|error| Stop::Failed(exception(error)))?;
         if options.has("members") {
             print_members(&group, is_verbose);
@@ -107,7 +117,7 @@ async fn act(options: &Options) -> Result<(), Stop> {
             explain_state(&group);
             println!("\n{}", state_table(&group, is_verbose));
         } else {
-            print_offsets(&client, &group.id, is_verbose).await?;
+            print_offsets(client, &group.id, is_verbose).await?;
         }
     }
     Ok(())
@@ -119,13 +129,14 @@ async fn print_offsets(client: &Client, group: &str, is_verbose: bool) -> Result
         println!("\nShare group '{group}' has no offset information.");
         return Ok(());
     }
-    // Without a start offset, the group has not read the partition.
-    let known =
-        |offset: Result<ShareOffset, _>| offset.ok().filter(|offset| offset.start.is_some());
-    let rows = offsets
-        .into_iter()
-        .map(|(partition, offset)| (partition, known(offset)));
-    let rows: Vec<(TopicPartition, Option<ShareOffset>)> = rows.collect();
+
+    let mut rows: Vec<(TopicPartition, Option<ShareOffset>)> = Vec::new();
+    for (partition, offset) in offsets {
+        // Without a start offset, the group has not read the partition.
+        let offset = offset.ok().filter(|offset| offset.start.is_some());
+        rows.push((partition, offset));
+    }
+
     let mut table = Table::new(&rows);
     table.column("GROUP", 15, |_| group);
     table.column("TOPIC", 15, |(partition, _)| &partition.topic);
@@ -149,8 +160,10 @@ fn print_members(group: &Group, is_verbose: bool) {
     if !explain_state(group) || group.members.is_empty() {
         return;
     }
+
     let mut members: Vec<&GroupMember> = group.members.iter().collect();
     members.sort_by(|a, b| a.id.cmp(&b.id));
+
     let mut table = Table::new(&members);
     table.column("GROUP", 15, |_| &group.id);
     table.column("CONSUMER-ID", 15, |member| &member.id);
@@ -167,6 +180,7 @@ fn print_members(group: &Group, is_verbose: bool) {
     println!("\n{table}");
 }
 
+/// Computes and prints the new start offsets of an empty group. With `--execute`, sets them.
 async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
     let id = options.required("group")?;
     match client.describe_share_groups(&[id]).await?.remove(id) {
@@ -179,6 +193,7 @@ async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
         }
         _ => {}
     }
+
     let partitions: Vec<TopicPartition> = if options.has("topic") {
         let topics: Vec<&str> = options.values("topic").collect();
         reset::parse_topics(client, options, &topics).await?
@@ -191,15 +206,17 @@ async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
         CommittedOffsets::new()
     };
     let offsets = reset::new_offsets(client, options, id, &partitions, &current).await?;
+
     if options.has("execute") {
-        let altered = client.alter_share_offsets(id, &offsets).await;
-        altered.map_err(|error| match error {
+        let result = client.alter_share_offsets(id, &offsets).await;
+        result.map_err(|error| match error {
             ClientError::Api(error) => {
                 Stop::Failed(format!("{error} {}", reset::not_altered(&offsets)))
             }
             error => error.into(),
         })?;
     }
+
     let mut plan = Plan::new();
     if !offsets.is_empty() {
         plan.insert(id.to_owned(), offsets);
@@ -215,14 +232,11 @@ async fn start_offsets(client: &Client, group: &str) -> Result<CommittedOffsets,
     for (partition, offset) in client.share_offsets(group).await? {
         let offset = offset.map_err(|error| Stop::Failed(format!("{partition}: {error}")))?;
         if let Some(start) = offset.start {
-            let leader_epoch = offset.leader_epoch;
-            starts.insert(
-                partition,
-                OffsetAndEpoch {
-                    offset: start,
-                    leader_epoch,
-                },
-            );
+            let start = OffsetAndEpoch {
+                offset: start,
+                leader_epoch: offset.leader_epoch,
+            };
+            starts.insert(partition, start);
         }
     }
     Ok(starts)
@@ -231,8 +245,10 @@ async fn start_offsets(client: &Client, group: &str) -> Result<CommittedOffsets,
 async fn delete_offsets(client: &Client, options: &Options) -> Result<(), Stop> {
     let group = options.required("group")?;
     let topics: Vec<&str> = options.values("topic").collect();
+
     let results = match client.delete_share_offsets(group, &topics).await {
         Ok(results) => results,
+        // An error of the whole request is also listed for each topic.
         Err(ClientError::Api(error)) => {
             print_error(&error.message);
             topics
@@ -242,6 +258,7 @@ async fn delete_offsets(client: &Client, options: &Options) -> Result<(), Stop> 
         }
         Err(error) => return Err(error.into()),
     };
+
     let mut table = Table::new(&results);
     table.column("TOPIC", 15, |(topic, _)| topic);
     table.fixed("STATUS", 0, |(_, result)| match result {

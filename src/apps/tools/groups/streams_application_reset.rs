@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::{ErrorCode, TopicPartition};
-use ottla_client::{Adjustment, Client, CommittedOffsets, GroupPosition, Topic};
+use ottla_client::{Adjustment, Client, CommittedOffsets, GroupPosition, NewOffsets, Topic};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on, connect};
-use crate::groups::reset::{self, POSITIONS, RELATIVE_POSITIONS, plain};
+use crate::groups::reset::{self, POSITIONS, RELATIVE_POSITIONS, without_adjustments};
 use crate::groups::streams::is_internal;
 use crate::{Options, Stop, bail};
 
+/// Added to the arguments if they have no `--bootstrap-server`.
 const DEFAULT_SERVER: &str = "--bootstrap-server=localhost:9092";
 
 const OPTIONS: &str = "\
@@ -32,12 +33,15 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         let arguments = [arguments, &[DEFAULT_SERVER.to_owned()]].concat();
         options = Options::parse(description, &tables, &arguments)?;
     }
+
     let application = options.required("application-id")?;
     reset::check_options(&options)?;
     options.warn_deprecated();
+
     block_on(async {
         let client = connect(&options).await?;
         remove_members(&client, application, options.has("force")).await?;
+
         let topics = client.all_topics().await?;
         if options.has("dry-run") {
             println!(
@@ -45,9 +49,10 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
                  Reset Tool----"
             );
         }
-        let are_found = reset_offsets(&client, &options, application, &topics).await?;
+        let all_topics_exist = reset_offsets(&client, &options, application, &topics).await?;
         delete_internal_topics(&client, &options, application, &topics).await?;
-        if are_found {
+
+        if all_topics_exist {
             Ok(())
         } else {
             Err(Stop::Code(1))
@@ -56,7 +61,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 }
 
 /// Returns the comma-separated topic names of an option.
-fn list<'a>(options: &'a Options, name: &str) -> Vec<&'a str> {
+fn topic_list<'a>(options: &'a Options, name: &str) -> Vec<&'a str> {
     options
         .values(name)
         .flat_map(|topics| topics.split(','))
@@ -71,6 +76,7 @@ async fn remove_members(client: &Client, group: &str, is_forced: bool) -> Result
         Some(Ok(group)) => group.members,
         _ => Vec::new(),
     };
+
     if members.is_empty() {
         return Ok(());
     }
@@ -81,10 +87,10 @@ async fn remove_members(client: &Client, group: &str, is_forced: bool) -> Result
             members.len()
         );
     }
+
     println!("Force deleting all active members in the group: {group}");
-    Ok(client
-        .remove_members(group, &members.iter().collect::<Vec<_>>())
-        .await?)
+    let members: Vec<_> = members.iter().collect();
+    Ok(client.remove_members(group, &members).await?)
 }
 
 /// Resets the offsets of the input topics and of the intermediate topics. Returns whether all of
@@ -95,10 +101,8 @@ async fn reset_offsets(
     group: &str,
     topics: &[Topic],
 ) -> Result<bool, Stop> {
-    let (input, intermediate) = (
-        list(options, "input-topics"),
-        list(options, "intermediate-topics"),
-    );
+    let input = topic_list(options, "input-topics");
+    let intermediate = topic_list(options, "intermediate-topics");
     if !intermediate.is_empty() {
         println!(
             "WARN: `--intermediate-topics` is deprecated and will be removed in a future release"
@@ -108,6 +112,7 @@ async fn reset_offsets(
         println!("No input or intermediate topics specified. Skipping seek.");
         return Ok(true);
     }
+
     if !input.is_empty() {
         println!("Reset-offsets for input topics [{}]", input.join(", "));
     }
@@ -117,11 +122,14 @@ async fn reset_offsets(
             intermediate.join(", ")
         );
     }
-    let (input, has_input) = partitions(topics, &input, "input", " ");
-    let (intermediate, has_intermediate) = partitions(topics, &intermediate, "intermediate", "");
+
+    let (input, inputs_exist) = find_partitions(topics, &input, "input", " ");
+    let (intermediate, intermediates_exist) =
+        find_partitions(topics, &intermediate, "intermediate", "");
     if input.is_empty() && intermediate.is_empty() {
         return Ok(false);
     }
+
     let mut offsets = BTreeMap::new();
     if !input.is_empty() {
         println!("Following input topics offsets will be reset to (for consumer group {group})");
@@ -138,28 +146,26 @@ async fn reset_offsets(
             "Following intermediate topics offsets will be reset to end (for consumer group \
              {group})"
         );
-        intermediate
-            .iter()
-            .for_each(|partition| println!("Topic: {}", partition.topic));
+        for partition in &intermediate {
+            println!("Topic: {}", partition.topic);
+        }
+        let no_offsets = CommittedOffsets::new();
         let ends = client
-            .group_position(
-                GroupPosition::Latest,
-                &intermediate,
-                &CommittedOffsets::new(),
-            )
+            .group_position(GroupPosition::Latest, &intermediate, &no_offsets)
             .await?;
-        offsets.extend(plain(ends));
+        offsets.extend(without_adjustments(ends));
     }
+
     if !options.has("dry-run") {
         client.commit_offsets(group, &offsets).await?;
     }
     println!("Done.");
-    Ok(has_input && has_intermediate)
+    Ok(inputs_exist && intermediates_exist)
 }
 
 /// Returns the partitions of the named topics, and whether all of these topics exist. Prints the
 /// missing topics, with `separator` after the label.
-fn partitions(
+fn find_partitions(
     topics: &[Topic],
     names: &[&str],
     kind: &str,
@@ -173,11 +179,12 @@ fn partitions(
             None => missing.push(*name),
         }
     }
+
     if !missing.is_empty() {
         println!("Following {kind} topics are not found, skipping them");
-        missing
-            .iter()
-            .for_each(|name| println!("Topic:{separator}{name}"));
+        for name in &missing {
+            println!("Topic:{separator}{name}");
+        }
     }
     (partitions, missing.is_empty())
 }
@@ -190,50 +197,66 @@ async fn input_offsets(
     partitions: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
     let committed = client.group_offsets(group).await?;
-    let requested: BTreeMap<TopicPartition, i64> = if let Some(file) = options.value("from-file") {
-        let plan = reset::read_offsets(file)?;
-        if let Some(missing) = partitions
-            .iter()
-            .find(|partition| !plan.contains_key(partition))
-        {
-            bail!("ERROR: {file} has no offset for {missing}");
-        }
-        plan.into_iter()
-            .filter(|(partition, _)| partitions.contains(partition))
-            .collect()
-    } else {
-        match reset::position(options)?.unwrap_or(GroupPosition::Earliest) {
-            GroupPosition::Offset(offset) => partitions
+    if let Some(file) = options.value("from-file") {
+        let requested = offsets_from_file(file, partitions)?;
+        return within_log(client, requested).await;
+    }
+
+    match reset::position(options)?.unwrap_or(GroupPosition::Earliest) {
+        GroupPosition::Offset(offset) => {
+            let requested = partitions
                 .iter()
-                .map(|partition| (partition.clone(), offset))
-                .collect(),
-            GroupPosition::ShiftBy(count) => {
-                let current = client
-                    .group_position(GroupPosition::Current, partitions, &committed)
-                    .await?;
-                plain(current)
-                    .into_iter()
-                    .map(|(partition, offset)| (partition, offset.saturating_add(count)))
-                    .collect()
-            }
-            position => {
-                let offsets = client
-                    .group_position(position, partitions, &committed)
-                    .await?;
-                for (partition, new) in &offsets {
-                    if new.adjustment == Some(Adjustment::NoLaterRecord) {
-                        println!(
-                            "Partition {} from topic {} is empty, without a committed record. \
-                             Falling back to latest known offset.",
-                            partition.partition, partition.topic
-                        );
-                    }
-                }
-                return Ok(plain(offsets));
-            }
+                .map(|partition| (partition.clone(), offset));
+            within_log(client, requested.collect()).await
         }
-    };
-    within_log(client, requested).await
+        GroupPosition::ShiftBy(count) => {
+            let current = client
+                .group_position(GroupPosition::Current, partitions, &committed)
+                .await?;
+            let mut requested = without_adjustments(current);
+            for offset in requested.values_mut() {
+                *offset = offset.saturating_add(count);
+            }
+            within_log(client, requested).await
+        }
+        position => {
+            let offsets = client
+                .group_position(position, partitions, &committed)
+                .await?;
+            print_empty_partitions(&offsets);
+            Ok(without_adjustments(offsets))
+        }
+    }
+}
+
+/// Reads the offsets of `partitions` from a CSV file, which must contain all of them.
+fn offsets_from_file(
+    file: &str,
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
+    let mut offsets = reset::read_offsets(file)?;
+    if let Some(missing) = partitions
+        .iter()
+        .find(|partition| !offsets.contains_key(partition))
+    {
+        bail!("ERROR: {file} has no offset for {missing}");
+    }
+
+    offsets.retain(|partition, _| partitions.contains(partition));
+    Ok(offsets)
+}
+
+/// Prints a notice for each partition that has no record at or after the requested time.
+fn print_empty_partitions(offsets: &NewOffsets) {
+    for (partition, new) in offsets {
+        if new.adjustment == Some(Adjustment::NoLaterRecord) {
+            println!(
+                "Partition {} from topic {} is empty, without a committed record. Falling back to \
+                 latest known offset.",
+                partition.partition, partition.topic
+            );
+        }
+    }
 }
 
 /// Clamps each offset to the earliest and latest offset of its partition. Like Apache Kafka's tool,
@@ -243,11 +266,17 @@ async fn within_log(
     requested: BTreeMap<TopicPartition, i64>,
 ) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
     let partitions: Vec<TopicPartition> = requested.keys().cloned().collect();
-    let none = CommittedOffsets::new();
-    let find = async |position| client.group_position(position, &partitions, &none).await;
-    let starts = plain(find(GroupPosition::Earliest).await?);
-    let ends = plain(find(GroupPosition::Latest).await?);
-    let offsets = requested.into_iter().map(|(partition, offset)| {
+    let no_offsets = CommittedOffsets::new();
+    let find = async |position| {
+        client
+            .group_position(position, &partitions, &no_offsets)
+            .await
+    };
+    let starts = without_adjustments(find(GroupPosition::Earliest).await?);
+    let ends = without_adjustments(find(GroupPosition::Latest).await?);
+
+    let mut offsets = BTreeMap::new();
+    for (partition, offset) in requested {
         let start = starts.get(&partition).copied().unwrap_or(offset);
         let end = ends.get(&partition).copied().unwrap_or(offset);
         let offset = if offset >= end {
@@ -263,32 +292,35 @@ async fn within_log(
         } else {
             offset
         };
-        (partition, offset)
-    });
-    Ok(offsets.collect())
+        offsets.insert(partition, offset);
+    }
+    Ok(offsets)
 }
 
+/// Deletes the topics in `--internal-topics`, or else all topics whose names mark them as internal
+/// to the application. Input and intermediate topics are never deleted.
 async fn delete_internal_topics(
     client: &Client,
     options: &Options,
     application: &str,
     topics: &[Topic],
 ) -> Result<(), Stop> {
-    let others: BTreeSet<&str> = list(options, "input-topics")
-        .into_iter()
-        .chain(list(options, "intermediate-topics"))
+    let mut user_topics = BTreeSet::from_iter(topic_list(options, "input-topics"));
+    user_topics.extend(topic_list(options, "intermediate-topics"));
+    let inferred: Vec<&str> = topics
+        .iter()
+        .map(|topic| topic.name.as_str())
+        .filter(|name| is_internal(name, application) && !user_topics.contains(name))
         .collect();
-    let names = topics.iter().map(|topic| topic.name.as_str());
-    let inferred: Vec<&str> = names
-        .filter(|name| is_internal(name, application) && !others.contains(name))
-        .collect();
-    let specified = list(options, "internal-topics");
+
+    let specified = topic_list(options, "internal-topics");
     if let Some(wrong) = specified.iter().find(|name| !inferred.contains(name)) {
         bail!(
             "ERROR: {wrong} is not an internal topic of {application}. --dry-run without \
              --internal-topics lists them."
         );
     }
+
     let (kind, deleted) = if specified.is_empty() {
         ("inferred", inferred)
     } else {
@@ -297,8 +329,9 @@ async fn delete_internal_topics(
     println!("Deleting {kind} internal topics [{}]", deleted.join(", "));
     if !options.has("dry-run") && !deleted.is_empty() {
         for (topic, result) in client.delete_topics(&deleted).await? {
-            result
-                .map_err(|error| Stop::failed(format!("ERROR: deleting topic {topic}: {error}")))?;
+            if let Err(error) = result {
+                bail!("ERROR: deleting topic {topic}: {error}");
+            }
         }
     }
     println!("Done.");

@@ -24,31 +24,38 @@ pub fn timestamp_ms(text: &str) -> Result<i64, TimestampError> {
     parse_timestamp(&text).ok_or(TimestampError::Unparseable(text))
 }
 
+/// Parses a timestamp that ends with a time zone.
 fn parse_timestamp(text: &str) -> Option<i64> {
     let (time, rest) = text.split_once('.')?;
     let time = DateTime::strptime("%Y-%m-%dT%H:%M:%S", time).ok()?;
+
     // Java reads a number of milliseconds, not a fraction: `.5` is 5 ms.
-    let (millis, rest) = rest.split_at_checked(rest.find(|c: char| !c.is_ascii_digit())?)?;
+    let zone_start = rest.find(|c: char| !c.is_ascii_digit())?;
+    let (millis, zone) = rest.split_at_checked(zone_start)?;
     let millis = millis.parse::<i64>().ok().filter(|millis| *millis < 1000)?;
-    Some(Offset::UTC.to_timestamp(time).ok()?.as_millisecond() + millis - zone(rest)? * 60_000)
+
+    let local_ms = Offset::UTC.to_timestamp(time).ok()?.as_millisecond() + millis;
+    Some(local_ms - parse_zone_minutes(zone)? * 60_000)
 }
 
 /// Parses `Z`, `+hh:mm` or `+hh`, and returns minutes. Java ignores everything after it, even
 /// minutes without a colon.
-fn zone(text: &str) -> Option<i64> {
+fn parse_zone_minutes(text: &str) -> Option<i64> {
     let sign = match text.chars().next()? {
         'Z' => return Some(0),
         '+' => 1,
         '-' => -1,
         _ => return None,
     };
-    let pair = |at: usize| text.get(at..at + 2)?.parse::<i64>().ok();
+
+    let two_digits = |at: usize| text.get(at..at + 2)?.parse::<i64>().ok();
+    let hours = two_digits(1)?;
     let minutes = if text.get(3..4) == Some(":") {
-        pair(4).unwrap_or(0)
+        two_digits(4).unwrap_or(0)
     } else {
         0
     };
-    Some(sign * (pair(1)? * 60 + minutes))
+    Some(sign * (hours * 60 + minutes))
 }
 
 #[cfg(test)]
@@ -68,6 +75,7 @@ mod tests {
             valid("2026-12-01T02:00:00.000+0230"),
             valid("2026-12-01T00:00:00.000")
         );
+
         for text in [
             "yesterday",
             "2020-02-30T00:00:00.000",

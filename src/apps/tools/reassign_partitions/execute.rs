@@ -9,18 +9,25 @@ use ottla_client::{Client, PartitionResults, join, topic_names};
 use tokio::time::{Instant, sleep};
 
 use super::verify::plural;
-use super::{Options, Stop, bail, current_dirs, json, plan, refuse, replicas, topics, verify};
+use super::{
+    Options, Stop, bail, current_dirs, describe_topics, read_plan, refuse, replicas, to_json,
+    verify,
+};
 
 /// Default of `--timeout`.
 const TIMEOUT_MS: u64 = 10_000;
+/// Pause before a move between log directories is requested again.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Starts the reassignments of the plan, and then its moves between log directories.
 pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
-    let plan = plan(options)?;
+    let plan = read_plan(options)?;
     if let Some(problem) = plan.problem() {
         return Err(Stop::failed(problem));
     }
-    let (targets, target_dirs) = (plan.replicas(), plan.log_dirs());
+    let targets = plan.replicas();
+    let target_dirs = plan.log_dirs();
+
     let in_progress = client.reassignments().await?;
     if !options.has("additional") && !in_progress.is_empty() {
         return Err(refuse(
@@ -30,90 +37,115 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
              the current reassignment.",
         ));
     }
+
     let cluster = client.cluster();
-    if let Some(id) = targets
-        .values()
-        .flatten()
-        .find(|id| !cluster.nodes.contains_key(id))
-    {
+    let mut target_brokers = targets.values().flatten();
+    if let Some(id) = target_brokers.find(|id| !cluster.nodes.contains_key(id)) {
         bail!("Unknown broker id {id}");
     }
+
     let current = current_replicas(client, &targets).await?;
-    let current_plan = Plan::new(&current, &current_dirs(client, &current).await?);
+    let current_dirs = current_dirs(client, &current).await?;
     println!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the \
          --reassignment-json-file option during rollback",
-        json(&current_plan)?
+        to_json(&Plan::new(&current, &current_dirs))?
     );
+
     throttle(client, options, &plan, &current).await?;
-    let (count, partitions) = (targets.len(), join(targets.keys(), ","));
-    let changes = targets
+    start_reassignments(client, options, targets).await?;
+    start_moves(client, options, target_dirs).await
+}
+
+async fn start_reassignments(
+    client: &Client,
+    options: &Options,
+    targets: BTreeMap<TopicPartition, Vec<i32>>,
+) -> Result<(), Stop> {
+    let changes: BTreeMap<_, _> = targets
         .into_iter()
         .map(|(partition, replicas)| (partition, Some(replicas)))
         .collect();
     let allow_factor_change = !options.has("disallow-replication-factor-change");
     let results = client.reassign(&changes, allow_factor_change).await?;
-    if let Some(errors) = errors(&results) {
-        return Err(refuse(format!(
-            "Error reassigning partition(s):\n{}",
-            errors.join("\n")
-        )));
+
+    let errors = error_lines(&results);
+    if !errors.is_empty() {
+        let errors = errors.join("\n");
+        return Err(refuse(format!("Error reassigning partition(s):\n{errors}")));
     }
-    println!(
-        "Successfully started partition reassignment{} for {}",
-        plural(count),
-        partitions
-    );
-    start_moves(client, options, target_dirs).await
+
+    let plural = plural(changes.len());
+    let partitions = join(changes.keys(), ",");
+    println!("Successfully started partition reassignment{plural} for {partitions}");
+    Ok(())
 }
 
+/// Cancels the reassignments and moves of the plan that are in progress, and removes the throttles.
 pub async fn cancel(client: &Client, options: &Options) -> Result<(), Stop> {
-    let plan = plan(options)?;
+    let plan = read_plan(options)?;
     let targets = plan.replicas();
-    let in_progress = client.reassignments().await?;
-    let active = in_progress
-        .keys()
-        .filter(|partition| targets.contains_key(partition));
-    let active: BTreeMap<TopicPartition, Option<Vec<i32>>> =
-        active.map(|partition| (partition.clone(), None)).collect();
-    if active.is_empty() {
-        println!("None of the specified partition reassignments are active.");
-    } else {
-        let results = client.reassign(&active, true).await?;
-        if let Some(errors) = errors(&results) {
-            let plural = plural(errors.len());
-            let errors = errors.join("\n");
-            return Err(refuse(format!(
-                "Error cancelling partition reassignment{plural} for:\n{errors}"
-            )));
-        }
-        let plural = plural(active.len());
-        println!(
-            "Successfully cancelled partition reassignment{plural} for: {}",
-            join(active.keys(), ",")
-        );
-    }
-    let target_dirs = plan.log_dirs();
-    let brokers = target_dirs.keys().map(|replica| replica.broker).collect();
-    let dirs = client.replica_dirs(&brokers).await?;
-    // A move between log directories is cancelled by requesting a move to the replica's current
-    // directory.
-    let moving = dirs
-        .into_iter()
-        .filter(|(replica, dirs)| dirs.future.is_some() && target_dirs.contains_key(replica));
-    let moving: BTreeMap<Replica, String> = moving
-        .filter_map(|(replica, dirs)| Some((replica, dirs.current?)))
-        .collect();
-    if moving.is_empty() {
-        // Kafka's tool prints no newline after this message.
-        print!("None of the specified partition moves are active.");
-    } else {
-        start_moves(client, options, moving).await?;
-    }
+
+    cancel_reassignments(client, &targets).await?;
+    cancel_moves(client, options, &plan.log_dirs()).await?;
     if !options.has("preserve-throttles") {
         verify::clear_throttles(client, &targets).await?;
     }
     Ok(())
+}
+
+async fn cancel_reassignments(
+    client: &Client,
+    targets: &BTreeMap<TopicPartition, Vec<i32>>,
+) -> Result<(), Stop> {
+    // A reassignment is cancelled by a request without target replicas.
+    let in_progress = client.reassignments().await?;
+    let active: BTreeMap<TopicPartition, Option<Vec<i32>>> = in_progress
+        .keys()
+        .filter(|partition| targets.contains_key(partition))
+        .map(|partition| (partition.clone(), None))
+        .collect();
+    if active.is_empty() {
+        println!("None of the specified partition reassignments are active.");
+        return Ok(());
+    }
+
+    let results = client.reassign(&active, true).await?;
+    let errors = error_lines(&results);
+    if !errors.is_empty() {
+        let plural = plural(errors.len());
+        let errors = errors.join("\n");
+        return Err(refuse(format!(
+            "Error cancelling partition reassignment{plural} for:\n{errors}"
+        )));
+    }
+
+    let plural = plural(active.len());
+    let partitions = join(active.keys(), ",");
+    println!("Successfully cancelled partition reassignment{plural} for: {partitions}");
+    Ok(())
+}
+
+/// Cancels moves between log directories by requesting a move to each replica's current directory.
+async fn cancel_moves(
+    client: &Client,
+    options: &Options,
+    target_dirs: &BTreeMap<Replica, String>,
+) -> Result<(), Stop> {
+    let brokers = target_dirs.keys().map(|replica| replica.broker).collect();
+    let dirs = client.replica_dirs(&brokers).await?;
+    let moving: BTreeMap<Replica, String> = dirs
+        .into_iter()
+        .filter(|(replica, dirs)| dirs.future.is_some() && target_dirs.contains_key(replica))
+        .filter_map(|(replica, dirs)| Some((replica, dirs.current?)))
+        .collect();
+
+    if moving.is_empty() {
+        // Kafka's tool prints no newline after this message.
+        print!("None of the specified partition moves are active.");
+        return Ok(());
+    }
+    start_moves(client, options, moving).await
 }
 
 /// Sets the replication throttles that the options request, if any.
@@ -123,30 +155,23 @@ async fn throttle(
     plan: &Plan,
     current: &BTreeMap<TopicPartition, Vec<i32>>,
 ) -> Result<(), Stop> {
-    let rate = |name| {
-        options
-            .number(name)
-            .map(|rate| rate.filter(|rate: &i64| *rate >= 0))
-    };
-    let (between_brokers, between_dirs) =
-        (rate("throttle")?, rate("replica-alter-log-dirs-throttle")?);
+    let between_brokers = rate(options, "throttle")?;
+    let between_dirs = rate(options, "replica-alter-log-dirs-throttle")?;
     if between_brokers.is_some() || between_dirs.is_some() {
         println!(
             "Warning: You must run --verify periodically, until the reassignment completes, to \
              ensure the throttle is removed."
         );
     }
+
     if let Some(rate) = between_brokers {
+        let in_progress = client.reassignments().await?;
         client
-            .throttle_reassignment(
-                &client.reassignments().await?,
-                current,
-                &plan.replicas(),
-                rate,
-            )
+            .throttle_reassignment(&in_progress, current, &plan.replicas(), rate)
             .await?;
         println!("The inter-broker throttle limit was set to {rate} B/s");
     }
+
     if let Some(rate) = between_dirs {
         let brokers = plan
             .log_dirs()
@@ -159,20 +184,28 @@ async fn throttle(
     Ok(())
 }
 
+/// Returns the value of a throttle option. A negative value means no throttle.
+fn rate(options: &Options, name: &str) -> Result<Option<i64>, Stop> {
+    let rate: Option<i64> = options.number(name)?;
+    Ok(rate.filter(|rate| *rate >= 0))
+}
+
 /// Returns the current replicas of the partitions in `targets`.
 async fn current_replicas(
     client: &Client,
     targets: &BTreeMap<TopicPartition, Vec<i32>>,
 ) -> Result<BTreeMap<TopicPartition, Vec<i32>>, Stop> {
-    let mut current = replicas(&topics(client, &topic_names(targets.keys())).await?);
+    let topics = describe_topics(client, &topic_names(targets.keys())).await?;
+    let mut current = replicas(&topics);
     current.retain(|partition, _| targets.contains_key(partition));
-    match targets
+
+    if let Some(missing) = targets
         .keys()
         .find(|partition| !current.contains_key(partition))
     {
-        Some(missing) => Err(Stop::failed(format!("Unable to find partition: {missing}"))),
-        None => Ok(current),
+        bail!("Unable to find partition: {missing}");
     }
+    Ok(current)
 }
 
 /// Starts moves between log directories. A replica that is new on its broker can only be moved once
@@ -184,6 +217,7 @@ async fn start_moves(
 ) -> Result<(), Stop> {
     let limit = Duration::from_millis(options.number("timeout")?.unwrap_or(TIMEOUT_MS));
     let start = Instant::now();
+
     while !moves.is_empty() {
         for (replica, result) in client.move_replicas(&moves).await? {
             let Replica { broker, partition } = &replica;
@@ -201,24 +235,29 @@ async fn start_moves(
                 }
             }
         }
-        if !moves.is_empty() && start.elapsed() >= limit {
-            let names = moves.keys().map(verify::name).collect::<Vec<_>>();
-            let (plural, names) = (plural(names.len()), names.join(","));
+        if moves.is_empty() {
+            break;
+        }
+
+        if start.elapsed() >= limit {
+            let plural = plural(moves.len());
+            let names = join(moves.keys().map(verify::replica_name), ",");
             return Err(refuse(format!(
                 "Timed out before log directory move{plural} could be started for: {names}"
             )));
         }
-        if !moves.is_empty() {
-            sleep(PAUSE).await;
-        }
+        sleep(PAUSE).await;
     }
     Ok(())
 }
 
-fn errors(results: &PartitionResults<()>) -> Option<Vec<String>> {
-    let errors = results.iter().filter_map(|(partition, result)| {
-        let error = result.as_ref().err()?;
-        Some(format!("{partition}: {error}"))
-    });
-    Some(errors.collect::<Vec<_>>()).filter(|errors| !errors.is_empty())
+/// Formats the error of each partition that has failed.
+fn error_lines(results: &PartitionResults<()>) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (partition, result) in results {
+        if let Err(error) = result {
+            lines.push(format!("{partition}: {error}"));
+        }
+    }
+    lines
 }

@@ -88,6 +88,7 @@ const ACTIONS: &[Action] = &[
     },
 ];
 
+/// An element of `topics` in the file for `--generate`.
 #[derive(Deserialize)]
 struct Selected {
     topic: String,
@@ -100,6 +101,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         arguments,
     )?;
     let action = action(&options)?;
+
     let result = block_on(async {
         let client = connect(&options).await?;
         match action {
@@ -113,27 +115,32 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     result.map_err(|stop| stop.on_stdout("Error: "))
 }
 
+/// Returns the name of the action, after checking that the other options fit it.
 fn action(options: &Options) -> Result<&'static str, Stop> {
-    let mut actions = ACTIONS.iter().filter(|action| options.has(action.name));
-    let (Some(action), None) = (actions.next(), actions.next()) else {
+    let given: Vec<&Action> = ACTIONS
+        .iter()
+        .filter(|action| options.has(action.name))
+        .collect();
+    let [action] = given[..] else {
         return Err(options.usage(
             "Exactly one action is required: --generate, --execute, --verify, --cancel or --list.",
         ));
     };
+
     for option in action.required {
         options.required(option)?;
     }
+
     let allowed = [
         action.required,
         action.optional,
         &[action.name, COMMAND_CONFIG],
     ]
     .concat();
-    for (option, _) in options
-        .given()
-        .filter(|(option, _)| !allowed.contains(option))
-    {
-        options.exclude(option, &[action.name])?;
+    for (option, _) in options.given() {
+        if !allowed.contains(&option) {
+            options.exclude(option, &[action.name])?;
+        }
     }
     Ok(action.name)
 }
@@ -144,11 +151,10 @@ fn refuse(message: impl std::fmt::Display) -> Stop {
     Stop::Code(1)
 }
 
-fn plan(options: &Options) -> Result<Plan, Stop> {
-    Ok(Plan::from(json_file::read(
-        options.required(FILE)?,
-        "partitions",
-    )?))
+/// Reads the plan in `--reassignment-json-file`.
+fn read_plan(options: &Options) -> Result<Plan, Stop> {
+    let file = options.required(FILE)?;
+    Ok(Plan::from(json_file::read(file, "partitions")?))
 }
 
 async fn list(client: &Client) -> Result<(), Stop> {
@@ -157,24 +163,22 @@ async fn list(client: &Client) -> Result<(), Stop> {
         println!("No partition reassignments found.");
         return Ok(());
     }
+
     println!("Current partition reassignments:");
     for (partition, change) in reassignments {
         let part = |name, ids: &[i32]| match ids {
             [] => String::new(),
             ids => format!(" {name}: {}.", join(ids, ",")),
         };
-        let (adding, removing) = (
-            part("adding", &change.adding),
-            part("removing", &change.removing),
-        );
-        println!(
-            "{partition}: replicas: {}.{adding}{removing}",
-            join(&change.replicas, ",")
-        );
+        let adding = part("adding", &change.adding);
+        let removing = part("removing", &change.removing);
+        let replicas = join(&change.replicas, ",");
+        println!("{partition}: replicas: {replicas}.{adding}{removing}");
     }
     Ok(())
 }
 
+/// Prints the current assignment of the topics, and a plan that spreads them over `--broker-list`.
 async fn generate(client: &Client, options: &Options) -> Result<(), Stop> {
     let selected: Vec<Selected> = json_file::read(options.required(TOPICS_FILE)?, "topics")?;
     let mut names: Vec<&str> = selected
@@ -186,19 +190,36 @@ async fn generate(client: &Client, options: &Options) -> Result<(), Stop> {
     if names.len() < selected.len() {
         bail!("The list of topics contains duplicate entries.");
     }
-    let ids = options.required("broker-list")?;
-    let invalid = |_| {
-        Stop::failed(format!(
-            "Invalid --broker-list {ids}: expected broker ids, separated by commas."
-        ))
-    };
-    let ids: Vec<i32> = ids
-        .split(',')
-        .map(|id| id.parse().map_err(invalid))
-        .collect::<Result<_, _>>()?;
-    let topics = topics(client, &names).await?;
+    let broker_ids = parse_broker_ids(options.required("broker-list")?)?;
+
+    let topics = describe_topics(client, &names).await?;
     let current = replicas(&topics);
     let dirs = current_dirs(client, &current).await?;
+
+    let brokers = target_brokers(client, &broker_ids, options.has("disable-rack-aware"))?;
+    let Some(proposed) = Plan::spread(&topics, &brokers) else {
+        bail!(
+            "{} brokers are fewer than the replicas of a partition.",
+            brokers.len()
+        );
+    };
+
+    let current = to_json(&Plan::new(&current, &dirs))?;
+    println!("Current partition replica assignment\n{current}\n");
+    let proposed = to_json(&proposed)?;
+    println!("Proposed partition reassignment configuration\n{proposed}");
+    Ok(())
+}
+
+fn parse_broker_ids(ids: &str) -> Result<Vec<i32>, Stop> {
+    let Ok(parsed) = ids.split(',').map(str::parse).collect() else {
+        bail!("Invalid --broker-list {ids}: expected broker ids, separated by commas.");
+    };
+    Ok(parsed)
+}
+
+/// Returns the live brokers among `ids`. Either all of them have a rack, or none.
+fn target_brokers(client: &Client, ids: &[i32], ignore_racks: bool) -> Result<Vec<Node>, Stop> {
     let cluster = client.cluster();
     let mut brokers: Vec<Node> = cluster
         .nodes
@@ -206,47 +227,37 @@ async fn generate(client: &Client, options: &Options) -> Result<(), Stop> {
         .filter(|node| ids.contains(&node.id))
         .cloned()
         .collect();
-    if options.has("disable-rack-aware") {
-        brokers.iter_mut().for_each(|broker| broker.rack = None);
-    } else if brokers.iter().any(|broker| broker.rack.is_some())
-        && brokers.iter().any(|broker| broker.rack.is_none())
-    {
+    if ignore_racks {
+        for broker in &mut brokers {
+            broker.rack = None;
+        }
+    }
+
+    let has_rack = |broker: &Node| broker.rack.is_some();
+    if brokers.iter().any(has_rack) && !brokers.iter().all(has_rack) {
         bail!("Some brokers have no rack. Use --disable-rack-aware to ignore the racks.");
     }
-    let too_few = || {
-        Stop::failed(format!(
-            "{} brokers are fewer than the replicas of a partition.",
-            brokers.len()
-        ))
-    };
-    let proposed = Plan::spread(&topics, &brokers).ok_or_else(too_few)?;
-    println!(
-        "Current partition replica assignment\n{}\n",
-        json(&Plan::new(&current, &dirs))?
-    );
-    println!(
-        "Proposed partition reassignment configuration\n{}",
-        json(&proposed)?
-    );
-    Ok(())
+    Ok(brokers)
 }
 
-fn json(plan: &Plan) -> Result<String, Stop> {
+fn to_json(plan: &Plan) -> Result<String, Stop> {
     serde_json::to_string(plan).map_err(Stop::failed)
 }
 
-async fn topics(client: &Client, names: &[&str]) -> Result<Vec<Topic>, Stop> {
-    let topics = client.retry(|| client.topics(names)).await?;
-    let topics = topics
+/// Returns the metadata of the topics. Fails if one of them has an error.
+async fn describe_topics(client: &Client, names: &[&str]) -> Result<Vec<Topic>, Stop> {
+    let results = client.retry(|| client.topics(names)).await?;
+    results
         .into_iter()
-        .map(|(name, topic)| topic.map_err(|error| Stop::failed(format!("{name}: {error}"))));
-    topics.collect()
+        .map(|(name, topic)| topic.map_err(|error| Stop::failed(format!("{name}: {error}"))))
+        .collect()
 }
 
 /// Returns the replicas of all partitions of the topics.
 fn replicas(topics: &[Topic]) -> BTreeMap<TopicPartition, Vec<i32>> {
-    let partitions = topics.iter().flat_map(Topic::named_partitions);
-    partitions
+    topics
+        .iter()
+        .flat_map(Topic::named_partitions)
         .map(|(name, partition)| (name, partition.replicas.clone()))
         .collect()
 }
@@ -257,12 +268,16 @@ async fn current_dirs(
     partitions: &BTreeMap<TopicPartition, Vec<i32>>,
 ) -> Result<BTreeMap<Replica, String>, Stop> {
     let cluster = client.cluster();
-    let brokers = partitions.values().flatten().copied();
-    let brokers = brokers
+    let live_brokers = partitions
+        .values()
+        .flatten()
+        .copied()
         .filter(|id| cluster.nodes.contains_key(id))
         .collect();
-    let dirs = client.replica_dirs(&brokers).await?.into_iter();
-    Ok(dirs
-        .filter_map(|(replica, dirs)| Some((replica, dirs.current?)))
-        .collect())
+
+    let dirs = client.replica_dirs(&live_brokers).await?;
+    let current = dirs
+        .into_iter()
+        .filter_map(|(replica, dirs)| Some((replica, dirs.current?)));
+    Ok(current.collect())
 }

@@ -6,11 +6,13 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::partitions::reassignment_plan::Replica;
 use ottla_client::{Client, join, topic_names};
 
-use super::{Options, Stop, plan};
+use super::{Options, Stop, read_plan};
 
+/// Prints the progress of the plan, and removes the throttles once nothing is moving any more.
 pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
-    let plan = plan(options)?;
+    let plan = read_plan(options)?;
     let targets = plan.replicas();
+
     let is_moving_partitions = print_partitions(client, &targets).await?;
     let is_moving_replicas = print_log_dirs(client, &plan.log_dirs()).await?;
     if !is_moving_partitions && !is_moving_replicas && !options.has("preserve-throttles") {
@@ -30,17 +32,19 @@ async fn print_partitions(
     let names = topic_names(targets.keys());
     let topics = client.retry(|| client.topics(&names)).await?;
     let topics: BTreeMap<_, _> = topics.into_iter().collect();
+
     for (partition, target) in targets {
         let current = match topics.get(&*partition.topic) {
             Some(Ok(topic)) => topic
                 .partition(partition.partition)
-                .map(|found| found.replicas.as_slice()),
+                .map(|described| described.replicas.as_slice()),
             Some(Err(error)) if error.code != ErrorCode::UnknownTopicOrPartition => {
                 return Err(error.clone().into());
             }
             _ => None,
         };
         let current = current.unwrap_or_default();
+
         if in_progress.contains_key(partition) {
             println!("Reassignment of partition {partition} is still in progress.");
         } else if current == target {
@@ -65,31 +69,29 @@ async fn print_log_dirs(
 ) -> Result<bool, Stop> {
     let brokers = targets.keys().map(|replica| replica.broker).collect();
     let mut dirs = client.replica_dirs(&brokers).await?;
-    let (mut lines, mut is_moving) = (Vec::new(), false);
+
+    let mut lines = Vec::new();
+    let mut is_moving = false;
     for (replica, target) in targets {
         let Replica { broker, partition } = replica;
+        let name = replica_name(replica);
         let dirs = dirs.remove(replica).unwrap_or_default();
         is_moving |= dirs.current.is_none() || dirs.future.is_some();
+
         lines.push(match (dirs.current, dirs.future) {
             (None, _) => format!(
                 "Partition {partition} is not found in any live log dir on broker {broker}. There \
                  is likely an offline log directory on the broker."
             ),
             (Some(_), Some(future)) if future == *target => {
-                format!(
-                    "Reassignment of replica {} is still in progress.",
-                    name(replica)
-                )
+                format!("Reassignment of replica {name} is still in progress.")
             }
             (Some(_), Some(future)) => format!(
                 "Partition {partition} on broker {broker} is being moved to log dir {future} \
                  instead of {target}."
             ),
             (Some(current), None) if current == *target => {
-                format!(
-                    "Reassignment of replica {} completed successfully.",
-                    name(replica)
-                )
+                format!("Reassignment of replica {name} completed successfully.")
             }
             (Some(current), None) => format!(
                 "Partition {partition} on broker {broker} is not being moved from log dir \
@@ -97,12 +99,13 @@ async fn print_log_dirs(
             ),
         });
     }
+
     println!("{}", lines.join("\n"));
     Ok(is_moving)
 }
 
 /// Formats a replica as `TOPIC-PARTITION-BROKER`.
-pub fn name(replica: &Replica) -> String {
+pub fn replica_name(replica: &Replica) -> String {
     format!("{}-{}", replica.partition, replica.broker)
 }
 
@@ -120,6 +123,7 @@ pub async fn clear_throttles(
         join(&brokers, ",")
     );
     client.clear_broker_throttles(brokers).await?;
+
     let names = topic_names(targets.keys());
     println!(
         "Clearing topic-level throttles on topic{} {}",
@@ -132,6 +136,7 @@ pub async fn clear_throttles(
     Ok(())
 }
 
+/// Returns the ending of an English noun for `count` items.
 pub fn plural(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }

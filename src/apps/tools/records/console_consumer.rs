@@ -13,6 +13,7 @@ use ottla_client::{
     Position, Subscription,
 };
 use ottla_config::ClientConfig;
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::connect::{
@@ -21,7 +22,7 @@ use crate::connect::{
 };
 use crate::records::formatter::{FormatError, Formatter};
 use crate::topic_filter::invalid_regex;
-use crate::{Options, Stop};
+use crate::{Options, Stop, bail};
 
 const OPTIONS: &str = "\
 --include <REGEX>          Read all topics whose whole name matches.
@@ -55,51 +56,28 @@ const RESET: &str = "auto.offset.reset";
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let tables = [SERVER, PROPERTY, PRINT_OPTIONS, OPTIONS];
     let options = Options::parse("Prints the records of topics.", &tables, arguments)?;
-    check(&options)?;
+    check_options(&options)?;
     let config = config(&options)?;
     let group = group(&options, &config)?;
     let start = start(&options)?;
-    let formatter = formatter(&options)?;
-    let (limit, timeout) = limits(&options)?;
     let mut printer = Printer {
-        formatter,
+        formatter: formatter(&options)?,
+        limit: record_limit(&options)?,
+        timeout: idle_timeout(&options)?,
+        skip_invalid: options.has("skip-message-on-error"),
         out: terminal::record_output(),
         is_closed: false,
         count: 0,
-        limit,
-        timeout,
-        skip_invalid: options.has("skip-message-on-error"),
     };
+
     let result = block_on(async {
-        let client = connect_with(&options, &config).await?;
-        let settings = ConsumerSettings::new(&config)?;
-        let mut source = match options.number("partition")? {
-            Some(partition) => {
-                let mut consumer = Consumer::new(client, settings);
-                let partition = TopicPartition::new(options.required("topic")?, partition);
-                consumer.assign(partition, start, None);
-                Source::Partition(consumer)
-            }
-            None => {
-                let subscription = subscription(&options, &config)?;
-                let consumer =
-                    GroupConsumer::new(client, settings, &config, group.as_deref(), subscription)?;
-                Source::Subscribed(consumer)
-            }
-        };
+        let mut source = Source::open(&options, &config, group.as_deref(), start).await?;
         let result = printer.print(&mut source).await;
         let is_written = printer.flush();
-        if let Source::Subscribed(consumer) = source {
-            if is_written {
-                close_consumer(consumer).await;
-            } else {
-                // Leave without committing offsets, so that the records that were not printed are
-                // delivered again.
-                consumer.leave().await;
-            }
-        }
+        source.close(is_written).await;
         result
     });
+
     print_total(printer.count);
     if options.has("enable-systest-events") && !printer.is_closed {
         println!("shutdown_complete");
@@ -107,19 +85,22 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     result
 }
 
-/// Returns the values of `--max-messages` and `--timeout-ms`; `None` means unlimited.
-pub fn limits(options: &Options) -> Result<(Option<u64>, Option<Duration>), Stop> {
-    let limit: Option<i64> = options.number("max-messages")?;
-    let limit = limit.filter(|limit| *limit != -1);
-    let timeout: Option<i64> = options.number("timeout-ms")?;
-    let timeout = timeout.and_then(|timeout_ms| u64::try_from(timeout_ms).ok());
-    Ok((
-        limit.map(|limit| u64::try_from(limit).unwrap_or(0)),
-        timeout.map(Duration::from_millis),
-    ))
+/// Returns the value of `--max-messages`; `None` means unlimited.
+pub fn record_limit(options: &Options) -> Result<Option<u64>, Stop> {
+    match options.number::<i64>("max-messages")? {
+        None | Some(-1) => Ok(None),
+        Some(limit) => Ok(Some(u64::try_from(limit).unwrap_or(0))),
+    }
 }
 
-fn check(options: &Options) -> Result<(), Stop> {
+/// Returns the value of `--timeout-ms`; `None` means unlimited, as does a negative value.
+pub fn idle_timeout(options: &Options) -> Result<Option<Duration>, Stop> {
+    let timeout_ms: Option<i64> = options.number("timeout-ms")?;
+    let timeout_ms = timeout_ms.and_then(|timeout_ms| u64::try_from(timeout_ms).ok());
+    Ok(timeout_ms.map(Duration::from_millis))
+}
+
+fn check_options(options: &Options) -> Result<(), Stop> {
     options.exactly_one(&["topic", "include"])?;
     if options.has("partition") {
         if !options.has("topic") {
@@ -134,10 +115,12 @@ fn check(options: &Options) -> Result<(), Stop> {
         return Err(options.usage("The partition is required when offset is specified."));
     }
     options.required(BOOTSTRAP_SERVER)?;
+
     warn_deprecated(options);
     Ok(())
 }
 
+/// Like [`Options::warn_deprecated`], in the wording of Kafka's console consumers.
 pub fn warn_deprecated(options: &Options) {
     for (old, new) in options.deprecated() {
         println!(
@@ -153,30 +136,35 @@ fn config(options: &Options) -> Result<ClientConfig, Stop> {
     if let Some(level) = options.value("isolation-level") {
         overrides.push(("isolation.level".to_owned(), level.to_owned()));
     }
+
     let from_beginning = options.has("from-beginning");
     let reset = if from_beginning { "earliest" } else { "latest" };
-    let config = load(
-        file,
-        overrides,
-        &[("client.id", "console-consumer"), (RESET, reset)],
-    )?;
-    match config.get(RESET) {
-        Some(given) if from_beginning && given != reset => Err(Stop::failed(format!(
+    let defaults = [("client.id", "console-consumer"), (RESET, reset)];
+    let config = load(file, overrides, &defaults)?;
+
+    if let Some(given) = config.get(RESET)
+        && from_beginning
+        && given != reset
+    {
+        bail!(
             "Can't simultaneously specify --from-beginning and '{RESET}={given}', please remove \
              one option"
-        ))),
-        _ => Ok(config),
+        );
     }
+    Ok(config)
 }
 
+/// Returns the group that `--group` or `group.id` names. If both are given, they must be equal.
 fn group(options: &Options, config: &ClientConfig) -> Result<Option<String>, Stop> {
-    let (option, setting) = (options.value("group"), config.get(GROUP_ID));
+    let option = options.value("group");
+    let setting = config.get(GROUP_ID);
     if let (Some(option), Some(setting)) = (option, setting)
         && option != setting
     {
         let message = format!("--group {option} does not match {GROUP_ID}={setting}.");
         return Err(options.usage(message));
     }
+
     let group = option.or(setting);
     if group.is_some() && options.has("partition") {
         return Err(options.usage("Options group and partition cannot be specified together."));
@@ -212,20 +200,27 @@ fn subscription(options: &Options, config: &ClientConfig) -> Result<Subscription
     }
 }
 
+/// Creates the formatter. `--formatter-property` overrides the options for the deserializers, which
+/// override `--formatter-config`.
 pub fn formatter(options: &Options) -> Result<Formatter, Stop> {
     let class = options
         .value("formatter")
         .unwrap_or("DefaultMessageFormatter");
-    let mut given = Vec::new();
+
+    let mut overrides = Vec::new();
     for (option, property) in [
         ("key-deserializer", "key.deserializer"),
         ("value-deserializer", "value.deserializer"),
     ] {
-        let class = options.value(option).filter(|class| !class.is_empty());
-        given.extend(class.map(|class| (property.to_owned(), class.to_owned())));
+        if let Some(class) = options.value(option)
+            && !class.is_empty()
+        {
+            overrides.push((property.to_owned(), class.to_owned()));
+        }
     }
-    given.extend(properties(options.values("formatter-property")));
-    let properties = load(options.value("formatter-config"), given, &[])?;
+    overrides.extend(properties(options.values("formatter-property")));
+    let properties = load(options.value("formatter-config"), overrides, &[])?;
+
     Formatter::new(class, &properties).ok_or_else(|| {
         options.usage(format!(
             "Formatter {class} is not available: only the formatters of Apache Kafka are."
@@ -233,12 +228,45 @@ pub fn formatter(options: &Options) -> Result<Formatter, Stop> {
     })
 }
 
+/// The consumer of the partition in `--partition`, or of a subscription.
 enum Source {
     Partition(Consumer),
     Subscribed(GroupConsumer),
 }
 
 impl Source {
+    async fn open(
+        options: &Options,
+        config: &ClientConfig,
+        group: Option<&str>,
+        start: Position,
+    ) -> Result<Self, Stop> {
+        let client = connect_with(options, config).await?;
+        let settings = ConsumerSettings::new(config)?;
+
+        if let Some(partition) = options.number("partition")? {
+            let mut consumer = Consumer::new(client, settings);
+            let partition = TopicPartition::new(options.required("topic")?, partition);
+            consumer.assign(partition, start, None);
+            return Ok(Self::Partition(consumer));
+        }
+
+        let subscription = subscription(options, config)?;
+        let consumer = GroupConsumer::new(client, settings, config, group, subscription)?;
+        Ok(Self::Subscribed(consumer))
+    }
+
+    /// Leaves the group, if there is one. The offsets are committed only if all output was written,
+    /// so that records that were not printed are delivered again.
+    async fn close(self, is_written: bool) {
+        match self {
+            Self::Partition(_) => {}
+            Self::Subscribed(consumer) if is_written => close_consumer(consumer).await,
+            Self::Subscribed(consumer) => consumer.leave().await,
+        }
+    }
+
+    /// Returns a record that is already fetched, without waiting.
     fn next_ready(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         match self {
             Self::Partition(consumer) => consumer.next_ready(),
@@ -264,6 +292,7 @@ impl Source {
     }
 }
 
+/// Formats records to standard output, and counts them.
 struct Printer {
     formatter: Formatter,
     out: terminal::RecordOutput,
@@ -302,24 +331,12 @@ impl Printer {
             };
             let record = match ready {
                 Some(record) => record,
-                None => {
-                    // Flush first, because `source.next()` may commit the offsets of all records
-                    // returned so far.
-                    if !self.flush() {
-                        return Ok(());
-                    }
-                    let timeout = self.timeout;
-                    tokio::select! {
-                        biased;
-                        code = &mut interrupted => return Err(code.map_or_else(Stop::failed, Stop::Code)),
-                        record = source.next() => record?,
-                        () = sleep(timeout.unwrap_or_default()), if timeout.is_some() => {
-                            eprintln!("No record arrived within {} ms.", timeout.unwrap_or_default().as_millis());
-                            return Ok(());
-                        }
-                    }
-                }
+                None => match self.wait_for_record(source, &mut interrupted).await? {
+                    Some(record) => record,
+                    None => return Ok(()),
+                },
             };
+
             self.count += 1;
             match self.formatter.write(&record, None, &mut self.out) {
                 Ok(()) => {}
@@ -334,6 +351,31 @@ impl Printer {
             }
         }
         Ok(())
+    }
+
+    /// Flushes the output and waits for a record. Returns `None` if the output is closed or the
+    /// timeout expires.
+    async fn wait_for_record(
+        &mut self,
+        source: &mut Source,
+        interrupted: &mut JoinHandle<u8>,
+    ) -> Result<Option<ConsumedRecord>, Stop> {
+        // Flush first, because `source.next()` may commit the offsets of all records returned so
+        // far.
+        if !self.flush() {
+            return Ok(None);
+        }
+
+        let timeout = self.timeout.unwrap_or_default();
+        tokio::select! {
+            biased;
+            code = interrupted => Err(code.map_or_else(Stop::failed, Stop::Code)),
+            record = source.next() => Ok(Some(record?)),
+            () = sleep(timeout), if self.timeout.is_some() => {
+                eprintln!("No record arrived within {} ms.", timeout.as_millis());
+                Ok(None)
+            }
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use crate::connect::{
     properties,
 };
 use crate::options::Options;
-use crate::records::line_reader::LineReader;
+use crate::records::line_reader::{Line, LineReader};
 use crate::{Stop, bail};
 
 const OPTIONS: &str = "\
@@ -61,8 +61,16 @@ const SETTINGS: &[(&str, &str)] = &[
 
 const LINE_READER: &str = "org.apache.kafka.tools.LineMessageReader";
 
-/// Sizes of key and value, for the error message of a record.
-type Sizes = (Option<usize>, Option<usize>);
+/// Kafka's default message for MESSAGE_TOO_LARGE.
+const TOO_LARGE: &str =
+    "The request included a message larger than the max message size the server will accept.";
+
+/// Sizes of key and value, for the error message of a record. `None` stands for null.
+#[derive(Clone, Copy)]
+struct Sizes {
+    key: Option<usize>,
+    value: Option<usize>,
+}
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(
@@ -71,15 +79,22 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         arguments,
     )?;
     options.required("topic")?;
-    check(&options)?;
-    let file = options.value("reader-config");
-    let reader = properties(options.values("reader-property"));
-    let reader = LineReader::new(&load(file, reader, &[])?).map_err(Stop::failed)?;
+    warn_deprecated(&options);
+    if let Some(class) = options.value("line-reader")
+        && class != LINE_READER
+    {
+        bail!("--line-reader: only {LINE_READER} is supported");
+    }
+
+    let reader_overrides = properties(options.values("reader-property"));
+    let reader_config = load(options.value("reader-config"), reader_overrides, &[])?;
+    let reader = LineReader::new(&reader_config).map_err(Stop::failed)?;
+
     let config = producer_config(&options)?;
-    block_on(write(&options, &config, reader))
+    block_on(produce(&options, &config, reader))
 }
 
-fn check(options: &Options) -> Result<(), Stop> {
+fn warn_deprecated(options: &Options) {
     for (old, new) in options.deprecated() {
         println!(
             "Warning: --{old} is deprecated and will be removed in a future version. Use --{new} \
@@ -92,13 +107,6 @@ fn check(options: &Options) -> Result<(), Stop> {
              Kafka 5.0. Use --batch-size instead."
         );
     }
-    if options
-        .value("line-reader")
-        .is_some_and(|class| class != LINE_READER)
-    {
-        bail!("--line-reader: only {LINE_READER} is supported");
-    }
-    Ok(())
 }
 
 /// Builds the producer configuration. Dedicated options override `--command-property`, which
@@ -106,63 +114,66 @@ fn check(options: &Options) -> Result<(), Stop> {
 fn producer_config(options: &Options) -> Result<ClientConfig, Stop> {
     let mut overrides = properties(options.values(COMMAND_PROPERTY));
     for (option, key) in SETTINGS {
-        overrides.extend(
-            options
-                .value(option)
-                .map(|value| ((*key).to_owned(), value.to_owned())),
-        );
+        if let Some(value) = options.value(option) {
+            overrides.push(((*key).to_owned(), value.to_owned()));
+        }
     }
     if options.has("compression-codec") {
-        let codec = options
-            .value("compression-codec")
-            .filter(|codec| !codec.is_empty());
-        overrides.push((
-            "compression.type".to_owned(),
-            codec.unwrap_or("gzip").to_owned(),
-        ));
+        let codec = match options.value("compression-codec") {
+            None | Some("") => "gzip",
+            Some(codec) => codec,
+        };
+        overrides.push(("compression.type".to_owned(), codec.to_owned()));
     }
-    load(
-        options.value(COMMAND_CONFIG),
-        overrides,
-        &[("client.id", "console-producer")],
-    )
+
+    let defaults = [("client.id", "console-producer")];
+    load(options.value(COMMAND_CONFIG), overrides, &defaults)
 }
 
-async fn write(
+/// Sends a record for each line. A record that cannot be written is reported, but ends the tool
+/// only with `--sync`.
+async fn produce(
     options: &Options,
     config: &ClientConfig,
     mut reader: LineReader,
 ) -> Result<(), Stop> {
     let client = connect_with(options, config).await?;
     let has_failed = Arc::new(AtomicBool::new(false));
-    let failed = has_failed.clone();
+    let callback_has_failed = has_failed.clone();
     let on_completed = move |batch: Completed<'_, Sizes>| {
         if let Err(error) = batch.result {
-            failed.store(true, Ordering::Relaxed);
-            batch
-                .contexts
-                .iter()
-                .for_each(|sizes| report(batch.topic, *sizes, error));
+            callback_has_failed.store(true, Ordering::Relaxed);
+            for sizes in batch.contexts.iter() {
+                report(batch.topic, *sizes, error);
+            }
         }
     };
     let producer = Producer::open(client, ProducerSettings::new(config)?, on_completed).await?;
     let producer = Arc::new(producer);
     let interrupted = tokio::spawn(flush_on_signal(producer.clone()));
+
     let topic = options.required("topic")?;
     let is_sync = options.has("sync");
     let mut writer = None;
-    let result = lines(async |line| {
-        let record = reader.read(line).map_err(Stop::failed)?;
-        let sizes = (record.key.map(str::len), record.value.map(str::len));
+    let result = for_each_line(async |text| {
+        let line = reader.read(text).map_err(Stop::failed)?;
+        let sizes = Sizes {
+            key: line.key.map(str::len),
+            value: line.value.map(str::len),
+        };
+
+        // Retry the topic lookup for each line until it succeeds, because the topic may be
+        // created in the meantime.
         if writer.is_none() {
-            // Retry the topic lookup for each line until it succeeds, because the topic may be
-            // created in the meantime.
-            let found = producer.topic(topic).await;
-            writer = found.inspect_err(|error| report(topic, sizes, error)).ok();
+            match producer.topic(topic).await {
+                Ok(topic_writer) => writer = Some(topic_writer),
+                Err(error) => report(topic, sizes, &error),
+            }
         }
         if let Some(writer) = &writer {
-            send(writer, &record, sizes).await;
+            send(writer, &line, sizes).await;
         }
+
         if is_sync {
             producer.flush().await;
             if has_failed.load(Ordering::Relaxed) || writer.is_none() {
@@ -170,20 +181,18 @@ async fn write(
             }
         }
         Ok(())
-    });
-    let result = result.await;
+    })
+    .await;
+
     producer.flush().await;
     interrupted.abort();
     result
 }
 
-async fn send(
-    writer: &TopicWriter<Sizes>,
-    line: &crate::records::line_reader::Line<'_>,
-    sizes: Sizes,
-) {
-    let headers = line.headers.iter();
-    let headers: Vec<_> = headers
+async fn send(writer: &TopicWriter<Sizes>, line: &Line<'_>, sizes: Sizes) {
+    let headers: Vec<_> = line
+        .headers
+        .iter()
         .map(|(key, value)| (key.as_bytes(), value.map(str::as_bytes)))
         .collect();
     let record = Record {
@@ -196,7 +205,7 @@ async fn send(
 }
 
 /// Calls `each` for every line of standard input. A line ends with `\n`, `\r` or both.
-async fn lines(mut each: impl AsyncFnMut(&str) -> Result<(), Stop>) -> Result<(), Stop> {
+async fn for_each_line(mut each: impl AsyncFnMut(&str) -> Result<(), Stop>) -> Result<(), Stop> {
     let has_prompt = stdin().is_terminal() && stdout().is_terminal();
     let mut input = stdin().lock();
     let mut bytes = Vec::new();
@@ -205,13 +214,17 @@ async fn lines(mut each: impl AsyncFnMut(&str) -> Result<(), Stop>) -> Result<()
             print!(">");
             let _ = stdout().flush();
         }
+
         bytes.clear();
-        if input.read_until(b'\n', &mut bytes).map_err(Stop::failed)? == 0 {
+        let read_bytes = input.read_until(b'\n', &mut bytes).map_err(Stop::failed)?;
+        if read_bytes == 0 {
             return Ok(());
         }
+
         let text = String::from_utf8_lossy(&bytes);
         let text = text.strip_suffix('\n').unwrap_or(&text);
-        for line in text.strip_suffix('\r').unwrap_or(text).split('\r') {
+        let text = text.strip_suffix('\r').unwrap_or(text);
+        for line in text.split('\r') {
             each(line).await?;
         }
     }
@@ -224,26 +237,26 @@ async fn flush_on_signal(producer: Arc<Producer<Sizes>>) {
     std::process::exit(code.into());
 }
 
-fn report(topic: &str, (key, value): Sizes, error: &ClientError) {
+/// Prints the error of a record that was not written.
+fn report(topic: &str, sizes: Sizes, error: &ClientError) {
     let size = |size: Option<usize>| size.map_or("null".to_owned(), |size| format!("{size} bytes"));
-    let (key, value) = (size(key), size(value));
+    let key = size(sizes.key);
+    let value = size(sizes.value);
+
     let reason = match error {
         ClientError::Api(error) if error.code == ErrorCode::MessageTooLarge => {
-            let too_large = "The request included a message larger than the max message size the \
-                             server will accept.";
             let is_default = error.message == error.code.message();
-            format!(
-                "RecordTooLargeException: {}",
-                if is_default {
-                    too_large
-                } else {
-                    &error.message
-                }
-            )
+            let message = if is_default {
+                TOO_LARGE
+            } else {
+                &error.message
+            };
+            format!("RecordTooLargeException: {message}")
         }
         ClientError::Api(error) => format!("{}: {error}", error.exception()),
         error => error.to_string(),
     };
+
     eprintln!(
         "Error when sending message to topic {topic} with key: {key}, value: {value} with error: \
          {reason}"

@@ -13,7 +13,8 @@ use crate::connect::{
     interrupted, load, properties,
 };
 use crate::records::console_consumer::{
-    PRINT_OPTIONS, formatter, limits, output_closed, print_total, warn_deprecated,
+    PRINT_OPTIONS, formatter, idle_timeout, output_closed, print_total, record_limit,
+    warn_deprecated,
 };
 use crate::records::formatter::{FormatError, Formatter};
 use crate::{Options, Stop};
@@ -25,12 +26,16 @@ const OPTIONS: &str = "\
 --reject-message-on-error  Reject a record that cannot be formatted, and continue.
 --consumer-config <FILE>   Deprecated name of --command-config.
 --property <KEY=VALUE>     Deprecated name of --formatter-property.";
+
 /// Maximum time of one request, so that heartbeats and signals are not delayed.
 const POLL: Duration = Duration::from_millis(500);
+/// Default of the group id and of the client id.
 const GROUP: &str = "console-share-consumer";
 
+/// Formats records to standard output, acknowledges them, and counts them.
 struct Printer {
     formatter: Formatter,
+    /// How a record is acknowledged after it is printed.
     acknowledgement: Acknowledgement,
     rejects_invalid: bool,
     limit: Option<u64>,
@@ -50,6 +55,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         return Err(options.usage("At most one of --reject and --release may be specified."));
     }
     warn_deprecated(&options);
+
     let overrides = properties(options.values(COMMAND_PROPERTY));
     let file = options.value(COMMAND_CONFIG);
     let config = load(file, overrides, &[("client.id", GROUP)])?;
@@ -57,32 +63,41 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         .value("group")
         .or(config.get("group.id"))
         .unwrap_or(GROUP);
-    let (limit, timeout) = limits(&options)?;
+
+    let limit = record_limit(&options)?;
+    let timeout = idle_timeout(&options)?;
+    let acknowledgement = if options.has("reject") {
+        Acknowledgement::Reject
+    } else if options.has("release") {
+        Acknowledgement::Release
+    } else {
+        Acknowledgement::Accept
+    };
     let mut printer = Printer {
         formatter: formatter(&options)?,
-        acknowledgement: match (options.has("reject"), options.has("release")) {
-            (true, _) => Acknowledgement::Reject,
-            (_, true) => Acknowledgement::Release,
-            _ => Acknowledgement::Accept,
-        },
+        acknowledgement,
         rejects_invalid: options.has("reject-message-on-error"),
         limit,
         timeout,
         count: 0,
         is_closed: false,
     };
+
     let result = block_on(async {
         let client = connect_with(&options, &config).await?;
         let mut consumer = ShareConsumer::new(client, group, topic);
         let result = printer.print(&mut consumer).await;
+
         if printer.is_closed {
             output_closed();
+            // Buffered records may not have been printed, so they must not be acknowledged.
             consumer.discard_acknowledgements();
         }
         let closed = consumer.close().await;
         result?;
         Ok(closed?)
     });
+
     print_total(printer.count);
     if options.has("enable-systest-events") && !printer.is_closed {
         println!("shutdown_complete");
@@ -98,6 +113,7 @@ impl Printer {
         result
     }
 
+    /// Prints records until the limit, the timeout, a signal, or an error of the output.
     async fn print_to(
         &mut self,
         out: &mut impl Write,
@@ -114,26 +130,26 @@ impl Printer {
             if let Some(code) = interrupted.as_mut().now_or_never() {
                 return Err(Stop::Code(code));
             }
-            let left = self
+
+            let time_left = self
                 .timeout
                 .map(|timeout| timeout.saturating_sub(idle_since.elapsed()));
-            let record = consumer.poll(left.unwrap_or(POLL).min(POLL)).await?;
+            let record = consumer.poll(time_left.unwrap_or(POLL).min(POLL)).await?;
             for (partition, error) in consumer.take_acknowledgement_errors() {
                 eprintln!("Failed to acknowledge records of partition {partition}: {error}");
             }
             let Some(record) = record else {
-                if left.is_some_and(|left| left.is_zero()) {
+                if time_left == Some(Duration::ZERO) {
                     eprintln!("No record arrived in time.");
                     break;
                 }
                 continue;
             };
+
             idle_since = Instant::now();
             self.count += 1;
-            match self
-                .formatter
-                .write(&record.record, Some(record.delivery_count), out)
-            {
+            let delivery_count = Some(record.delivery_count);
+            match self.formatter.write(&record.record, delivery_count, out) {
                 Ok(()) => consumer.acknowledge(&record, self.acknowledgement),
                 Err(FormatError::OutputClosed) => {
                     self.is_closed = true;

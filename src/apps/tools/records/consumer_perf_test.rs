@@ -21,9 +21,11 @@ const OPTIONS: &str = "\
 --fetch-size <BYTES>          Maximum size of the records of a partition in a response.
 --from-latest                 Start at the end if the group has no committed offset.
 --show-detailed-stats         Print a line for each reporting interval instead of a summary.";
+
 /// Number of records after which the tool checks whether a report is due.
 const REPORT_CHECK_RECORDS: u64 = 1000;
 
+/// Counters since the start of the test.
 #[derive(Clone, Copy, Default)]
 struct Total {
     records: u64,
@@ -48,14 +50,15 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     )?;
     options.required(BOOTSTRAP_SERVER)?;
     options.exactly_one(&["topic", "include"])?;
+
     let is_detailed = options.has("show-detailed-stats");
-    let first = if is_detailed {
+    let time_columns = if is_detailed {
         "time, threadId"
     } else {
         "start.time, end.time"
     };
     let heading = format!(
-        "{first}, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, \
+        "{time_columns}, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, \
          rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec"
     );
     let mut test = PerfTest {
@@ -65,22 +68,19 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         reported_at: Instant::now(),
     };
     let config = config(&options)?;
+
     block_on(async {
         let client = connect_with(&options, &config).await?;
-        let subscription = match options.value("include") {
-            Some(pattern) => {
-                Subscription::pattern(pattern).map_err(|error| invalid_regex(pattern, &error))?
-            }
-            None => Subscription::Topics {
-                names: vec![options.required("topic")?.to_owned()],
-                create: true,
-            },
-        };
+        let subscription = subscription(&options)?;
+
         let group = options.value("group");
         let settings = ConsumerSettings::new(&config)?;
-        let (start, start_ms) = (Instant::now(), now_ms());
+
+        let start = Instant::now();
+        let start_ms = now_ms();
         let mut consumer = GroupConsumer::new(client, settings, &config, group, subscription)?;
         test.consume(&mut consumer).await?;
+
         if !is_detailed {
             test.print_summary(start_ms, start.elapsed());
         }
@@ -89,27 +89,39 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     })
 }
 
+fn subscription(options: &Options) -> Result<Subscription, Stop> {
+    match options.value("include") {
+        Some(pattern) => {
+            Subscription::pattern(pattern).map_err(|error| invalid_regex(pattern, &error))
+        }
+        None => Ok(Subscription::Topics {
+            names: vec![options.required("topic")?.to_owned()],
+            create: true,
+        }),
+    }
+}
+
 fn config(options: &Options) -> Result<ClientConfig, Stop> {
     let reset = if options.has("from-latest") {
         "latest"
     } else {
         "earliest"
     };
-    let mut settings = properties(options.values(COMMAND_PROPERTY));
-    settings.push(("auto.offset.reset".to_owned(), reset.to_owned()));
     let fetch_size = options.value("fetch-size").unwrap_or("1048576");
-    settings.push((
+
+    let mut overrides = properties(options.values(COMMAND_PROPERTY));
+    overrides.push(("auto.offset.reset".to_owned(), reset.to_owned()));
+    overrides.push((
         "max.partition.fetch.bytes".to_owned(),
         fetch_size.to_owned(),
     ));
-    load(
-        options.value(COMMAND_CONFIG),
-        settings,
-        &[("client.id", "perf-consumer-client")],
-    )
+
+    let defaults = [("client.id", "perf-consumer-client")];
+    load(options.value(COMMAND_CONFIG), overrides, &defaults)
 }
 
 impl PerfTest {
+    /// Consumes until the record limit is reached, or no event arrives within the timeout.
     async fn consume(&mut self, consumer: &mut GroupConsumer) -> Result<(), Stop> {
         let mut join_start = Some(Instant::now());
         while self.total.records < self.settings.limit {
@@ -122,23 +134,23 @@ impl PerfTest {
                 }
                 continue;
             }
+
             self.report_if_due();
-            match timeout(self.settings.timeout, consumer.next()).await {
-                Ok(event) => match event? {
-                    ConsumerEvent::Record(record) => self.count(&record),
-                    ConsumerEvent::Assigned(_) => {
-                        self.total.joining += join_start
-                            .take()
-                            .map_or(Duration::ZERO, |start| start.elapsed());
+            let Ok(event) = timeout(self.settings.timeout, consumer.next()).await else {
+                self.settings.warn_timeout();
+                break;
+            };
+            match event? {
+                ConsumerEvent::Record(record) => self.count(&record),
+                ConsumerEvent::Assigned(_) => {
+                    if let Some(start) = join_start.take() {
+                        self.total.joining += start.elapsed();
                     }
-                    ConsumerEvent::Revoked(_) => join_start = Some(Instant::now()),
-                },
-                Err(_) => {
-                    self.settings.warn_timeout();
-                    break;
                 }
+                ConsumerEvent::Revoked(_) => join_start = Some(Instant::now()),
             }
         }
+
         self.report_if_due();
         Ok(())
     }
@@ -148,21 +160,23 @@ impl PerfTest {
         self.total.megabytes += megabytes(consumed);
     }
 
+    /// Prints a line of `--show-detailed-stats` if the interval has passed and had records.
     fn report_if_due(&mut self) {
+        let Some(interval) = self.settings.interval else {
+            return;
+        };
         let elapsed = self.reported_at.elapsed();
-        if self
-            .settings
-            .interval
-            .is_none_or(|interval| elapsed < interval)
-            || self.total.records == self.reported.records
-        {
+        if elapsed < interval || self.total.records == self.reported.records {
             return;
         }
-        let (total, reported) = (self.total, self.reported);
+
+        let total = self.total;
+        let reported = self.reported;
         let records = (total.records - reported.records) as f64;
         let megabytes = total.megabytes - reported.megabytes;
         let joining = total.joining.saturating_sub(reported.joining);
         let fetching = elapsed.saturating_sub(joining);
+
         println!(
             "{}, 0, {:.4}, {:.4}, {}, {:.4}, {}, {}, {:.4}, {:.4}",
             self.settings.date(now_ms()),
@@ -175,13 +189,16 @@ impl PerfTest {
             per_second(megabytes, fetching),
             per_second(records, fetching),
         );
+
         self.reported = total;
         self.reported_at = Instant::now();
     }
 
     fn print_summary(&self, start_ms: i64, elapsed: Duration) {
         let fetching = elapsed.saturating_sub(self.total.joining);
-        let (records, megabytes) = (self.total.records as f64, self.total.megabytes);
+        let records = self.total.records as f64;
+        let megabytes = self.total.megabytes;
+
         println!(
             "{}, {}, {megabytes:.4}, {:.4}, {records}, {:.4}, {}, {}, {:.4}, {:.4}",
             self.settings.date(start_ms),

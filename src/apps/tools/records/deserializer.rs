@@ -26,6 +26,7 @@ pub enum DeserializeError {
 }
 
 impl Deserializer {
+    /// Looks up a deserializer by the name of its class. The package is ignored.
     pub fn by_class(class: &str) -> Option<Self> {
         Some(match class.rsplit('.').next()? {
             "StringDeserializer" => Self::Text,
@@ -42,10 +43,6 @@ impl Deserializer {
 
     /// Returns the value as Java prints it.
     pub fn to_text(self, bytes: &[u8]) -> Result<String, DeserializeError> {
-        let size = |expected| DeserializeError::Size {
-            actual: bytes.len(),
-            expected,
-        };
         Ok(match self {
             Self::Text => String::from_utf8_lossy(bytes).into_owned(),
             Self::Boolean => match bytes {
@@ -53,15 +50,15 @@ impl Deserializer {
                 [1] => "true".to_owned(),
                 _ => return Err(DeserializeError::Boolean),
             },
-            Self::Short => i16::from_be_bytes(bytes.try_into().map_err(|_| size(2))?).to_string(),
-            Self::Integer => i32::from_be_bytes(bytes.try_into().map_err(|_| size(4))?).to_string(),
-            Self::Long => i64::from_be_bytes(bytes.try_into().map_err(|_| size(8))?).to_string(),
+            Self::Short => i16::from_be_bytes(exact_size(bytes)?).to_string(),
+            Self::Integer => i32::from_be_bytes(exact_size(bytes)?).to_string(),
+            Self::Long => i64::from_be_bytes(exact_size(bytes)?).to_string(),
             Self::Float => {
-                let value = f32::from_be_bytes(bytes.try_into().map_err(|_| size(4))?);
+                let value = f32::from_be_bytes(exact_size(bytes)?);
                 decimal(value.into(), &format!("{value:?}"), &format!("{value:E}"))
             }
             Self::Double => {
-                let value = f64::from_be_bytes(bytes.try_into().map_err(|_| size(8))?);
+                let value = f64::from_be_bytes(exact_size(bytes)?);
                 decimal(value, &format!("{value:?}"), &format!("{value:E}"))
             }
             Self::Uuid => {
@@ -73,16 +70,24 @@ impl Deserializer {
     }
 }
 
+fn exact_size<const N: usize>(bytes: &[u8]) -> Result<[u8; N], DeserializeError> {
+    bytes.try_into().map_err(|_| DeserializeError::Size {
+        actual: bytes.len(),
+        expected: N,
+    })
+}
+
 /// Formats a floating-point number like Java: in scientific notation outside of 10^-3 to 10^7, and
 /// with at least one digit after the point.
 fn decimal(value: f64, plain: &str, scientific: &str) -> String {
-    let size = value.abs();
-    if value == 0.0 || (1e-3..1e7).contains(&size) || value.is_nan() {
+    let is_in_plain_range = value == 0.0 || (1e-3..1e7).contains(&value.abs());
+    if is_in_plain_range || value.is_nan() {
         return plain.to_owned();
     }
     if value.is_infinite() {
         return plain.replace("inf", "Infinity");
     }
+
     match scientific.split_once('E') {
         Some((digits, exponent)) if !digits.contains('.') => format!("{digits}.0E{exponent}"),
         _ => scientific.to_owned(),
@@ -105,6 +110,7 @@ mod tests {
         ] {
             assert_eq!(double(value).as_deref(), Ok(text));
         }
+
         assert_eq!(
             Deserializer::Long.to_text(b"12345678").as_deref(),
             Ok("3544952156018063160")

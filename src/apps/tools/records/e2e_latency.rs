@@ -26,6 +26,7 @@ const OPTIONS: &str = "\
 --num-headers [COUNT]             Number of headers.
 --record-header-key-size [BYTES]  Size of the keys of headers.
 --record-header-size [BYTES]      Size of the values of headers, or -1 for null.";
+
 /// Option names of the deprecated positional arguments, in order.
 const POSITIONAL: [&str; 6] = [
     "bootstrap-server",
@@ -35,12 +36,19 @@ const POSITIONAL: [&str; 6] = [
     "record-size",
     "command-config",
 ];
+/// Number of entries at the start of [`POSITIONAL`] that are required.
+const REQUIRED: usize = 5;
+
+/// Time limit for reading a record.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The latency of every n-th record is printed.
 const PROGRESS_EVERY: usize = 1000;
 
+/// Sizes of the parts of each record, in bytes.
 struct Sizes {
     key: usize,
     value: usize,
+    /// Number of headers.
     headers: usize,
     header_key: usize,
     /// Size of each header value; `None` for a null value.
@@ -51,45 +59,57 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let arguments = with_names(arguments)?;
     let description = "Measures the time from writing a record to reading it.";
     let options = Options::parse(description, &[SERVER, OPTIONS], &arguments)?;
-    for name in POSITIONAL.iter().take(5) {
+
+    for name in POSITIONAL.iter().take(REQUIRED) {
         options.required(name)?;
     }
     let acks = options.required("producer-acks")?;
     if !["1", "all"].contains(&acks) {
         return Err(options.usage("Invalid value for --producer-acks. Please use '1' or 'all'."));
     }
-    let size = |name: &str, default: i32, min: i32| match options.number(name)?.unwrap_or(default) {
-        size if size >= min => Ok(size),
+
+    let number = |name: &str, min: i32| match options.number(name)?.unwrap_or(0) {
+        number if number >= min => Ok(number),
         _ => Err(options.usage(format!("Value for --{name} must be at least {min}."))),
     };
-    let count = size("num-records", 0, 1)? as usize;
+    let count = number("num-records", 1)? as usize;
     let sizes = Sizes {
-        key: size("record-key-size", 0, 0)? as usize,
-        value: size("record-size", 0, 0)? as usize,
-        headers: size("num-headers", 0, 0)? as usize,
-        header_key: size("record-header-key-size", 0, 0)? as usize,
-        header_value: usize::try_from(size("record-header-size", 0, -1)?).ok(),
+        key: number("record-key-size", 0)? as usize,
+        value: number("record-size", 0)? as usize,
+        headers: number("num-headers", 0)? as usize,
+        header_key: number("record-header-key-size", 0)? as usize,
+        header_value: usize::try_from(number("record-header-size", -1)?).ok(),
     };
+
     let acks = ("acks".to_owned(), acks.to_owned());
     let config = load(options.value(COMMAND_CONFIG), vec![acks], &[])?;
+
     block_on(async {
         let client = connect_with(&options, &config).await?;
         let topic = options.required("topic")?;
-        let mut latencies = measure(client, &config, topic, count, &sizes).await?;
-        let total: Duration = latencies.iter().sum();
-        println!(
-            "Avg latency: {:.4} ms",
-            total.as_secs_f64() * 1000.0 / count as f64
-        );
-        latencies.sort();
-        let percentile = |share: f64| {
-            let latency = latencies.get((count as f64 * share) as usize);
-            latency.map_or(0, Duration::as_millis)
-        };
-        let (half, high, higher) = (percentile(0.5), percentile(0.99), percentile(0.999));
-        println!("Percentiles: 50th = {half}, 99th = {high}, 99.9th = {higher}");
+        let latencies = measure(client, &config, topic, count, &sizes).await?;
+        print_summary(latencies);
         Ok(())
     })
+}
+
+fn print_summary(mut latencies: Vec<Duration>) {
+    let count = latencies.len() as f64;
+    let total: Duration = latencies.iter().sum();
+    let average_ms = total.as_secs_f64() * 1000.0 / count;
+    println!("Avg latency: {average_ms:.4} ms");
+
+    latencies.sort();
+    let percentile = |share: f64| {
+        let latency = latencies.get((count * share) as usize);
+        latency.map_or(0, Duration::as_millis)
+    };
+    println!(
+        "Percentiles: 50th = {}, 99th = {}, 99.9th = {}",
+        percentile(0.5),
+        percentile(0.99),
+        percentile(0.999)
+    );
 }
 
 /// Converts positional arguments to the equivalent named options.
@@ -97,21 +117,24 @@ fn with_names(arguments: &[String]) -> Result<Vec<String>, Stop> {
     if arguments.is_empty() || arguments.iter().any(|argument| argument.starts_with("--")) {
         return Ok(arguments.to_vec());
     }
-    if !(5..=6).contains(&arguments.len()) {
+    if !(REQUIRED..=POSITIONAL.len()).contains(&arguments.len()) {
         let count = arguments.len();
         bail!("Expected 5 or 6 positional arguments, but got {count}.");
     }
+
     println!(
         "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka \
          5.0. Please use named arguments instead: --bootstrap-server, --topic, --num-records, \
          --producer-acks, --record-size, --command-config"
     );
-    let named = POSITIONAL.iter().zip(arguments);
-    Ok(named
-        .flat_map(|(name, value)| [format!("--{name}"), value.clone()])
-        .collect())
+    let named = POSITIONAL
+        .iter()
+        .zip(arguments)
+        .flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
+    Ok(named.collect())
 }
 
+/// Writes and reads `count` records, one after the other, and returns the latency of each.
 async fn measure(
     client: Arc<Client>,
     config: &ClientConfig,
@@ -119,30 +142,24 @@ async fn measure(
     count: usize,
     sizes: &Sizes,
 ) -> Result<Vec<Duration>, Stop> {
-    let described = find_or_create(&client, topic).await?;
-    let positions = described
-        .topic_partitions()
-        .map(|partition| (partition, Position::Latest));
-    let ends = client
-        .find_positions(&positions.collect(), Isolation::ReadUncommitted)
-        .await?;
-    let mut consumer = Consumer::new(client.clone(), ConsumerSettings::new(config)?);
-    for (partition, end) in ends {
-        consumer.assign(partition, Position::Offset(end), None);
-    }
+    let mut consumer = consumer_at_end(&client, config, topic).await?;
+
     let (sender, mut written) = mpsc::unbounded_channel();
     let on_completed = move |batch: Completed<'_, ()>| {
         let _ = sender.send(batch.result.map(drop).map_err(ToString::to_string));
     };
     let producer = Producer::open(client, ProducerSettings::new(config)?, on_completed).await?;
     let writer = producer.topic(topic).await?;
+
     let mut latencies = Vec::new();
     for number in 0..count {
         // Consecutive records are filled with different letters, so that reading the wrong record
         // is detected.
         let filled = |size: usize| vec![b'A' + (number % 26) as u8; size];
-        let (key, value) = (filled(sizes.key), filled(sizes.value));
-        let (header_key, header_value) = (filled(sizes.header_key), sizes.header_value.map(filled));
+        let key = filled(sizes.key);
+        let value = filled(sizes.value);
+        let header_key = filled(sizes.header_key);
+        let header_value = sizes.header_value.map(filled);
         let headers = vec![(&*header_key, header_value.as_deref()); sizes.headers];
         let record = Record {
             key: Some(&key),
@@ -150,6 +167,7 @@ async fn measure(
             headers: &headers,
             ..Record::default()
         };
+
         let start = Instant::now();
         writer.send(record, ()).await;
         if let Some(result) = written.recv().await {
@@ -157,11 +175,14 @@ async fn measure(
         }
         let read = timeout(WAIT_MAX, consumer.next()).await;
         let elapsed = start.elapsed();
-        let read =
-            read.map_err(|_| Stop::failed("The record was not read within 60 seconds."))??;
-        if !read.is_some_and(|read| is_same(&read, &record)) {
+
+        let Ok(read) = read else {
+            bail!("The record was not read within 60 seconds.");
+        };
+        if !read?.is_some_and(|read| is_same(&read, &record)) {
             bail!("The record that was read is not the one that was written.");
         }
+
         if number % PROGRESS_EVERY == 0 {
             println!("{number}\t{:?}", elapsed.as_secs_f64() * 1000.0);
         }
@@ -170,15 +191,39 @@ async fn measure(
     Ok(latencies)
 }
 
+/// Returns a consumer that is positioned at the current end of each partition of the topic.
+async fn consumer_at_end(
+    client: &Arc<Client>,
+    config: &ClientConfig,
+    topic: &str,
+) -> Result<Consumer, Stop> {
+    let topic = find_or_create(client, topic).await?;
+    let positions = topic
+        .topic_partitions()
+        .map(|partition| (partition, Position::Latest))
+        .collect();
+    let ends = client
+        .find_positions(&positions, Isolation::ReadUncommitted)
+        .await?;
+
+    let mut consumer = Consumer::new(client.clone(), ConsumerSettings::new(config)?);
+    for (partition, end) in ends {
+        consumer.assign(partition, Position::Offset(end), None);
+    }
+    Ok(consumer)
+}
+
 async fn find_or_create(client: &Client, name: &str) -> Result<Topic, ClientError> {
     match client.topic(name).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
         topic => return topic,
     }
+
     println!(
         "Topic \"{name}\" does not exist. Will create topic with 1 partition(s) and replication \
          factor = 1"
     );
+
     let topic = NewTopic {
         name: name.to_owned(),
         partitions: Some(1),
@@ -191,13 +236,12 @@ async fn find_or_create(client: &Client, name: &str) -> Result<Topic, ClientErro
 
 fn is_same(read: &ConsumedRecord, written: &Record<'_>) -> bool {
     let read = &read.record;
-    let headers = read.headers.iter();
-    read.key.as_deref() == written.key
-        && read.value.as_deref() == written.value
-        && headers.count() == written.headers.len()
+    let has_same_headers = read.headers.iter().count() == written.headers.len()
         && read
             .headers
             .iter()
             .zip(written.headers)
-            .all(|(read, written)| (&*read.0, read.1.as_deref()) == *written)
+            .all(|((key, value), written)| (&*key, value.as_deref()) == *written);
+
+    read.key.as_deref() == written.key && read.value.as_deref() == written.value && has_same_headers
 }

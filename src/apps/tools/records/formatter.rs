@@ -17,12 +17,15 @@ const CLASSIC_GROUPS: std::ops::RangeInclusive<i16> = 2..=2;
 const SHARE_GROUPS: std::ops::RangeInclusive<i16> = 10..=15;
 
 pub enum Formatter {
+    /// The fields of a record as text.
     Text(Box<TextFormat>),
     /// JSON for the records of an internal topic.
     Coordinator(CoordinatorFormat),
+    /// Prints nothing.
     None,
 }
 
+/// The records of an internal topic that a formatter prints.
 #[derive(Clone, Copy)]
 pub enum CoordinatorFormat {
     Offsets,
@@ -65,14 +68,15 @@ impl Formatter {
         }
     }
 
+    /// Writes a record. Only share consumers have a `delivery_count`.
     pub fn write(
         &self,
         record: &ConsumedRecord,
-        delivery: Option<i16>,
+        delivery_count: Option<i16>,
         out: &mut impl Write,
     ) -> Result<(), FormatError> {
         match self {
-            Self::Text(format) => format.write(record, delivery, out),
+            Self::Text(format) => format.write(record, delivery_count, out),
             Self::Coordinator(format) => format.write(record, out),
             Self::None => Ok(()),
         }
@@ -82,18 +86,20 @@ impl Formatter {
 /// `DefaultMessageFormatter`: prints the record fields that its properties select, with a separator
 /// between them.
 pub struct TextFormat {
-    timestamp: bool,
-    partition: bool,
-    offset: bool,
-    delivery: bool,
-    epoch: bool,
-    headers: bool,
-    key: bool,
-    value: bool,
+    print_timestamp: bool,
+    print_partition: bool,
+    print_offset: bool,
+    print_delivery: bool,
+    print_epoch: bool,
+    print_headers: bool,
+    print_key: bool,
+    print_value: bool,
+
     key_separator: String,
     line_separator: String,
     headers_separator: String,
-    null: String,
+    null_literal: String,
+
     key_deserializer: Option<Deserializer>,
     value_deserializer: Option<Deserializer>,
     headers_deserializer: Option<Deserializer>,
@@ -108,25 +114,26 @@ impl TextFormat {
         let text = |name, default: &str| properties.get(name).unwrap_or(default).to_owned();
         let deserializer = |name| {
             let class = properties.get(name)?;
-            let known = Deserializer::by_class(class);
-            if known.is_none() {
+            let deserializer = Deserializer::by_class(class);
+            if deserializer.is_none() {
                 eprintln!("{name}: unknown class {class}; printing the bytes as they are");
             }
-            known
+            deserializer
         };
+
         Self {
-            timestamp: flag("print.timestamp", false),
-            partition: flag("print.partition", false),
-            offset: flag("print.offset", false),
-            delivery: flag("print.delivery", false),
-            epoch: flag("print.epoch", false),
-            headers: flag("print.headers", false),
-            key: flag("print.key", false),
-            value: flag("print.value", true),
+            print_timestamp: flag("print.timestamp", false),
+            print_partition: flag("print.partition", false),
+            print_offset: flag("print.offset", false),
+            print_delivery: flag("print.delivery", false),
+            print_epoch: flag("print.epoch", false),
+            print_headers: flag("print.headers", false),
+            print_key: flag("print.key", false),
+            print_value: flag("print.value", true),
             key_separator: text("key.separator", "\t"),
             line_separator: text("line.separator", "\n"),
             headers_separator: text("headers.separator", ","),
-            null: text("null.literal", "null"),
+            null_literal: text("null.literal", "null"),
             key_deserializer: deserializer("key.deserializer"),
             value_deserializer: deserializer("value.deserializer"),
             headers_deserializer: deserializer("headers.deserializer"),
@@ -136,7 +143,7 @@ impl TextFormat {
     fn write(
         &self,
         consumed: &ConsumedRecord,
-        delivery: Option<i16>,
+        delivery_count: Option<i16>,
         out: &mut impl Write,
     ) -> Result<(), FormatError> {
         let record = &consumed.record;
@@ -145,7 +152,8 @@ impl TextFormat {
             separator: self.key_separator.as_bytes(),
             is_first: true,
         };
-        if self.timestamp {
+
+        if self.print_timestamp {
             let out = columns.next()?;
             match consumed.timestamp_type() {
                 Some(TimestampType::CreateTime) => write!(out, "CreateTime:{}", record.timestamp)?,
@@ -155,44 +163,38 @@ impl TextFormat {
                 None => out.write_all(b"NO_TIMESTAMP")?,
             }
         }
-        if self.partition {
-            write!(
-                columns.next()?,
-                "Partition:{}",
-                consumed.partition.partition
-            )?;
+        if self.print_partition {
+            let partition = consumed.partition.partition;
+            write!(columns.next()?, "Partition:{partition}")?;
         }
-        if self.offset {
+        if self.print_offset {
             write!(columns.next()?, "Offset:{}", record.offset)?;
         }
-        if self.delivery {
+        if self.print_delivery {
             let out = columns.next()?;
-            match delivery {
+            match delivery_count {
                 Some(delivery) => write!(out, "Delivery:{delivery}")?,
                 None => out.write_all(b"Delivery:NOT_PRESENT")?,
             }
         }
-        if self.epoch {
+        if self.print_epoch {
             // Kafka's tool never prints the actual leader epoch either.
             columns.next()?.write_all(b"Epoch:NOT_PRESENT")?;
         }
-        if self.headers {
+
+        if self.print_headers {
             self.write_headers(consumed, columns.next()?)?;
         }
-        if self.key {
-            self.write_bytes(
-                record.key.as_deref(),
-                self.key_deserializer,
-                columns.next()?,
-            )?;
+        if self.print_key {
+            let out = columns.next()?;
+            self.write_bytes(record.key.as_deref(), self.key_deserializer, out)?;
         }
-        if self.value {
-            self.write_bytes(
-                record.value.as_deref(),
-                self.value_deserializer,
-                columns.next()?,
-            )?;
+        if self.print_value {
+            let out = columns.next()?;
+            self.write_bytes(record.value.as_deref(), self.value_deserializer, out)?;
         }
+
+        // A record without any column is not printed as an empty line.
         if !columns.is_first {
             columns.out.write_all(self.line_separator.as_bytes())?;
         }
@@ -210,10 +212,12 @@ impl TextFormat {
                 out.write_all(self.headers_separator.as_bytes())?;
             }
             is_first = false;
+
             out.write_all(&key)?;
             out.write_all(b":")?;
             self.write_bytes(value.as_deref(), self.headers_deserializer, out)?;
         }
+
         if is_first {
             out.write_all(b"NO_HEADERS")?;
         }
@@ -228,12 +232,13 @@ impl TextFormat {
         deserializer: Option<Deserializer>,
         out: &mut impl Write,
     ) -> Result<(), FormatError> {
-        let bytes = bytes.unwrap_or(self.null.as_bytes());
+        let bytes = bytes.unwrap_or(self.null_literal.as_bytes());
         match deserializer {
             None => out.write_all(bytes)?,
             Some(deserializer) => {
-                let text = deserializer.to_text(bytes);
-                let text = text.map_err(|error| FormatError::Record(error.to_string()))?;
+                let text = deserializer
+                    .to_text(bytes)
+                    .map_err(|error| FormatError::Record(error.to_string()))?;
                 out.write_all(text.as_bytes())?;
             }
         }
@@ -249,6 +254,7 @@ struct Columns<'a, W> {
 }
 
 impl<W: Write> Columns<'_, W> {
+    /// Starts a column, and returns the writer for its content.
     fn next(&mut self) -> io::Result<&mut W> {
         if !self.is_first {
             self.out.write_all(self.separator)?;
@@ -265,6 +271,7 @@ impl CoordinatorFormat {
         let Some(key) = record.key.as_deref() else {
             return Ok(());
         };
+
         match self.to_json(key, record.value.as_deref()) {
             Ok(Some(json)) => Ok(out.write_all(json.as_bytes())?),
             Ok(None) | Err(RecordError::UnknownType(_)) => Ok(()),
@@ -276,6 +283,7 @@ impl CoordinatorFormat {
         }
     }
 
+    /// Returns `None` for a record of a type that this format does not print.
     fn to_json(self, key: &[u8], value: Option<&[u8]>) -> Result<Option<String>, RecordError> {
         let version = value.map_or(Ok(0), value_version)?;
         let types = match self {
@@ -284,43 +292,39 @@ impl CoordinatorFormat {
             Self::ShareGroups => SHARE_GROUPS,
             Self::Transactions => {
                 let (key, value) = TransactionRecord::decode(key, value)?.to_json(version);
-                return Ok(Some(join(key, value)));
+                return Ok(Some(record_json(key, value)));
             }
             Self::ShareState => {
                 let (key, value) = ShareStateRecord::decode(key, value)?.to_json(version);
-                return Ok(Some(join(key, value)));
+                return Ok(Some(record_json(key, value)));
             }
         };
+
         let record = Record::decode(key, value)?;
         if !types.contains(&record.type_number()) {
             return Ok(None);
         }
+
         let (key, value) = record.to_json(version);
-        Ok(Some(join(key, value)))
+        Ok(Some(record_json(key, value)))
     }
 }
 
 /// Combines key and value into one JSON object. Unquotes their type and version, which
 /// `kafka-dump-log` prints as strings and the console consumer as numbers.
-fn join(key: String, value: Option<String>) -> String {
-    let number = |json: String| {
-        let mut parts = json.splitn(5, '"');
-        let parts: [Option<&str>; 5] = std::array::from_fn(|_| parts.next());
-        match parts {
-            [
-                Some(begin),
-                Some(name),
-                Some(colon),
-                Some(number),
-                Some(rest),
-            ] => {
-                format!("{begin}\"{name}\"{colon}{number}{rest}")
-            }
-            _ => json,
-        }
-    };
-    let value = value.map_or_else(|| "null".to_owned(), number);
-    format!("{{\"key\":{},\"value\":{value}}}", number(key))
+fn record_json(key: String, value: Option<String>) -> String {
+    let key = unquote_first_value(key);
+    let value = value.map_or_else(|| "null".to_owned(), unquote_first_value);
+    format!("{{\"key\":{key},\"value\":{value}}}")
+}
+
+/// Turns `{"type":"1",...` into `{"type":1,...`.
+fn unquote_first_value(json: String) -> String {
+    let parts: Vec<&str> = json.splitn(5, '"').collect();
+    match parts[..] {
+        [begin, name, colon, number, rest] => format!("{begin}\"{name}\"{colon}{number}{rest}"),
+        _ => json,
+    }
 }
 
 #[cfg(test)]
@@ -332,7 +336,7 @@ mod tests {
         let key = r#"{"type":"1","data":{"group":"g"}}"#.to_owned();
         let value = r#"{"version":"4","data":{"offset":2}}"#.to_owned();
         assert_eq!(
-            join(key, Some(value)),
+            record_json(key, Some(value)),
             r#"{"key":{"type":1,"data":{"group":"g"}},"value":{"version":4,"data":{"offset":2}}}"#
         );
     }

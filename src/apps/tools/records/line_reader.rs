@@ -5,21 +5,27 @@ use ottla_config::ClientConfig;
 use ottla_pattern::{JavaPattern, Limits, MatchError, PatternError};
 use thiserror::Error;
 
-/// Reader properties with their defaults.
+/// Parser for lines of the form `HEADERS<delimiter>KEY<separator>VALUE`. The headers and the key
+/// are expected only if the properties enable them.
 pub struct LineReader {
     parse_key: bool,
     key_separator: String,
+
     parse_headers: bool,
     headers_delimiter: String,
     headers_separator: String,
     /// `headers_separator` is the only separator that is a regular expression.
     headers_pattern: JavaPattern,
     headers_key_separator: String,
+
+    /// Whether a line without an expected separator is accepted.
     ignore_error: bool,
+    /// Text that stands for null.
     null_marker: Option<String>,
     line_number: u64,
 }
 
+/// The parts of a line. `None` stands for null.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Line<'a> {
     pub key: Option<&'a str>,
@@ -56,6 +62,7 @@ impl LineReader {
                 .get(key)
                 .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
         };
+
         let headers_separator = text("headers.separator", ",");
         let reader = Self {
             parse_key: flag("parse.key"),
@@ -90,14 +97,17 @@ impl LineReader {
             (null, delimiter),
             (null, header_key),
         ];
+
         match pairs.iter().find(|((_, a), (_, b))| a == b) {
             Some(((a, _), (b, _))) => Err(LineReaderError::EqualProperties(a, b)),
             None => Ok(()),
         }
     }
 
+    /// Parses the next line.
     pub fn read<'a>(&mut self, line: &'a str) -> Result<Line<'a>, LineReaderError> {
         self.line_number += 1;
+
         let (headers, rest) = if self.parse_headers {
             self.split(line, line, &self.headers_delimiter, "headers delimiter")?
         } else {
@@ -108,8 +118,9 @@ impl LineReader {
         } else {
             (None, rest)
         };
+
         let headers = match headers.and_then(|headers| self.non_null(headers)) {
-            Some(headers) => self.headers(headers)?,
+            Some(headers) => self.parse_header_list(headers)?,
             None => Vec::new(),
         };
         Ok(Line {
@@ -119,7 +130,8 @@ impl LineReader {
         })
     }
 
-    /// Splits `rest` at the first separator.
+    /// Splits `rest` at the first separator. The whole `line` and the `name` of the separator are
+    /// for the error message.
     fn split<'a>(
         &self,
         line: &str,
@@ -138,44 +150,60 @@ impl LineReader {
         }
     }
 
-    fn headers<'a>(
+    fn parse_header_list<'a>(
         &self,
         headers: &'a str,
     ) -> Result<Vec<(&'a str, Option<&'a str>)>, LineReaderError> {
-        // Like Java's `split`, this ignores an empty separator at the start and all separators at
-        // the end.
-        let (mut pairs, mut start) = (Vec::new(), 0);
-        let separators = self.headers_pattern.find_all(headers, usize::MAX)?;
-        for separator in separators
-            .iter()
-            .filter(|separator| separator.range.end > 0)
-        {
-            pairs.extend(headers.get(start..separator.range.start));
-            start = separator.range.end;
+        let pairs = self.split_headers(headers)?;
+        pairs
+            .into_iter()
+            .map(|pair| self.parse_header(pair))
+            .collect()
+    }
+
+    /// Splits headers at `headers.separator`. Like Java's `split`, this ignores an empty separator
+    /// at the start and all separators at the end.
+    fn split_headers<'a>(&self, headers: &'a str) -> Result<Vec<&'a str>, MatchError> {
+        let mut pairs = Vec::new();
+        let mut start = 0;
+        for separator in self.headers_pattern.find_all(headers, usize::MAX)? {
+            if separator.range.end > 0 {
+                pairs.extend(headers.get(start..separator.range.start));
+                start = separator.range.end;
+            }
         }
         pairs.extend(headers.get(start..));
+
         while pairs.len() > 1 && pairs.last().is_some_and(|pair| pair.is_empty()) {
             pairs.pop();
         }
-        let header = |pair: &'a str| match pair.split_once(&self.headers_key_separator) {
-            Some((key, _)) if self.null_marker.as_deref() == Some(key) => {
-                Err(LineReaderError::NullHeaderKey {
-                    line_number: self.line_number,
-                    pair: pair.to_owned(),
-                })
-            }
+        Ok(pairs)
+    }
+
+    fn parse_header<'a>(
+        &self,
+        pair: &'a str,
+    ) -> Result<(&'a str, Option<&'a str>), LineReaderError> {
+        match pair.split_once(&self.headers_key_separator) {
+            Some((key, _)) if self.is_null(key) => Err(LineReaderError::NullHeaderKey {
+                line_number: self.line_number,
+                pair: pair.to_owned(),
+            }),
             Some((key, value)) => Ok((key, self.non_null(value))),
             None if self.ignore_error => Ok((pair, None)),
             None => Err(LineReaderError::MissingHeaderKeySeparator {
                 line_number: self.line_number,
                 pair: pair.to_owned(),
             }),
-        };
-        pairs.into_iter().map(header).collect()
+        }
+    }
+
+    fn is_null(&self, text: &str) -> bool {
+        self.null_marker.as_deref() == Some(text)
     }
 
     fn non_null<'a>(&self, text: &'a str) -> Option<&'a str> {
-        Some(text).filter(|text| self.null_marker.as_deref() != Some(text))
+        if self.is_null(text) { None } else { Some(text) }
     }
 }
 
@@ -202,6 +230,7 @@ mod tests {
             value,
             headers,
         };
+
         let headers = vec![("a", Some("1")), ("b", None)];
         assert_eq!(
             reader.read("a:1,b:NULL,\tk\tv\tw"),
@@ -211,6 +240,7 @@ mod tests {
             reader.read("NULL\tNULL\tNULL"),
             Ok(line(vec![], None, None))
         );
+
         let missing = "No key separator found on line number 3: 'a:1\tk'";
         assert_eq!(
             reader.read("a:1\tk").expect_err("invalid").to_string(),

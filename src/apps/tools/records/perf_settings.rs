@@ -19,11 +19,13 @@ pub const OPTIONS: &str = "\
 --print-metrics               Has no effect: this client has no metrics.
 --socket-buffer-size <BYTES>  Has no effect: the operating system chooses the size.
 --consumer.config <FILE>      Deprecated name of --command-config.";
+
 const MB: f64 = 1024.0 * 1024.0;
 
 pub struct PerfSettings {
     /// Number of records to read.
     pub limit: u64,
+    /// Time without a record after which the test ends.
     pub timeout: Duration,
     /// Interval of the detailed statistics.
     pub interval: Option<Duration>,
@@ -40,19 +42,24 @@ impl PerfSettings {
         if !options.has("hide-header") {
             println!("{heading}");
         }
-        let interval = options.number("reporting-interval")?.unwrap_or(5_000);
-        if interval == 0 {
+
+        let interval_ms = options.number("reporting-interval")?.unwrap_or(5_000);
+        if interval_ms == 0 {
             bail!("Reporting interval must be greater than 0.");
         }
+
+        let limit: i64 = options.required_number("num-records")?;
+        let timeout_ms = options.number("timeout")?.unwrap_or(10_000);
         let is_detailed = options.has("show-detailed-stats");
+        let date_format = options
+            .value("date-format")
+            .unwrap_or("yyyy-MM-dd HH:mm:ss:SSS");
+
         Ok(Self {
-            limit: u64::try_from(options.required_number::<i64>("num-records")?).unwrap_or(0),
-            timeout: Duration::from_millis(options.number("timeout")?.unwrap_or(10_000)),
-            interval: is_detailed.then(|| Duration::from_millis(interval)),
-            date_format: options
-                .value("date-format")
-                .unwrap_or("yyyy-MM-dd HH:mm:ss:SSS")
-                .to_owned(),
+            limit: u64::try_from(limit).unwrap_or(0),
+            timeout: Duration::from_millis(timeout_ms),
+            interval: is_detailed.then_some(Duration::from_millis(interval_ms)),
+            date_format: date_format.to_owned(),
         })
     }
 
@@ -76,6 +83,7 @@ pub fn megabytes(consumed: &ConsumedRecord) -> f64 {
     (length(&consumed.record.key) + length(&consumed.record.value)) as f64 / MB
 }
 
+/// Returns a rate, or 0 if no time has passed.
 pub fn per_second(amount: f64, time: Duration) -> f64 {
     let seconds = time.as_secs_f64();
     if seconds > 0.0 { amount / seconds } else { 0.0 }

@@ -21,12 +21,14 @@ const OPTIONS: &str = "\
 --fetch-size <BYTES>          Maximum size of a response. Default: 1048576.
 --show-detailed-stats         Print a line for each consumer and reporting interval.
 --show-consumer-stats         Print a line for each consumer at the end.";
+
 const HEADING: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, \
                        data.consumed.in.nMsg, fetch.time.ms";
 const CLIENT_ID: &str = "client.id";
 /// Maximum time of one request.
 const POLL: Duration = Duration::from_millis(100);
 
+/// What one member, or all members, have read since the start.
 #[derive(Clone, Copy, Default)]
 struct Total {
     records: u64,
@@ -38,6 +40,7 @@ struct Member {
     consumer: ShareConsumer,
 }
 
+/// State that all members share. They run concurrently in one task.
 struct PerfTest {
     settings: PerfSettings,
     start: Instant,
@@ -52,43 +55,29 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(description, &tables, arguments)?;
     let topic = options.required("topic")?;
     options.required(BOOTSTRAP_SERVER)?;
+
     let settings = PerfSettings::new(&options, HEADING)?;
     let overrides = properties(options.values(COMMAND_PROPERTY));
     let defaults = [(CLIENT_ID, "perf-share-consumer-client")];
     let config = load(options.value(COMMAND_CONFIG), overrides, &defaults)?;
+
     block_on(async {
-        let mut members = members(&options, &config, topic).await?;
+        let mut members = connect_members(&options, &config, topic).await?;
         let test = PerfTest {
             settings,
             start: Instant::now(),
             start_ms: now_ms(),
             records: Cell::new(0),
         };
-        let consumed = members.iter_mut().zip(1..);
-        let consumed = consumed.map(|(member, number)| test.consume(&mut member.consumer, number));
-        let totals = join_all(consumed).await.into_iter();
-        let totals = totals.collect::<Result<Vec<Total>, Stop>>()?;
-        let end = test.start.elapsed();
-        let summary = |total| test.line(total, Total::default(), Duration::ZERO, end);
-        if options.has("show-consumer-stats") {
-            for ((member, total), number) in members.iter().zip(&totals).zip(1..) {
-                println!(
-                    "Share consumer {number} having client id {} consumption metrics- {}",
-                    member.client_id,
-                    summary(*total)
-                );
-            }
-        }
-        if test.records.get() < test.settings.limit {
-            test.settings.warn_timeout();
-        }
-        println!(
-            "{}",
-            summary(Total {
-                records: test.records.get(),
-                megabytes: totals.iter().map(|total| total.megabytes).sum(),
-            })
-        );
+
+        let consumers = members
+            .iter_mut()
+            .zip(1..)
+            .map(|(member, number)| test.consume(&mut member.consumer, number));
+        let results = join_all(consumers).await;
+        let totals = results.into_iter().collect::<Result<Vec<Total>, Stop>>()?;
+
+        test.print_summary(&members, &totals, options.has("show-consumer-stats"));
         for member in members {
             member.consumer.close().await?;
         }
@@ -96,7 +85,9 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     })
 }
 
-async fn members(
+/// Creates the consumers, each with its own client. If there are several, their client ids are
+/// numbered.
+async fn connect_members(
     options: &Options,
     config: &ClientConfig,
     topic: &str,
@@ -107,6 +98,7 @@ async fn members(
     }
     let group = options.value("group").unwrap_or("perf-share-consumer");
     let response_bytes = options.number("fetch-size")?.unwrap_or(1 << 20);
+
     let mut members = Vec::new();
     for number in 1..=count {
         let mut config = config.clone();
@@ -115,7 +107,9 @@ async fn members(
             client_id += &format!("-{number}");
             config.set(CLIENT_ID, &client_id);
         }
-        let mut consumer = ShareConsumer::new(connect_with(options, &config).await?, group, topic);
+
+        let client = connect_with(options, &config).await?;
+        let mut consumer = ShareConsumer::new(client, group, topic);
         consumer.limit_response(response_bytes);
         members.push(Member {
             client_id,
@@ -129,15 +123,18 @@ impl PerfTest {
     /// Consumes until all members together have reached the record limit, or this member receives
     /// no record within the timeout.
     async fn consume(&self, consumer: &mut ShareConsumer, number: usize) -> Result<Total, Stop> {
-        let (mut total, mut reported) = (Total::default(), Total::default());
+        let mut total = Total::default();
+        let mut reported = Total::default();
         let mut last_record = self.start.elapsed();
         let mut reported_at = last_record;
+
         // All records of a response count, even if they exceed the limit.
         while consumer.is_ready() || self.records.get() < self.settings.limit {
             let record = consumer.poll(POLL).await?;
             for (partition, error) in consumer.take_acknowledgement_errors() {
                 eprintln!("Failed to acknowledge records of partition {partition}: {error}");
             }
+
             let now = self.start.elapsed();
             let Some(record) = record else {
                 if now.saturating_sub(last_record) > self.settings.timeout {
@@ -145,19 +142,48 @@ impl PerfTest {
                 }
                 continue;
             };
+
             last_record = now;
             consumer.acknowledge(&record, Acknowledgement::Accept);
             total.records += 1;
             total.megabytes += megabytes(&record.record);
             self.records.set(self.records.get() + 1);
-            let interval = self.settings.interval;
-            if interval.is_some_and(|interval| now.saturating_sub(reported_at) >= interval) {
+
+            if let Some(interval) = self.settings.interval
+                && now.saturating_sub(reported_at) >= interval
+            {
                 let line = self.line(total, reported, reported_at, now);
                 println!("{line} for share consumer {number}");
-                (reported, reported_at) = (total, now);
+                reported = total;
+                reported_at = now;
             }
         }
         Ok(total)
+    }
+
+    /// Prints the result of the whole test. With `per_member`, a line for each member precedes it.
+    fn print_summary(&self, members: &[Member], totals: &[Total], per_member: bool) {
+        let end = self.start.elapsed();
+        let summary = |total| self.line(total, Total::default(), Duration::ZERO, end);
+
+        if per_member {
+            for ((member, total), number) in members.iter().zip(totals).zip(1..) {
+                println!(
+                    "Share consumer {number} having client id {} consumption metrics- {}",
+                    member.client_id,
+                    summary(*total)
+                );
+            }
+        }
+
+        if self.records.get() < self.settings.limit {
+            self.settings.warn_timeout();
+        }
+        let total = Total {
+            records: self.records.get(),
+            megabytes: totals.iter().map(|total| total.megabytes).sum(),
+        };
+        println!("{}", summary(total));
     }
 
     /// Formats a report line with `total` and the rates between `before` and `total`.

@@ -8,10 +8,12 @@ use tokio::time::sleep;
 /// is too coarse for them.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
+/// Rate limiter that compares the number of records with the time since its creation.
 pub struct Throttle {
     start: Instant,
     /// Records per second; negative without a limit.
     limit: f64,
+    /// Pauses that are due but have not been slept yet.
     debt: Duration,
 }
 
@@ -27,12 +29,18 @@ impl Throttle {
     /// Sleeps if `written` records exceed the rate limit. With a limit of 0, it sleeps forever once
     /// a record has been written.
     pub async fn wait(&mut self, written: u64) {
-        if self.limit < 0.0 || written as f64 <= self.limit * self.start.elapsed().as_secs_f64() {
+        if self.limit < 0.0 {
             return;
         }
+        let allowed = self.limit * self.start.elapsed().as_secs_f64();
+        if written as f64 <= allowed {
+            return;
+        }
+
         if self.limit == 0.0 {
             std::future::pending::<()>().await;
         }
+
         let interval = Duration::try_from_secs_f64(1.0 / self.limit).unwrap_or(Duration::MAX);
         self.debt = self.debt.saturating_add(interval);
         if self.debt >= PAUSE_MIN {

@@ -32,9 +32,12 @@ const OPTIONS: &str = "\
 --max-messages <COUNT>          Number of records. Default: until the tool is stopped.
 --verbose                       Print each record.
 --enable-autocommit             Commit offsets from time to time instead of after each batch.
---close-timeout <MS>            Time limit for the last commit and for leaving the group. Default: 30000.
---reset-policy <POLICY>         Where to start without a committed offset: earliest (the default), latest or none.
+--close-timeout <MS>            Time limit for the last commit and for leaving the group. Default: \
+                       30000.
+--reset-policy <POLICY>         Where to start without a committed offset: earliest (the default), \
+                       latest or none.
 --consumer.config <FILE>        Deprecated name of --command-config.";
+
 /// Maximum number of records per batch, like `max.poll.records` of the Java consumer.
 const BATCH_RECORDS: usize = 500;
 /// Default of `--close-timeout`.
@@ -48,40 +51,40 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         options.required(name)?;
     }
     options.warn_deprecated();
+
     let config = load(
         options.value(COMMAND_CONFIG),
         settings(&options),
         &[("client.id", "consumer-1")],
     )?;
     let limit = options.number::<i64>("max-messages")?.unwrap_or(-1);
-    let close_timeout =
-        Duration::from_millis(options.number("close-timeout")?.unwrap_or(CLOSE_TIMEOUT_MS));
+    let close_timeout_ms = options.number("close-timeout")?.unwrap_or(CLOSE_TIMEOUT_MS);
+    let close_timeout = Duration::from_millis(close_timeout_ms);
     let mut tool = VerifiableConsumer {
-        left: usize::try_from(limit).unwrap_or(usize::MAX),
+        remaining: usize::try_from(limit).unwrap_or(usize::MAX),
         is_verbose: options.has("verbose"),
         commits: !options.has("enable-autocommit"),
     };
+
     block_on(async {
         let client = connect_with(&options, &config).await?;
         print("startup_complete", "")?;
+
         let subscription = Subscription::Topics {
             names: vec![options.required("topic")?.to_owned()],
             create: true,
         };
         let settings = ConsumerSettings::new(&config)?;
-        let mut consumer = GroupConsumer::new(
-            client,
-            settings,
-            &config,
-            options.value("group-id"),
-            subscription,
-        )?;
+        let group = options.value("group-id");
+        let mut consumer = GroupConsumer::new(client, settings, &config, group, subscription)?;
+
         let result = tokio::select! {
             result = tool.consume(&mut consumer) => result,
             code = interrupted() => {
                 print("shutdown_requested", "").and(Err(Stop::Code(code)))
             }
         };
+
         let close = async {
             if let Err(Stop::Failed(_)) = result {
                 // Leave without committing offsets, because the last records may not have been
@@ -94,49 +97,46 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         if timeout(close_timeout, close).await.is_err() {
             eprintln!("The consumer has not left the group within --close-timeout.");
         }
-        result.and(print("shutdown_complete", ""))
+
+        let printed = print("shutdown_complete", "");
+        result.and(printed)
     })
 }
 
 /// Returns the client settings that the options specify.
 fn settings(options: &Options) -> Vec<(String, String)> {
     let protocol = options.value("group-protocol").unwrap_or("classic");
-    let is_classic = protocol.eq_ignore_ascii_case("classic");
+    let reset = options.value("reset-policy").unwrap_or("earliest");
+    let auto_commit = if options.has("enable-autocommit") {
+        "true"
+    } else {
+        "false"
+    };
     let mut settings = vec![
         ("group.protocol", Some(protocol)),
         ("group.instance.id", options.value("group-instance-id")),
         ("session.timeout.ms", options.value("session-timeout")),
-        (
-            "auto.offset.reset",
-            Some(options.value("reset-policy").unwrap_or("earliest")),
-        ),
-        (
-            "enable.auto.commit",
-            Some(if options.has("enable-autocommit") {
-                "true"
-            } else {
-                "false"
-            }),
-        ),
+        ("auto.offset.reset", Some(reset)),
+        ("enable.auto.commit", Some(auto_commit)),
     ];
-    settings.push(if is_classic {
+
+    if protocol.eq_ignore_ascii_case("classic") {
         let strategy = options.value("assignment-strategy").unwrap_or("range");
-        ("partition.assignment.strategy", Some(strategy))
+        settings.push(("partition.assignment.strategy", Some(strategy)));
     } else {
-        (
-            "group.remote.assignor",
-            options.value("group-remote-assignor"),
-        )
-    });
-    let given = settings
+        let assignor = options.value("group-remote-assignor");
+        settings.push(("group.remote.assignor", assignor));
+    }
+
+    settings
         .into_iter()
-        .filter_map(|(key, value)| Some((key.to_owned(), value?.to_owned())));
-    given.collect()
+        .filter_map(|(key, value)| Some((key.to_owned(), value?.to_owned())))
+        .collect()
 }
 
 struct VerifiableConsumer {
     /// Number of records left to consume.
-    left: usize,
+    remaining: usize,
     is_verbose: bool,
     /// Whether the tool commits after each batch.
     commits: bool,
@@ -144,7 +144,7 @@ struct VerifiableConsumer {
 
 impl VerifiableConsumer {
     async fn consume(&mut self, consumer: &mut GroupConsumer) -> Result<(), Stop> {
-        while self.left > 0 {
+        while self.remaining > 0 {
             match consumer.next().await? {
                 ConsumerEvent::Assigned(partitions) => {
                     print("partitions_assigned", &partition_list(&partitions))?
@@ -152,21 +152,31 @@ impl VerifiableConsumer {
                 ConsumerEvent::Revoked(partitions) => {
                     print("partitions_revoked", &partition_list(&partitions))?
                 }
-                ConsumerEvent::Record(first) => {
-                    let mut records = vec![first];
-                    while records.len() < BATCH_RECORDS.min(self.left)
-                        && let Some(record) = consumer.next_ready()?
-                    {
-                        records.push(record);
-                    }
-                    self.left -= records.len();
-                    let offsets = self.print_batch(&records)?;
-                    if self.commits {
-                        let result = consumer.commit(offsets.clone()).await;
-                        print_commit(&offsets, result.err())?;
-                    }
-                }
+                ConsumerEvent::Record(first) => self.consume_batch(consumer, first).await?,
             }
+        }
+        Ok(())
+    }
+
+    /// Prints `first` and the records that are already fetched as one batch, and commits them
+    /// unless auto-commit is enabled.
+    async fn consume_batch(
+        &mut self,
+        consumer: &mut GroupConsumer,
+        first: ConsumedRecord,
+    ) -> Result<(), Stop> {
+        let mut records = vec![first];
+        while records.len() < BATCH_RECORDS.min(self.remaining)
+            && let Some(record) = consumer.next_ready()?
+        {
+            records.push(record);
+        }
+        self.remaining -= records.len();
+
+        let offsets = self.print_batch(&records)?;
+        if self.commits {
+            let result = consumer.commit(offsets.clone()).await;
+            print_commit(&offsets, result.err())?;
         }
         Ok(())
     }
@@ -180,12 +190,14 @@ impl VerifiableConsumer {
                 .or_default()
                 .push(record);
         }
+
         let mut offsets = BTreeMap::new();
         let mut summaries = Vec::new();
         for (partition, records) in partitions {
             if self.is_verbose {
                 records.iter().try_for_each(|record| print_record(record))?;
             }
+
             let (Some(first), Some(last)) = (records.first(), records.last()) else {
                 continue;
             };
@@ -196,10 +208,13 @@ impl VerifiableConsumer {
                 first.record.offset,
                 last.record.offset
             ));
+
             let next = OffsetAndEpoch::new(last.record.offset + 1, last.batch.leader_epoch());
             offsets.insert(partition.clone(), next);
         }
-        let (count, summaries) = (records.len(), summaries.join(","));
+
+        let count = records.len();
+        let summaries = summaries.join(",");
         print(
             "records_consumed",
             &format!(",\"count\":{count},\"partitions\":[{summaries}]"),
@@ -212,9 +227,12 @@ fn print_record(consumed: &ConsumedRecord) -> Result<(), Stop> {
     let text = |bytes: Option<&[u8]>| {
         bytes.map_or(Value::Null, |bytes| String::from_utf8_lossy(bytes).into())
     };
-    let (record, partition) = (&consumed.record, &consumed.partition);
-    let (key, value) = (text(record.key.as_deref()), text(record.value.as_deref()));
-    let (fields, offset) = (partition_fields(partition), record.offset);
+
+    let record = &consumed.record;
+    let key = text(record.key.as_deref());
+    let value = text(record.value.as_deref());
+    let fields = partition_fields(&consumed.partition);
+    let offset = record.offset;
     print(
         "record_data",
         &format!(",\"key\":{key},\"value\":{value},{fields},\"offset\":{offset}"),
@@ -230,16 +248,19 @@ fn print_commit(offsets: &CommittedOffsets, error: Option<ClientError>) -> Resul
         )
     });
     let offsets = join(offsets, ",");
-    let message = error
-        .as_ref()
-        .map(|error| format!("\"error\":{},", Value::from(error.to_string())));
-    let (message, success) = (message.unwrap_or_default(), error.is_none());
+
+    let success = error.is_none();
+    let message = match error {
+        Some(error) => format!("\"error\":{},", Value::from(error.to_string())),
+        None => String::new(),
+    };
     print(
         "offsets_committed",
         &format!(",\"offsets\":[{offsets}],{message}\"success\":{success}"),
     )
 }
 
+/// Formats the JSON fields `topic` and `partition`, without braces.
 fn partition_fields(partition: &TopicPartition) -> String {
     format!(
         "\"topic\":{},\"partition\":{}",
@@ -248,6 +269,7 @@ fn partition_fields(partition: &TopicPartition) -> String {
     )
 }
 
+/// Formats the JSON field `partitions`, with the leading comma that [`print`] expects.
 fn partition_list(partitions: &BTreeSet<TopicPartition>) -> String {
     let partitions = partitions
         .iter()

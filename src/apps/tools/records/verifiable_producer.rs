@@ -27,19 +27,27 @@ const OPTIONS: &str = "\
 --repeating-keys <COUNT>    Use the keys from 0 to COUNT - 1 in turn.
 --producer.config <FILE>    Deprecated name of --command-config.";
 
-/// Key and value of a record.
-type Texts = (Option<String>, String);
+/// Key and value of a record in flight, for the event that reports its result.
+struct Texts {
+    key: Option<String>,
+    value: String,
+}
 
 /// Records to write.
 struct Plan {
     topic: String,
     count: u64,
+    /// Records per second; negative without a limit.
     throughput: i64,
+    /// Timestamp of the first record.
     create_time: Option<i64>,
+    /// Number before each value.
     prefix: Option<i32>,
+    /// Number of different keys. Without it, keys are null.
     keys: Option<u64>,
 }
 
+/// State shared by the sending loop, the producer's callback and the signal handler.
 #[derive(Default)]
 struct Progress {
     sent: AtomicU64,
@@ -47,21 +55,29 @@ struct Progress {
     is_stopped: AtomicBool,
 }
 
+impl Plan {
+    fn new(options: &Options) -> Result<Self, Stop> {
+        let topic = options.required("topic")?.to_owned();
+        let max_messages: i64 = options.number("max-messages")?.unwrap_or(-1);
+        let throughput = options.number("throughput")?.unwrap_or(-1);
+        let create_time: Option<i64> = options.number("message-create-time")?;
+
+        Ok(Self {
+            topic,
+            // A negative number means unlimited.
+            count: max_messages.try_into().unwrap_or(u64::MAX),
+            throughput,
+            create_time: create_time.filter(|time| *time != -1),
+            prefix: options.number("value-prefix")?,
+            keys: options.number("repeating-keys")?,
+        })
+    }
+}
+
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let description = "Writes increasing numbers, and prints which records are acknowledged.";
     let options = Options::parse_or_help(description, &[SERVER, OPTIONS], arguments)?;
-    let plan = Plan {
-        topic: options.required("topic")?.to_owned(),
-        count: options
-            .number::<i64>("max-messages")?
-            .map_or(u64::MAX, |count| count.try_into().unwrap_or(u64::MAX)),
-        throughput: options.number("throughput")?.unwrap_or(-1),
-        create_time: options
-            .number("message-create-time")?
-            .filter(|time| *time != -1),
-        prefix: options.number("value-prefix")?,
-        keys: options.number("repeating-keys")?,
-    };
+    let plan = Plan::new(&options)?;
     let acks = options.value("acks").unwrap_or("-1");
     if !["0", "1", "-1"].contains(&acks) {
         return Err(options.usage(format!(
@@ -69,6 +85,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         )));
     }
     options.warn_deprecated();
+
     let defaults = [
         ("acks", acks),
         ("retries", "0"),
@@ -82,38 +99,24 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
     let client = connect_with(options, config).await?;
     let start = Instant::now();
     let progress = Arc::new(Progress::default());
-    let counted = progress.clone();
-    let on_completed = move |batch: Completed<'_, Texts>| print_batch(&batch, &counted);
+    let callback_progress = progress.clone();
+    let on_completed = move |batch: Completed<'_, Texts>| print_batch(&batch, &callback_progress);
     let producer = Producer::open(client, ProducerSettings::new(config)?, on_completed).await?;
     let producer = Arc::new(producer);
     print(&event("startup_complete"));
     let topic = producer.topic(&plan.topic).await?;
 
-    let summary = {
-        let (progress, producer) = (progress.clone(), producer.clone());
-        async move || {
-            progress.is_stopped.store(true, Ordering::Relaxed);
-            producer.flush().await;
-            print(&event("shutdown_complete"));
-            let (sent, acked) = (
-                progress.sent.load(Ordering::Relaxed),
-                progress.acked.load(Ordering::Relaxed),
-            );
-            let rate = acked as f64 / start.elapsed().as_secs_f64();
-            let target = plan.throughput;
-            print(&format!(
-                "{},\"sent\":{sent},\"acked\":{acked},\"target_throughput\":{target},\"\
-                 avg_throughput\":{rate}",
-                event("tool_data")
-            ));
+    let target = plan.throughput;
+    let interrupted = tokio::spawn({
+        let producer = producer.clone();
+        let progress = progress.clone();
+        async move {
+            let code = interrupted().await;
+            shut_down(&producer, &progress, start, target).await;
+            std::process::exit(code.into());
         }
-    };
-    let on_signal = summary.clone();
-    let interrupted = tokio::spawn(async move {
-        let code = interrupted().await;
-        on_signal().await;
-        std::process::exit(code.into());
     });
+
     let mut throttle = Throttle::new(plan.throughput as f64);
     let mut create_time = plan.create_time;
     for number in 0..plan.count {
@@ -121,40 +124,71 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
             // Stop producing and wait for the signal handler task to exit the process.
             std::future::pending::<()>().await;
         }
+
         let key = plan.keys.map(|keys| (number % keys.max(1)).to_string());
-        let value = plan
-            .prefix
-            .map_or(number.to_string(), |prefix| format!("{prefix}.{number}"));
+        let value = match plan.prefix {
+            Some(prefix) => format!("{prefix}.{number}"),
+            None => number.to_string(),
+        };
         let record = Record {
             timestamp: create_time,
             key: key.as_deref().map(str::as_bytes),
             value: Some(value.as_bytes()),
             ..Record::default()
         };
+
+        let texts = Texts {
+            key: key.clone(),
+            value: value.clone(),
+        };
         progress.sent.fetch_add(1, Ordering::Relaxed);
-        topic.send(record, (key.clone(), value.clone())).await;
-        create_time =
-            create_time.map(|time| time.saturating_add(start.elapsed().as_millis() as i64));
+        topic.send(record, texts).await;
+
+        if let Some(time) = &mut create_time {
+            *time = time.saturating_add(start.elapsed().as_millis() as i64);
+        }
         throttle.wait(number).await;
     }
+
     interrupted.abort();
-    summary().await;
+    shut_down(&producer, &progress, start, target).await;
     Ok(())
+}
+
+/// Stops the sending loop, waits for the records in flight, and prints the final events.
+async fn shut_down(producer: &Producer<Texts>, progress: &Progress, start: Instant, target: i64) {
+    progress.is_stopped.store(true, Ordering::Relaxed);
+    producer.flush().await;
+    print(&event("shutdown_complete"));
+
+    let sent = progress.sent.load(Ordering::Relaxed);
+    let acked = progress.acked.load(Ordering::Relaxed);
+    let rate = acked as f64 / start.elapsed().as_secs_f64();
+    print(&format!(
+        "{},\"sent\":{sent},\"acked\":{acked},\"target_throughput\":{target},\
+         \"avg_throughput\":{rate}",
+        event("tool_data")
+    ));
 }
 
 /// Prints a JSON event for each record of a completed batch.
 fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
     let topic = Value::from(batch.topic);
     let mut lines = String::new();
-    for (index, (key, value)) in batch.contexts.iter().enumerate() {
-        let (key, value) = (Value::from(key.as_deref()), Value::from(value.as_str()));
+    for (index, texts) in batch.contexts.iter().enumerate() {
+        let key = Value::from(texts.key.as_deref());
+        let value = Value::from(texts.value.as_str());
         lines += &match batch.result {
-            Ok(base) => {
-                let offset = if base < 0 { -1 } else { base + index as i64 };
+            Ok(base_offset) => {
+                let offset = if base_offset < 0 {
+                    -1
+                } else {
+                    base_offset + index as i64
+                };
                 let partition = batch.partition;
                 format!(
-                    "{},\"key\":{key},\"value\":{value},\"offset\":{offset},\"topic\":{topic},\"\
-                     partition\":{partition}}}\n",
+                    "{},\"key\":{key},\"value\":{value},\"offset\":{offset},\"topic\":{topic},\
+                     \"partition\":{partition}}}\n",
                     event("producer_send_success")
                 )
             }
@@ -172,6 +206,7 @@ fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
             }
         };
     }
+
     if batch.result.is_ok() {
         progress
             .acked
@@ -185,6 +220,7 @@ fn event(name: &str) -> String {
     format!("{{\"timestamp\":{},\"name\":\"{name}\"", now_ms())
 }
 
+/// Prints an event that [`event`] has started, and adds its closing brace.
 fn print(event: &str) {
     println!("{event}}}");
 }

@@ -67,36 +67,44 @@ const ACTIONS_OF: &[(&str, &[&str])] = &[
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let about = "Creates, deletes, describes and changes topics.";
     let options = Options::parse(about, &[SERVER, OPTIONS], arguments)?;
-    let action = check(&options)?;
-    let result = block_on(async {
-        // Parse the topic options before connecting, so that invalid arguments are reported even if
-        // no broker is reachable.
-        let new = matches!(action, "create" | "alter")
-            .then(|| new_topic(&options))
-            .transpose()?;
-        let client = connect(&options).await?;
-        match (action, new) {
-            ("create", Some(new)) => create(&client, &options, new).await,
-            ("alter", Some(new)) => alter(&client, &options, new).await,
-            ("list", _) => list(&client, &options).await,
-            ("delete", _) => delete(&client, &options).await,
-            _ => describe::run(&client, &options).await,
-        }
-    });
-    result.map_err(|stop| {
+    let action = check_options(&options)?;
+
+    block_on(execute(action, &options)).map_err(|stop| {
         stop.without_usage()
             .on_stdout("Error while executing topic command : ")
     })
 }
 
+async fn execute(action: &str, options: &Options) -> Result<(), Stop> {
+    // Parse the topic options before connecting, so that invalid arguments are reported even if
+    // no broker is reachable.
+    let new = match action {
+        "create" | "alter" => Some(new_topic(options)?),
+        _ => None,
+    };
+
+    let client = connect(options).await?;
+    match (action, new) {
+        ("create", Some(new)) => create(&client, options, new).await,
+        ("alter", Some(new)) => alter(&client, options, new).await,
+        ("list", _) => list(&client, options).await,
+        ("delete", _) => delete(&client, options).await,
+        _ => describe::run(&client, options).await,
+    }
+}
+
 /// Checks the combination of options, and returns the action.
-fn check(options: &Options) -> Result<&'static str, Stop> {
-    let mut actions = ACTIONS.iter().filter(|action| options.has(action));
-    let (Some(action), None) = (actions.next(), actions.next()) else {
+fn check_options(options: &Options) -> Result<&'static str, Stop> {
+    let given: Vec<_> = ACTIONS
+        .iter()
+        .filter(|action| options.has(action))
+        .collect();
+    let [action] = given[..] else {
         return Err(options.usage(
             "Exactly one action is required: --list, --describe, --create, --alter or --delete.",
         ));
     };
+
     options.required(BOOTSTRAP_SERVER)?;
     if matches!(*action, "create" | "alter" | "delete") {
         options.required("topic")?;
@@ -117,6 +125,7 @@ fn check(options: &Options) -> Result<&'static str, Stop> {
             _ => {}
         }
     }
+
     for (option, allowed) in ACTIONS_OF {
         if !allowed.contains(action) {
             options.exclude(option, &[action])?;
@@ -135,14 +144,12 @@ async fn selected(client: &Client, options: &Options) -> Result<Vec<Topic>, Stop
     let pattern = options.value("topic");
     let topics = client.all_topics().await?;
     let topics = TopicFilter::select(topics, pattern, options.has("exclude-internal"))?;
-    match pattern {
-        Some(pattern) if topics.is_empty() && !pattern.is_empty() && !options.has("if-exists") => {
-            Err(Stop::failed(format!(
-                "Topic '{pattern}' does not exist as expected"
-            )))
-        }
-        _ => Ok(topics),
+
+    let name = pattern.unwrap_or_default();
+    if topics.is_empty() && !name.is_empty() && !options.has("if-exists") {
+        bail!("Topic '{name}' does not exist as expected");
     }
+    Ok(topics)
 }
 
 async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
@@ -164,32 +171,32 @@ async fn create(client: &Client, options: &Options, topic: NewTopic) -> Result<(
              both."
         );
     }
+
+    let may_exist = options.has("if-not-exists");
     match client.create_topic(&topic, false).await {
         Ok(()) => println!("Created topic {}.", topic.name),
-        Err(error)
-            if error.code() == Some(ErrorCode::TopicAlreadyExists)
-                && options.has("if-not-exists") => {}
+        Err(error) if may_exist && error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
         Err(error) => return Err(error.into()),
     }
     Ok(())
 }
 
+/// Adds partitions to the selected topics, up to the number in `new`.
 async fn alter(client: &Client, options: &Options, new: NewTopic) -> Result<(), Stop> {
-    let topics = selected(client, options).await?;
-    let changes = topics.into_iter().map(|topic| NewPartitions {
-        total: new.partitions.unwrap_or_default(),
+    let mut changes = Vec::new();
+    for topic in selected(client, options).await? {
         // The assignment includes the existing partitions, whose replicas do not change.
-        assignment: new
-            .assignment
-            .iter()
-            .skip(topic.partitions.len())
-            .cloned()
-            .collect(),
-        topic: topic.name,
-    });
-    let changes: Vec<NewPartitions> = changes.collect();
+        let added = new.assignment.iter().skip(topic.partitions.len());
+        changes.push(NewPartitions {
+            topic: topic.name,
+            total: new.partitions.unwrap_or_default(),
+            assignment: added.cloned().collect(),
+        });
+    }
+
     if !changes.is_empty() {
-        all(client.add_partitions(&changes, false).await?)?;
+        let results = client.add_partitions(&changes, false).await?;
+        check_results(results)?;
     }
     Ok(())
 }
@@ -198,53 +205,64 @@ async fn delete(client: &Client, options: &Options) -> Result<(), Stop> {
     let topics = selected(client, options).await?;
     let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
     if !names.is_empty() {
-        all(client.delete_topics(&names).await?)?;
+        let results = client.delete_topics(&names).await?;
+        check_results(results)?;
     }
     Ok(())
 }
 
 /// Fails with the first error.
-fn all(results: TopicResults<()>) -> Result<(), Stop> {
-    results.into_iter().try_for_each(|(_, result)| Ok(result?))
+fn check_results(results: TopicResults<()>) -> Result<(), Stop> {
+    for (_, result) in results {
+        result?;
+    }
+    Ok(())
 }
 
+/// Parses the options that describe a topic, for `--create` and `--alter`.
 fn new_topic(options: &Options) -> Result<NewTopic, Stop> {
-    let assignment = options
-        .value("replica-assignment")
-        .filter(|text| !text.is_empty());
-    let topic = NewTopic {
-        name: options.required("topic")?.to_owned(),
-        partitions: options.number("partitions")?,
+    let name = options.required("topic")?.to_owned();
+    let partitions = options.number("partitions")?;
+    let assignment = match options.value("replica-assignment") {
+        None | Some("") => Vec::new(),
+        Some(text) => parse_assignment(text)?,
+    };
+    let configs = options
+        .values("config")
+        .map(parse_config)
+        .collect::<Result<_, _>>()?;
+    let mut topic = NewTopic {
+        name,
+        partitions,
         replication_factor: None,
-        assignment: assignment
-            .map(parse_assignment)
-            .transpose()?
-            .unwrap_or_default(),
-        configs: options
-            .values("config")
-            .map(parse_config)
-            .collect::<Result<_, _>>()?,
+        assignment,
+        configs,
     };
-    if !options.has("create") {
-        return Ok(topic);
+
+    if options.has("create") {
+        topic.replication_factor = replication_factor(options)?;
+        if topic.partitions.is_some_and(|count| count < 1) {
+            bail!("The partitions must be greater than 0");
+        }
     }
-    let factor: Option<i32> = options.number("replication-factor")?;
-    let replication_factor = factor.map(i16::try_from).transpose().ok();
-    let Some(replication_factor) =
-        replication_factor.filter(|factor| factor.is_none_or(|factor| factor >= 1))
-    else {
-        let max = i16::MAX;
-        bail!("The replication factor must be between 1 and {max} inclusive");
-    };
-    if topic.partitions.is_some_and(|count| count < 1) {
-        bail!("The partitions must be greater than 0");
-    }
-    Ok(NewTopic {
-        replication_factor,
-        ..topic
-    })
+    Ok(topic)
 }
 
+fn replication_factor(options: &Options) -> Result<Option<i16>, Stop> {
+    let Some(factor) = options.number::<i32>("replication-factor")? else {
+        return Ok(None);
+    };
+
+    match i16::try_from(factor) {
+        Ok(factor) if factor >= 1 => Ok(Some(factor)),
+        _ => {
+            let max = i16::MAX;
+            bail!("The replication factor must be between 1 and {max} inclusive");
+        }
+    }
+}
+
+/// Parses `NAME=VALUE`, and validates it against the definition of the topic config.
 fn parse_config(config: &str) -> Result<(String, String), Stop> {
     let parts: Vec<&str> = config.split('=').map(str::trim).collect();
     let &[name, value] = parts.as_slice() else {
@@ -253,9 +271,10 @@ fn parse_config(config: &str) -> Result<(String, String), Stop> {
              format \"key=val\"."
         );
     };
-    let definition = find(Scope::Topic, name);
-    let definition =
-        definition.ok_or_else(|| Stop::failed(format!("Unknown topic config name: {name}")))?;
+
+    let Some(definition) = find(Scope::Topic, name) else {
+        bail!("Unknown topic config name: {name}");
+    };
     parse_value(definition, value).map_err(|error| Stop::failed(error.message))?;
     Ok((name.to_owned(), value.to_owned()))
 }
@@ -265,28 +284,34 @@ fn parse_config(config: &str) -> Result<(String, String), Stop> {
 fn parse_assignment(text: &str) -> Result<Vec<Vec<i32>>, Stop> {
     let mut partitions: Vec<Vec<i32>> = Vec::new();
     for (index, partition) in text.split(',').enumerate() {
-        let id = |id: &str| {
-            id.trim()
-                .parse()
-                .map_err(|_| Stop::failed(format!("For input string: \"{id}\"")))
-        };
-        let replicas: Vec<i32> = partition.split(':').map(id).collect::<Result<_, _>>()?;
-        let before = |at: usize, id: &i32| replicas.iter().take(at).any(|other| other == id);
-        let repeated = replicas
-            .iter()
-            .enumerate()
-            .filter(|(at, id)| before(*at, id));
-        let repeated = join(repeated.map(|(_, id)| id), ",");
-        if !repeated.is_empty() {
-            bail!("Partition replica lists may not contain duplicate entries: {repeated}");
-        }
-        if partitions
-            .first()
-            .is_some_and(|first| first.len() != replicas.len())
+        let replicas = parse_replicas(partition)?;
+        if let Some(first) = partitions.first()
+            && first.len() != replicas.len()
         {
             bail!("Partition {index} has different replication factor: {replicas:?}");
         }
         partitions.push(replicas);
     }
     Ok(partitions)
+}
+
+/// Parses the brokers of one partition, such as `1:2`. A broker may appear only once.
+fn parse_replicas(text: &str) -> Result<Vec<i32>, Stop> {
+    let mut replicas = Vec::new();
+    let mut repeated = Vec::new();
+    for id in text.split(':') {
+        let Ok(broker) = id.trim().parse::<i32>() else {
+            bail!("For input string: \"{id}\"");
+        };
+        if replicas.contains(&broker) {
+            repeated.push(broker);
+        }
+        replicas.push(broker);
+    }
+
+    if !repeated.is_empty() {
+        let repeated = join(repeated, ",");
+        bail!("Partition replica lists may not contain duplicate entries: {repeated}");
+    }
+    Ok(replicas)
 }

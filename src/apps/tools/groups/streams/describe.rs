@@ -7,21 +7,25 @@ use ottla_client::groups::streams::{Assignment, StreamsGroup, TaskIds};
 use ottla_client::{Client, GroupState, Isolation, OffsetSpec, join};
 
 use crate::groups::describe::{explain_state, state_table};
-use crate::groups::{exception, rethrown};
+use crate::groups::{exception, execution_exception};
 use crate::table::{Table, or_dash};
 use crate::{Options, Stop};
 
 /// Prints what the options select for a group.
 pub async fn describe(client: &Client, options: &Options, id: &str) -> Result<(), Stop> {
-    let group = client.describe_streams_group(id).await;
-    let group = group.map_err(|error| Stop::Failed(exception(error)))?;
+    let group = client
+        .describe_streams_group(id)
+        .await
+        .map_err(|error| Stop::Failed(exception(error)))?;
     let is_verbose = options.has("verbose");
+
     if options.has("state") {
         let group = group.as_group();
         explain_state(&group);
         println!("{}", state_table(&group, is_verbose));
         return Ok(());
     }
+
     let has_members = group.state() != GroupState::Dead && !group.description.members.is_empty();
     if options.has("members") {
         if has_members {
@@ -29,6 +33,7 @@ pub async fn describe(client: &Client, options: &Options, id: &str) -> Result<()
         }
         return Ok(());
     }
+
     let offsets = offsets(client, &group).await?;
     if has_members {
         print_offsets(id, &offsets, is_verbose);
@@ -56,31 +61,34 @@ fn print_members(group: &StreamsGroup, is_verbose: bool) {
     table.column("PROCESS", 15, |member| &member.process_id);
     table.column("CLIENT-ID", 15, |member| &member.client_id);
     table.fixed("ASSIGNMENTS", 0, |member| {
-        let target = is_verbose.then(|| tasks(&member.target_assignment, "TARGET-"));
-        tasks(&member.assignment, "") + &target.unwrap_or_default()
+        let mut text = format_assignment(&member.assignment, "");
+        if is_verbose {
+            text += &format_assignment(&member.target_assignment, "TARGET-");
+        }
+        text
     });
     println!("{table}");
 }
 
 /// Formats the tasks of a member by type, such as `ACTIVE: 0:[0,1]; `.
-fn tasks(assignment: &Assignment, prefix: &str) -> String {
-    let kind = |kind: &str, tasks: &[TaskIds]| {
-        if tasks.is_empty() {
-            return String::new();
+fn format_assignment(assignment: &Assignment, prefix: &str) -> String {
+    let mut text = String::new();
+    for (kind, tasks) in [
+        ("ACTIVE", &assignment.active_tasks),
+        ("STANDBY", &assignment.standby_tasks),
+        ("WARMUP", &assignment.warmup_tasks),
+    ] {
+        if !tasks.is_empty() {
+            let tasks = join(tasks.iter().map(format_tasks), "");
+            text += &format!("{prefix}{kind}: {tasks}");
         }
-        let tasks = tasks.iter();
-        let tasks = tasks.map(|task| {
-            format!(
-                "{}:[{}]; ",
-                task.subtopology_id,
-                join(&task.partitions, ",")
-            )
-        });
-        format!("{prefix}{kind}: {}", join(tasks, ""))
-    };
-    kind("ACTIVE", &assignment.active_tasks)
-        + &kind("STANDBY", &assignment.standby_tasks)
-        + &kind("WARMUP", &assignment.warmup_tasks)
+    }
+    text
+}
+
+fn format_tasks(tasks: &TaskIds) -> String {
+    let partitions = join(&tasks.partitions, ",");
+    format!("{}:[{partitions}]; ", tasks.subtopology_id)
 }
 
 /// Position of a group in a partition.
@@ -99,40 +107,49 @@ async fn offsets(client: &Client, group: &StreamsGroup) -> Result<Vec<Offset>, S
     let partitions: BTreeSet<TopicPartition> = members
         .flat_map(|member| group.partitions(&member.assignment))
         .collect();
+
     let committed = client
         .group_offsets(&group.description.group_id)
         .await
-        .map_err(rethrown)?;
-    let lookup = async |spec| {
-        let specs = partitions.iter().map(|partition| (partition.clone(), spec));
-        let found = client
-            .lookup_offsets(&specs.collect(), Isolation::ReadUncommitted)
-            .await;
-        let mut offsets = BTreeMap::new();
-        for (partition, found) in found {
-            let found = found.map_err(|error| Stop::Failed(exception(error)))?;
-            offsets.insert(partition, found.offset.unwrap_or_default());
-        }
-        Ok::<_, Stop>(offsets)
-    };
-    let (starts, ends) = (
-        lookup(OffsetSpec::Earliest).await?,
-        lookup(OffsetSpec::Latest).await?,
-    );
-    let offsets = starts
-        .into_iter()
-        .zip(ends.into_values())
-        .map(|((partition, start), end)| {
-            let committed = committed.get(&partition);
-            Offset {
-                partition,
-                committed: committed.map(|committed| committed.offset),
-                leader_epoch: committed.and_then(|committed| committed.leader_epoch),
-                end,
-                lag: end - committed.map_or(start, |committed| committed.offset),
-            }
+        .map_err(execution_exception)?;
+    let starts = lookup_offsets(client, &partitions, OffsetSpec::Earliest).await?;
+    let ends = lookup_offsets(client, &partitions, OffsetSpec::Latest).await?;
+
+    let mut offsets = Vec::new();
+    for ((partition, start), end) in starts.into_iter().zip(ends.into_values()) {
+        let committed = committed.get(&partition);
+        let position = committed.map_or(start, |committed| committed.offset);
+        offsets.push(Offset {
+            partition,
+            committed: committed.map(|committed| committed.offset),
+            leader_epoch: committed.and_then(|committed| committed.leader_epoch),
+            end,
+            lag: end - position,
         });
-    Ok(offsets.collect())
+    }
+    Ok(offsets)
+}
+
+/// Returns an offset for each partition. Fails if one of the lookups fails.
+async fn lookup_offsets(
+    client: &Client,
+    partitions: &BTreeSet<TopicPartition>,
+    spec: OffsetSpec,
+) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
+    let specs = partitions
+        .iter()
+        .map(|partition| (partition.clone(), spec))
+        .collect();
+    let results = client
+        .lookup_offsets(&specs, Isolation::ReadUncommitted)
+        .await;
+
+    let mut offsets = BTreeMap::new();
+    for (partition, result) in results {
+        let listed = result.map_err(|error| Stop::Failed(exception(error)))?;
+        offsets.insert(partition, listed.offset.unwrap_or_default());
+    }
+    Ok(offsets)
 }
 
 fn print_offsets(group: &str, offsets: &[Offset], is_verbose: bool) {

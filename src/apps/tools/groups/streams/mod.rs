@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::groups::streams::StreamsGroup;
-use ottla_client::{Client, GroupKind, GroupState};
+use ottla_client::{Client, CommittedOffsets, GroupKind, GroupState};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
 use crate::groups::consumer::{delete_topic_offsets, print_deleted_offsets};
 use crate::groups::reset::{self, CURRENT_AND_EXPORT, POSITIONS, Plan, RELATIVE_POSITIONS};
 use crate::groups::{
-    self, check_describe, connect, delete, exception, list, number, print_deleted, print_error,
-    report, requires, rethrown, selected, undeletable,
+    self, check_describe, connect, delete, exception, execution_exception, list, number,
+    print_deleted, print_error, report, requires, selected, undeletable,
 };
 use crate::{Options, Stop};
 
@@ -37,6 +37,7 @@ const OPTIONS: &str = "\
                        Can be repeated.
 --delete-all-internal-topics           Also delete the internal topics of the groups.";
 
+/// States that a streams group can have.
 const STATES: &[GroupState] = &[
     GroupState::Stable,
     GroupState::Dead,
@@ -44,6 +45,20 @@ const STATES: &[GroupState] = &[
     GroupState::Assigning,
     GroupState::Reconciling,
     GroupState::NotReady,
+];
+
+/// Endings of the names of internal topics.
+const INTERNAL_SUFFIXES: [&str; 4] = [
+    "-changelog",
+    "-repartition",
+    "-subscription-registration-topic",
+    "-subscription-response-topic",
+];
+
+/// Parts of the generated names of foreign-key join topics. A number and `-topic` follow them.
+const FOREIGN_KEY_JOIN_MARKERS: [&str; 2] = [
+    "KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-",
+    "KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-",
 ];
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
@@ -57,7 +72,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     options.required(BOOTSTRAP_SERVER)?;
     options.exactly_one(&ACTIONS)?;
     check_options(&options)?;
-    let result = block_on(act(&options));
+
+    let result = block_on(execute(&options));
     // Unlike the other group tools, this tool exits with code 1 if a request fails.
     let has_failed = matches!(result, Err(Stop::Failed(_)));
     report("streams", result)?;
@@ -78,10 +94,12 @@ fn check_options(options: &Options) -> Result<(), Stop> {
         "delete-offsets",
         &["input-topic", "all-input-topics"],
     )?;
+
     requires(options, "reset-offsets", &["group", "all-groups"])?;
     requires(options, "reset-offsets", &["dry-run", "execute"])?;
     requires(options, "dry-run", &["reset-offsets"])?;
     requires(options, "execute", &["reset-offsets"])?;
+
     if options.has("delete-all-internal-topics") {
         requires(
             options,
@@ -92,6 +110,7 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     } else {
         requires(options, "delete-internal-topic", &["execute"])?;
     }
+
     if options.has("reset-offsets") {
         reset::check_options(options)?;
     }
@@ -103,14 +122,17 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     options.exclude("input-topic", &["list", "describe", "delete"])
 }
 
-async fn act(options: &Options) -> Result<(), Stop> {
+async fn execute(options: &Options) -> Result<(), Stop> {
+    // Report an invalid number before connecting.
     for name in ["to-offset", "shift-by"] {
         number(options, name)?;
     }
+
     let client = connect(options).await?;
     if options.has("list") {
         return list(&client, options, GroupKind::Streams, STATES).await;
     }
+
     let groups = selected(&client, options, GroupKind::Streams).await?;
     let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
     if options.has("delete") {
@@ -131,18 +153,24 @@ async fn act(options: &Options) -> Result<(), Stop> {
 
 /// Returns the partitions of input topics with committed offsets.
 async fn input_partitions(client: &Client, id: &str) -> Result<Vec<TopicPartition>, Stop> {
-    let group = client.describe_streams_group(id).await.map_err(rethrown)?;
+    let group = client
+        .describe_streams_group(id)
+        .await
+        .map_err(execution_exception)?;
     let topics = group.source_topics();
-    let partitions = client
+    let committed = client
         .group_offsets(id)
         .await
-        .map_err(rethrown)?
-        .into_keys();
-    Ok(partitions
-        .filter(|partition| topics.contains(&*partition.topic))
-        .collect())
+        .map_err(execution_exception)?;
+
+    let partitions = committed
+        .into_keys()
+        .filter(|partition| topics.contains(&*partition.topic));
+    Ok(partitions.collect())
 }
 
+/// Computes and prints the new offsets of each inactive group. With `--execute`, commits them and
+/// deletes the selected internal topics.
 async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<(), Stop> {
     let mut plan = Plan::new();
     for id in groups {
@@ -154,38 +182,22 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
             }
             Ok(group) => Some(group),
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
-            Err(error) => return Err(rethrown(error)),
+            Err(error) => return Err(execution_exception(error)),
         };
-        let committed = client.group_offsets(id).await.map_err(rethrown)?;
-        let partitions = if options.has("all-input-topics") {
-            input_partitions(client, id).await?
-        } else if options.has("input-topic") {
-            let topics: Vec<&str> = options.values("input-topic").collect();
-            let partitions = reset::parse_topics(client, options, &topics).await?;
-            if partitions
-                .iter()
-                .all(|partition| committed.contains_key(partition))
-            {
-                partitions
-            } else {
-                print_error(&format!(
-                    "One or more topics are not part of the group '{id}'."
-                ));
-                Vec::new()
-            }
-        } else if options.has("from-file") {
-            Vec::new()
-        } else {
-            return Err(options.usage(
-                "--reset-offsets requires --input-topic, --all-input-topics or --from-file",
-            ));
-        };
+
+        let committed = client
+            .group_offsets(id)
+            .await
+            .map_err(execution_exception)?;
+        let partitions = partitions_to_reset(client, options, id, &committed).await?;
         let offsets = reset::new_offsets(client, options, id, &partitions, &committed).await?;
+
         if options.has("execute") {
             client
                 .commit_offsets(id, &offsets)
                 .await
                 .map_err(|error| reset::alter_failed(error, &offsets))?;
+
             let topics = match &group {
                 Some(group) if options.has("delete-all-internal-topics") => internal_topics(group),
                 _ => options
@@ -197,8 +209,40 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
         }
         plan.insert((*id).to_owned(), offsets);
     }
+
     reset::print_plan(&plan, options, GroupKind::Streams);
     Ok(())
+}
+
+/// Returns the partitions that the options select. The list is empty with `--from-file`, and if
+/// `--input-topic` names a partition without a committed offset.
+async fn partitions_to_reset(
+    client: &Client,
+    options: &Options,
+    id: &str,
+    committed: &CommittedOffsets,
+) -> Result<Vec<TopicPartition>, Stop> {
+    if options.has("all-input-topics") {
+        input_partitions(client, id).await
+    } else if options.has("input-topic") {
+        let topics: Vec<&str> = options.values("input-topic").collect();
+        let partitions = reset::parse_topics(client, options, &topics).await?;
+        if partitions
+            .iter()
+            .any(|partition| !committed.contains_key(partition))
+        {
+            print_error(&format!(
+                "One or more topics are not part of the group '{id}'."
+            ));
+            return Ok(Vec::new());
+        }
+        Ok(partitions)
+    } else if options.has("from-file") {
+        Ok(Vec::new())
+    } else {
+        Err(options
+            .usage("--reset-offsets requires --input-topic, --all-input-topics or --from-file"))
+    }
 }
 
 /// Returns the internal topics of the group whose names follow the naming scheme of Kafka Streams.
@@ -211,6 +255,7 @@ fn internal_topics(group: &StreamsGroup) -> Vec<String> {
         .filter(|topic| !sources.contains(topic));
     let (internal, others): (Vec<&str>, Vec<&str>) =
         topics.partition(|topic| is_internal(topic, id));
+
     for topic in others {
         print_error(&format!(
             "The internal topic '{topic}' is not inferred as internal and thus will not be \
@@ -225,26 +270,25 @@ pub fn is_internal(topic: &str, application: &str) -> bool {
     let name = topic
         .strip_prefix(application)
         .and_then(|name| name.strip_prefix('-'));
-    let is_numbered = |name: &str, kind: &str| {
-        let number = name
-            .split_once(kind)
-            .and_then(|(_, rest)| rest.strip_suffix("-topic"));
-        number.is_some_and(|number| {
-            !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
-        })
+    let Some(name) = name else {
+        return false;
     };
-    name.is_some_and(|name| {
-        [
-            "-changelog",
-            "-repartition",
-            "-subscription-registration-topic",
-            "-subscription-response-topic",
-        ]
+
+    INTERNAL_SUFFIXES
         .iter()
-        .any(|end| topic.ends_with(end))
-            || is_numbered(name, "KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-")
-            || is_numbered(name, "KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-")
-    })
+        .any(|suffix| topic.ends_with(suffix))
+        || FOREIGN_KEY_JOIN_MARKERS
+            .iter()
+            .any(|marker| is_numbered(name, marker))
+}
+
+/// Returns whether `name` ends with `marker`, a number and `-topic`.
+fn is_numbered(name: &str, marker: &str) -> bool {
+    let Some((_, rest)) = name.split_once(marker) else {
+        return false;
+    };
+    let number = rest.strip_suffix("-topic").unwrap_or_default();
+    !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Deletes internal topics during an offset reset. An error for a single topic does not abort the
@@ -257,13 +301,12 @@ async fn delete_internal_topics(
     if topics.is_empty() {
         return Ok(());
     }
+
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
-    let failed = client
-        .delete_topics(&names)
-        .await?
-        .into_iter()
-        .find_map(|(_, result)| result.err());
-    if let Some(error) = failed {
+    let results = client.delete_topics(&names).await?;
+
+    let first_error = results.into_iter().find_map(|(_, result)| result.err());
+    if let Some(error) = first_error {
         let reason = match error.code {
             ErrorCode::UnknownTopicOrPartition => "because the topics do not exist.".to_owned(),
             _ => format!("due to {}", exception(error)),
@@ -275,22 +318,28 @@ async fn delete_internal_topics(
     Ok(())
 }
 
+/// Deletes empty groups, and with `--delete-all-internal-topics` also their internal topics.
 async fn delete_groups(client: &Client, options: &Options, groups: &[&str]) -> Result<(), Stop> {
     let undeletable = undeletable(client, GroupKind::Streams, groups).await?;
+
     // Look up the internal topics first, because a deleted group can no longer be described.
     let mut internal = BTreeMap::new();
     if options.has("delete-all-internal-topics") {
-        for group in groups
+        let deletable = groups
             .iter()
-            .filter(|group| !undeletable.contains_key(**group))
-        {
-            let topics = internal_topics(&client.describe_streams_group(group).await?);
+            .filter(|group| !undeletable.contains_key(**group));
+        for group in deletable {
+            let described = client.describe_streams_group(group).await?;
+            let topics = internal_topics(&described);
             if !topics.is_empty() {
                 internal.insert(*group, topics);
             }
         }
     }
+
     let results = delete(client, groups, undeletable).await?;
+
+    // A group that could not be deleted keeps its topics.
     internal.retain(|group, _| results.get(*group).is_some_and(Result::is_ok));
     let mut failures = Vec::new();
     for (group, topics) in &internal {
@@ -302,9 +351,11 @@ async fn delete_groups(client: &Client, options: &Options, groups: &[&str]) -> R
             }
         }
     }
+
     print_deleted("streams", &results);
     if !failures.is_empty() {
         println!("Deletion of some associated internal topics failed:");
+        // Print only the first error of each group.
         failures.dedup_by_key(|(group, _)| *group);
         for (group, error) in failures {
             println!(
@@ -328,6 +379,7 @@ async fn delete_offsets(client: &Client, options: &Options) -> Result<(), Stop> 
         let partitions = input_partitions(client, group).await?;
         return print_deleted_offsets(client, group, &partitions, BTreeMap::new()).await;
     }
+
     let topics: Vec<&str> = options.values("input-topic").collect();
     delete_topic_offsets(client, options, group, &topics).await
 }

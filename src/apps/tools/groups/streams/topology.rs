@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use ottla_client::groups::streams::{StoredTopology, TopologyDescription, TopologyDescriptionNode};
 use ottla_client::{Client, join};
 
-use crate::Stop;
 use crate::groups::{exception, print_error};
+use crate::{Stop, bail};
 
 /// Node types in StreamsGroupDescribe.
 const SOURCE: i8 = 1;
@@ -18,8 +18,11 @@ const SINK: i8 = 3;
 pub async fn describe(client: &Client, groups: &[&str]) -> Result<(), Stop> {
     let mut result = Ok(());
     for id in groups {
-        let topology = client.streams_topology(id).await;
-        let problem = match topology.map_err(|error| Stop::Failed(exception(error)))? {
+        let stored = client
+            .streams_topology(id)
+            .await
+            .map_err(|error| Stop::Failed(exception(error)))?;
+        let problem = match stored {
             StoredTopology::Available(topology) => {
                 println!("{}", topology_text(&topology)?);
                 continue;
@@ -44,6 +47,7 @@ fn topology_text(topology: &TopologyDescription) -> Result<String, Stop> {
         let nodes: Vec<_> = subtopology.nodes.iter().collect();
         text += &subtopology_text(&subtopology.subtopology_id, &nodes)?;
     }
+
     // Global stores have no id in the response. They are numbered after the subtopologies.
     for (id, store) in (topology.subtopologies.len()..).zip(&topology.global_stores) {
         let title = format!("{id} for global store (will not generate tasks)");
@@ -59,6 +63,7 @@ fn subtopology_text(title: &str, nodes: &[&TopologyDescriptionNode]) -> Result<S
         let predecessors = nodes.iter().filter(|other| other.successors.contains(name));
         let inputs = edges("<--", predecessors.map(|other| &other.name));
         let outputs = edges("-->", &node.successors);
+
         text += &match node.node_type {
             SOURCE => {
                 let topics = sorted(&node.source_topics);
@@ -73,11 +78,7 @@ fn subtopology_text(title: &str, nodes: &[&TopologyDescriptionNode]) -> Result<S
                 let topic = node.sink_topic.as_deref().unwrap_or("null");
                 format!("    Sink: {name} (topic: {topic})\n{inputs}")
             }
-            other => {
-                return Err(Stop::Failed(format!(
-                    "node {name} has the unknown type {other}"
-                )));
-            }
+            other => bail!("node {name} has the unknown type {other}"),
         };
     }
     Ok(text + "\n")
@@ -86,10 +87,8 @@ fn subtopology_text(title: &str, nodes: &[&TopologyDescriptionNode]) -> Result<S
 /// Formats the line with the successors or predecessors of a node.
 fn edges<'a>(arrow: &str, names: impl IntoIterator<Item = &'a String>) -> String {
     let names = sorted(names);
-    format!(
-        "      {arrow} {}\n",
-        if names.is_empty() { "none" } else { &names }
-    )
+    let names = if names.is_empty() { "none" } else { &names };
+    format!("      {arrow} {names}\n")
 }
 
 fn sorted<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
@@ -161,6 +160,7 @@ Topologies:
       <-- load
 
 ";
+
         assert_eq!(topology_text(&topology).expect("known types"), expected);
         assert!(subtopology_text("0", &[&node(4, "new", &[], &[])]).is_err());
     }

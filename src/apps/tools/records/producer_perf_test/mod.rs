@@ -12,12 +12,12 @@ use ottla_client::producer::{Completed, Record};
 use ottla_client::{Client, ClientSettings, Producer, ProducerSettings};
 use ottla_config::ClientConfig;
 
-use crate::Stop;
 use crate::connect::{
     BOOTSTRAP_SERVER, COMMAND_CONFIG, COMMAND_PROPERTY, PROPERTY, SERVER, block_on, load,
 };
 use crate::options::Options;
 use crate::records::throttle::Throttle;
+use crate::{Stop, bail};
 use payload::Payload;
 use stats::{Measurements, Sent};
 
@@ -42,14 +42,19 @@ const OPTIONS: &str = "\
 --producer.config <FILE>        Deprecated name of --command-config.";
 
 const CLIENT_ID: &str = "perf-producer-client";
+/// Default of `--transaction-duration-ms`.
 const TRANSACTION_MS: u64 = 3000;
 
+/// How many records to write, and how.
 struct Plan {
     records: u64,
+    /// Number of records at the start that the steady-state summary leaves out.
     warmup: u64,
+    /// Records per second; negative without a limit.
     throughput: f64,
     reporting_ms: u64,
-    transaction: Option<Duration>,
+    /// Time after which a transaction is committed; `None` without transactions.
+    transaction_duration: Option<Duration>,
     prints_metrics: bool,
 }
 
@@ -59,16 +64,19 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         &[SERVER, PROPERTY, OPTIONS],
         arguments,
     )?;
+
     let topic = options.required("topic")?;
     let mut plan = plan(&options)?;
     let payload = Payload::new(&options)?;
     let config = config(&options)?;
+
     if config.get("transactional.id").is_some() {
         let duration_ms = options
             .number("transaction-duration-ms")?
             .unwrap_or(TRANSACTION_MS);
-        plan.transaction = Some(Duration::from_millis(duration_ms));
+        plan.transaction_duration = Some(Duration::from_millis(duration_ms));
     }
+
     block_on(measure(topic, &config, &plan, payload))
 }
 
@@ -76,6 +84,7 @@ fn plan(options: &Options) -> Result<Plan, Stop> {
     options.required("num-records")?;
     options.required("throughput")?;
     options.exactly_one(&["record-size", "payload-file", "payload-monotonic"])?;
+
     let positive = |name: &str, default: u64| match options.number::<i64>(name)? {
         Some(number) if number <= 0 => {
             Err(options.usage(format!("--{name} should be greater than zero.")))
@@ -83,14 +92,13 @@ fn plan(options: &Options) -> Result<Plan, Stop> {
         number => Ok(number.map_or(default, i64::unsigned_abs)),
     };
     let records = positive("num-records", 0)?;
-    let warmup = options
-        .number::<i64>("warmup-records")?
-        .unwrap_or(0)
-        .max(0)
-        .unsigned_abs();
+    let warmup: i64 = options.number("warmup-records")?.unwrap_or(0);
+    let warmup = u64::try_from(warmup).unwrap_or(0);
     if warmup >= records {
         return Err(options.usage("--warmup-records should be less than --num-records."));
     }
+
+    // These two are only validated here.
     positive("record-size", 1)?;
     positive("transaction-duration-ms", TRANSACTION_MS)?;
     Ok(Plan {
@@ -98,7 +106,7 @@ fn plan(options: &Options) -> Result<Plan, Stop> {
         warmup,
         throughput: options.number("throughput")?.unwrap_or(-1.0),
         reporting_ms: positive("reporting-interval", 5000)?,
-        transaction: None,
+        transaction_duration: None,
         prints_metrics: options.has("print-metrics"),
     })
 }
@@ -106,13 +114,16 @@ fn plan(options: &Options) -> Result<Plan, Stop> {
 /// Reads the configuration of the producer. `--command-property` takes several arguments.
 fn config(options: &Options) -> Result<ClientConfig, Stop> {
     options.warn_deprecated();
-    let given = options.values(COMMAND_PROPERTY);
-    let given = given.chain(options.rest.iter().map(String::as_str));
+
+    let given = options
+        .values(COMMAND_PROPERTY)
+        .chain(options.rest.iter().map(String::as_str));
     let property = |given: &str| match given.split_once('=') {
         Some((key, value)) => Ok((key.to_owned(), value.to_owned())),
         None => Err(options.usage(format!("Invalid property: {given}"))),
     };
     let mut overrides: Vec<_> = given.map(property).collect::<Result<_, _>>()?;
+
     let mut set = |key: &str, value: &str| overrides.push((key.to_owned(), value.to_owned()));
     if let Some(servers) = options.value(BOOTSTRAP_SERVER) {
         set("bootstrap.servers", servers);
@@ -120,6 +131,8 @@ fn config(options: &Options) -> Result<ClientConfig, Stop> {
     if let Some(id) = options.value("transactional-id") {
         set("transactional.id", id);
     }
+
+    // `--transaction-duration-ms` alone also enables transactions.
     let random_id = format!("performance-producer-{}", uuid_to_string(Uuid::new_v4()));
     let mut defaults = vec![("client.id", CLIENT_ID)];
     if options.has("transaction-duration-ms") {
@@ -134,9 +147,12 @@ async fn measure(
     plan: &Plan,
     mut payload: Payload,
 ) -> Result<(), Stop> {
-    let servers = config.get("bootstrap.servers");
-    let servers = servers.ok_or_else(|| Stop::failed("Specify --bootstrap-server."))?;
-    let client = Arc::new(Client::connect(ClientSettings::new(servers, config)?).await?);
+    let Some(servers) = config.get("bootstrap.servers") else {
+        bail!("Specify --bootstrap-server.");
+    };
+    let client = Client::connect(ClientSettings::new(servers, config)?).await?;
+    let client = Arc::new(client);
+
     if plan.warmup > 0 {
         println!(
             "Warmup first {} records. Steady state results will print after the complete test \
@@ -156,14 +172,16 @@ async fn measure(
     };
     let producer = Producer::open(client, ProducerSettings::new(config)?, on_completed).await?;
     let topic = producer.topic(topic).await?;
+
     measurements.start();
     let mut throttle = Throttle::new(plan.throughput);
-    let mut transaction: Option<Instant> = None;
+    let mut transaction_start: Option<Instant> = None;
     for number in 0..plan.records {
-        if plan.transaction.is_some() && transaction.is_none() {
+        if plan.transaction_duration.is_some() && transaction_start.is_none() {
             producer.begin()?;
-            transaction = Some(Instant::now());
+            transaction_start = Some(Instant::now());
         }
+
         let key = payload.key(number);
         let value = payload.value(number);
         let record = Record {
@@ -173,18 +191,22 @@ async fn measure(
         };
         let sent = measurements.sent(value.len(), number >= plan.warmup);
         topic.send(record, sent).await;
-        if let (Some(start), Some(duration)) = (transaction, plan.transaction)
+
+        if let Some(start) = transaction_start
+            && let Some(duration) = plan.transaction_duration
             && start.elapsed() >= duration
         {
             producer.commit().await?;
-            transaction = None;
+            transaction_start = None;
         }
         throttle.wait(number).await;
     }
-    if transaction.is_some() {
+
+    if transaction_start.is_some() {
         producer.commit().await?;
     }
     producer.flush().await;
+
     measurements.print_total();
     if plan.prints_metrics {
         measurements.print_metrics(config.get("client.id").unwrap_or(CLIENT_ID));

@@ -5,10 +5,13 @@ use std::path::absolute;
 
 use crate::{Options, Stop, bail};
 
+/// Generator of keys and values. The same seed gives the same records.
 pub struct Payload {
     keys: Keys,
     kind: Kind,
+    /// State of the pseudorandom generator.
     random: u64,
+    /// The last generated value.
     buffer: Vec<u8>,
 }
 
@@ -39,38 +42,38 @@ impl Keys {
     }
 }
 
+/// The content of the values.
 enum Kind {
+    /// Random capital letters.
     Letters,
     /// Values from a file.
     Values(Vec<Vec<u8>>),
+    /// The number of the record.
     Numbers,
 }
 
 impl Payload {
     pub fn new(options: &Options) -> Result<Self, Stop> {
         let keys = Keys::new(options)?;
-        let kind = match (
-            options.value("payload-file"),
-            options.has("payload-monotonic"),
-        ) {
-            (Some(file), _) => {
-                let delimiter = options.value("payload-delimiter").unwrap_or("\\n");
-                Kind::Values(read(
-                    file,
-                    if delimiter == "\\n" { "\n" } else { delimiter },
-                )?)
-            }
-            (None, true) => Kind::Numbers,
-            (None, false) => Kind::Letters,
+        let kind = if let Some(file) = options.value("payload-file") {
+            let delimiter = match options.value("payload-delimiter") {
+                None | Some("\\n") => "\n",
+                Some(delimiter) => delimiter,
+            };
+            Kind::Values(read_values(file, delimiter)?)
+        } else if options.has("payload-monotonic") {
+            Kind::Numbers
+        } else {
+            Kind::Letters
         };
+
+        let seed: i64 = options.number("random-seed")?.unwrap_or(0);
+        let size_bytes: u32 = options.number("record-size")?.unwrap_or(0);
         Ok(Self {
             keys,
             kind,
-            random: options
-                .number::<i64>("random-seed")?
-                .unwrap_or(0)
-                .cast_unsigned(),
-            buffer: vec![0; options.number::<u32>("record-size")?.unwrap_or(0) as usize],
+            random: seed.cast_unsigned(),
+            buffer: vec![0; size_bytes as usize],
         })
     }
 
@@ -90,6 +93,7 @@ impl Payload {
                 values.get(index).map_or(&[], Vec::as_slice)
             }
             Kind::Letters => {
+                // Each random number yields eight letters: a byte is scaled from 0..256 to 0..26.
                 for letters in self.buffer.chunks_mut(8) {
                     let random = next_random(&mut self.random).to_le_bytes();
                     for (letter, random) in letters.iter_mut().zip(random) {
@@ -114,15 +118,15 @@ fn next_random(state: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-fn read(file: &str, delimiter: &str) -> Result<Vec<Vec<u8>>, Stop> {
-    println!(
-        "Reading payloads from: {}",
-        absolute(file).map_err(Stop::failed)?.display()
-    );
+/// Splits a file into values. One delimiter at the start and one at the end are ignored.
+fn read_values(file: &str, delimiter: &str) -> Result<Vec<Vec<u8>>, Stop> {
+    let path = absolute(file).map_err(Stop::failed)?;
+    println!("Reading payloads from: {}", path.display());
     let text = std::fs::read(file).unwrap_or_default();
     if text.is_empty() {
         bail!("File does not exist or empty file provided.");
     }
+
     let text = String::from_utf8_lossy(&text);
     let text = text.strip_prefix(delimiter).unwrap_or(&text);
     let text = text.strip_suffix(delimiter).unwrap_or(text);
@@ -130,6 +134,7 @@ fn read(file: &str, delimiter: &str) -> Result<Vec<Vec<u8>>, Stop> {
         .split(delimiter)
         .map(|value| value.as_bytes().to_vec())
         .collect();
+
     println!("Number of records read: {}", values.len());
     Ok(values)
 }

@@ -13,8 +13,10 @@ const SAMPLES_MAX: u64 = 500_000;
 /// Send time and size of a record in flight.
 #[derive(Clone, Copy)]
 pub struct Sent {
+    /// Milliseconds since the start of the test. The value wraps around.
     at_ms: u32,
     bytes: u32,
+    /// Whether the record was sent after the warmup.
     is_steady: bool,
 }
 
@@ -38,6 +40,7 @@ impl Measurements {
         }
     }
 
+    /// Starts the clock.
     pub fn start(&self) {
         self.now_ms();
     }
@@ -47,6 +50,8 @@ impl Measurements {
         self.start.get_or_init(Instant::now).elapsed().as_millis() as u64
     }
 
+    /// Notes the send time of a record. The first record after the warmup starts the steady-state
+    /// statistics, which then print the progress lines.
     pub fn sent(&self, bytes: usize, is_steady: bool) -> Sent {
         let at_ms = self.now_ms();
         if is_steady && let Some(steady) = &self.steady {
@@ -56,6 +61,7 @@ impl Measurements {
                 self.all.lock().is_silent = true;
             }
         }
+
         Sent {
             at_ms: at_ms as u32,
             bytes: bytes as u32,
@@ -63,15 +69,21 @@ impl Measurements {
         }
     }
 
+    /// Adds the records of an acknowledged batch.
     pub fn record(&self, records: &[Sent]) {
         let now_ms = self.now_ms();
+
         let mut all = self.all.lock();
-        records.iter().for_each(|sent| all.record(sent, now_ms));
+        for sent in records {
+            all.record(sent, now_ms);
+        }
         drop(all);
+
         if let Some(steady) = &self.steady {
             let mut steady = steady.lock();
-            let records = records.iter().filter(|sent| sent.is_steady);
-            records.for_each(|sent| steady.record(sent, now_ms));
+            for sent in records.iter().filter(|sent| sent.is_steady) {
+                steady.record(sent, now_ms);
+            }
         }
     }
 
@@ -93,23 +105,23 @@ impl Measurements {
     pub fn print_metrics(&self, client_id: &str) {
         let all = self.all.lock();
         let failed = self.failed.load(Ordering::Relaxed) as f64;
-        let latency = all.total.latency_ms as f64 / all.total.count as f64;
+        let count = all.total.count as f64;
+        let latency = all.total.latency_ms as f64 / count;
         let metrics = [
             ("record-error-total", failed),
-            (
-                "record-send-rate",
-                all.total.count as f64 * 1000.0 / self.now_ms() as f64,
-            ),
-            ("record-send-total", all.total.count as f64 + failed),
+            ("record-send-rate", count * 1000.0 / self.now_ms() as f64),
+            ("record-send-total", count + failed),
             ("request-latency-avg", latency),
             ("request-latency-max", f64::from(all.total.latency_max_ms)),
         ];
+
         let name = |name: &str| format!("producer-metrics:{name}:{{client-id={client_id}}}");
         let width = metrics
             .iter()
             .map(|(metric, _)| name(metric).len())
             .max()
             .unwrap_or(0);
+
         println!("\n{:width$}   Value", "Metric Name");
         for (metric, value) in metrics {
             println!("{:width$} : {value:.3}", name(metric));
@@ -117,6 +129,7 @@ impl Measurements {
     }
 }
 
+/// Counters of the records that were acknowledged since `start_ms`.
 #[derive(Default)]
 struct Sums {
     start_ms: u64,
@@ -134,20 +147,29 @@ impl Sums {
         self.latency_max_ms = self.latency_max_ms.max(latency_ms);
     }
 
-    /// Returns records and MiB per second, and the average latency.
-    fn rates(&self, now_ms: u64) -> (f64, f64, f64) {
+    fn rates(&self, now_ms: u64) -> Rates {
         let per_second = 1000.0 / now_ms.saturating_sub(self.start_ms).max(1) as f64;
         let mib = self.bytes as f64 / (1 << 20) as f64;
-        let latency = self.latency_ms as f64 / self.count as f64;
-        (self.count as f64 * per_second, mib * per_second, latency)
+        Rates {
+            records_per_second: self.count as f64 * per_second,
+            mib_per_second: mib * per_second,
+            average_latency_ms: self.latency_ms as f64 / self.count as f64,
+        }
     }
 }
 
+struct Rates {
+    records_per_second: f64,
+    mib_per_second: f64,
+    average_latency_ms: f64,
+}
+
+/// Statistics of all records, or of those after the warmup.
 struct Stats {
     total: Sums,
     /// Totals since the last progress line.
     window: Sums,
-    /// Latency of every n-th record.
+    /// Latency of one in `sampling` records.
     latencies: Vec<u32>,
     sampling: u64,
     reporting_ms: u64,
@@ -184,6 +206,7 @@ impl Stats {
         }
         self.total.add(latency_ms, sent.bytes);
         self.window.add(latency_ms, sent.bytes);
+
         // Another thread may have started the window after `now_ms` was read.
         if now_ms.saturating_sub(self.window.start_ms) >= self.reporting_ms {
             if self.is_steady && self.total.count == self.window.count {
@@ -200,11 +223,14 @@ impl Stats {
     }
 
     fn print_window(&self, now_ms: u64) {
-        let (records, mib, latency) = self.window.rates(now_ms);
+        let rates = self.window.rates(now_ms);
         println!(
-            "{} records sent, {records:.1} records/sec ({mib:.2} MB/sec), {latency:.1} ms avg \
-             latency, {:.1} ms max latency.",
+            "{} records sent, {:.1} records/sec ({:.2} MB/sec), {:.1} ms avg latency, {:.1} ms \
+             max latency.",
             self.window.count,
+            rates.records_per_second,
+            rates.mib_per_second,
+            rates.average_latency_ms,
             f64::from(self.window.latency_max_ms)
         );
     }
@@ -216,12 +242,16 @@ impl Stats {
             let index = (part * samples.len() as f64) as usize;
             samples.get(index).copied().unwrap_or(0)
         };
-        let (records, mib, latency) = self.total.rates(now_ms);
+
+        let rates = self.total.rates(now_ms);
         println!(
-            "{}{} records sent, {records:.6} records/sec ({mib:.2} MB/sec), {latency:.2} ms avg \
-             latency, {:.2} ms max latency, {} ms 50th, {} ms 95th, {} ms 99th, {} ms 99.9th.",
+            "{}{} records sent, {:.6} records/sec ({:.2} MB/sec), {:.2} ms avg latency, {:.2} ms \
+             max latency, {} ms 50th, {} ms 95th, {} ms 99th, {} ms 99.9th.",
             self.total.count,
             if self.is_steady { " steady state" } else { "" },
+            rates.records_per_second,
+            rates.mib_per_second,
+            rates.average_latency_ms,
             f64::from(self.total.latency_max_ms),
             percentile(0.5),
             percentile(0.95),
