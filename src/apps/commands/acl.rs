@@ -89,6 +89,7 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// Checks that each resource type has the operations.
     pub fn validate(&self) -> Result<(), CommandError> {
         for resource in &self.resources {
             parse_operations(&self.operations, resource.resource_type)
@@ -113,6 +114,27 @@ pub struct Removal {
     /// Only ACLs that allow, or only those that deny.
     #[arg(long, value_name = "allow|deny", value_parser = parse_permission)]
     only: Option<Permission>,
+}
+
+impl Removal {
+    /// Returns the operations whose ACLs are removed, or `None` for all.
+    fn selected_operations(&self) -> Option<&str> {
+        self.operations.as_deref().filter(|names| *names != "any")
+    }
+
+    /// Returns whether the ACL has the selected user, host, permission and operation. The broker
+    /// has already filtered by resource.
+    fn matches(&self, acl: &Acl) -> bool {
+        let entry = &acl.entry;
+        let host = self.host.as_deref();
+        let operations = self.selected_operations();
+
+        let user_matches = self.user == "any" || entry.principal == principal(&self.user);
+        user_matches
+            && host.is_none_or(|host| has_host(acl, host))
+            && self.only.is_none_or(|only| entry.permission == only)
+            && operations.is_none_or(|names| has_operation(acl, names))
+    }
 }
 
 #[derive(Args)]
@@ -141,7 +163,7 @@ struct Row {
 
 /// The result of `check` as it is printed.
 #[derive(Serialize)]
-struct Checked {
+struct CheckResult {
     verdict: &'static str,
     acls: Vec<Row>,
     other_hosts: Vec<Row>,
@@ -156,6 +178,7 @@ impl Verbs for Verb {
             Self::Check(question) => check(client, output, question).await,
             Self::Remove { removal, confirm } => remove(client, output, &removal, confirm).await,
         };
+
         match result {
             Err(CommandError::Client(error))
                 if error.code() == Some(ErrorCode::SecurityDisabled) =>
@@ -167,6 +190,8 @@ impl Verbs for Verb {
     }
 }
 
+/// Lists the ACLs that apply to the given users and resources. Each filter that is not a resource
+/// is a user name.
 async fn list(client: &Client, output: Output, filters: &[String]) -> Result<(), CommandError> {
     let mut users = Vec::new();
     let mut resources = Vec::new();
@@ -176,6 +201,7 @@ async fn list(client: &Client, output: Output, filters: &[String]) -> Result<(),
             Err(_) => users.push(principal(filter)),
         }
     }
+
     let mut acls = find(client, resources).await?;
     acls.retain(|acl| {
         let principal = &acl.entry.principal;
@@ -183,6 +209,7 @@ async fn list(client: &Client, output: Output, filters: &[String]) -> Result<(),
     });
     acls.sort();
     acls.dedup();
+
     let rows: Vec<Row> = acls.iter().map(row).collect();
     output.list(&rows, |table| {
         table
@@ -199,6 +226,7 @@ async fn find(client: &Client, mut filters: Vec<AclFilter>) -> Result<Vec<Acl>, 
     if filters.is_empty() {
         filters.push(AclFilter::default());
     }
+
     let mut acls = Vec::new();
     for filter in &filters {
         acls.extend(client.describe_acls(filter).await?);
@@ -206,6 +234,7 @@ async fn find(client: &Client, mut filters: Vec<AclFilter>) -> Result<Vec<Acl>, 
     Ok(acls)
 }
 
+/// Creates an ACL for each operation on each resource.
 async fn add(
     client: &Client,
     output: Output,
@@ -214,9 +243,9 @@ async fn add(
 ) -> Result<(), CommandError> {
     let mut acls = Vec::new();
     for resource in &grant.resources {
-        for operation in parse_operations(&grant.operations, resource.resource_type)
-            .map_err(CommandError::Usage)?
-        {
+        let operations = parse_operations(&grant.operations, resource.resource_type)
+            .map_err(CommandError::Usage)?;
+        for operation in operations {
             let entry = AclEntry {
                 principal: principal(&grant.user),
                 host: grant.host.clone(),
@@ -227,8 +256,28 @@ async fn add(
             acls.push(Acl { resource, entry });
         }
     }
+
     client.create_acls(&acls).await?;
-    let has = |kind| {
+
+    if permission == Permission::Allow && is_consumer_without_group(grant) {
+        eprintln!(
+            "note: consumers in a group also need a permission for it: ottla acl allow '{}' \
+             consume group:NAME",
+            grant.user
+        );
+    }
+
+    let rows: Vec<Row> = acls.iter().map(row).collect();
+    output.print(&rows, || {
+        for acl in &acls {
+            println!("{}", sentence(acl));
+        }
+    })
+}
+
+/// Returns whether the grant is for consuming a topic, but names no group.
+fn is_consumer_without_group(grant: &Grant) -> bool {
+    let has_resource = |kind| {
         grant
             .resources
             .iter()
@@ -238,63 +287,57 @@ async fn add(
         .operations
         .split(',')
         .any(|name| name.trim() == "consume");
-    if permission == Permission::Allow
-        && is_consumer
-        && has(ResourceType::Topic)
-        && !has(ResourceType::Group)
-    {
-        eprintln!(
-            "note: consumers in a group also need a permission for it: ottla acl allow '{}' \
-             consume group:NAME",
-            grant.user
-        );
-    }
-    let rows: Vec<Row> = acls.iter().map(row).collect();
-    output.print(&rows, || {
-        acls.iter().for_each(|acl| println!("{}", sentence(acl)))
-    })
+
+    is_consumer && has_resource(ResourceType::Topic) && !has_resource(ResourceType::Group)
 }
 
+impl Check {
+    /// Converts the arguments, which must name exactly one operation and one resource.
+    fn into_question(self) -> Result<Question, CommandError> {
+        let ResourcePattern {
+            resource_type,
+            name,
+            pattern_type,
+        } = self.resource;
+        let operations =
+            parse_operations(&self.operation, resource_type).map_err(CommandError::Usage)?;
+        let (&[operation], PatternType::Literal) = (&operations[..], pattern_type) else {
+            let message = "name one operation and one resource, as in: ottla acl check alice read \
+                           topic:orders";
+            return Err(CommandError::Usage(message.to_owned()));
+        };
+
+        let user = principal(&self.user);
+        Question::new(user, self.host, operation, resource_type, name).map_err(CommandError::Usage)
+    }
+}
+
+/// Evaluates the ACLs of the cluster locally, and prints those that decide. Fails unless an ACL
+/// allows the operation.
 async fn check(client: &Client, output: Output, check: Check) -> Result<(), CommandError> {
-    let ResourcePattern {
-        resource_type,
-        name,
-        pattern_type,
-    } = check.resource;
-    let operations =
-        parse_operations(&check.operation, resource_type).map_err(CommandError::Usage)?;
-    let (&[operation], PatternType::Literal) = (&operations[..], pattern_type) else {
-        let message =
-            "name one operation and one resource, as in: ottla acl check alice read topic:orders";
-        return Err(CommandError::Usage(message.to_owned()));
-    };
-    let question = Question::new(
-        principal(&check.user),
-        check.host,
-        operation,
-        resource_type,
-        name,
-    );
-    let question = question.map_err(CommandError::Usage)?;
+    let question = check.into_question()?;
+
     // Brokers do not reveal these settings. With these values, the decision shows whether they
     // matter.
     let settings = AuthorizerSettings {
         allows_without_acls: true,
         ..AuthorizerSettings::default()
     };
-    let answer = Policy::new(settings, find(client, Vec::new()).await?).explain(&question);
+    let all_acls = find(client, Vec::new()).await?;
+    let answer = Policy::new(settings, all_acls).explain(&question);
+
     let (verdict, acls) = match answer.decision {
         Decision::AllowedByAcl | Decision::SuperUser => ("allowed", answer.acls),
         Decision::DeniedByAcl => ("denied", answer.acls),
         Decision::NotAllowed => ("not_allowed", Vec::new()),
         Decision::AllowedWithoutAcl => ("no_acls", Vec::new()),
     };
-    let checked = Checked {
+    let result = CheckResult {
         verdict,
         acls: acls.iter().map(row).collect(),
         other_hosts: answer.other_hosts.iter().map(row).collect(),
     };
-    output.print(&checked, || {
+    output.print(&result, || {
         for acl in &acls {
             println!("{verdict} by: {}", sentence(acl));
         }
@@ -302,7 +345,8 @@ async fn check(client: &Client, output: Output, check: Check) -> Result<(), Comm
             println!("only for other addresses: {}", sentence(acl));
         }
     })?;
-    let why = match answer.decision {
+
+    let reason = match answer.decision {
         Decision::AllowedByAcl | Decision::SuperUser => return Ok(()),
         Decision::DeniedByAcl => "an ACL denies this, unless the user is in super.users",
         Decision::NotAllowed => {
@@ -313,7 +357,7 @@ async fn check(client: &Client, output: Output, check: Check) -> Result<(), Comm
              true or the user is in super.users"
         }
     };
-    Err(CommandError::Failed(why.to_owned()))
+    Err(CommandError::Failed(reason.to_owned()))
 }
 
 async fn remove(
@@ -322,42 +366,38 @@ async fn remove(
     removal: &Removal,
     confirm: Confirm,
 ) -> Result<(), CommandError> {
-    let user = Some(principal(&removal.user)).filter(|_| removal.user != "any");
-    let operations = removal
-        .operations
-        .as_deref()
-        .filter(|operations| *operations != "any");
+    let operations = removal.selected_operations().unwrap_or("all");
     for resource in &removal.resources {
-        parse_operations(operations.unwrap_or("all"), resource.resource_type)
-            .map_err(CommandError::Usage)?;
+        parse_operations(operations, resource.resource_type).map_err(CommandError::Usage)?;
     }
+
     let resources = removal.resources.iter().map(AclFilter::of_resource);
     let mut acls = find(client, resources.collect()).await?;
-    acls.retain(|acl| {
-        user.as_ref()
-            .is_none_or(|user| acl.entry.principal == *user)
-            && removal
-                .host
-                .as_ref()
-                .is_none_or(|host| is_host_of(acl, host))
-            && removal.only.is_none_or(|only| acl.entry.permission == only)
-            && operations.is_none_or(|operations| has_operation(acl, operations))
-    });
+    acls.retain(|acl| removal.matches(acl));
     if acls.is_empty() {
         let message = "no such permission exists. List all with: ottla acl list";
         return Err(CommandError::Failed(message.to_owned()));
     }
+
     let rows: Vec<Row> = acls.iter().map(row).collect();
-    let lines = acls.iter().map(|acl| format!("remove: {}", sentence(acl)));
-    if confirm.ask(client, output, &rows, &lines.collect::<Vec<_>>())? {
-        let filter = |acl: &Acl| AclFilter::of_resource(&acl.resource).with_entry(&acl.entry);
-        let filters: Vec<AclFilter> = acls.iter().map(filter).collect();
-        client.delete_acls(&filters).await?;
-        output.print(&rows, || {
-            println!("removed {}", count(rows.len(), "permission"))
-        })?;
+    let lines: Vec<String> = acls
+        .iter()
+        .map(|acl| format!("remove: {}", sentence(acl)))
+        .collect();
+    if !confirm.ask(client, output, &rows, &lines)? {
+        return Ok(());
     }
-    Ok(())
+
+    // One exact filter for each ACL ensures that only the confirmed ACLs are deleted.
+    let filters: Vec<AclFilter> = acls
+        .iter()
+        .map(|acl| AclFilter::of_resource(&acl.resource).with_entry(&acl.entry))
+        .collect();
+    client.delete_acls(&filters).await?;
+
+    output.print(&rows, || {
+        println!("removed {}", count(rows.len(), "permission"))
+    })
 }
 
 /// Returns a filter for the ACLs that apply to a resource, including prefixed and wildcard ACLs.
@@ -371,7 +411,7 @@ fn applying_to(resource: &ResourcePattern) -> AclFilter {
 
 /// Returns whether an ACL has this host, verbatim or normalized. Other tools may have stored a host
 /// that [`parse_host`] rejects or normalizes.
-fn is_host_of(acl: &Acl, host: &str) -> bool {
+fn has_host(acl: &Acl, host: &str) -> bool {
     acl.entry.host == host || parse_host(host).is_ok_and(|host| acl.entry.host == host)
 }
 
@@ -389,6 +429,7 @@ fn parse_permission(text: &str) -> Result<Permission, &'static str> {
     permission.ok_or("expected allow or deny")
 }
 
+/// Describes an ACL in words, escaped for the terminal.
 fn sentence(acl: &Acl) -> String {
     terminal::name(describe(acl))
 }
@@ -420,6 +461,7 @@ mod tests {
                 permission: Permission::Allow,
             },
         };
+
         assert!(has_operation(&acl, "write,read"));
         assert!(!has_operation(&acl, "write"));
     }

@@ -71,11 +71,22 @@ struct Produce {
     #[arg(long, conflicts_with = "topic")]
     replicas: Option<i16>,
     /// Duration of the measurement, such as 30s or 5m.
-    #[arg(short = 'd', long, default_value = "10s", value_name = "DURATION", value_parser = parse_seconds)]
+    #[arg(
+        short = 'd',
+        long,
+        default_value = "10s",
+        value_name = "DURATION",
+        value_parser = parse_seconds
+    )]
     duration: Duration,
     /// Size of each value in bytes.
-    #[arg(short = 's', long, default_value_t = 100, value_name = "BYTES",
-        value_parser = RangedU64ValueParser::<usize>::new().range(..=VALUE_BYTES_MAX))]
+    #[arg(
+        short = 's',
+        long,
+        default_value_t = 100,
+        value_name = "BYTES",
+        value_parser = RangedU64ValueParser::<usize>::new().range(..=VALUE_BYTES_MAX)
+    )]
     size: usize,
     /// Records per second. Default: as many as possible.
     #[arg(short = 'r', long, value_name = "RECORDS")]
@@ -84,11 +95,13 @@ struct Produce {
     producer: ProducerOptions,
 }
 
+/// Results of the batches that have completed so far.
 #[derive(Debug, Default)]
-struct Measured {
+struct Measurements {
+    /// Time from sending to completion, for each record that was written.
     latencies_us: Vec<u32>,
-    failed: u64,
-    error: Option<String>,
+    failed_records: u64,
+    first_error: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -114,18 +127,21 @@ impl Bench {
         let Verb::Produce(bench) = &self.verb;
         block_on(async {
             let client = Arc::new(self.connection.connect().await?);
+
             let mut settings = ProducerSettings::new(&self.connection.client_config()?)?;
             bench.producer.apply(&mut settings);
             settings.memory_bytes = settings.memory_bytes.min(MEMORY_BYTES);
             settings.transactional_id = None;
+
             let (summary, interrupted) = match &bench.topic {
                 Some(topic) => {
                     check_topic(&client, topic, "").await?;
-                    bench
-                        .measure(client, settings, topic, &mut Signals::new()?)
-                        .await?
+                    let mut signals = Signals::new()?;
+                    bench.measure(client, settings, topic, &mut signals).await?
                 }
                 None => {
+                    // Catch signals before the topic exists, so that Ctrl-C does not leave it
+                    // behind.
                     let mut signals = Signals::new()?;
                     let topic = bench.create_topic(&client).await?;
                     let result = bench
@@ -135,6 +151,7 @@ impl Bench {
                     result?
                 }
             };
+
             self.output.print(&summary, || summary.print())?;
             match interrupted {
                 Some(code) => std::process::exit(code.into()),
@@ -165,23 +182,28 @@ impl Produce {
         topic: &str,
         signals: &mut Signals,
     ) -> Result<(Summary, Option<u8>), CommandError> {
-        let measured = Arc::new(Mutex::new(Measured::default()));
-        let recorded = measured.clone();
-        let on_completed = move |batch: Completed<'_, Instant>| recorded.lock().add(&batch);
+        let measurements = Arc::new(Mutex::new(Measurements::default()));
+        let on_completed = {
+            let measurements = measurements.clone();
+            move |batch: Completed<'_, Instant>| measurements.lock().add(&batch)
+        };
         let producer = Producer::open(client, settings, on_completed).await?;
         let topic = producer.topic(topic).await?;
+
         // Values are slices of a string of random UUIDs, which compresses about as well as typical
         // text.
         let mut text = String::new();
         while text.len() < 2 * self.size + 1 {
             text += &Uuid::new_v4().to_string();
         }
+
         let start = Instant::now();
         let mut interrupted = tokio::select! {
             biased;
             code = signals.next() => Some(code),
             () = self.send(&topic, &text) => None,
         };
+
         // Let a signal interrupt the flush, which waits for the delivery timeout if the broker is
         // down.
         tokio::select! {
@@ -189,11 +211,16 @@ impl Produce {
             code = signals.next() => interrupted = Some(code),
             () = producer.flush() => {}
         }
-        let measured = std::mem::take(&mut *measured.lock());
-        match measured.error {
-            Some(error) if measured.latencies_us.is_empty() => Err(CommandError::Failed(error)),
-            _ => Ok((measured.summary(self.size, start.elapsed()), interrupted)),
+
+        let measurements = std::mem::take(&mut *measurements.lock());
+        if measurements.latencies_us.is_empty()
+            && let Some(error) = measurements.first_error
+        {
+            return Err(CommandError::Failed(error));
         }
+
+        let summary = measurements.summary(self.size, start.elapsed());
+        Ok((summary, interrupted))
     }
 
     /// Sends slices of `text` as record values until the duration has elapsed.
@@ -201,20 +228,22 @@ impl Produce {
         let start = Instant::now();
         let end = start + self.duration;
         let mut sent = 0_u64;
+
         while Instant::now() < end {
-            if self
-                .rate
-                .is_some_and(|rate| sent as f64 > start.elapsed().as_secs_f64() * rate)
+            if let Some(rate) = self.rate
+                && sent as f64 > start.elapsed().as_secs_f64() * rate
             {
                 sleep_until((Instant::now() + PAUSE).into()).await;
                 continue;
             }
-            let from = sent as usize % (self.size + 1);
+
+            let value_start = sent as usize % (self.size + 1);
             let record = Record {
-                value: text.as_bytes().get(from..from + self.size),
+                value: text.as_bytes().get(value_start..value_start + self.size),
                 ..Record::default()
             };
             topic.send(record, Instant::now()).await;
+
             sent += 1;
             if sent.is_multiple_of(YIELD_EVERY) {
                 yield_now().await;
@@ -232,7 +261,10 @@ async fn delete_topic(
     let topics = [topic];
     tokio::select! {
         biased;
-        _ = signals.next() => Err(CommandError::Failed(format!("interrupted; topic {topic} may still exist"))),
+        _ = signals.next() => {
+            let message = format!("interrupted; topic {topic} may still exist");
+            Err(CommandError::Failed(message))
+        }
         results = client.delete_topics(&topics) => {
             let (_, failures) = split_results(results?);
             fail_if_any(&failures)
@@ -240,33 +272,40 @@ async fn delete_topic(
     }
 }
 
-impl Measured {
+impl Measurements {
+    /// Records a completed batch. The context of each record is the time at which it was sent.
     fn add(&mut self, batch: &Completed<'_, Instant>) {
         if let Err(error) = batch.result {
-            self.failed += batch.contexts.len() as u64;
-            self.error.get_or_insert_with(|| error.to_string());
+            self.failed_records += batch.contexts.len() as u64;
+            self.first_error.get_or_insert_with(|| error.to_string());
             return;
         }
+
         let now = Instant::now();
-        let latencies = batch.contexts.iter();
-        let latencies = latencies.map(|sent| now.duration_since(*sent).as_micros() as u32);
-        self.latencies_us.extend(latencies);
+        let latencies_us = batch
+            .contexts
+            .iter()
+            .map(|sent_at| now.duration_since(*sent_at).as_micros() as u32);
+        self.latencies_us.extend(latencies_us);
     }
 
-    fn summary(mut self, size: usize, elapsed: Duration) -> Summary {
+    fn summary(mut self, value_bytes: usize, elapsed: Duration) -> Summary {
         self.latencies_us.sort_unstable();
         let records = self.latencies_us.len();
-        let percentile = |part: f64| {
-            let index = (part * records as f64) as usize;
+        let percentile = |fraction: f64| {
+            let index = (fraction * records as f64) as usize;
             let latency_us = self.latencies_us.get(index.min(records.saturating_sub(1)));
             f64::from(latency_us.copied().unwrap_or(0)) / 1000.0
         };
-        let per_second = records as f64 / elapsed.as_secs_f64();
+
+        let records_per_second = records as f64 / elapsed.as_secs_f64();
+        let mib_per_second = records_per_second * value_bytes as f64 / f64::from(1 << 20);
+
         Summary {
             records: records as u64,
-            failed: self.failed,
-            records_per_second: per_second.round(),
-            mib_per_second: (per_second * size as f64 / f64::from(1 << 20) * 100.0).round() / 100.0,
+            failed: self.failed_records,
+            records_per_second: records_per_second.round(),
+            mib_per_second: (mib_per_second * 100.0).round() / 100.0,
             latency_ms: Latency {
                 p50: percentile(0.5),
                 p95: percentile(0.95),
@@ -282,6 +321,7 @@ impl Summary {
     fn print(&self) {
         let latency = &self.latency_ms;
         let ms = |latency_ms: f64| format!("{latency_ms:.1}");
+
         Table::new(std::slice::from_ref(self))
             .column("RECORDS", |summary| summary.records)
             .column("FAILED", |summary| summary.failed)

@@ -65,36 +65,24 @@ impl Verbs for Verb {
                 ..Query::default()
             },
         };
+
         let activity = ClusterActivity::read(client, &query, |_| {}).await?;
-        for missing in &activity.missing {
-            let reason = missing
-                .error
-                .as_deref()
-                .unwrap_or("it is not an Ottla broker");
-            eprintln!(
-                "warning: no client data from broker {}: {reason}",
-                missing.broker
-            );
-        }
-        for broker in activity.brokers.iter().filter(|broker| broker.is_truncated) {
-            eprintln!(
-                "warning: broker {} has omitted its oldest rows, because its report was too large",
-                broker.broker
-            );
-        }
+        warn_if_incomplete(&activity);
         if activity.brokers.is_empty() {
             return Err(CommandError::Failed(
                 "no broker has returned client data".to_owned(),
             ));
         }
+
         if query.refusals {
             return print_refusals(&activity, output);
         }
+
         output.print(&activity.applications, || {
             let applications: Vec<&Application> = activity
                 .applications
                 .iter()
-                .map(|one| &one.application)
+                .map(|entry| &entry.application)
                 .collect();
             if query.topic.is_some() {
                 print_accesses(&applications);
@@ -106,44 +94,62 @@ impl Verbs for Verb {
     }
 }
 
+/// Warns of each broker whose report is missing or truncated.
+fn warn_if_incomplete(activity: &ClusterActivity) {
+    for missing in &activity.missing {
+        let reason = missing
+            .error
+            .as_deref()
+            .unwrap_or("it is not an Ottla broker");
+        eprintln!(
+            "warning: no client data from broker {}: {reason}",
+            missing.broker
+        );
+    }
+
+    for broker in activity.brokers.iter().filter(|broker| broker.is_truncated) {
+        eprintln!(
+            "warning: broker {} has omitted its oldest rows, because its report was too large",
+            broker.broker
+        );
+    }
+}
+
+/// Prints a row for each application, with the totals of all its topics.
 fn print_applications(applications: &[&Application]) {
     Table::new(applications)
-        .column("PRINCIPAL", |one| one.principal.as_deref().unwrap_or(OTHER))
-        .column("CLIENT ID", |one| one.client_id.as_deref().unwrap_or(OTHER))
-        .column("SOFTWARE", |one| software(one))
-        .column("CONNECTIONS", |one| one.open_connections)
-        .column("IN/S", |one| {
-            rate(one.writes.iter().map(|row| row.bytes_per_second).sum())
+        .column("PRINCIPAL", |app| app.principal.as_deref().unwrap_or(OTHER))
+        .column("CLIENT ID", |app| app.client_id.as_deref().unwrap_or(OTHER))
+        .column("SOFTWARE", |app| software(app))
+        .column("CONNECTIONS", |app| app.open_connections)
+        .column("IN/S", |app| {
+            rate(app.writes.iter().map(|row| row.bytes_per_second).sum())
         })
-        .column("OUT/S", |one| {
-            rate(one.reads.iter().map(|row| row.bytes_per_second).sum())
+        .column("OUT/S", |app| {
+            rate(app.reads.iter().map(|row| row.bytes_per_second).sum())
         })
-        .column("WRITES", |one| {
-            topics(one.writes.iter().map(|row| &row.topic))
+        .column("WRITES", |app| {
+            topics(app.writes.iter().map(|row| &row.topic))
         })
-        .column("READS", |one| {
-            topics(one.reads.iter().map(|row| &row.topic))
+        .column("READS", |app| {
+            topics(app.reads.iter().map(|row| &row.topic))
         })
-        .column("LAST SEEN", |one| ago(one.last_seen_ms))
+        .column("LAST SEEN", |app| ago(app.last_seen_ms))
         .print();
 }
 
+/// Prints a row for each producer and each consumer of the selected topic.
 fn print_accesses(applications: &[&Application]) {
     let mut rows = Vec::new();
     for application in applications {
-        rows.extend(
-            application
-                .writes
-                .iter()
-                .map(|row| Access::of_writes(application, row)),
-        );
-        rows.extend(
-            application
-                .reads
-                .iter()
-                .map(|row| Access::of_reads(application, row)),
-        );
+        for writes in &application.writes {
+            rows.push(Access::of_writes(application, writes));
+        }
+        for reads in &application.reads {
+            rows.push(Access::of_reads(application, reads));
+        }
     }
+
     Table::new(&rows)
         .column("PRINCIPAL", |row| {
             row.application.principal.as_deref().unwrap_or(OTHER)
@@ -161,9 +167,9 @@ fn print_accesses(applications: &[&Application]) {
 }
 
 fn print_hints(activity: &ClusterActivity) {
-    for one in &activity.applications {
-        let client_id = one.application.client_id.as_deref().unwrap_or(OTHER);
-        for hint in &one.hints {
+    for entry in &activity.applications {
+        let client_id = entry.application.client_id.as_deref().unwrap_or(OTHER);
+        for hint in &entry.hints {
             let problem = terminal::name(format!("{client_id}: {}", hint.evidence));
             eprintln!("hint: {problem}. {}", hint.advice);
         }
@@ -173,18 +179,18 @@ fn print_hints(activity: &ClusterActivity) {
 fn print_refusals(activity: &ClusterActivity, output: Output) -> Result<(), CommandError> {
     output.list(&activity.refusals, |table| {
         table
-            .column("LAST", |one| ago(one.refusal.last_ms))
-            .column("COUNT", |one| one.refusal.count)
-            .column("BROKERS", |one| ids(&one.brokers))
-            .column("LISTENER", |one| &one.refusal.client.listener)
-            .column("HOST", |one| one.refusal.client.host)
-            .column("PRINCIPAL", |one| {
-                or_dash(one.refusal.client.principal.as_ref())
+            .column("LAST", |row| ago(row.refusal.last_ms))
+            .column("COUNT", |row| row.refusal.count)
+            .column("BROKERS", |row| ids(&row.brokers))
+            .column("LISTENER", |row| &row.refusal.client.listener)
+            .column("HOST", |row| row.refusal.client.host)
+            .column("PRINCIPAL", |row| {
+                or_dash(row.refusal.client.principal.as_ref())
             })
-            .column("CLIENT ID", |one| {
-                or_dash(one.refusal.client.client_id.as_ref())
+            .column("CLIENT ID", |row| {
+                or_dash(row.refusal.client.client_id.as_ref())
             })
-            .column("CAUSE", |one| &one.refusal.cause)
+            .column("CAUSE", |row| &row.refusal.cause)
     })
 }
 
@@ -204,11 +210,13 @@ impl<'a> Access<'a> {
             details.push(format!("acks={}", join(acks, "/")));
             details.push(format!("compression={}", join(&writes.compression, "/")));
         }
+
         if writes.is_transactional {
             details.push("transactional".to_owned());
         } else if writes.is_idempotent {
             details.push("idempotent".to_owned());
         }
+
         Self {
             application,
             role: "producer",
@@ -227,13 +235,15 @@ impl<'a> Access<'a> {
             .collect();
         details.extend(reads.isolation.iter().cloned());
         details.extend(reads.lag_max.map(|lag| format!("up to {lag} behind")));
+
+        let role = if reads.is_share_group {
+            "share consumer"
+        } else {
+            "consumer"
+        };
         Self {
             application,
-            role: if reads.is_share_group {
-                "share consumer"
-            } else {
-                "consumer"
-            },
+            role,
             bytes_per_second: reads.bytes_per_second,
             details: details.join(", "),
             errors: errors(&reads.errors, &reads.retries),
@@ -242,39 +252,34 @@ impl<'a> Access<'a> {
     }
 }
 
+/// Lists the errors with their counts, followed by those that clients retry.
 fn errors(errors: &BTreeMap<String, u64>, retries: &BTreeMap<String, u64>) -> String {
+    let errors = errors
+        .iter()
+        .map(|(name, count)| format!("{name} ({count})"));
     let retries = retries
         .iter()
         .map(|(name, count)| format!("{name} ({count}, retried)"));
-    join(
-        errors
-            .iter()
-            .map(|(name, count)| format!("{name} ({count})"))
-            .chain(retries),
-        ", ",
-    )
+    join(errors.chain(retries), ", ")
 }
 
+/// Lists the distinct client libraries and versions of the application's instances.
 fn software(application: &Application) -> String {
-    let known = application
+    let distinct: BTreeSet<String> = application
         .instances
         .iter()
-        .filter_map(|instance| instance.software.as_ref());
-    let distinct: BTreeSet<String> = known
+        .filter_map(|instance| instance.software.as_ref())
         .map(|(name, version)| format!("{name} {version}"))
         .collect();
     abbreviated(distinct.iter().map(String::as_str).collect())
 }
 
 fn topics<'a>(topics: impl Iterator<Item = &'a Option<String>>) -> String {
-    abbreviated(
-        topics
-            .map(|topic| topic.as_deref().unwrap_or(OTHER))
-            .collect(),
-    )
+    let names = topics.map(|topic| topic.as_deref().unwrap_or(OTHER));
+    abbreviated(names.collect())
 }
 
-/// Lists the first names and counts the others.
+/// Lists up to three names. Of more names, it lists the first two and counts the others.
 fn abbreviated(names: Vec<&str>) -> String {
     match names.as_slice() {
         [] => "-".to_owned(),
@@ -289,10 +294,12 @@ fn rate(bytes_per_second: f64) -> String {
     size(bytes_per_second.ceil() as i64)
 }
 
+/// Formats the age of a timestamp, in the largest unit of which at least two have elapsed.
 fn ago(time_ms: i64) -> String {
-    match now_ms().saturating_sub(time_ms).max(0) / 1000 {
-        seconds @ 0..120 => format!("{seconds} s ago"),
-        seconds @ 120..7200 => format!("{} min ago", seconds / 60),
-        seconds => format!("{} h ago", seconds / 3600),
+    let seconds = now_ms().saturating_sub(time_ms).max(0) / 1000;
+    match seconds {
+        0..120 => format!("{seconds} s ago"),
+        120..7200 => format!("{} min ago", seconds / 60),
+        _ => format!("{} h ago", seconds / 3600),
     }
 }

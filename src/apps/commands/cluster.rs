@@ -1,4 +1,7 @@
 //! `ottla cluster`: nodes and health of a cluster.
+//!
+//! The verbs that change the controller quorum are in `voters`, and the rolling restart is in
+//! `roll`.
 
 use std::time::Duration;
 
@@ -88,7 +91,13 @@ pub struct HealthCheck {
     #[arg(long, value_name = "ID")]
     can_stop: Option<i32>,
     /// Repeat the check until it succeeds, for at most this time. Default: 10m.
-    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "10m", value_parser = wait_time)]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        num_args = 0..=1,
+        default_missing_value = "10m",
+        value_parser = wait_time
+    )]
     wait: Option<Duration>,
 }
 
@@ -139,33 +148,35 @@ impl Verbs for Verb {
 }
 
 impl HealthCheck {
+    /// Repeats the check until it passes or the time of `--wait` is over, and prints the last
+    /// result. Without `--wait`, the first attempt is also the last.
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         let deadline = Instant::now() + self.wait.unwrap_or_default();
-        let mut reported = None;
+        let mut reported_reason = None;
+
         loop {
             let state = State::read(client).await;
-            let is_last = Instant::now() >= deadline;
+            let is_last_attempt = Instant::now() >= deadline;
+
             let reason = match state {
                 Ok(state) => {
                     self.check_node(&state)?;
                     let health = Health::of(&state);
                     match self.failure(&health) {
-                        Some(reason) if !is_last => {
-                            let problems = health.problems.iter().map(|problem| problem.text());
-                            join([reason].into_iter().chain(problems), "\n  ")
-                        }
+                        Some(failure) if !is_last_attempt => with_problems(failure, &health),
                         failure => {
                             output.print(&health, || self.print(&health))?;
                             return fail_if_any(failure.as_slice());
                         }
                     }
                 }
-                Err(error) if !is_last && may_recover(&error) => error.to_string(),
+                Err(error) if !is_last_attempt && may_recover(&error) => error.to_string(),
                 Err(error) => return Err(error.into()),
             };
-            if reported.as_ref() != Some(&reason) {
+
+            if reported_reason.as_ref() != Some(&reason) {
                 eprintln!("waiting: {reason}");
-                reported = Some(reason);
+                reported_reason = Some(reason);
             }
             sleep_until(deadline.min(Instant::now() + CHECK_INTERVAL)).await;
         }
@@ -174,18 +185,20 @@ impl HealthCheck {
     /// Fails if `--can-stop` names an unknown node. A mistyped id would otherwise pass, because no
     /// partition depends on it.
     fn check_node(&self, state: &State) -> Result<(), CommandError> {
-        match self.can_stop {
-            // If the quorum cannot be described, the id may belong to a controller. The health
-            // check then fails anyway.
-            Some(id)
-                if !state.has_node(id) && !state.has_no_controller && !state.is_quorum_denied =>
-            {
-                Err(CommandError::Usage(format!(
-                    "the cluster has no node {id}. List all with: ottla cluster quorum"
-                )))
-            }
-            _ => Ok(()),
+        let Some(id) = self.can_stop else {
+            return Ok(());
+        };
+
+        // If the quorum cannot be described, the id may belong to a controller. The health check
+        // then fails anyway.
+        let is_quorum_unknown = state.has_no_controller || state.is_quorum_denied;
+        if state.has_node(id) || is_quorum_unknown {
+            return Ok(());
         }
+
+        Err(CommandError::Usage(format!(
+            "the cluster has no node {id}. List all with: ottla cluster quorum"
+        )))
     }
 
     /// Returns the reason why the health check fails, or `None` if it passes.
@@ -201,6 +214,7 @@ impl HealthCheck {
                 ));
             }
         }
+
         // Scripts use these options before they stop the next node.
         if let Some(id) = health.restarting_node()
             && (self.wait.is_some() || self.can_stop.is_some())
@@ -209,8 +223,12 @@ impl HealthCheck {
                 "node {id} is in maintenance, and is not in sync yet"
             ));
         }
+
+        if health.healthy {
+            return None;
+        }
         let problems = count(health.problems.len(), "problem");
-        (!health.healthy).then(|| format!("the cluster has {problems}"))
+        Some(format!("the cluster has {problems}"))
     }
 
     fn print(&self, health: &Health) {
@@ -218,10 +236,19 @@ impl HealthCheck {
         for unchecked in &health.unchecked {
             println!("Not checked: {unchecked}.");
         }
-        if let Some(id) = self.can_stop.filter(|_| self.failure(health).is_none()) {
+
+        if let Some(id) = self.can_stop
+            && self.failure(health).is_none()
+        {
             println!("Node {id} can be stopped.");
         }
     }
+}
+
+/// Appends the problems of the cluster to the reason for a failed check, one per line.
+fn with_problems(failure: String, health: &Health) -> String {
+    let problems = health.problems.iter().map(|problem| problem.text());
+    join([failure].into_iter().chain(problems), "\n  ")
 }
 
 fn may_recover(error: &ClientError) -> bool {
@@ -230,25 +257,34 @@ fn may_recover(error: &ClientError) -> bool {
 
 async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
     let nodes = client.describe_nodes(true).await?;
-    let with_state = |is_fenced: bool| {
-        let nodes = nodes.iter().filter(|(_, fenced)| *fenced == is_fenced);
-        let mut ids: Vec<i32> = nodes.map(|(node, _)| node.id).collect();
+    let broker_ids = |is_fenced: bool| {
+        let mut ids: Vec<i32> = nodes
+            .iter()
+            .filter(|(_, fenced)| *fenced == is_fenced)
+            .map(|(node, _)| node.id)
+            .collect();
         ids.sort_unstable();
         ids
     };
+
     // A failure to describe the quorum is only a warning, so that the cluster id is shown even
     // without an active controller.
-    let quorum = client.describe_quorum().await;
-    let quorum = quorum
-        .inspect_err(|error| eprintln!("warning: the controllers are not shown: {error}"))
-        .ok();
+    let quorum = match client.describe_quorum().await {
+        Ok(quorum) => Some(quorum),
+        Err(error) => {
+            eprintln!("warning: the controllers are not shown: {error}");
+            None
+        }
+    };
+
     let info = Info {
         cluster_id: client.cluster().id.clone(),
-        brokers: with_state(false),
-        fenced_brokers: with_state(true),
+        brokers: broker_ids(false),
+        fenced_brokers: broker_ids(true),
         active_controller: quorum.as_ref().map(|quorum| quorum.leader),
         controllers: quorum.map(|quorum| quorum.voters.iter().map(|voter| voter.id).collect()),
     };
+
     output.print(&info, || {
         println!("Cluster id         {}", or_dash(info.cluster_id.as_ref()));
         println!("Brokers            {}", ids(&info.brokers));
@@ -266,23 +302,27 @@ async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
 async fn brokers(client: &Client, output: Output) -> Result<(), CommandError> {
     let nodes = client.describe_nodes(true).await?;
     let directives = balancer::read_directives(client).await?;
-    let marks = |id| {
-        let all = [
-            (Directive::Maintenance(id), "maintenance"),
-            (Directive::Drain(id), "draining"),
-        ];
-        all.into_iter()
-            .filter_map(|(directive, name)| directives.contains(&directive).then_some(name))
-    };
-    let brokers = nodes.into_iter().map(|(node, fenced)| Broker {
-        marks: marks(node.id).collect(),
-        id: node.id,
-        host: node.address.host,
-        port: node.address.port,
-        rack: node.rack,
-        fenced,
-    });
-    let brokers: Vec<Broker> = brokers.collect();
+
+    let mut brokers = Vec::new();
+    for (node, fenced) in nodes {
+        let mut marks = Vec::new();
+        if directives.contains(&Directive::Maintenance(node.id)) {
+            marks.push("maintenance");
+        }
+        if directives.contains(&Directive::Drain(node.id)) {
+            marks.push("draining");
+        }
+
+        brokers.push(Broker {
+            id: node.id,
+            host: node.address.host,
+            port: node.address.port,
+            rack: node.rack,
+            fenced,
+            marks,
+        });
+    }
+
     output.list(&brokers, |table| {
         table
             .column("ID", |broker| broker.id)
@@ -298,7 +338,9 @@ async fn brokers(client: &Client, output: Output) -> Result<(), CommandError> {
 }
 
 async fn quorum(client: &Client, output: Output) -> Result<(), CommandError> {
-    let replicas = cluster::quorum_members(&client.describe_quorum().await?);
+    let quorum = client.describe_quorum().await?;
+    let replicas = cluster::quorum_members(&quorum);
+
     output.list(&replicas, |table| {
         let seconds = |ms: i64| format!("{:.1} s ago", ms as f64 / 1000.0);
         table
@@ -329,29 +371,29 @@ async fn features(client: &Client, output: Output) -> Result<(), CommandError> {
 async fn unregister(client: &Client, output: Output, id: i32) -> Result<(), CommandError> {
     cluster::check_unused(client, id).await?;
     client.unregister_broker(id).await?;
+
     output.print(&json!({ "id": id }), || {
         println!("unregistered broker {id}")
     })
 }
 
 fn print_health(health: &Health) {
-    let (brokers, partitions) = (
-        count(health.brokers, "broker"),
-        count(health.partitions, "partition"),
-    );
+    let brokers = count(health.brokers, "broker");
+    let partitions = count(health.partitions, "partition");
     if health.healthy {
         println!("The cluster is healthy: {brokers}, {partitions}.");
         println!("Not checked: groups, clients, transactions and low disk space.");
     } else {
         println!("Something is wrong with the cluster ({brokers}, {partitions}):");
-        health
-            .problems
-            .iter()
-            .for_each(|problem| println!("  {}", problem.text()));
+        for problem in &health.problems {
+            println!("  {}", problem.text());
+        }
     }
+
     for warning in &health.warnings {
         println!("Warning: {}", warning.message);
     }
+
     if let Some(age_ms) = health.repairs.scrub_age_ms {
         println!(
             "The least recent scrub of a log directory ended {} ago.",
@@ -359,12 +401,11 @@ fn print_health(health: &Health) {
         );
     }
     if health.repairs.repaired_segments > 0 {
-        let segments = count(
-            usize::try_from(health.repairs.repaired_segments).unwrap_or(0),
-            "segment",
-        );
+        let repaired = usize::try_from(health.repairs.repaired_segments).unwrap_or(0);
+        let segments = count(repaired, "segment");
         println!("The brokers have repaired {segments} since they started.");
     }
+
     if health.brokers == 1 && health.healthy {
         println!("There is only one broker, so stopping it interrupts all clients.");
     } else if !health.required_nodes.is_empty() {

@@ -74,6 +74,7 @@ pub struct Resource {
     resource: ConfigResource,
 }
 
+/// A config as it is printed.
 #[derive(Serialize)]
 struct Entry {
     key: String,
@@ -83,6 +84,7 @@ struct Entry {
 }
 
 impl Verb {
+    /// Describes the ACLs that the verb requires.
     pub fn permissions(&self) -> String {
         let (operation, Resource { resource, .. }) = match self {
             Self::Get { resource, .. } => ("describe-configs", resource),
@@ -90,6 +92,7 @@ impl Verb {
                 ("alter-configs", resource)
             }
         };
+
         match resource.kind {
             ResourceKind::Topic => permission(operation, "topic", [&resource.name]),
             ResourceKind::Group => permission(operation, "group", [&resource.name]),
@@ -134,6 +137,7 @@ async fn get(
     all: bool,
 ) -> Result<(), CommandError> {
     resource.check_broker(client)?;
+
     let mut configs = match client.describe_configs(&resource.resource).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             return Err(CommandError::Failed(format!(
@@ -143,21 +147,22 @@ async fn get(
         }
         configs => configs?,
     };
-    if let Some(key) = keys
-        .iter()
-        .find(|key| configs.iter().all(|config| config.name != **key))
-    {
+
+    let exists = |key: &String| configs.iter().any(|config| config.name == *key);
+    if let Some(key) = keys.iter().find(|key| !exists(key)) {
         return Err(CommandError::Failed(format!(
             "{} has no config {key}",
             resource.name
         )));
     }
+
     configs.sort_by(|a, b| a.name.cmp(&b.name));
     configs.retain(|config| match keys {
         [] => all || config.source != ConfigSource::Default,
         keys => keys.contains(&config.name),
     });
     let entries: Vec<Entry> = configs.into_iter().map(entry).collect();
+
     if entries.is_empty() {
         return output.print(&entries, || {
             println!(
@@ -177,13 +182,15 @@ async fn get(
 }
 
 fn entry(config: ConfigEntry) -> Entry {
+    let value = if config.is_sensitive {
+        None
+    } else {
+        Some(config.value.unwrap_or_default())
+    };
+
     Entry {
         key: config.name,
-        value: if config.is_sensitive {
-            None
-        } else {
-            Some(config.value.unwrap_or_default())
-        },
+        value,
         source: source_name(config.source),
     }
 }
@@ -202,6 +209,7 @@ fn source_name(source: ConfigSource) -> &'static str {
     }
 }
 
+/// Applies the changes and prints the resulting values. A value of `None` resets a config.
 async fn alter(
     client: &Client,
     output: Output,
@@ -214,9 +222,10 @@ async fn alter(
         config_changes::check(client, output, &resource.resource, &changes, confirm).await?;
     let dry_run = confirm.is_dry_run();
     let own_source = own_source(&resource.resource);
-    let mut needed = changes.clone();
+
     // Setting `min.insync.replicas` for the cluster clears the ELRs of all partitions, even if the
     // value stays the same.
+    let mut needed = changes.clone();
     needed.retain(|(key, value)| {
         let is_same = |config: &ConfigEntry| {
             config.name == *key && config.value == *value && config.source == own_source
@@ -228,29 +237,11 @@ async fn alter(
             .alter_configs(&resource.resource, &needed, false)
             .await?;
     }
-    let changed = changes.into_iter().map(|(key, value)| {
-        let source = match value {
-            Some(_) => own_source,
-            None => source_after_reset(&current, &key, own_source),
-        };
-        let is_sensitive = ottla_config::is_secret_name(&key)
-            || current
-                .iter()
-                .any(|config| config.is_sensitive && key.ends_with(&config.name));
-        let value = value.map(|value| {
-            if is_sensitive {
-                "(hidden)".to_owned()
-            } else {
-                value
-            }
-        });
-        Entry {
-            source: source_name(source),
-            key,
-            value,
-        }
-    });
-    let changed: Vec<Entry> = changed.collect();
+
+    let changed: Vec<Entry> = changes
+        .into_iter()
+        .map(|(key, value)| changed_entry(key, value, &current, own_source))
+        .collect();
     output.print(&changed, || {
         let name = &resource.name;
         for Entry { key, value, source } in &changed {
@@ -264,6 +255,35 @@ async fn alter(
     })
 }
 
+/// Returns a config as it is after a change. `current` has the configs from before the change.
+fn changed_entry(
+    key: String,
+    value: Option<String>,
+    current: &[ConfigEntry],
+    own_source: ConfigSource,
+) -> Entry {
+    let source = match value {
+        Some(_) => own_source,
+        None => source_after_reset(current, &key, own_source),
+    };
+
+    // The suffix also matches keys with a listener prefix.
+    let is_sensitive = ottla_config::is_secret_name(&key)
+        || current
+            .iter()
+            .any(|config| config.is_sensitive && key.ends_with(&config.name));
+    let value = match value {
+        Some(_) if is_sensitive => Some("(hidden)".to_owned()),
+        value => value,
+    };
+
+    Entry {
+        key,
+        value,
+        source: source_name(source),
+    }
+}
+
 /// Describes the value that a config falls back to after a reset, given the source of that value.
 fn inherited(source: &str) -> String {
     match source {
@@ -273,18 +293,26 @@ fn inherited(source: &str) -> String {
     }
 }
 
-/// Returns the source whose value applies once `own` no longer sets the config.
-fn source_after_reset(configs: &[ConfigEntry], key: &str, own: ConfigSource) -> ConfigSource {
+/// Returns the source whose value applies once `own_source` no longer sets the config.
+fn source_after_reset(
+    configs: &[ConfigEntry],
+    key: &str,
+    own_source: ConfigSource,
+) -> ConfigSource {
     let config = configs.iter().find(|config| config.name == key);
-    let synonyms = config.iter().flat_map(|config| &config.synonyms);
-    let mut sources = synonyms.map(|synonym| synonym.source);
+    let next_source = config
+        .iter()
+        .flat_map(|config| &config.synonyms)
+        .map(|synonym| synonym.source)
+        .find(|source| *source != own_source);
+
     // Brokers do not list the default of a topic's config among its synonyms.
-    let last = if own == ConfigSource::BrokerDefault {
+    let fallback = if own_source == ConfigSource::BrokerDefault {
         ConfigSource::Unknown
     } else {
         ConfigSource::Default
     };
-    sources.find(|source| *source != own).unwrap_or(last)
+    next_source.unwrap_or(fallback)
 }
 
 impl Resource {
@@ -292,12 +320,11 @@ impl Resource {
     /// to it until the timeout.
     fn check_broker(&self, client: &Client) -> Result<(), CommandError> {
         let ConfigResource { kind, name } = &self.resource;
-        match name.parse() {
-            Ok(id) if matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger) => {
-                Ok(check_broker(&client.cluster(), id)?)
-            }
-            _ => Ok(()),
+        let is_broker = matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger);
+        if is_broker && let Ok(id) = name.parse() {
+            check_broker(&client.cluster(), id)?;
         }
+        Ok(())
     }
 }
 
@@ -305,25 +332,30 @@ impl FromStr for Resource {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let form =
+        let expected =
             "expected a resource such as topic/orders, broker/1, broker/default or group/NAME";
-        let (kind, name) = text.split_once(['/', ':']).ok_or(form)?;
+        let (kind, name) = text.split_once(['/', ':']).ok_or(expected)?;
         let kind = match kind {
             "topic" => ResourceKind::Topic,
             "broker" => ResourceKind::Broker,
             "logger" => ResourceKind::BrokerLogger,
             "group" => ResourceKind::Group,
             "client-metrics" => ResourceKind::ClientMetrics,
-            _ => return Err(form.to_owned()),
+            _ => return Err(expected.to_owned()),
         };
+
         let is_default = kind == ResourceKind::Broker && name == "default";
-        let has_id = matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger);
-        if name.is_empty() || (has_id && !is_default && name.parse::<i32>().is_err()) {
-            return Err(form.to_owned());
+        let needs_id =
+            matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger) && !is_default;
+        if name.is_empty() || (needs_id && name.parse::<i32>().is_err()) {
+            return Err(expected.to_owned());
         }
+
+        // In the protocol, the empty name stands for the defaults of all brokers.
+        let name = if is_default { "" } else { name };
         Ok(Self {
             name: text.to_owned(),
-            resource: ConfigResource::new(kind, if is_default { "" } else { name }),
+            resource: ConfigResource::new(kind, name),
         })
     }
 }
@@ -336,6 +368,7 @@ mod tests {
     fn resources_have_a_kind_and_a_name() {
         let parse = |text: &str| text.parse::<Resource>().ok().map(|parsed| parsed.resource);
         let resource = |kind, name| Some(ConfigResource::new(kind, name));
+
         assert_eq!(
             parse("topic/orders"),
             resource(ResourceKind::Topic, "orders")
@@ -343,6 +376,7 @@ mod tests {
         assert_eq!(parse("group:a/b"), resource(ResourceKind::Group, "a/b"));
         assert_eq!(parse("group/a/b"), resource(ResourceKind::Group, "a/b"));
         assert_eq!(parse("broker/default"), resource(ResourceKind::Broker, ""));
+
         for invalid in [
             "orders",
             "topic/",

@@ -18,17 +18,17 @@ pub async fn check(
     confirm: Confirm,
 ) -> Result<Vec<ConfigEntry>, CommandError> {
     let checked = configs::check(client, resource, changes).await?;
-    checked
-        .warnings
-        .iter()
-        .for_each(|line| eprintln!("warning: {line}"));
+    for warning in &checked.warnings {
+        eprintln!("warning: {warning}");
+    }
+
     if confirm.is_dry_run() {
-        checked
-            .losses
-            .iter()
-            .for_each(|line| eprintln!("warning: {line}"));
+        for loss in &checked.losses {
+            eprintln!("warning: {loss}");
+        }
     } else if !checked.losses.is_empty() {
         confirm.ask(client, output, changes, &checked.losses)?;
     }
+
     Ok(checked.current)
 }

@@ -38,23 +38,27 @@ impl Confirm {
     ) -> Result<bool, CommandError> {
         let lines: Vec<_> = lines.iter().map(|line| escape_line(line)).collect();
         let print = || lines.iter().for_each(|line| println!("{line}"));
+
         if self.dry_run {
             output.print(changes, print)?;
             return Ok(false);
         }
+
         if self.yes {
             if output.is_table() {
                 print();
             }
             return Ok(true);
         }
+
         // Print to standard error, so that the user sees the changes even if standard output is
         // redirected.
         lines.iter().for_each(|line| eprintln!("{line}"));
         if !stdin().is_terminal() {
-            let why = "confirm the changes with --yes, or only show them with --dry-run";
-            return Err(CommandError::Usage(why.to_owned()));
+            let message = "confirm the changes with --yes, or only show them with --dry-run";
+            return Err(CommandError::Usage(message.to_owned()));
         }
+
         let brokers = join(&client.settings().bootstrap, ",");
         prompt(&format!("Apply this to the cluster at {brokers}?"))?;
         Ok(true)
@@ -67,7 +71,9 @@ pub fn prompt(question: &str) -> Result<(), CommandError> {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
     stdin().read_line(&mut answer)?;
-    if answer.trim().eq_ignore_ascii_case("y") || answer.trim().eq_ignore_ascii_case("yes") {
+
+    let answer = answer.trim();
+    if answer.eq_ignore_ascii_case("y") || answer.eq_ignore_ascii_case("yes") {
         Ok(())
     } else {
         Err(CommandError::Declined)

@@ -22,9 +22,11 @@ const API_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which the first connection is retried. It is short, because a refused connection
 /// usually means a wrong address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
 const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 const DEFAULT_BROKERS: &str = "localhost:9092";
 const DEFAULT_PORT: u16 = 9092;
+
 const BROKERS_VARIABLE: &str = "OTTLA_BROKERS";
 const CONFIG_VARIABLE: &str = "OTTLA_CONFIG";
 const PROFILE_VARIABLE: &str = "OTTLA_PROFILE";
@@ -63,31 +65,44 @@ pub struct Connection {
     /// security.protocol=SASL_SSL -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=NAME -X
     /// sasl.password=SECRET. Other users of the machine can see arguments, so keep passwords in a
     /// profile.
-    #[arg(short = 'X', long = "set", value_name = "KEY=VALUE", value_parser = key_value, global = true)]
+    #[arg(
+        short = 'X',
+        long = "set",
+        value_name = "KEY=VALUE",
+        value_parser = key_value,
+        global = true
+    )]
     settings: Vec<(String, String)>,
 }
 
 impl Connection {
-    /// Settings of the client from the file and the command line.
+    /// Returns the settings of the client from the file and the command line.
     pub fn client_config(&self) -> Result<ClientConfig, CommandError> {
-        // Detect `--config key=value`: Kafka's tools use it for topic configs, but here `--config`
-        // names a properties file.
-        let file = self.config.as_deref().filter(|file| !file.exists());
-        if let Some(setting) = file
-            .and_then(Path::to_str)
-            .filter(|text| text.contains('='))
+        self.refuse_setting_as_file()?;
+
+        let file = self.file()?;
+        let environment = |name: &str| std::env::var(name).ok();
+        Ok(ClientConfig::load(
+            file.as_deref(),
+            &self.settings,
+            &environment,
+        )?)
+    }
+
+    /// Fails for `--config key=value`. Kafka's tools use it for topic configs, but here `--config`
+    /// names a properties file.
+    fn refuse_setting_as_file(&self) -> Result<(), CommandError> {
+        if let Some(file) = &self.config
+            && !file.exists()
+            && let Some(setting) = file.to_str()
+            && setting.contains('=')
         {
             return Err(CommandError::Usage(format!(
                 "--config is the properties file of the client, and there is no file \
                  {setting}.\nTo set a config of a topic, use -c {setting}"
             )));
         }
-        let environment = |name: &str| std::env::var(name).ok();
-        Ok(ClientConfig::load(
-            self.file()?.as_deref(),
-            &self.settings,
-            &environment,
-        )?)
+        Ok(())
     }
 
     /// Connects to the cluster. Warns of unknown settings.
@@ -102,13 +117,16 @@ impl Connection {
             self.refuse_topic_config(&unknown.key)?;
             eprintln!("warning: {unknown}");
         }
-        let mut settings = ClientSettings::new(&with_default_port(self.brokers(&config)), &config)?;
+
+        let brokers = with_default_port(self.brokers(&config));
+        let mut settings = ClientSettings::new(&brokers, &config)?;
         let default_limit = if config.get("default.api.timeout.ms").is_some() {
             settings.api_timeout
         } else {
             settings.api_timeout = API_TIMEOUT;
             CONNECT_TIMEOUT
         };
+
         Client::connect_within(settings, limit.unwrap_or(default_limit), |_| {})
             .await
             .map_err(CommandError::Bootstrap)
@@ -133,15 +151,21 @@ impl Connection {
     fn file(&self) -> Result<Option<PathBuf>, CommandError> {
         let config = given(CONFIG_VARIABLE, &self.config);
         let profile = given(PROFILE_VARIABLE, &self.profile);
-        let (Some(config), Some(profile)) = (config, profile) else {
-            return match profile {
-                Some(profile) => profile::find(profile).map(Some),
-                None => Ok(config.cloned().or_else(profile::find_default)),
-            };
-        };
+
+        match (config, profile) {
+            (None, None) => Ok(profile::find_default()),
+            (Some(config), None) => Ok(Some(config.clone())),
+            (None, Some(profile)) => profile::find(profile).map(Some),
+            (Some(config), Some(profile)) => self.choose_file(config, profile).map(Some),
+        }
+    }
+
+    /// Chooses between a config file and a profile. An option on the command line overrides an
+    /// environment variable; any other combination is ambiguous.
+    fn choose_file(&self, config: &Path, profile: &str) -> Result<PathBuf, CommandError> {
         match (self.has_config_option(), self.has_profile_option()) {
-            (true, false) => Ok(Some(config.clone())),
-            (false, true) => profile::find(profile).map(Some),
+            (true, false) => Ok(config.to_owned()),
+            (false, true) => profile::find(profile),
             _ => Err(CommandError::Usage(format!(
                 "a config file and a profile are selected; use either --config \
                  ({CONFIG_VARIABLE}) or --profile ({PROFILE_VARIABLE})"
@@ -149,28 +173,41 @@ impl Connection {
         }
     }
 
+    /// Returns the bootstrap brokers, from `--brokers`, `OTTLA_BROKERS`, the settings or the
+    /// default.
     fn brokers<'a>(&'a self, config: &'a ClientConfig) -> &'a str {
         let configured = config.get(BOOTSTRAP_SERVERS);
+
         // If `--config` or `--profile` is on the command line, `bootstrap.servers` in that file
         // overrides `OTTLA_BROKERS`.
-        let selected = configured.filter(|_| {
-            let is_option = |brokers: &String| is_option(BROKERS_VARIABLE, brokers);
-            (self.has_config_option() || self.has_profile_option())
-                && !self.brokers.as_ref().is_some_and(is_option)
-        });
+        let has_file_option = self.has_config_option() || self.has_profile_option();
+        if let Some(configured) = configured
+            && has_file_option
+            && !self.has_brokers_option()
+        {
+            return configured;
+        }
+
         let brokers = given(BROKERS_VARIABLE, &self.brokers).map(String::as_str);
-        let brokers = selected.or(brokers).or(configured);
-        brokers.unwrap_or(DEFAULT_BROKERS)
+        brokers.or(configured).unwrap_or(DEFAULT_BROKERS)
+    }
+
+    fn has_brokers_option(&self) -> bool {
+        self.brokers
+            .as_ref()
+            .is_some_and(|brokers| is_option(BROKERS_VARIABLE, brokers))
     }
 
     fn has_config_option(&self) -> bool {
-        let config = self.config.as_ref();
-        config.is_some_and(|config| is_option(CONFIG_VARIABLE, config))
+        self.config
+            .as_ref()
+            .is_some_and(|config| is_option(CONFIG_VARIABLE, config))
     }
 
     fn has_profile_option(&self) -> bool {
-        let profile = self.profile.as_ref();
-        profile.is_some_and(|profile| is_option(PROFILE_VARIABLE, profile))
+        self.profile
+            .as_ref()
+            .is_some_and(|profile| is_option(PROFILE_VARIABLE, profile))
     }
 }
 
@@ -178,6 +215,7 @@ impl Connection {
 /// and stays invalid.
 pub fn with_default_port(brokers: &str) -> String {
     let complete = |address: &str| {
+        // The colons within the brackets of an IPv6 address do not start a port.
         let has_port = address.contains(':') && !address.ends_with(']');
         if has_port || address.bytes().all(|byte| byte.is_ascii_digit()) {
             address.to_owned()
@@ -185,6 +223,7 @@ pub fn with_default_port(brokers: &str) -> String {
             format!("{address}:{DEFAULT_PORT}")
         }
     };
+
     join(brokers.split(',').map(str::trim).map(complete), ",")
 }
 
@@ -192,7 +231,8 @@ pub fn with_default_port(brokers: &str) -> String {
 /// unset.
 fn given<'a, T: AsRef<OsStr>>(variable: &str, value: &'a Option<T>) -> Option<&'a T> {
     let value = value.as_ref()?;
-    (!value.as_ref().is_empty() || is_option(variable, value)).then_some(value)
+    let is_empty_variable = value.as_ref().is_empty() && !is_option(variable, value);
+    if is_empty_variable { None } else { Some(value) }
 }
 
 /// Returns whether a value is from the command line, and not from the environment variable.
@@ -219,17 +259,17 @@ pub trait Verbs: Subcommand {
         None
     }
 
+    /// Runs the verb with a client that is already connected.
     fn run(self, client: &Client, output: Output)
     -> impl Future<Output = Result<(), CommandError>>;
 }
 
 impl<V: Verbs> Noun<V> {
+    /// Connects to the cluster and runs the verb.
     pub fn run(self) -> Result<(), CommandError> {
         block_on(async {
-            let client = self
-                .connection
-                .connect_within(self.verb.connect_timeout())
-                .await?;
+            let timeout = self.verb.connect_timeout();
+            let client = self.connection.connect_within(timeout).await?;
             self.verb.run(&client, self.output).await
         })
     }
@@ -242,9 +282,11 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Resul
         .worker_threads(1)
         .enable_all()
         .build()?;
+
     // Pass the future as a trait object, so that `block_on` is not monomorphized for each command.
     let work: Pin<&mut dyn Future<Output = _>> = pin!(work);
     let result = runtime.block_on(work);
+
     // Do not wait for requests in flight.
     runtime.shutdown_background();
     result

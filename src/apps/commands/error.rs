@@ -23,6 +23,7 @@ pub enum CommandError {
     Usage(String),
     /// The command ran, but its result is a failure.
     Failed(String),
+    /// The user has not confirmed the change.
     Declined,
     /// A signal has interrupted the command. The field is the exit code.
     Interrupted(u8),
@@ -35,10 +36,12 @@ impl CommandError {
         let Err(error) = result else {
             return ExitCode::SUCCESS;
         };
+
         eprintln!("error: {error}");
         if error.is_denied() {
             eprintln!("Required permissions: {permissions}.");
         }
+
         error.exit_code()
     }
 
@@ -95,7 +98,8 @@ pub fn fail_if_any(failures: &[String]) -> Result<(), CommandError> {
 pub fn split_results(
     results: impl IntoIterator<Item = (String, Result<(), ApiError>)>,
 ) -> (Vec<String>, Vec<String>) {
-    let (mut names, mut failures) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut failures = Vec::new();
     for (name, result) in results {
         match result {
             Ok(()) => names.push(name),
@@ -105,6 +109,7 @@ pub fn split_results(
     (names, failures)
 }
 
+/// Returns whether the error means that no broker, or no active controller, could be reached.
 fn is_unreachable(error: &ClientError) -> bool {
     match error {
         // A broker that refuses the login, or does not support the request, was reached.
@@ -161,8 +166,11 @@ impl std::fmt::Display for CommandError {
         match self {
             Self::Bootstrap(error) | Self::Client(error) => {
                 error.fmt(f)?;
-                advice(error, matches!(self, Self::Bootstrap(_)))
-                    .map_or(Ok(()), |advice| write!(f, "\n{advice}"))
+                let is_bootstrap = matches!(self, Self::Bootstrap(_));
+                match advice(error, is_bootstrap) {
+                    Some(advice) => write!(f, "\n{advice}"),
+                    None => Ok(()),
+                }
             }
             Self::Io(error) => error.fmt(f),
             Self::Usage(message) | Self::Failed(message) => f.write_str(message),
@@ -274,6 +282,7 @@ mod tests {
                     rustls::Error::AlertReceived(alert),
                 ),
             });
+
             assert!(advice(&error, true).unwrap().contains(expected), "{error}");
         }
     }

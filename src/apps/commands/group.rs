@@ -1,4 +1,6 @@
 //! `ottla group`: lists, describes, moves and deletes groups of all types.
+//!
+//! `group_seek` implements `seek`, and `group_offsets` implements `delete --topic`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -73,18 +75,18 @@ pub enum Verb {
 #[derive(Args)]
 pub struct Filter {
     /// Only list groups of this type: classic, consumer, share or streams.
-    #[arg(short = 't', long = "type", value_name = "TYPE", value_parser = kind)]
+    #[arg(short = 't', long = "type", value_name = "TYPE", value_parser = parse_kind)]
     kind: Option<GroupKind>,
     /// Only list groups in this state, such as stable or empty.
-    #[arg(short, long, value_parser = state)]
+    #[arg(short, long, value_parser = parse_state)]
     state: Option<GroupState>,
 }
 
-fn kind(name: &str) -> Result<GroupKind, &'static str> {
+fn parse_kind(name: &str) -> Result<GroupKind, &'static str> {
     GroupKind::parse(name).ok_or("expected classic, consumer, share or streams")
 }
 
-fn state(name: &str) -> Result<GroupState, &'static str> {
+fn parse_state(name: &str) -> Result<GroupState, &'static str> {
     match GroupState::parse(&name.replace('-', "")) {
         GroupState::Unknown => Err("expected stable, empty, dead, assigning, reconciling, \
                                     not-ready, preparing-rebalance or completing-rebalance"),
@@ -105,6 +107,7 @@ struct Deleted {
 }
 
 impl Verb {
+    /// Describes the ACLs that the verb requires.
     pub fn permissions(&self) -> String {
         match self {
             Self::List(_) => "describe on the groups".to_owned(),
@@ -157,6 +160,8 @@ async fn list(client: &Client, output: Output, filter: &Filter) -> Result<(), Co
     })
 }
 
+/// Prints the groups with a diagnosis. With `observe`, it first samples their offsets for that
+/// long.
 async fn describe(
     client: &Client,
     output: Output,
@@ -164,6 +169,7 @@ async fn describe(
     observe: Option<Duration>,
 ) -> Result<(), CommandError> {
     let mut views = describe_each(client, ids).await?;
+
     let mut samples: Vec<Vec<Sample>> = vec![Vec::new(); ids.len()];
     let end = Instant::now() + observe.unwrap_or_default();
     while Instant::now() < end {
@@ -173,6 +179,7 @@ async fn describe(
         sleep_until(end.min(Instant::now() + SAMPLE_INTERVAL)).await;
         views = describe_each(client, ids).await?;
     }
+
     let query = Observations::query();
     let ((), activity) = tokio::join!(
         groups::add_time_lag(
@@ -186,14 +193,13 @@ async fn describe(
     );
     // Without the permission for the brokers' observations, the verdict depends on the samples.
     let observations = Observations::from(activity.unwrap_or_default());
-    let described = views
-        .into_iter()
-        .zip(samples)
-        .map(|(mut view, samples)| Described {
-            diagnosis: observations.diagnose(&mut view, &samples),
-            view,
-        });
-    let described: Vec<Described> = described.collect();
+
+    let mut described = Vec::new();
+    for (mut view, samples) in views.into_iter().zip(samples) {
+        let diagnosis = observations.diagnose(&mut view, &samples);
+        described.push(Described { view, diagnosis });
+    }
+
     output.print(&described, || {
         for (index, group) in described.iter().enumerate() {
             if index > 0 {
@@ -217,20 +223,22 @@ async fn describe_each(client: &Client, ids: &[String]) -> Result<Vec<GroupView>
 /// Formats the total lag of a group. Partitions without a committed offset are excluded, because
 /// their lag depends on the consumers' `auto.offset.reset`.
 fn total_lag(view: &GroupView) -> String {
-    let errors = view
+    let errors: Vec<&str> = view
         .partitions
         .iter()
-        .filter_map(|partition| partition.lag_error.as_deref());
-    let errors: Vec<&str> = errors.collect();
+        .filter_map(|partition| partition.lag_error.as_deref())
+        .collect();
     let has_offsets = view
         .partitions
         .iter()
         .any(|partition| partition.offset.is_some());
+    // Compaction leaves gaps in the offsets, so the lag can exceed the number of unread records.
     let bound = if view.has_compacted_lag() {
         "up to "
     } else {
         ""
     };
+
     match view.known_lag() {
         None if !has_offsets => "unknown, because the group has no committed offsets".to_owned(),
         None => format!("unknown ({})", reasons(errors)),
@@ -247,6 +255,8 @@ fn total_time_lag(view: &GroupView) -> String {
     if let Some(time_lag_ms) = view.time_lag_ms {
         return duration_text(time_lag_ms);
     }
+
+    // The largest time lag of the partitions where it is known is a lower bound for the group.
     let largest = view
         .partitions
         .iter()
@@ -256,6 +266,7 @@ fn total_time_lag(view: &GroupView) -> String {
         Some(time_lag_ms @ 1..) => format!("at least {}", duration_text(time_lag_ms)),
         _ => "unknown".to_owned(),
     };
+
     let errors = view
         .partitions
         .iter()
@@ -271,14 +282,16 @@ fn retention(view: &GroupView) -> Option<String> {
     let deleted = view
         .partitions
         .iter()
-        .filter_map(|partition| partition.deleted);
-    match (deleted.fold(0, i64::saturating_add), view.expires_in_ms) {
-        (deleted @ 1.., _) => Some(format!(
-            "has deleted {}",
-            count(deleted as usize, "unread record")
-        )),
-        (_, Some(0)) => Some("may delete unread records at any time".to_owned()),
-        (_, Some(time_ms)) => {
+        .filter_map(|partition| partition.deleted)
+        .fold(0, i64::saturating_add);
+    if deleted > 0 {
+        let records = count(deleted as usize, "unread record");
+        return Some(format!("has deleted {records}"));
+    }
+
+    match view.expires_in_ms {
+        Some(0) => Some("may delete unread records at any time".to_owned()),
+        Some(time_ms) => {
             let by_size = if view.has_size_limit() {
                 ", or earlier by size"
             } else {
@@ -289,15 +302,15 @@ fn retention(view: &GroupView) -> Option<String> {
                 duration_text(time_ms)
             ))
         }
-        (_, None) => view
-            .has_size_limit()
-            .then(|| "may delete unread records by size".to_owned()),
+        None if view.has_size_limit() => Some("may delete unread records by size".to_owned()),
+        None => None,
     }
 }
 
 /// Joins the first three distinct reasons.
 fn reasons<'a>(reasons: impl IntoIterator<Item = &'a str>) -> String {
-    terminal::name(join(BTreeSet::from_iter(reasons).into_iter().take(3), "; "))
+    let distinct = BTreeSet::from_iter(reasons);
+    terminal::name(join(distinct.into_iter().take(3), "; "))
 }
 
 fn print_summary(view: &GroupView, diagnosis: &Diagnosis) {
@@ -309,6 +322,7 @@ fn print_summary(view: &GroupView, diagnosis: &Diagnosis) {
         count(view.members.len(), "member")
     );
     println!("Coordinator  {}", view.coordinator);
+
     println!("Lag          {}", total_lag(view));
     println!("Time lag     {}", total_time_lag(view));
     if let Some(trend) = &diagnosis.trend {
@@ -321,30 +335,31 @@ fn print_summary(view: &GroupView, diagnosis: &Diagnosis) {
     if let Some(retention) = retention(view) {
         println!("Retention    {retention}");
     }
+
     let explanation = terminal::name(&diagnosis.explanation);
     println!("Status       {}. {explanation}", diagnosis.verdict.name());
 }
 
 /// Prints the partitions with their members, and then the members without a partition of their own.
 fn print_partitions(view: &GroupView) {
-    let find = |partition: &PartitionView| {
-        let id = partition.member.as_ref()?;
-        view.members.iter().find(|member| member.id == *id)
-    };
-    let partitions = view.partitions.iter();
-    let mut rows: Vec<_> = partitions
-        .map(|partition| (Some(partition), find(partition)))
-        .collect();
-    let is_idle = |member: &&MemberView| {
-        let mut partitions = view.partitions.iter();
-        !partitions.any(|partition| partition.member.as_ref() == Some(&member.id))
-    };
-    rows.extend(
-        view.members
+    let mut rows: Vec<(Option<&PartitionView>, Option<&MemberView>)> = Vec::new();
+    for partition in &view.partitions {
+        let member = view
+            .members
             .iter()
-            .filter(is_idle)
-            .map(|member| (None, Some(member))),
-    );
+            .find(|member| is_assigned(partition, member));
+        rows.push((Some(partition), member));
+    }
+    for member in &view.members {
+        let has_partition = view
+            .partitions
+            .iter()
+            .any(|partition| is_assigned(partition, member));
+        if !has_partition {
+            rows.push((None, Some(member)));
+        }
+    }
+
     Table::new(&rows)
         .column("TOPIC", |(partition, _)| {
             or_dash(partition.map(|partition| &partition.topic))
@@ -362,11 +377,8 @@ fn print_partitions(view: &GroupView) {
             or_dash(partition.and_then(|partition| partition.lag))
         })
         .column("TIME LAG", |(partition, _)| {
-            or_dash(
-                partition
-                    .and_then(|partition| partition.time_lag_ms)
-                    .map(duration_text),
-            )
+            let time_lag_ms = partition.and_then(|partition| partition.time_lag_ms);
+            or_dash(time_lag_ms.map(duration_text))
         })
         .column("CLIENT", |(_, member)| {
             or_dash(member.map(|member| &member.client_id))
@@ -380,6 +392,11 @@ fn print_partitions(view: &GroupView) {
         .print();
 }
 
+fn is_assigned(partition: &PartitionView, member: &MemberView) -> bool {
+    partition.member.as_ref() == Some(&member.id)
+}
+
+/// Deletes the groups. It deletes none if one of them does not exist or has members.
 async fn delete(
     client: &Client,
     output: Output,
@@ -387,22 +404,29 @@ async fn delete(
     confirm: Confirm,
 ) -> Result<(), CommandError> {
     for id in ids {
-        groups::check_empty(&groups::find(client, id).await?)?;
+        let group = groups::find(client, id).await?;
+        groups::check_empty(&group)?;
     }
-    let deleted = |ids: &[String]| -> Vec<Deleted> {
-        let ids = ids.iter().cloned();
-        ids.map(|group| Deleted { group }).collect()
+
+    let rows = |ids: &[String]| -> Vec<Deleted> {
+        ids.iter().cloned().map(|group| Deleted { group }).collect()
     };
-    let lines = ids
+    let lines: Vec<String> = ids
         .iter()
-        .map(|id| format!("delete group {id} with its committed offsets"));
-    if !confirm.ask(client, output, &deleted(ids), &lines.collect::<Vec<_>>())? {
+        .map(|id| format!("delete group {id} with its committed offsets"))
+        .collect();
+    if !confirm.ask(client, output, &rows(ids), &lines)? {
         return Ok(());
     }
+
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
-    let (ids, failures) = split_results(client.delete_groups(&ids).await?);
-    output.print(&deleted(&ids), || {
-        ids.iter().for_each(|id| println!("deleted group {id}"));
+    let results = client.delete_groups(&ids).await?;
+    let (deleted, failures) = split_results(results);
+
+    output.print(&rows(&deleted), || {
+        for id in &deleted {
+            println!("deleted group {id}");
+        }
     })?;
     fail_if_any(&failures)
 }

@@ -19,6 +19,7 @@ struct Offsets<'a> {
     is_share: bool,
 }
 
+/// Deletes the offsets of each group for each topic, after confirmation.
 pub async fn delete(
     client: &Client,
     output: Output,
@@ -26,17 +27,54 @@ pub async fn delete(
     topics: &[String],
     confirm: Confirm,
 ) -> Result<(), CommandError> {
+    let selected = select(client, groups, topics).await?;
+    let lines: Vec<String> = selected
+        .iter()
+        .map(|offsets| format!("delete {offsets}"))
+        .collect();
+    if !confirm.ask(client, output, &selected, &lines)? {
+        return Ok(());
+    }
+
+    let mut deleted = Vec::new();
+    let mut failures = Vec::new();
+    for offsets in selected {
+        match offsets.delete(client).await {
+            Ok(()) => deleted.push(offsets),
+            Err(error) => failures.push(format!("failed to delete {offsets}: {error}")),
+        }
+    }
+
+    output.print(&deleted, || {
+        for offsets in &deleted {
+            println!("deleted {offsets}");
+        }
+    })?;
+    fail_if_any(&failures)
+}
+
+/// Looks up the committed offsets. Fails if a group has none for one of the topics.
+async fn select<'a>(
+    client: &Client,
+    groups: &'a [String],
+    topics: &'a [String],
+) -> Result<Vec<Offsets<'a>>, CommandError> {
     let mut selected = Vec::new();
     for group in groups {
         let is_share = find(client, group).await?.kind == GroupKind::Share;
         let committed = committed_offsets(client, group, is_share).await?;
+
         for topic in topics {
-            let partitions = committed.keys().filter(|name| *name.topic == **topic);
-            let partitions: Vec<i32> = partitions.map(|name| name.partition).collect();
+            let partitions: Vec<i32> = committed
+                .keys()
+                .filter(|name| *name.topic == **topic)
+                .map(|name| name.partition)
+                .collect();
             if partitions.is_empty() {
                 let problem = format!("group {group} has no committed offsets for topic {topic}");
                 return Err(CommandError::Failed(problem));
             }
+
             selected.push(Offsets {
                 group,
                 topic,
@@ -45,26 +83,12 @@ pub async fn delete(
             });
         }
     }
-    let lines = selected.iter().map(|offsets| format!("delete {offsets}"));
-    if !confirm.ask(client, output, &selected, &lines.collect::<Vec<_>>())? {
-        return Ok(());
-    }
-    let (mut deleted, mut failures) = (Vec::new(), Vec::new());
-    for offsets in selected {
-        match offsets.delete(client).await {
-            Ok(()) => deleted.push(offsets),
-            Err(error) => failures.push(format!("failed to delete {offsets}: {error}")),
-        }
-    }
-    output.print(&deleted, || {
-        deleted
-            .iter()
-            .for_each(|offsets| println!("deleted {offsets}"));
-    })?;
-    fail_if_any(&failures)
+    Ok(selected)
 }
 
 impl Offsets<'_> {
+    /// Deletes the offsets and returns the first error. Share groups have their own request, which
+    /// takes whole topics.
     async fn delete(&self, client: &Client) -> Result<(), ClientError> {
         let result: Result<(), ApiError> = if self.is_share {
             let results = client
@@ -72,13 +96,12 @@ impl Offsets<'_> {
                 .await?;
             results.into_iter().try_for_each(|(_, result)| result)
         } else {
-            let partitions = self
+            let partitions: Vec<TopicPartition> = self
                 .partitions
                 .iter()
-                .map(|index| TopicPartition::new(self.topic, *index));
-            let results = client
-                .delete_offsets(self.group, &partitions.collect::<Vec<_>>())
-                .await?;
+                .map(|index| TopicPartition::new(self.topic, *index))
+                .collect();
+            let results = client.delete_offsets(self.group, &partitions).await?;
             results.into_values().collect()
         };
         Ok(result?)

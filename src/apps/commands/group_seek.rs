@@ -32,7 +32,7 @@ pub struct Seek {
         long,
         value_name = "POSITION",
         allow_hyphen_values = true,
-        value_parser = position,
+        value_parser = parse_position,
         required_unless_present = "from_file",
         conflicts_with = "from_file"
     )]
@@ -53,7 +53,7 @@ pub struct Seek {
     confirm: Confirm,
 }
 
-fn position(text: &str) -> Result<GroupPosition, String> {
+fn parse_position(text: &str) -> Result<GroupPosition, String> {
     let number = text.parse::<i64>();
     match (text, number) {
         ("start" | "earliest" | "beginning", _) => Ok(GroupPosition::Earliest),
@@ -76,25 +76,30 @@ impl Seek {
                 position,
                 topics: self.topics.clone(),
             },
-            None => Target::Offsets(read_offsets(
-                self.from_file.as_deref().unwrap_or(Path::new("")),
-            )?),
+            None => {
+                // clap requires `--from-file` if `--to` is missing.
+                let file = self.from_file.as_deref().unwrap_or(Path::new(""));
+                Target::Offsets(read_offsets(file)?)
+            }
         };
+
         let plan = SeekPlan::new(client, id, &target).await?;
         if let Some(GroupPosition::Offset(offset)) = self.to {
             check_offset(offset, plan.largest_offset.into_iter())?;
         }
+
         let moves = &plan.moves;
         if moves.is_empty() {
             return output.print(moves, || println!("group {id} is already at this position"));
         }
-        if self.confirm.ask(client, output, moves, &table(moves))? {
-            plan.apply(client).await?;
-            output.print(moves, || {
-                println!("moved group {id} in {}", count(moves.len(), "partition"));
-            })?;
+        if !self.confirm.ask(client, output, moves, &table(moves))? {
+            return Ok(());
         }
-        Ok(())
+
+        plan.apply(client).await?;
+        output.print(moves, || {
+            println!("moved group {id} in {}", count(moves.len(), "partition"));
+        })
     }
 }
 
@@ -106,50 +111,51 @@ fn table(moves: &[Move]) -> Vec<String> {
         .column("OLD", |row| or_dash(row.old_offset))
         .column("NEW", |row| row.new_offset)
         .column("CHANGE", |row| {
-            or_dash(
-                row.old_offset
-                    .map(|old| format!("{:+}", row.new_offset - old)),
-            )
+            let change = row.old_offset.map(|old| row.new_offset - old);
+            or_dash(change.map(|change| format!("{change:+}")))
         });
+
     if moves.iter().any(|row| row.note.is_some()) {
         table = table.column("NOTE", |row| row.note.as_deref().unwrap_or_default());
     }
     table.lines()
 }
 
+/// Reads the file of `--from-file`. Empty lines are skipped.
 fn read_offsets(file: &Path) -> Result<BTreeMap<TopicPartition, i64>, CommandError> {
     let text = std::fs::read_to_string(file)
         .map_err(|error| CommandError::Usage(format!("{}: {error}", file.display())))?;
+
     let mut offsets = BTreeMap::new();
-    for (index, line) in text
-        .lines()
-        .enumerate()
-        .filter(|(_, line)| !line.trim().is_empty())
-    {
-        let cells: Vec<&str> = line
-            .split(',')
-            .map(|cell| cell.trim().trim_matches('"'))
-            .collect();
-        let parsed = match &cells[..] {
-            [topic, partition, offset] => {
-                partition
-                    .parse()
-                    .ok()
-                    .zip(offset.parse().ok())
-                    .map(|(partition, offset)| {
-                        offsets.insert(TopicPartition::new(*topic, partition), offset);
-                    })
-            }
-            _ => None,
-        };
-        if parsed.is_none() {
+    for (index, line) in text.lines().enumerate() {
+        if line.trim().is_empty() {
+            continue;
+        }
+
+        let Some((partition, offset)) = parse_offset_line(line) else {
             let location = format!("{}:{}", file.display(), index + 1);
             return Err(CommandError::Usage(format!(
                 "{location}: expected TOPIC,PARTITION,OFFSET but found '{line}'"
             )));
-        }
+        };
+        offsets.insert(partition, offset);
     }
     Ok(offsets)
+}
+
+/// Parses `TOPIC,PARTITION,OFFSET`. The cells may be quoted.
+fn parse_offset_line(line: &str) -> Option<(TopicPartition, i64)> {
+    let cells: Vec<&str> = line
+        .split(',')
+        .map(|cell| cell.trim().trim_matches('"'))
+        .collect();
+    let [topic, partition, offset] = cells[..] else {
+        return None;
+    };
+
+    let partition = partition.parse().ok()?;
+    let offset = offset.parse().ok()?;
+    Some((TopicPartition::new(topic, partition), offset))
 }
 
 #[cfg(test)]
@@ -158,11 +164,11 @@ mod tests {
 
     #[test]
     fn positions_are_parsed() {
-        assert_eq!(position("start"), Ok(GroupPosition::Earliest));
-        assert_eq!(position("1200"), Ok(GroupPosition::Offset(1200)));
-        assert_eq!(position("+10"), Ok(GroupPosition::ShiftBy(10)));
-        assert_eq!(position("-10"), Ok(GroupPosition::ShiftBy(-10)));
-        assert!(matches!(position("2h"), Ok(GroupPosition::Time(_))));
-        assert!(position("soon").is_err());
+        assert_eq!(parse_position("start"), Ok(GroupPosition::Earliest));
+        assert_eq!(parse_position("1200"), Ok(GroupPosition::Offset(1200)));
+        assert_eq!(parse_position("+10"), Ok(GroupPosition::ShiftBy(10)));
+        assert_eq!(parse_position("-10"), Ok(GroupPosition::ShiftBy(-10)));
+        assert!(matches!(parse_position("2h"), Ok(GroupPosition::Time(_))));
+        assert!(parse_position("soon").is_err());
     }
 }

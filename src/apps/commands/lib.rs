@@ -41,7 +41,6 @@ mod repair;
 mod roll;
 mod schema_registry;
 mod scrub;
-
 mod times;
 mod token;
 mod top;
@@ -92,7 +91,6 @@ pub enum Command {
     Broker(Noun<broker::Verb>),
     /// Show the disk usage of brokers and topics.
     LogDirs(log_dirs::LogDirs),
-
     /// Search the replicas for damage now, or compare them with each other.
     Scrub(scrub::Scrub),
     /// Show damaged records, and accept the loss of those that no replica has.
@@ -138,7 +136,6 @@ impl Command {
             Self::Cluster(noun) => noun.run(),
             Self::Broker(noun) => noun.run(),
             Self::LogDirs(log_dirs) => log_dirs.run(),
-
             Self::Scrub(scrub) => scrub.run(),
             Self::Repair(repair) => repair.run(),
             Self::Balance(noun) => noun.run(),
@@ -151,6 +148,7 @@ impl Command {
             Self::Bench(bench) => bench.run(),
             Self::Top(top) => top.run(),
         };
+
         CommandError::report(result, &permissions)
     }
 
@@ -213,6 +211,7 @@ impl Command {
             }
             Self::Top(_) => "describe on the topics and the groups",
         };
+
         fixed.to_owned()
     }
 }

@@ -45,6 +45,7 @@ impl LogDirs {
         block_on(async {
             let client = self.connection.connect().await?;
             let (mut directories, replicas) = usage(&client, &self.brokers, &self.topics).await?;
+
             if self.by_topic {
                 return self.output.list(&by_topic(&replicas), |table| {
                     table
@@ -53,6 +54,7 @@ impl LogDirs {
                         .column("SIZE", |usage| size(usage.bytes))
                 });
             }
+
             if self.partitions || !self.topics.is_empty() {
                 return self.output.list(&replicas, |table| {
                     table
@@ -71,6 +73,7 @@ impl LogDirs {
                         })
                 });
             }
+
             add_forecasts(&client, &mut directories).await;
             self.output.list(&directories, |table| {
                 table

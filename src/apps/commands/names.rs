@@ -25,12 +25,14 @@ pub fn names(kind: NameKind, command: &ArgMatches) -> Vec<String> {
     if kind == NameKind::Profile {
         return profile::names();
     }
+
     let Ok(runtime) = Builder::new_current_thread().enable_all().build() else {
         return Vec::new();
     };
     let names = runtime.block_on(async { timeout(TIME_LIMIT, read(kind, command)).await });
     // Dropping the runtime normally would wait for a slow DNS lookup.
     runtime.shutdown_background();
+
     let mut names = names.ok().and_then(Result::ok).unwrap_or_default();
     // Skip names with control characters: the shell would print them raw, and split a name at a
     // line feed.
@@ -38,15 +40,17 @@ pub fn names(kind: NameKind, command: &ArgMatches) -> Vec<String> {
     names
 }
 
+/// Reads the names of the topics or of the groups from the cluster.
 async fn read(kind: NameKind, command: &ArgMatches) -> Result<Vec<String>, CommandError> {
-    let connection = Connection::from_arg_matches(command);
-    let connection = connection.map_err(|error| CommandError::Usage(error.to_string()))?;
+    let connection = Connection::from_arg_matches(command)
+        .map_err(|error| CommandError::Usage(error.to_string()))?;
     let client = connection.connect().await?;
-    Ok(if kind == NameKind::Topic {
-        let topics = client.all_topics().await?.into_iter();
-        topics.map(|topic| topic.name).collect()
+
+    if kind == NameKind::Topic {
+        let topics = client.all_topics().await?;
+        Ok(topics.into_iter().map(|topic| topic.name).collect())
     } else {
-        let groups = client.list_groups().await?.into_iter();
-        groups.map(|group| group.id).collect()
-    })
+        let groups = client.list_groups().await?;
+        Ok(groups.into_iter().map(|group| group.id).collect())
+    }
 }

@@ -33,12 +33,13 @@ impl Output {
         value: &T,
         text: impl FnOnce(),
     ) -> Result<(), CommandError> {
-        let value =
+        let to_json =
             || serde_json::to_value(value).map_err(|error| CommandError::Failed(error.to_string()));
+
         match self.format {
             Format::Table => text(),
-            Format::Json => println!("{:#}", value()?),
-            Format::Yaml => print!("{}", yaml(&value()?)),
+            Format::Json => println!("{:#}", to_json()?),
+            Format::Yaml => print!("{}", yaml(&to_json()?)),
         }
         Ok(())
     }
@@ -72,6 +73,7 @@ impl<'a, T> Table<'a, T> {
         }
     }
 
+    /// Adds a column. `cell` returns its value for an item, which is escaped for the terminal.
     pub fn column<C: ToString>(mut self, name: &'static str, cell: impl Fn(&'a T) -> C) -> Self {
         let cells = self.items.iter().map(|item| terminal::name(cell(item)));
         self.columns.push((name, cells.collect()));
@@ -81,45 +83,57 @@ impl<'a, T> Table<'a, T> {
     /// Prints the table. The heading is bold on a terminal.
     pub fn print(&self) {
         let lines = self.lines();
-        let (heading, rows) = lines
-            .split_first()
-            .map_or(("", &[][..]), |(first, rows)| (first, rows));
+        let Some((heading, rows)) = lines.split_first() else {
+            return;
+        };
+
         if stdout().is_terminal() {
+            // The `println!` of this crate would escape the control sequences.
             std::println!("\x1b[1m{heading}\x1b[0m");
         } else {
             println!("{heading}");
         }
-        rows.iter().for_each(|row| println!("{row}"));
+        for row in rows {
+            println!("{row}");
+        }
     }
 
     /// Returns the heading and the rows.
     pub fn lines(&self) -> Vec<String> {
-        let is_number = |cell: &String| {
-            // Sizes with a unit, such as `1.5 KiB`, also count as numbers.
-            let number = cell
-                .strip_suffix('B')
-                .and_then(|size| size.split(' ').next());
-            cell.is_empty() || cell == "-" || number.unwrap_or(cell).parse::<f64>().is_ok()
-        };
         let mut lines = vec![String::new(); self.items.len() + 1];
         for (name, cells) in &self.columns {
-            let width = cells.iter().map(|cell| cell.chars().count()).max();
-            let width = width.unwrap_or(0).max(name.len());
-            let is_right = !cells.is_empty() && cells.iter().all(is_number);
+            let widest_cell = cells.iter().map(|cell| cell.chars().count()).max();
+            let width = widest_cell.unwrap_or(0).max(name.len());
+            let aligns_right = !cells.is_empty() && cells.iter().all(|cell| is_numeric(cell));
+
             let cells = std::iter::once(*name).chain(cells.iter().map(String::as_str));
             for (line, cell) in lines.iter_mut().zip(cells) {
-                if is_right {
+                if aligns_right {
                     *line += &format!("{cell:>width$}  ");
                 } else {
                     *line += &format!("{cell:width$}  ");
                 }
             }
         }
+
         lines
             .iter()
             .map(|line| line.trim_end().to_owned())
             .collect()
     }
+}
+
+/// Returns whether a cell fits into a column of numbers: it is a number, a size such as `1.5 KiB`,
+/// or has no value.
+fn is_numeric(cell: &str) -> bool {
+    if cell.is_empty() || cell == "-" {
+        return true;
+    }
+
+    let without_unit = cell
+        .strip_suffix('B')
+        .and_then(|size| size.split(' ').next());
+    without_unit.unwrap_or(cell).parse::<f64>().is_ok()
 }
 
 /// Returns the value as text, or a dash.
@@ -140,6 +154,8 @@ fn yaml(value: &Value) -> String {
     text.trim_start_matches('\n').to_owned() + "\n"
 }
 
+/// Appends a value after its key or dash: a scalar on the same line, and each entry of a collection
+/// on a new line.
 fn write_yaml(text: &mut String, value: &Value, depth: usize) {
     let indent = "  ".repeat(depth);
     match value {
@@ -162,15 +178,16 @@ fn write_yaml(text: &mut String, value: &Value, depth: usize) {
     }
 }
 
+/// Formats a string. It is quoted unless it is a word that YAML cannot mistake for another type.
 fn scalar(text: &str) -> String {
+    const KEYWORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
+
+    let is_word_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '/');
     let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic())
-        && text
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '/'))
-        && !["true", "false", "null", "yes", "no", "on", "off", "y", "n"]
-            .iter()
-            .any(|word| word.eq_ignore_ascii_case(text));
-    if is_word {
+        && text.chars().all(is_word_char);
+    let is_keyword = KEYWORDS.iter().any(|word| word.eq_ignore_ascii_case(text));
+
+    if is_word && !is_keyword {
         text.to_owned()
     } else {
         Value::from(text).to_string()
@@ -189,6 +206,7 @@ mod tests {
         let table = Table::new(&rows)
             .column("TOPIC", |row| row.0)
             .column("PARTITIONS", |row| row.1);
+
         let lines = [
             "TOPIC   PARTITIONS",
             "orders          12",
@@ -199,9 +217,14 @@ mod tests {
 
     #[test]
     fn yaml_is_nested_by_indentation() {
-        let value = json!([{"name": "a", "partitions": [{"id": 0, "isr": [1, 2]}]}, {"name": "on"}, {"name": "x: y"}]);
+        let value = json!([
+            {"name": "a", "partitions": [{"id": 0, "isr": [1, 2]}]},
+            {"name": "on"},
+            {"name": "x: y"}
+        ]);
         let text = "- name: a\n  partitions:\n    - id: 0\n      isr:\n        - 1\n        - \
                     2\n- name: \"on\"\n- name: \"x: y\"\n";
+
         assert_eq!(yaml(&value), text);
     }
 }

@@ -10,19 +10,20 @@ pub fn read_new(user: &str) -> Result<String, CommandError> {
     if !stdin().is_terminal() {
         return read_line();
     }
+
     let password = ask(&format!("New password of {user}: "))?;
-    if ask("Repeat the password: ")? == password {
-        Ok(password)
-    } else {
-        Err(CommandError::Failed(
+    let repeated = ask("Repeat the password: ")?;
+    if repeated != password {
+        return Err(CommandError::Failed(
             "the passwords differ; nothing was changed".to_owned(),
-        ))
+        ));
     }
+    Ok(password)
 }
 
+/// Reads a password from the first line of a file.
 pub fn read_file(path: &Path) -> Result<String, CommandError> {
-    let text = std::fs::read_to_string(path);
-    let text = text
+    let text = std::fs::read_to_string(path)
         .map_err(|error| CommandError::Usage(format!("cannot read {}: {error}", path.display())))?;
     not_empty(text.lines().next().unwrap_or_default())
 }

@@ -50,12 +50,14 @@ impl ProducerOptions {
                 CodecName::Zstd => Codec::Zstd,
             });
         }
+
         if let Some(acks) = self.acks {
             settings.acks = match acks {
                 Acks::All => -1,
                 Acks::Leader => 1,
                 Acks::None => 0,
             };
+            // Idempotence requires `acks=all`.
             settings.is_idempotent = settings.acks == -1;
         }
     }

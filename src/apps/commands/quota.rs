@@ -45,7 +45,7 @@ pub enum Verb {
         #[command(flatten)]
         entity: Entity,
         /// Limits and their new values.
-        #[arg(required = true, value_name = "LIMIT=VALUE", value_parser = limit)]
+        #[arg(required = true, value_name = "LIMIT=VALUE", value_parser = parse_limit)]
         limits: Vec<(String, f64)>,
     },
     /// Remove some limits, or all.
@@ -77,13 +77,21 @@ pub struct Entity {
     #[arg(long, conflicts_with = "client_id")]
     client_defaults: bool,
     /// The IP address.
-    #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["user", "user_defaults", "client_id", "client_defaults"])]
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        conflicts_with_all = ["user", "user_defaults", "client_id", "client_defaults"]
+    )]
     ip: Option<String>,
     /// All IP addresses without a quota of their own.
-    #[arg(long, conflicts_with_all = ["ip", "user", "user_defaults", "client_id", "client_defaults"])]
+    #[arg(
+        long,
+        conflicts_with_all = ["ip", "user", "user_defaults", "client_id", "client_defaults"]
+    )]
     ip_defaults: bool,
 }
 
+/// A quota as it is printed.
 #[derive(Serialize)]
 struct Row {
     user: Option<String>,
@@ -92,11 +100,18 @@ struct Row {
     limits: BTreeMap<String, f64>,
 }
 
-fn limit(text: &str) -> Result<(String, f64), String> {
+/// Parses `LIMIT=VALUE`. Byte rates may have a unit, such as `1MiB`.
+fn parse_limit(text: &str) -> Result<(String, f64), String> {
     let (name, value) = key_value(text)?;
-    let sized = size_bytes(&value).filter(|_| name.ends_with("_byte_rate"));
-    let number = sized.map_or_else(|| value.parse(), |bytes| Ok(bytes as f64));
-    let number = number.map_err(|_| format!("{value} is not a number"))?;
+    if name.ends_with("_byte_rate")
+        && let Some(bytes) = size_bytes(&value)
+    {
+        return Ok((name, bytes as f64));
+    }
+
+    let number = value
+        .parse()
+        .map_err(|_| format!("{value} is not a number"))?;
     Ok((name, number))
 }
 
@@ -104,20 +119,7 @@ impl Verbs for Verb {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         match self {
             Self::List { entity } => list(client, output, &entity.parts()).await,
-            Self::Set { entity, limits } => {
-                let changes = limits
-                    .iter()
-                    .map(|(name, value)| (name.clone(), Some(*value)));
-                let entity = entity.required()?;
-                client
-                    .alter_quotas(&entity, &changes.collect::<Vec<_>>(), false)
-                    .await?;
-                let owner = describe(&entity);
-                let limits = limits.into_iter().collect();
-                output.print(&row(Quota { entity, limits }), || {
-                    println!("set the quota of {owner}");
-                })
-            }
+            Self::Set { entity, limits } => set(client, output, entity.required()?, limits).await,
             Self::Delete {
                 entity,
                 limits,
@@ -127,6 +129,7 @@ impl Verbs for Verb {
     }
 }
 
+/// Lists the quotas whose entity contains all of `parts`, with a table row for each limit.
 async fn list(client: &Client, output: Output, parts: &QuotaEntity) -> Result<(), CommandError> {
     let mut quotas = client.quotas(&[]).await?;
     quotas.retain(|quota| {
@@ -135,6 +138,7 @@ async fn list(client: &Client, output: Output, parts: &QuotaEntity) -> Result<()
             .all(|(kind, name)| quota.entity.get(kind) == Some(name))
     });
     quotas.sort_by(|a, b| a.entity.cmp(&b.entity));
+
     let rows: Vec<Row> = quotas.into_iter().map(row).collect();
     output.print(&rows, || {
         let limits = rows
@@ -152,11 +156,31 @@ async fn list(client: &Client, output: Output, parts: &QuotaEntity) -> Result<()
     })
 }
 
+async fn set(
+    client: &Client,
+    output: Output,
+    entity: QuotaEntity,
+    limits: Vec<(String, f64)>,
+) -> Result<(), CommandError> {
+    let changes: Vec<_> = limits
+        .iter()
+        .map(|(name, value)| (name.clone(), Some(*value)))
+        .collect();
+    client.alter_quotas(&entity, &changes, false).await?;
+
+    let owner = describe(&entity);
+    let limits = limits.into_iter().collect();
+    output.print(&row(Quota { entity, limits }), || {
+        println!("set the quota of {owner}");
+    })
+}
+
 fn row(quota: Quota) -> Row {
     let part = |kind| {
         let name = quota.entity.get(&kind)?;
         Some(name.clone().unwrap_or_else(|| DEFAULT.to_owned()))
     };
+
     Row {
         user: part(QuotaEntityKind::User),
         client_id: part(QuotaEntityKind::ClientId),
@@ -165,6 +189,7 @@ fn row(quota: Quota) -> Row {
     }
 }
 
+/// Deletes the limits with the given names, or all limits of the entity if `names` is empty.
 async fn delete(
     client: &Client,
     output: Output,
@@ -175,6 +200,7 @@ async fn delete(
     let quotas = client.quotas(&[]).await?;
     let quota = quotas.into_iter().find(|quota| quota.entity == entity);
     let mut limits = quota.map(|quota| quota.limits).unwrap_or_default();
+
     let owner = describe(&entity);
     if limits.is_empty() {
         return Err(CommandError::Failed(format!("{owner} has no quota")));
@@ -182,24 +208,27 @@ async fn delete(
     if let Some(name) = names.iter().find(|name| !limits.contains_key(*name)) {
         return Err(CommandError::Failed(format!("{owner} has no limit {name}")));
     }
+
     limits.retain(|name, _| names.is_empty() || names.contains(name));
-    let lines = limits
+    let lines: Vec<String> = limits
         .iter()
-        .map(|(name, value)| format!("delete {name}={value} of {owner}"));
-    let lines: Vec<String> = lines.collect();
+        .map(|(name, value)| format!("delete {name}={value} of {owner}"))
+        .collect();
     let changes: Vec<_> = limits.keys().map(|name| (name.clone(), None)).collect();
     let deleted = [row(Quota {
         entity: entity.clone(),
         limits,
     })];
-    if confirm.ask(client, output, &deleted, &lines)? {
-        client.alter_quotas(&entity, &changes, false).await?;
-        output.print(&deleted, || println!("deleted the limits of {owner}"))?;
+    if !confirm.ask(client, output, &deleted, &lines)? {
+        return Ok(());
     }
-    Ok(())
+
+    client.alter_quotas(&entity, &changes, false).await?;
+    output.print(&deleted, || println!("deleted the limits of {owner}"))
 }
 
 impl Entity {
+    /// Returns the parts that the options select. A part without a name stands for the defaults.
     fn parts(self) -> QuotaEntity {
         let parts = [
             (QuotaEntityKind::User, self.user, self.user_defaults),
@@ -210,12 +239,15 @@ impl Entity {
             ),
             (QuotaEntityKind::Ip, self.ip, self.ip_defaults),
         ];
-        let given = parts
+
+        parts
             .into_iter()
-            .filter(|(_, name, is_default)| name.is_some() || *is_default);
-        given.map(|(kind, name, _)| (kind, name)).collect()
+            .filter(|(_, name, is_default)| name.is_some() || *is_default)
+            .map(|(kind, name, _)| (kind, name))
+            .collect()
     }
 
+    /// Like [`Self::parts`], but fails if no option is given.
     fn required(self) -> Result<QuotaEntity, CommandError> {
         let parts = self.parts();
         if parts.is_empty() {

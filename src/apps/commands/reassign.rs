@@ -21,7 +21,7 @@ use super::output::{Output, ids};
 use super::{CommandError, Confirm};
 
 /// Time between two requests for the progress.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -75,7 +75,12 @@ pub struct Apply {
     /// Maximum rate of the copies for each broker, such as 50MiB. The command waits for the moves.
     /// An Ottla broker then removes the throttles. In a cluster without one, this command does; run
     /// it again after an interruption.
-    #[arg(long, alias = "rate", value_name = "BYTES_PER_SECOND", value_parser = balance::rate)]
+    #[arg(
+        long,
+        alias = "rate",
+        value_name = "BYTES_PER_SECOND",
+        value_parser = balance::parse_rate
+    )]
     throttle: Option<u64>,
     /// Wait until the moves are complete.
     #[arg(long)]
@@ -104,13 +109,14 @@ impl Verbs for Verb {
     }
 }
 
+/// Prints a plan as JSON, in the format that `apply` reads.
 async fn plan(
     client: &Client,
-    names: &[String],
-    to: &[i32],
-    factor: Option<usize>,
+    topics: &[String],
+    brokers: &[i32],
+    replication_factor: Option<usize>,
 ) -> Result<(), CommandError> {
-    let plan = match balancer::plan_topics(client, names, to, factor).await {
+    let plan = match balancer::plan_topics(client, topics, brokers, replication_factor).await {
         Err(OperationError::BrokerNotRunning { id, .. }) => {
             let message =
                 format!("broker {id} is not running. List all with: ottla cluster brokers");
@@ -118,22 +124,27 @@ async fn plan(
         }
         plan => plan?,
     };
+
     for blocked in &plan.blocked {
         eprintln!(
             "warning: the plan is incomplete: {}",
             describe_blocked(blocked)
         );
     }
-    let plan = reassignment::assignments(&plan);
-    let plan = serde_json::to_string_pretty(&plan)
+
+    let assignments = reassignment::assignments(&plan);
+    let json = serde_json::to_string_pretty(&assignments)
         .map_err(|error| CommandError::Failed(error.to_string()))?;
-    println!("{plan}");
+    println!("{json}");
     Ok(())
 }
 
-fn read(path: &Path) -> Result<Plan, CommandError> {
-    let invalid =
-        |why: &dyn std::fmt::Display| CommandError::Usage(format!("{}: {why}", path.display()));
+/// Reads and validates a plan. The path `-` stands for standard input.
+fn read_plan(path: &Path) -> Result<Plan, CommandError> {
+    let invalid = |reason: &dyn std::fmt::Display| {
+        CommandError::Usage(format!("{}: {reason}", path.display()))
+    };
+
     let mut text = String::new();
     if path == Path::new("-") {
         stdin().read_to_string(&mut text)?;
@@ -142,8 +153,11 @@ fn read(path: &Path) -> Result<Plan, CommandError> {
     }
     let file: PlanFile = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
     let plan = Plan::from(file.partitions);
-    // The plan for an even cluster is empty.
-    if let Some(problem) = plan.problem().filter(|_| !plan.partitions.is_empty()) {
+
+    // An empty plan is valid, because `plan` prints one for a cluster that is already balanced.
+    if !plan.partitions.is_empty()
+        && let Some(problem) = plan.problem()
+    {
         return Err(invalid(&problem));
     }
     if !plan.log_dirs().is_empty() {
@@ -151,28 +165,34 @@ fn read(path: &Path) -> Result<Plan, CommandError> {
             &"the plan has log directories; use kafka-reassign-partitions to move between them",
         ));
     }
+
     Ok(plan)
 }
 
 impl Apply {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
-        let plan = read(&self.plan)?;
+        let plan = read_plan(&self.plan)?;
         let change = Change::new(client, &plan).await?;
         let moves = &change.moves;
+
         let mut lines: Vec<String> = moves.iter().map(describe).collect();
         let mut throttled = None;
         if let Some(rate) = self.throttle {
             let observation = Observation::read(client).await?;
-            let replicas = moves.iter().map(|one| (&one.from[..], &one.to[..]));
+            let replicas = moves
+                .iter()
+                .map(|planned| (&planned.from[..], &planned.to[..]));
             let warnings = balancer::throttle_warnings(&observation, replicas, rate);
             lines.extend(warnings.iter().map(|warning| format!("Warning: {warning}")));
             throttled = Some((rate, Driver::for_command(&observation, &[])));
         }
-        if (!lines.is_empty() || self.confirm.is_dry_run())
-            && !self.confirm.ask(client, output, moves, &lines)?
-        {
+
+        // A dry run goes through `ask` even without changes, because `ask` prints its result.
+        let must_ask = !lines.is_empty() || self.confirm.is_dry_run();
+        if must_ask && !self.confirm.ask(client, output, moves, &lines)? {
             return Ok(());
         }
+
         if let Some((rate, driver)) = throttled {
             move_throttled(client, driver, &change.targets, rate).await?;
         } else if !moves.is_empty() {
@@ -184,6 +204,7 @@ impl Apply {
             }
             wait(client, output, &change).await?;
         }
+
         output.print(moves, || match moves[..] {
             [] => println!("all partitions are where the plan has them"),
             _ => println!("all moves are complete"),
@@ -191,6 +212,7 @@ impl Apply {
     }
 }
 
+/// Starts the moves with a replication throttle, and waits until they have ended.
 async fn move_throttled(
     client: &Client,
     driver: Driver,
@@ -201,38 +223,41 @@ async fn move_throttled(
         Err(OperationError::Client(error)) if error.is_denied() => return Err(error.into()),
         started => started,
     };
+
     // Wait even after a failure, because some moves may have started.
     let end = follow(client, driver, |progress| {
         balancer::throttled_stage(targets, progress)
     })
     .await?;
+
     started?;
     Ok(balancer::check_moved(targets, &end.observation.cluster)?)
 }
 
-fn describe(
-    Move {
+fn describe(planned: &Move) -> String {
+    let Move {
         topic,
         partition,
         from,
         to,
-    }: &Move,
-) -> String {
+    } = planned;
     format!("move {topic}-{partition} from {} to {}", ids(from), ids(to))
 }
 
+/// Waits until all moves are complete, and prints how many remain whenever that changes.
 async fn wait(client: &Client, output: Output, change: &Change) -> Result<(), CommandError> {
-    let mut last = change.moves.len();
+    let mut previously_left = change.moves.len();
     loop {
         let left = change.remaining(client).await?;
         if left == 0 {
             return Ok(());
         }
-        if left != last && output.is_table() {
+
+        if left != previously_left && output.is_table() {
             println!("{left} of {} partitions left", change.moves.len());
         }
-        last = left;
-        sleep(PAUSE).await;
+        previously_left = left;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -241,6 +266,7 @@ async fn status(client: &Client, output: Output) -> Result<(), CommandError> {
     if moving.is_empty() {
         return output.print(&moving, || println!("no partitions are being moved"));
     }
+
     output.list(&moving, |table| {
         table
             .column("TOPIC", |moving| &moving.topic)
@@ -261,30 +287,44 @@ async fn cancel(
     if cancelled.is_empty() {
         return output.print(&cancelled, || println!("no partitions are being moved"));
     }
-    let lines = cancelled.iter().map(|moving| {
-        let (topic, partition) = (&moving.topic, moving.partition);
-        format!(
+
+    let mut lines = Vec::new();
+    for moving in &cancelled {
+        let topic = &moving.topic;
+        let partition = moving.partition;
+        lines.push(format!(
             "cancel the move of {topic}-{partition} to {}",
             ids(&moving.adding)
-        )
-    });
-    if !confirm.ask(client, output, &cancelled, &lines.collect::<Vec<_>>())? {
+        ));
+    }
+    if !confirm.ask(client, output, &cancelled, &lines)? {
         return Ok(());
     }
+
     reassignment::cancel(client, &cancelled).await?;
-    // Without an Ottla broker, this command removes the throttles of 'apply'. It must not continue
-    // a request instead.
-    if let Ok(state) = balance::observe(client).await
-        && state.driver.is_none()
-        && state.requests.is_empty()
-        && !state.status.running.iter().any(|running| running.is_own)
-    {
-        follow(
-            client,
-            Driver::for_command(&state.observation, &[]),
-            |progress| Request::default().stage(progress),
-        )
-        .await?;
-    }
+    remove_throttles(client).await?;
+
     output.print(&cancelled, || println!("cancelled"))
+}
+
+/// Removes the throttles of `apply` in a cluster without an Ottla broker, which would do it
+/// otherwise.
+///
+/// It does nothing while the balancer has a request or moves of its own, because following the
+/// balancer would continue that work.
+async fn remove_throttles(client: &Client) -> Result<(), CommandError> {
+    let Ok(state) = balance::observe(client).await else {
+        return Ok(());
+    };
+    let has_balancer_moves = state.status.running.iter().any(|running| running.is_own);
+    if state.driver.is_some() || !state.requests.is_empty() || has_balancer_moves {
+        return Ok(());
+    }
+
+    let driver = Driver::for_command(&state.observation, &[]);
+    follow(client, driver, |progress| {
+        Request::default().stage(progress)
+    })
+    .await?;
+    Ok(())
 }

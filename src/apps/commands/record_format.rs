@@ -1,4 +1,6 @@
 //! Format strings for records, with kcat's format specifiers and rpk's additions.
+//!
+//! A format string is parsed once into a list of parts, which are then written for each record.
 
 use std::fmt::Write as _;
 
@@ -21,12 +23,21 @@ Format strings (-f):
   %h{%k=%v;}                             a format for each header
   %% %{ %} \\n \\t \\r \\\\ \\x1f            characters";
 
+/// Letters that may follow `%` in the format of a record.
+const RECORD_FIELDS: &str = "tpokKsvSVhHTdiexy";
+/// Letters that may follow `%` in the format of a header, within `%h{...}`.
+const HEADER_FIELDS: &str = "kKvsVS";
+
+/// A parsed format string.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RecordFormat(Vec<Part>);
+pub struct RecordFormat {
+    parts: Vec<Part>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
     Text(Vec<u8>),
+    /// A specifier such as `%k{hex}`: its letter and its encoding.
     Field(char, Encoding),
     /// Format of each header, with `%k`, `%v` and their lengths.
     Headers(RecordFormat),
@@ -46,13 +57,14 @@ enum Encoding {
 
 impl Encoding {
     fn parse(name: &str) -> Option<Self> {
-        let bytes = |bits: &str| match bits {
+        let size_bytes = |bits: &str| match bits {
             "8" => Some(1),
             "16" => Some(2),
             "32" => Some(4),
             "64" => Some(8),
             _ => None,
         };
+
         match name {
             "ascii" => Some(Self::Plain),
             "hex" => Some(Self::Hex),
@@ -60,15 +72,15 @@ impl Encoding {
             "json" => Some(Self::Json),
             "byte" => Some(Self::Big(1)),
             _ => match name.strip_prefix("big") {
-                Some(bits) => bytes(bits).map(Self::Big),
-                None => bytes(name.strip_prefix("little")?).map(Self::Little),
+                Some(bits) => size_bytes(bits).map(Self::Big),
+                None => size_bytes(name.strip_prefix("little")?).map(Self::Little),
             },
         }
     }
 
     /// Returns the encoding to use for a key or value. Data that was decoded to JSON is not
     /// JSON-encoded a second time.
-    fn of(self, decoding: &Decoding) -> Self {
+    fn for_decoded(self, decoding: &Decoding) -> Self {
         match (self, decoding) {
             (Self::Json, Decoding::Json) => Self::Plain,
             _ => self,
@@ -110,28 +122,26 @@ impl std::str::FromStr for RecordFormat {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        parse(text, "tpokKsvSVhHTdiexy")
+        parse(text, RECORD_FIELDS)
     }
 }
 
+/// Parses a format string in which only the specifiers in `fields` are allowed.
 fn parse(text: &str, fields: &str) -> Result<RecordFormat, String> {
     let mut parts = Vec::new();
     let mut literal = Vec::new();
     let mut rest = text;
-    while let Some(c) = rest.chars().next() {
-        rest = rest.get(c.len_utf8()..).unwrap_or_default();
+
+    while let Some(c) = take_char(&mut rest) {
         match c {
             '\\' => {
-                let (byte, tail) = escape(rest)?;
+                let (byte, tail) = parse_escape(rest)?;
                 literal.push(byte);
                 rest = tail;
             }
             '%' => {
-                let field = rest
-                    .chars()
-                    .next()
+                let field = take_char(&mut rest)
                     .ok_or("the format ends with a single %; write %% for a percent sign")?;
-                rest = rest.get(field.len_utf8()..).unwrap_or_default();
                 if matches!(field, '%' | '{' | '}') {
                     literal.push(field as u8);
                     continue;
@@ -139,31 +149,42 @@ fn parse(text: &str, fields: &str) -> Result<RecordFormat, String> {
                 if !fields.contains(field) {
                     return Err(format!("unknown field %{field}; --help lists the fields"));
                 }
+
                 if !literal.is_empty() {
                     parts.push(Part::Text(std::mem::take(&mut literal)));
                 }
-                let (options, tail) = braces(rest)?;
+                let (options, tail) = split_braces(rest)?;
+                parts.push(parse_field(field, options)?);
                 rest = tail;
-                parts.push(match options {
-                    None => Part::Field(field, Encoding::Plain),
-                    Some(format) if field == 'h' => Part::Headers(parse(format, "kKvsVS")?),
-                    Some(name) => {
-                        let encoding = Encoding::parse(name);
-                        Part::Field(
-                            field,
-                            encoding
-                                .ok_or_else(|| format!("unknown encoding %{field}{{{name}}}"))?,
-                        )
-                    }
-                });
             }
             c => literal.extend(c.encode_utf8(&mut [0; 4]).bytes()),
         }
     }
+
     if !literal.is_empty() {
         parts.push(Part::Text(literal));
     }
-    Ok(RecordFormat(parts))
+    Ok(RecordFormat { parts })
+}
+
+/// Removes the first character from `text` and returns it.
+fn take_char(text: &mut &str) -> Option<char> {
+    let mut chars = text.chars();
+    let first = chars.next()?;
+    *text = chars.as_str();
+    Some(first)
+}
+
+/// Parses a specifier. `options` is the text in the braces after its letter.
+fn parse_field(field: char, options: Option<&str>) -> Result<Part, String> {
+    match options {
+        None => Ok(Part::Field(field, Encoding::Plain)),
+        Some(format) if field == 'h' => Ok(Part::Headers(parse(format, HEADER_FIELDS)?)),
+        Some(name) => match Encoding::parse(name) {
+            Some(encoding) => Ok(Part::Field(field, encoding)),
+            None => Err(format!("unknown encoding %{field}{{{name}}}")),
+        },
+    }
 }
 
 /// Replaces the escape sequences that format strings have, such as `\t`.
@@ -172,16 +193,17 @@ pub fn unescape(text: &str) -> Result<String, String> {
     let mut rest = text;
     while let Some((plain, sequence)) = rest.split_once('\\') {
         bytes.extend(plain.bytes());
-        let (byte, tail) = escape(sequence)?;
+        let (byte, tail) = parse_escape(sequence)?;
         bytes.push(byte);
         rest = tail;
     }
     bytes.extend(rest.bytes());
+
     String::from_utf8(bytes).map_err(|_| "the escape sequences are not UTF-8".to_owned())
 }
 
 /// Parses an escape sequence after its backslash. Returns the byte and the remaining text.
-fn escape(text: &str) -> Result<(u8, &str), String> {
+fn parse_escape(text: &str) -> Result<(u8, &str), String> {
     let byte = match text.chars().next() {
         Some('n') => b'\n',
         Some('t') => b'\t',
@@ -203,12 +225,14 @@ fn escape(text: &str) -> Result<(u8, &str), String> {
 }
 
 /// Splits off the text in braces. Braces can be nested, and escaped as `%{` and `%}`.
-fn braces(text: &str) -> Result<(Option<&str>, &str), String> {
+fn split_braces(text: &str) -> Result<(Option<&str>, &str), String> {
     let Some(inner) = text.strip_prefix('{') else {
         return Ok((None, text));
     };
-    let (mut depth, mut is_escaped) = (1, false);
-    for (at, c) in inner.char_indices() {
+
+    let mut depth = 1;
+    let mut is_escaped = false;
+    for (index, c) in inner.char_indices() {
         match c {
             _ if is_escaped => {}
             '{' => depth += 1,
@@ -216,82 +240,37 @@ fn braces(text: &str) -> Result<(Option<&str>, &str), String> {
             _ => {}
         }
         is_escaped = c == '%' && !is_escaped;
+
         if depth == 0 {
-            return Ok((inner.get(..at), inner.get(at + 1..).unwrap_or_default()));
+            let tail = inner.get(index + 1..).unwrap_or_default();
+            return Ok((inner.get(..index), tail));
         }
     }
+
     Err(format!("missing }} after {text}"))
 }
 
 impl RecordFormat {
     /// Appends the formatted record to `out`. `number` is the value of `%i`.
     pub fn write(&self, consumed: &DecodedRecord, number: u64, out: &mut Vec<u8>) {
-        let record = &consumed.record;
-        let batch = match &consumed.batch {
-            AnyBatch::Current(header) => (
-                header.leader_epoch,
-                header.producer_id,
-                header.producer_epoch,
-            ),
-            AnyBatch::Legacy(_) => (-1, -1, -1),
-        };
-        for part in &self.0 {
-            let (field, encoding) = match part {
-                Part::Text(text) => {
-                    out.extend(text);
-                    continue;
+        for part in &self.parts {
+            match part {
+                Part::Text(text) => out.extend(text),
+                Part::Field(field, encoding) => {
+                    write_field(*field, *encoding, consumed, number, out)
                 }
                 Part::Headers(format) => {
-                    record
-                        .headers
-                        .iter()
-                        .for_each(|header| format.write_header(&header, out));
-                    continue;
+                    for header in consumed.record.headers.iter() {
+                        format.write_header(&header, out);
+                    }
                 }
-                Part::Field(field, encoding) => (*field, *encoding),
-            };
-            let number = match field {
-                't' => {
-                    encoding.write_bytes(Some(consumed.partition.topic.as_bytes()), out);
-                    continue;
-                }
-                'k' => {
-                    encoding
-                        .of(&consumed.key)
-                        .write_bytes(record.key.as_deref(), out);
-                    continue;
-                }
-                's' | 'v' => {
-                    encoding
-                        .of(&consumed.value)
-                        .write_bytes(record.value.as_deref(), out);
-                    continue;
-                }
-                'h' => {
-                    write_headers(consumed, out);
-                    continue;
-                }
-                'd' => {
-                    out.extend(format_timestamp(record.timestamp).bytes());
-                    continue;
-                }
-                'p' => i64::from(consumed.partition.partition),
-                'o' => record.offset,
-                'K' => length(record.key.as_deref()),
-                'S' | 'V' => length(record.value.as_deref()),
-                'H' => record.headers.iter().count() as i64,
-                'T' => record.timestamp,
-                'e' => i64::from(batch.0),
-                'x' => batch.1,
-                'y' => i64::from(batch.2),
-                _ => number as i64,
-            };
-            encoding.write_number(number, out);
+            }
         }
     }
 
+    /// Appends one header. `self` is the format within `%h{...}`.
     fn write_header(&self, (key, value): &RecordHeader, out: &mut Vec<u8>) {
-        for part in &self.0 {
+        for part in &self.parts {
             match part {
                 Part::Text(text) => out.extend(text),
                 Part::Field('k', encoding) => encoding.write_bytes(Some(key), out),
@@ -301,6 +280,50 @@ impl RecordFormat {
                 Part::Headers(_) => {}
             }
         }
+    }
+}
+
+/// Appends the value of one specifier. [`HELP`] lists the letters.
+fn write_field(
+    field: char,
+    encoding: Encoding,
+    consumed: &DecodedRecord,
+    number: u64,
+    out: &mut Vec<u8>,
+) {
+    let record = &consumed.record;
+    let key = record.key.as_deref();
+    let value = record.value.as_deref();
+    // The message formats before v2 have neither a leader epoch nor a producer.
+    let (leader_epoch, producer_id, producer_epoch) = match &consumed.batch {
+        AnyBatch::Current(header) => (
+            header.leader_epoch,
+            header.producer_id,
+            header.producer_epoch,
+        ),
+        AnyBatch::Legacy(_) => (-1, -1, -1),
+    };
+
+    match field {
+        't' => encoding.write_bytes(Some(consumed.partition.topic.as_bytes()), out),
+        'k' => encoding.for_decoded(&consumed.key).write_bytes(key, out),
+        's' | 'v' => encoding
+            .for_decoded(&consumed.value)
+            .write_bytes(value, out),
+        'h' => write_headers(consumed, out),
+        'd' => out.extend(format_timestamp(record.timestamp).bytes()),
+
+        'p' => encoding.write_number(i64::from(consumed.partition.partition), out),
+        'o' => encoding.write_number(record.offset, out),
+        'K' => encoding.write_number(length(key), out),
+        'S' | 'V' => encoding.write_number(length(value), out),
+        'H' => encoding.write_number(record.headers.iter().count() as i64, out),
+        'T' => encoding.write_number(record.timestamp, out),
+        'e' => encoding.write_number(i64::from(leader_epoch), out),
+        'x' => encoding.write_number(producer_id, out),
+        'y' => encoding.write_number(i64::from(producer_epoch), out),
+        // Only `%i` remains, because the parser rejects unknown letters.
+        _ => encoding.write_number(number as i64, out),
     }
 }
 
@@ -324,8 +347,10 @@ fn write_headers(consumed: &ConsumedRecord, out: &mut Vec<u8>) {
 /// Formats a timestamp in UTC, such as `2026-12-01T10:00:00.000Z`. An out-of-range timestamp is
 /// printed as a number.
 pub fn format_timestamp(timestamp_ms: i64) -> String {
-    Timestamp::from_millisecond(timestamp_ms)
-        .map_or_else(|_| timestamp_ms.to_string(), |time| format!("{time:.3}"))
+    match Timestamp::from_millisecond(timestamp_ms) {
+        Ok(time) => format!("{time:.3}"),
+        Err(_) => timestamp_ms.to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -343,6 +368,7 @@ mod tests {
         let headers: [(&[u8], Option<&[u8]>); 2] = [(b"a", Some(b"1")), (b"b", None)];
         builder.append(1_796_119_200_000, Some(b"key"), Some(b"va\"lue"), &headers);
         let batch = builder.build();
+
         let record = records(&batch, batch.len())
             .expect("a batch")
             .next()
@@ -352,6 +378,7 @@ mod tests {
             record: record.expect("valid"),
             batch: AnyBatch::parse(&batch).expect("a header"),
         };
+
         let mut out = Vec::new();
         format
             .parse::<RecordFormat>()?
@@ -379,6 +406,7 @@ mod tests {
         ] {
             assert_eq!(format(text).as_deref(), Ok(expected), "{text}");
         }
+
         for text in ["%", "%z", "%k{no}", "%k{hex", r"\q"] {
             assert!(format(text).is_err(), "{text}");
         }

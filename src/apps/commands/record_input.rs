@@ -1,4 +1,4 @@
-//! Reads the records for `ottla produce`.
+//! Parses the input lines of `ottla produce` into records: plain values, keys with values, or JSON.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -46,8 +46,13 @@ pub enum Notation<'a> {
 }
 
 impl<'a> Notation<'a> {
+    /// Returns the notation of a key or value in a JSON line. Without the plain field, its bytes
+    /// can only come from the `_base64` field.
     fn of_field(json: Option<&'a RawValue>) -> Self {
-        json.map_or(Self::Base64, |json| Self::Json(json.get()))
+        match json {
+            Some(json) => Self::Json(json.get()),
+            None => Self::Base64,
+        }
     }
 }
 
@@ -91,6 +96,7 @@ struct JsonRecord<'a> {
     /// Either an object, or a list of key-value objects, which allows duplicate keys.
     #[serde(borrow)]
     headers: Option<&'a RawValue>,
+    // `ottla consume` prints the topic and the offset, so they are accepted and ignored.
     #[serde(default, rename = "topic")]
     _topic: IgnoredAny,
     #[serde(default, rename = "offset")]
@@ -108,11 +114,14 @@ struct JsonHeader<'a> {
     value_base64: Option<String>,
 }
 
+/// Deserializes a field as `Some` even if it is `null`, which serde would treat like a missing
+/// field.
 fn present<'de, D: serde::Deserializer<'de>>(value: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(value).map(Some)
 }
 
 impl InputFormat {
+    /// Parses a line without its line ending.
     pub fn parse<'a>(&self, line: &'a [u8]) -> Result<InputRecord<'a>, InputError> {
         match self {
             Self::Lines => Ok(InputRecord {
@@ -120,12 +129,7 @@ impl InputFormat {
                 ..InputRecord::default()
             }),
             Self::KeyedLines(separator) => {
-                let bytes = separator.as_bytes();
-                let at = line
-                    .windows(bytes.len().max(1))
-                    .position(|window| window == bytes);
-                let (key, value) = at
-                    .and_then(|at| Some((line.get(..at)?, line.get(at + bytes.len()..)?)))
+                let (key, value) = split_once(line, separator.as_bytes())
                     .ok_or_else(|| InputError::MissingSeparator(separator.clone()))?;
                 Ok(InputRecord {
                     key: Some(key.into()),
@@ -138,45 +142,68 @@ impl InputFormat {
     }
 }
 
+/// Splits a line at the first occurrence of `separator`.
+fn split_once<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    // `windows` panics for a size of 0.
+    let index = line
+        .windows(separator.len().max(1))
+        .position(|window| window == separator)?;
+    Some((line.get(..index)?, line.get(index + separator.len()..)?))
+}
+
 fn json_record(line: &[u8]) -> Result<InputRecord<'_>, InputError> {
     let record: JsonRecord<'_> = serde_json::from_slice(line)?;
     if record.value.is_none() && record.value_base64.is_none() {
         return Err(InputError::MissingValue);
     }
+
+    let timestamp = record
+        .timestamp
+        .filter(|timestamp| *timestamp != NO_TIMESTAMP);
+    let key = field_bytes("key", record.key, record.key_base64)?;
+    let value = field_bytes("value", record.value, record.value_base64)?;
+    let headers = match record.headers {
+        Some(json) => parse_headers(json)?,
+        None => Vec::new(),
+    };
+
     Ok(InputRecord {
         partition: record.partition,
-        timestamp: record
-            .timestamp
-            .filter(|timestamp| *timestamp != NO_TIMESTAMP),
-        key: part("key", record.key, record.key_base64)?,
-        value: part("value", record.value, record.value_base64)?,
-        headers: record.headers.map(headers).transpose()?.unwrap_or_default(),
+        timestamp,
+        key,
+        value,
+        headers,
         key_notation: Notation::of_field(record.key),
         value_notation: Notation::of_field(record.value),
     })
 }
 
-fn headers(json: &RawValue) -> Result<Vec<(Bytes<'_>, Option<Bytes<'_>>)>, InputError> {
+/// Parses the headers of a JSON line, which are a list of key-value objects or a single object.
+fn parse_headers(json: &RawValue) -> Result<Vec<(Bytes<'_>, Option<Bytes<'_>>)>, InputError> {
     let json = json.get();
-    if !json.starts_with('[') {
-        let headers: BTreeMap<String, &RawValue> = serde_json::from_str(json)?;
-        let headers = headers.into_iter();
-        return headers
-            .map(|(key, value)| Ok((key.into_bytes().into(), part("value", Some(value), None)?)))
-            .collect();
+    let mut headers = Vec::new();
+
+    if json.starts_with('[') {
+        let list: Vec<JsonHeader<'_>> = serde_json::from_str(json)?;
+        for header in list {
+            let key = field_bytes("key", header.key, header.key_base64)?;
+            let value = field_bytes("value", header.value, header.value_base64)?;
+            headers.push((key.ok_or(InputError::MissingHeaderKey)?, value));
+        }
+    } else {
+        let object: BTreeMap<String, &RawValue> = serde_json::from_str(json)?;
+        for (key, value) in object {
+            let value = field_bytes("value", Some(value), None)?;
+            headers.push((key.into_bytes().into(), value));
+        }
     }
-    let headers: Vec<JsonHeader<'_>> = serde_json::from_str(json)?;
-    let headers = headers.into_iter().map(|header| {
-        let key = part("key", header.key, header.key_base64)?;
-        let value = part("value", header.value, header.value_base64)?;
-        Ok((key.ok_or(InputError::MissingHeaderKey)?, value))
-    });
-    headers.collect()
+
+    Ok(headers)
 }
 
 /// Returns the bytes of a key or value. Strings are written without quotes, and other JSON as it is
 /// in the input.
-fn part<'a>(
+fn field_bytes<'a>(
     name: &'static str,
     json: Option<&'a RawValue>,
     base64: Option<String>,
@@ -185,8 +212,9 @@ fn part<'a>(
     match (json, base64) {
         (Some(_), Some(_)) => Err(InputError::ConflictingFields { name }),
         (None, Some(base64)) => {
-            let bytes = STANDARD.decode(base64);
-            let bytes = bytes.map_err(|error| InputError::Base64 { name, error })?;
+            let bytes = STANDARD
+                .decode(base64)
+                .map_err(|error| InputError::Base64 { name, error })?;
             Ok(Some(bytes.into()))
         }
         (None | Some("null"), None) => Ok(None),
@@ -219,17 +247,20 @@ mod tests {
 
     #[test]
     fn json_records_have_the_fields_that_consume_prints() {
-        let line =
-            br#"{"offset":3,"key_base64":"AQI=","value":{"a":1},"headers":[{"key":"h","value":null}]}"#;
-        let record = InputFormat::Json.parse(line).expect("valid");
+        let line = concat!(
+            r#"{"offset":3,"key_base64":"AQI=","value":{"a":1},"#,
+            r#""headers":[{"key":"h","value":null}]}"#
+        );
+        let record = InputFormat::Json.parse(line.as_bytes()).expect("valid");
         assert_eq!(record.key.as_deref(), Some(&[1, 2][..]));
         assert_eq!(record.value, Some(bytes(r#"{"a":1}"#)));
         assert_eq!(record.headers, [(bytes("h"), None)]);
-        let record =
-            InputFormat::Json.parse(br#"{"value":null,"headers":{"h":"x"},"partition":2}"#);
-        let record = record.expect("valid");
+
+        let line = br#"{"value":null,"headers":{"h":"x"},"partition":2}"#;
+        let record = InputFormat::Json.parse(line).expect("valid");
         assert_eq!((record.value, record.partition), (None, Some(2)));
         assert_eq!(record.headers, [(bytes("h"), Some(bytes("x")))]);
+
         assert!(InputFormat::Json.parse(br#"{"name":"no value"}"#).is_err());
         assert!(
             InputFormat::Json
@@ -245,6 +276,7 @@ mod tests {
             r#"{"base64":"AAAA"}"#,
             "1.10",
         ];
+
         for document in documents {
             let line = format!(r#"{{"value": {document} }}"#);
             let record = InputFormat::Json.parse(line.as_bytes()).expect("valid");

@@ -22,6 +22,7 @@ use super::CommandError;
 use super::output::count;
 use super::record_format::RecordFormat;
 
+/// Width of the hex dump of `-o hex`.
 const BYTES_PER_LINE: usize = 16;
 
 #[derive(Args, Clone, Debug)]
@@ -46,7 +47,13 @@ pub struct RecordOptions {
     #[arg(long = "where", value_name = "EXPRESSION")]
     expression: Option<Expression>,
     /// Format of the records.
-    #[arg(short = 'o', long, value_parser = OutputParser, default_value = "text", allow_negative_numbers = true)]
+    #[arg(
+        short = 'o',
+        long,
+        value_parser = OutputParser,
+        default_value = "text",
+        allow_negative_numbers = true
+    )]
     output: RecordOutput,
     /// Format string, such as '%t %p %o %k %s\n'. See below.
     #[arg(short = 'f', long, value_name = "FORMAT", conflicts_with = "output")]
@@ -78,19 +85,12 @@ impl TypedValueParser for OutputParser {
     ) -> Result<RecordOutput, clap::Error> {
         let parsed = EnumValueParser::new().parse_ref(command, arg, value);
         parsed.map_err(|mut error| {
-            let text = value.to_string_lossy();
-            let tip = match text.parse::<i64>() {
-                Ok(count @ ..0) => format!(
-                    "to print the last records, use --last {}",
-                    count.unsigned_abs()
-                ),
-                Err(_) if !["beginning", "start", "end"].contains(&&*text) => return error,
-                _ => format!("to choose where to start, use --from {text}"),
-            };
-            error.insert(
-                ContextKind::Suggested,
-                ContextValue::StyledStrs(vec![tip.into()]),
-            );
+            if let Some(tip) = offset_tip(&value.to_string_lossy()) {
+                error.insert(
+                    ContextKind::Suggested,
+                    ContextValue::StyledStrs(vec![tip.into()]),
+                );
+            }
             error
         })
     }
@@ -101,10 +101,23 @@ impl TypedValueParser for OutputParser {
     }
 }
 
+/// Returns the option to use instead, if the value of `-o` is an offset as in kcat or rpk.
+fn offset_tip(text: &str) -> Option<String> {
+    match text.parse::<i64>() {
+        Ok(count @ ..0) => Some(format!(
+            "to print the last records, use --last {}",
+            count.unsigned_abs()
+        )),
+        Err(_) if !["beginning", "start", "end"].contains(&text) => None,
+        _ => Some(format!("to choose where to start, use --from {text}")),
+    }
+}
+
 fn search_pattern(text: &str) -> Result<JavaPattern, PatternError> {
     JavaPattern::anywhere(text, Limits::RECORDS)
 }
 
+/// Parses `NAME[=REGEX]`.
 fn header_filter(text: &str) -> Result<HeaderFilter, String> {
     let (name, value) = match text.split_once('=') {
         Some((name, pattern)) => {
@@ -113,6 +126,7 @@ fn header_filter(text: &str) -> Result<HeaderFilter, String> {
         }
         None => (text, None),
     };
+
     Ok(HeaderFilter {
         name: name.to_owned(),
         value,
@@ -124,6 +138,7 @@ pub struct RecordPrinter<W: Write = terminal::RecordOutput> {
     options: RecordOptions,
     filter: RecordFilter,
     out: W,
+    /// The record that is being formatted. The allocation is reused for all records.
     buffer: Vec<u8>,
     /// Number of printed records.
     pub count: u64,
@@ -134,14 +149,16 @@ pub struct RecordPrinter<W: Write = terminal::RecordOutput> {
 
 impl<W: Write> RecordPrinter<W> {
     pub fn new(options: RecordOptions, out: W) -> Self {
+        let filter = RecordFilter {
+            anywhere: options.grep.clone(),
+            key: options.key.clone(),
+            value: options.value.clone(),
+            headers: options.header.clone(),
+            expression: options.expression.clone(),
+        };
+
         Self {
-            filter: RecordFilter {
-                anywhere: options.grep.clone(),
-                key: options.key.clone(),
-                value: options.value.clone(),
-                headers: options.header.clone(),
-                expression: options.expression.clone(),
-            },
+            filter,
             options,
             out,
             buffer: Vec::new(),
@@ -164,18 +181,22 @@ impl<W: Write> RecordPrinter<W> {
         if !self.matches(record) {
             return Ok(());
         }
+
         let problems = record.problems();
-        problems
-            .iter()
-            .for_each(|problem| eprintln!("warning: {problem}"));
-        self.undecoded += usize::from(!problems.is_empty());
+        for problem in &problems {
+            eprintln!("warning: {problem}");
+        }
+        if !problems.is_empty() {
+            self.undecoded += 1;
+        }
         self.count += 1;
+
         self.buffer.clear();
         match (&self.options.format, self.options.output) {
             (Some(format), _) => format.write(record, self.count, &mut self.buffer),
             (None, RecordOutput::Text) => {
-                self.buffer
-                    .extend(record.record.value.as_deref().unwrap_or_default());
+                let value = record.record.value.as_deref().unwrap_or_default();
+                self.buffer.extend(value);
                 self.buffer.push(b'\n');
             }
             (None, RecordOutput::Json) => {
@@ -184,6 +205,7 @@ impl<W: Write> RecordPrinter<W> {
             }
             (None, RecordOutput::Hex) => self.buffer.extend(dump(record).bytes()),
         }
+
         self.out.write_all(&self.buffer).map_err(not_written)
     }
 
@@ -196,6 +218,7 @@ impl<W: Write> RecordPrinter<W> {
         if self.undecoded == 0 {
             return Ok(());
         }
+
         let records = count(self.undecoded, "record");
         Err(CommandError::Failed(format!(
             "{records} could not be decoded"
@@ -233,6 +256,7 @@ pub async fn output_closed() {
     {
         return;
     }
+
     // Standard output cannot be polled, for example because it is a regular file, which has no
     // reader that could close it.
     std::future::pending().await
@@ -247,22 +271,25 @@ fn dump(consumed: &DecodedRecord) -> String {
             let _ = writeln!(text, "{name}: null");
             continue;
         };
+
         let _ = writeln!(text, "{name}: {} bytes", bytes.len());
         for (line, bytes) in bytes.chunks(BYTES_PER_LINE).enumerate() {
+            let position = line * BYTES_PER_LINE;
             let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            let printable = |byte: &u8| {
-                if (b' '..=b'~').contains(byte) {
-                    char::from(*byte)
-                } else {
-                    '.'
-                }
-            };
-            let ascii: String = bytes.iter().map(printable).collect();
-            let (hex, at) = (hex.join(" "), line * BYTES_PER_LINE);
-            let _ = writeln!(text, "  {at:08x}  {hex:47}  |{ascii}|");
+            let hex = hex.join(" ");
+            let ascii: String = bytes.iter().copied().map(printable).collect();
+            let _ = writeln!(text, "  {position:08x}  {hex:47}  |{ascii}|");
         }
     }
     text
+}
+
+/// Returns the ASCII character of a byte, or a dot if it is not printable.
+fn printable(byte: u8) -> char {
+    match byte {
+        b' '..=b'~' => char::from(byte),
+        _ => '.',
+    }
 }
 
 #[cfg(test)]
@@ -287,6 +314,7 @@ mod tests {
             Some(br#"{"base64":"AAAA"}"#),
             Some(b"\0\xff"),
         ];
+
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for part in parts {
             let key = part.unwrap_or_default();
@@ -294,6 +322,7 @@ mod tests {
         }
         let batch = builder.build();
         let header = BatchHeader::parse(&batch).expect("a header");
+
         for record in records(&batch, usize::MAX).expect("records") {
             let consumed = ConsumedRecord {
                 partition: TopicPartition::new("orders", 0),
@@ -301,15 +330,19 @@ mod tests {
                 batch: AnyBatch::Current(header),
             };
             let consumed = DecodedRecord::from(consumed);
+
             let line = consumed.to_json();
             let read = InputFormat::Json
                 .parse(line.as_bytes())
                 .expect("valid input");
+
             let record = &consumed.record;
             assert_eq!(read.key.as_deref(), record.key.as_deref());
             assert_eq!(read.value.as_deref(), record.value.as_deref());
-            let headers = read.headers.iter();
-            let headers: Vec<_> = headers
+
+            let headers: Vec<_> = read
+                .headers
+                .iter()
                 .map(|(key, value)| (&**key, value.as_deref()))
                 .collect();
             let expected: Vec<_> = record.headers.iter().collect();
@@ -349,6 +382,7 @@ mod tests {
             record: records.next().expect("a record").expect("a valid record"),
             batch: AnyBatch::parse(&bytes).expect("a valid batch"),
         };
+
         let mut printer = RecordPrinter::new(Program::parse_from(["test"]).records, FullDisk);
         let result = printer
             .print(&consumed.into())

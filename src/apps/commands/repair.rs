@@ -51,25 +51,18 @@ impl Repair {
         block_on(async {
             let client = self.connection.connect().await?;
             let selection = Selection::new(&client, &self.topics, &[]).await?;
-            if let Some(index) = self.partition
-                && let Some(topic) = selection
-                    .topics
-                    .iter()
-                    .find(|topic| topic.partition(index).is_none())
-            {
-                return Err(CommandError::Usage(format!(
-                    "topic {} has no partition {index}",
-                    topic.name
-                )));
-            }
+            self.check_partition(&selection)?;
+
             let mut report = repairs::damage(&client, &selection).await?;
-            let is_selected = |partition| self.partition.is_none_or(|index| index == partition);
-            report
-                .damage
-                .retain(|row| is_selected(row.offsets.partition));
-            report
-                .quarantine
-                .retain(|row| is_selected(row.file.partition));
+            if let Some(partition) = self.partition {
+                report
+                    .damage
+                    .retain(|row| row.offsets.partition == partition);
+                report
+                    .quarantine
+                    .retain(|row| row.file.partition == partition);
+            }
+
             if self.accept_loss {
                 self.accept(&client, &selection, &report.damage).await?;
             } else {
@@ -78,10 +71,13 @@ impl Repair {
                     print_quarantine(&report);
                 })?;
             }
-            fail_if_any(&report_unchecked(&report.unchecked, &selection))
+
+            let failures = report_unchecked(&report.unchecked, &selection);
+            fail_if_any(&failures)
         })
     }
 
+    /// Describes the ACLs that the command requires.
     pub fn permissions(&self) -> String {
         if self.accept_loss {
             format!(
@@ -93,6 +89,24 @@ impl Repair {
         }
     }
 
+    /// Fails if one of the topics does not have the partition of `--partition`.
+    fn check_partition(&self, selection: &Selection) -> Result<(), CommandError> {
+        let Some(index) = self.partition else {
+            return Ok(());
+        };
+
+        for topic in &selection.topics {
+            if topic.partition(index).is_none() {
+                return Err(CommandError::Usage(format!(
+                    "topic {} has no partition {index}",
+                    topic.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the records that no replica has, after confirmation.
     async fn accept(
         &self,
         client: &Client,
@@ -101,43 +115,48 @@ impl Repair {
     ) -> Result<(), CommandError> {
         let lost = repairs::plan_losses(selection, damage);
         if lost.is_empty() && !damage.is_empty() {
-            let why = "the damaged records are not lost yet: another replica may have them. Show \
-                       them with: ottla repair";
-            return Err(CommandError::Failed(why.to_owned()));
+            let message = "the damaged records are not lost yet: another replica may have them. \
+                           Show them with: ottla repair";
+            return Err(CommandError::Failed(message.to_owned()));
         }
         if lost.is_empty() {
             return self
                 .output
                 .print(&lost, || println!("No records are lost."));
         }
-        let line = |DamageRow { offsets, .. }: &DamageRow| {
-            let range = offsets_text(offsets);
-            format!(
-                "drop the records at offsets {range} of {}-{}",
-                offsets.topic, offsets.partition
-            )
-        };
-        let lines: Vec<String> = lost.iter().map(line).collect();
-        if self.confirm.ask(client, self.output, &lost, &lines)? {
-            repairs::accept_losses(client, &lost).await?;
-            self.output.print(&lost, || {
-                println!("dropped {}", count(lost.len(), "range"));
-                if selection.brokers.len() > 1 {
-                    println!(
-                        "Other replicas follow within 30 seconds, and may show the state 'lost' \
-                         until then."
-                    );
-                }
-            })?;
+
+        let lines: Vec<String> = lost.iter().map(describe_loss).collect();
+        if !self.confirm.ask(client, self.output, &lost, &lines)? {
+            return Ok(());
         }
-        Ok(())
+
+        repairs::accept_losses(client, &lost).await?;
+        self.output.print(&lost, || {
+            println!("dropped {}", count(lost.len(), "range"));
+            if selection.brokers.len() > 1 {
+                println!(
+                    "Other replicas follow within 30 seconds, and may show the state 'lost' until \
+                     then."
+                );
+            }
+        })
     }
+}
+
+fn describe_loss(lost: &DamageRow) -> String {
+    let offsets = &lost.offsets;
+    let range = offsets_text(offsets);
+    format!(
+        "drop the records at offsets {range} of {}-{}",
+        offsets.topic, offsets.partition
+    )
 }
 
 fn print_damage(damage: &[DamageRow]) {
     if damage.is_empty() {
         return println!("No damaged records are known. Search for them with: ottla scrub");
     }
+
     Table::new(damage)
         .column("TOPIC", |row| &row.offsets.topic)
         .column("PARTITION", |row| row.offsets.partition)
@@ -149,6 +168,7 @@ fn print_damage(damage: &[DamageRow]) {
             DamageState::Lost => "lost: no replica has an intact copy",
         })
         .print();
+
     if let Some(lost) = damage.iter().find(|row| row.state == DamageState::Lost) {
         let topic = &lost.offsets.topic;
         println!(
@@ -162,6 +182,7 @@ fn print_quarantine(report: &DamageReport) {
     if report.quarantine.is_empty() {
         return;
     }
+
     println!("\nFiles in the quarantine:");
     Table::new(&report.quarantine)
         .column("TOPIC", |row| &row.file.topic)
@@ -172,6 +193,7 @@ fn print_quarantine(report: &DamageReport) {
         .column("SIZE", |row| bytes_text(row.file.size_bytes))
         .column("PATH", |row| &row.file.path)
         .print();
+
     if report.omitted_quarantine > 0 {
         println!(
             "Not shown: {}.",
@@ -196,6 +218,7 @@ pub fn report_unchecked(unchecked: &[Unchecked], selection: &Selection) -> Vec<S
         .iter()
         .filter(|unchecked| unchecked.is_unsupported);
     let has_ottla_broker = unsupported.count() < selection.brokers.len();
+
     let mut failures = Vec::new();
     for unchecked in unchecked {
         let message = format!(

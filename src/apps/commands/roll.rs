@@ -1,4 +1,7 @@
 //! `ottla cluster roll`: runs a command for each node, as soon as the node can be stopped.
+//!
+//! [`Roll`] decides which nodes are next and holds their maintenance. This module builds the shell
+//! command of each node, runs it, and cleans up if the roll stops early.
 
 use std::collections::BTreeMap;
 use std::io::stderr;
@@ -13,7 +16,8 @@ use ottla_client_operations::maintenance::{MaintenanceError, Terms, nodes_text};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
-use super::broker::maintenance::{check_controller, duration, waiting};
+use super::broker::maintenance::{check_controller, parse_duration, waiting};
+use super::error::fail_if_any;
 use super::output::{Output, count};
 use super::{CommandError, Confirm};
 
@@ -56,12 +60,13 @@ pub struct RollOptions {
     #[arg(long)]
     allow_unavailable: bool,
     /// Maximum time of each wait: until a node can be stopped, has restarted, and has caught up.
-    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = parse_duration)]
     timeout: Duration,
     #[command(flatten)]
     confirm: Confirm,
 }
 
+/// A node with the shell command that restarts it.
 #[derive(Serialize)]
 struct Planned {
     #[serde(flatten)]
@@ -92,19 +97,25 @@ impl RollOptions {
             },
         };
         let roll = Roll::plan(client, options).await?;
+
         if self.by_rack && roll.pending.iter().all(|node| node.rack.is_none()) {
             eprintln!("warning: no node has a broker.rack, so --by-rack has no effect");
         }
         for id in &roll.skipped {
             eprintln!("warning: broker {id} is skipped, because it is fenced and has no replicas");
         }
+
         let planned = plan_commands(&self.exec, &roll.pending).map_err(CommandError::Usage)?;
         check_controller(client).await?;
-        let line = |planned: &Planned| format!("node {}: {}", planned.node.id, planned.command);
-        let lines: Vec<String> = planned.iter().map(line).collect();
+
+        let lines: Vec<String> = planned
+            .iter()
+            .map(|planned| format!("node {}: {}", planned.node.id, planned.command))
+            .collect();
         if !self.confirm.ask(client, output, &planned, &lines)? {
             return Ok(());
         }
+
         let mut runner = Runner {
             client,
             roll,
@@ -119,12 +130,12 @@ impl RollOptions {
             code = signal.wait() => Err(CommandError::Interrupted(code)),
             result = runner.run() => result,
         };
-        if let Err(error) = &result {
-            runner
-                .clean_up(matches!(error, CommandError::Interrupted(_)))
-                .await;
+        if let Err(error) = result {
+            let is_interrupted = matches!(error, CommandError::Interrupted(_));
+            runner.clean_up(is_interrupted).await;
+            return Err(error);
         }
-        result?;
+
         output.print(&planned, || {
             println!("restarted {}", count(planned.len(), "node"))
         })
@@ -133,71 +144,81 @@ impl RollOptions {
 
 impl Runner<'_> {
     async fn run(&mut self) -> Result<(), CommandError> {
-        let (client, limit) = (self.client, self.timeout);
-        let timed_out = |error| match error {
-            MaintenanceError::Pending(reason) => {
-                CommandError::Failed(format!("--timeout has expired: {reason}"))
-            }
-            error => error.into(),
-        };
         while !self.roll.pending.is_empty() {
-            let mut step = self
-                .roll
-                .begin_step(client, waiting(limit))
-                .await
-                .map_err(timed_out)?;
-            let ids = step.ids();
-            eprintln!(
-                "restarting {} (to continue from here: {})",
-                nodes_text(&ids),
-                self.continuation()
-            );
-            for planned in self
-                .planned
-                .iter()
-                .filter(|planned| ids.contains(&planned.node.id))
-            {
-                self.children
-                    .push((planned.node.id, spawn(&planned.command)?));
-            }
-            let commands = async {
-                let ended = timeout(limit, wait_for_exits(&mut self.children)).await;
-                let still_running = || {
-                    CommandError::Failed(
-                        "--timeout has expired: the command has not ended".to_owned(),
-                    )
-                };
-                ended.map_err(|_| still_running())?
-            };
-            let restarted = async {
-                step.restarted(client, waiting(limit))
-                    .await
-                    .map_err(timed_out)
-            };
-            tokio::try_join!(commands, restarted)?;
-            self.children.clear();
-            self.roll
-                .end_step(client, step, waiting(limit))
-                .await
-                .map_err(timed_out)?;
-            let done = self.planned.len() - self.roll.pending.len();
-            eprintln!(
-                "{} restarted and caught up ({done} of {})",
-                nodes_text(&ids),
-                self.planned.len()
-            );
+            self.restart_next_nodes().await?;
         }
+        Ok(())
+    }
+
+    /// Waits until the next nodes can be stopped, restarts them, and waits until they have caught
+    /// up.
+    async fn restart_next_nodes(&mut self) -> Result<(), CommandError> {
+        let client = self.client;
+        let limit = self.timeout;
+
+        let mut step = self
+            .roll
+            .begin_step(client, waiting(limit))
+            .await
+            .map_err(wait_error)?;
+        let ids = step.ids();
+        eprintln!(
+            "restarting {} (to continue from here: {})",
+            nodes_text(&ids),
+            self.continuation()
+        );
+
+        for planned in self.planned {
+            if ids.contains(&planned.node.id) {
+                let child = spawn(&planned.command)?;
+                self.children.push((planned.node.id, child));
+            }
+        }
+
+        // The nodes are observed while the commands run, because the only sign of the restart of
+        // Apache Kafka is the interruption.
+        let commands_ended = async {
+            match timeout(limit, wait_for_exits(&mut self.children)).await {
+                Ok(result) => result,
+                Err(_) => Err(CommandError::Failed(
+                    "--timeout has expired: the command has not ended".to_owned(),
+                )),
+            }
+        };
+        let nodes_restarted = async {
+            step.restarted(client, waiting(limit))
+                .await
+                .map_err(wait_error)
+        };
+        tokio::try_join!(commands_ended, nodes_restarted)?;
+        self.children.clear();
+
+        self.roll
+            .end_step(client, step, waiting(limit))
+            .await
+            .map_err(wait_error)?;
+        let done = self.planned.len() - self.roll.pending.len();
+        eprintln!(
+            "{} restarted and caught up ({done} of {})",
+            nodes_text(&ids),
+            self.planned.len()
+        );
         Ok(())
     }
 
     /// Ends the maintenance, unless a command may still stop its node.
     async fn clean_up(&mut self, is_interrupted: bool) {
         let _ = timeout(EXIT_TIMEOUT, wait_for_exits(&mut self.children)).await;
+
         // A command that Ctrl-C has ended may already have requested the restart.
         let has_failed = |child: &mut Child| {
             !is_interrupted && matches!(child.try_wait(), Ok(Some(status)) if !status.success())
         };
-        if !self.children.iter_mut().all(|(_, child)| has_failed(child)) {
+        let may_still_restart = self
+            .children
+            .iter_mut()
+            .any(|(_, child)| !has_failed(child));
+        if may_still_restart {
             let ids = join(self.children.iter().map(|(id, _)| id), ",");
             eprintln!(
                 "warning: the restart may be incomplete, so the maintenance continues. Check that \
@@ -206,30 +227,39 @@ impl Runner<'_> {
         } else if let Err(error) = self.roll.abandon(self.client).await {
             eprintln!("warning: failed to end the maintenance, which will expire: {error}");
         }
+
         eprintln!(
             "The roll has stopped. To continue, run it again with: {}",
             self.continuation()
         );
     }
 
+    /// Returns the option with which another roll continues this one.
     fn continuation(&self) -> String {
-        format!(
-            "--nodes {}",
-            join(self.roll.pending.iter().map(|node| node.id), ",")
-        )
+        let pending = self.roll.pending.iter().map(|node| node.id);
+        format!("--nodes {}", join(pending, ","))
     }
 }
 
-/// The output of the command goes to standard error, because standard output is for the result of
-/// the roll.
+/// Converts the error of a wait. A condition that is still pending means that the time has expired.
+fn wait_error(error: MaintenanceError) -> CommandError {
+    match error {
+        MaintenanceError::Pending(reason) => {
+            CommandError::Failed(format!("--timeout has expired: {reason}"))
+        }
+        error => error.into(),
+    }
+}
+
+/// Starts a shell command. Its output goes to standard error, because standard output is for the
+/// result of the roll.
 fn spawn(command: &str) -> Result<Child, CommandError> {
-    let mut shell = Command::new("/bin/sh");
-    let child = shell
+    Command::new("/bin/sh")
         .args(["-c", command])
         .stdin(Stdio::null())
         .stdout(stderr())
-        .spawn();
-    child.map_err(|error| CommandError::Failed(format!("failed to start /bin/sh: {error}")))
+        .spawn()
+        .map_err(|error| CommandError::Failed(format!("failed to start /bin/sh: {error}")))
 }
 
 /// Waits until all commands have ended, and fails if one of them has failed.
@@ -248,28 +278,32 @@ async fn wait_for_exits(children: &mut [(i32, Child)]) -> Result<(), CommandErro
             ));
         }
     }
-    super::error::fail_if_any(&failures)
+
+    fail_if_any(&failures)
 }
 
 /// Returns the command of each node. Two nodes must not have the same one, because it might stop
 /// both.
 fn plan_commands(template: &str, nodes: &[RollNode]) -> Result<Vec<Planned>, String> {
-    let mut ids = BTreeMap::new();
-    let planned = nodes.iter().map(|node| {
+    let mut ids_by_command = BTreeMap::new();
+    let mut planned = Vec::new();
+
+    for node in nodes {
         let command = substitute(template, node)?;
-        match ids.insert(command.clone(), node.id) {
-            Some(other) => Err(format!(
+        if let Some(other) = ids_by_command.insert(command.clone(), node.id) {
+            return Err(format!(
                 "--exec is the same command for the nodes {other} and {}; use {{id}} or {{host}} \
                  to select one node",
                 node.id
-            )),
-            None => Ok(Planned {
-                node: node.clone(),
-                command,
-            }),
+            ));
         }
-    });
-    planned.collect()
+
+        planned.push(Planned {
+            node: node.clone(),
+            command,
+        });
+    }
+    Ok(planned)
 }
 
 /// Replaces the placeholders. Other braces, and variables of the shell such as `${id}`, stay.
@@ -284,31 +318,38 @@ fn substitute(template: &str, node: &RollNode) -> Result<String, String> {
         ("{host}", node.host.as_ref()),
         ("{rack}", node.rack.as_ref()),
     ];
-    let (mut command, mut rest) = (String::new(), template);
-    while let Some((before, from_brace)) = rest.find('{').map(|at| rest.split_at(at)) {
+
+    let mut command = String::new();
+    let mut rest = template;
+    while let Some(brace) = rest.find('{') {
+        let (before, from_brace) = rest.split_at(brace);
         command.push_str(before);
-        let placeholder = values
-            .iter()
-            .find(|(name, _)| from_brace.starts_with(name) && !before.ends_with('$'));
-        let (name, value) = match placeholder {
-            None => ("{", "{"),
-            Some((name, None)) => {
-                return Err(format!(
-                    "--exec contains {name}, which node {id} does not have"
-                ));
-            }
-            Some((name, Some(value))) if is_plain_word(value) => (*name, value.as_str()),
-            Some((name, Some(value))) => {
-                return Err(format!(
-                    "{name} of node {id} is {value:?}, which is not safe in a shell command; use \
-                     {{id}} instead"
-                ));
-            }
+
+        let is_shell_variable = before.ends_with('$');
+        let (name, value) = match values.iter().find(|(name, _)| from_brace.starts_with(name)) {
+            Some(&(name, value)) if !is_shell_variable => (name, safe_value(name, value, node.id)?),
+            _ => ("{", "{"),
         };
         command.push_str(value);
         rest = from_brace.strip_prefix(name).unwrap_or_default();
     }
+
     Ok(command + rest)
+}
+
+/// Returns the value of the placeholder `name` for a node. Fails if it is missing or not a plain
+/// word.
+fn safe_value<'a>(name: &str, value: Option<&'a String>, id: i32) -> Result<&'a str, String> {
+    match value {
+        Some(value) if is_plain_word(value) => Ok(value),
+        Some(value) => Err(format!(
+            "{name} of node {id} is {value:?}, which is not safe in a shell command; use \
+             {{id}} instead"
+        )),
+        None => Err(format!(
+            "--exec contains {name}, which node {id} does not have"
+        )),
+    }
 }
 
 fn is_plain_word(text: &str) -> bool {
@@ -337,6 +378,7 @@ mod tests {
             &node(4, "fd00::1"),
         );
         assert_eq!(command.unwrap(), "ssh fd00::1 'f() { r 44 ${id}; }' {");
+
         assert!(
             substitute("{rack}", &node(4, "a"))
                 .unwrap_err()

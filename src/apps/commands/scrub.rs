@@ -60,6 +60,7 @@ impl Scrub {
         block_on(async {
             let client = self.connection.connect().await?;
             let selection = Selection::new(&client, &self.topics, &self.brokers).await?;
+
             if self.compare {
                 self.compare(&client, &selection).await
             } else {
@@ -68,6 +69,7 @@ impl Scrub {
         })
     }
 
+    /// Describes the ACLs that the command requires.
     pub fn permissions(&self) -> String {
         if self.compare {
             permission("read and describe-configs", "topic", &self.topics)
@@ -76,41 +78,46 @@ impl Scrub {
         }
     }
 
+    /// Lets the brokers verify their replicas. Fails if they find damage or cannot be checked.
     async fn scrub(&self, client: &Client, selection: &Selection) -> Result<(), CommandError> {
-        let (read, printed_at) = (RefCell::new(BTreeMap::new()), Cell::new(Instant::now()));
-        let progress = |broker, bytes| {
-            read.borrow_mut().insert(broker, bytes);
+        let read_bytes_by_broker = RefCell::new(BTreeMap::new());
+        let printed_at = Cell::new(Instant::now());
+        let on_progress = |broker, bytes| {
+            read_bytes_by_broker.borrow_mut().insert(broker, bytes);
             if printed_at.get().elapsed() >= PROGRESS_INTERVAL {
                 printed_at.set(Instant::now());
-                eprintln!(
-                    "scrubbing: {} read",
-                    bytes_text(read.borrow().values().sum())
-                );
+                let total_bytes = read_bytes_by_broker.borrow().values().sum();
+                eprintln!("scrubbing: {} read", bytes_text(total_bytes));
             }
         };
-        let report = repairs::scrub(client, selection, progress).await?;
+
+        let report = repairs::scrub(client, selection, on_progress).await?;
         self.output.print(&report, || print_report(&report))?;
+
         let mut failures = report_unchecked(&report.unchecked, selection);
         let damaged = report
             .findings
             .iter()
-            .filter(|found| found.kind != OFFSET_GAP);
-        let problems = damaged.count() + usize::try_from(report.omitted_findings).unwrap_or(0);
+            .filter(|finding| finding.kind != OFFSET_GAP)
+            .count();
+        let problems = damaged + usize::try_from(report.omitted_findings).unwrap_or(0);
         if problems > 0 {
             failures.push(format!("the scrub found {}", count(problems, "problem")));
         }
         fail_if_any(&failures)
     }
 
+    /// Fetches and compares the replicas. Fails if they differ or cannot be fetched.
     async fn compare(&self, client: &Client, selection: &Selection) -> Result<(), CommandError> {
         let comparison = replica_comparison::compare(client, &selection.topics).await?;
         self.output
             .print(&comparison, || print_comparison(&comparison))?;
-        let unchecked = comparison
+
+        let mut failures: Vec<String> = comparison
             .unchecked
             .iter()
-            .map(|what| format!("failed to compare {what}"));
-        let mut failures: Vec<String> = unchecked.collect();
+            .map(|unchecked| format!("failed to compare {unchecked}"))
+            .collect();
         if !comparison.differences.is_empty() {
             let differences = count(comparison.differences.len(), "difference");
             failures.push(format!("the replicas have {differences}"));
@@ -121,13 +128,12 @@ impl Scrub {
 
 fn print_report(report: &ScrubReport) {
     let replicas = count(usize::try_from(report.replicas).unwrap_or(0), "replica");
-    let (brokers, read) = (
-        count(report.brokers, "broker"),
-        bytes_text(report.read_bytes),
-    );
+    let brokers = count(report.brokers, "broker");
+    let read = bytes_text(report.read_bytes);
     if report.findings.is_empty() && report.omitted_findings == 0 {
         return println!("Scrubbed {replicas} on {brokers} ({read}), and found no damage.");
     }
+
     println!("Scrubbed {replicas} on {brokers} ({read}).");
     Table::new(&report.findings)
         .column("TOPIC", |row| &row.offsets.topic)
@@ -142,8 +148,13 @@ fn print_report(report: &ScrubReport) {
             report.omitted_findings
         );
     }
+
     println!("The brokers repair these segments. Show what remains with: ottla repair");
-    if report.findings.iter().any(|found| found.kind == OFFSET_GAP) {
+    if report
+        .findings
+        .iter()
+        .any(|finding| finding.kind == OFFSET_GAP)
+    {
         println!(
             "An offset gap is filled if another replica has the records. A topic that was once \
              compacted keeps its gaps."
@@ -152,10 +163,9 @@ fn print_report(report: &ScrubReport) {
 }
 
 fn print_comparison(comparison: &Comparison) {
-    let (partitions, read) = (
-        count(comparison.partitions, "partition"),
-        bytes_text(comparison.read_bytes),
-    );
+    let partitions = count(comparison.partitions, "partition");
+    let read = bytes_text(comparison.read_bytes);
+
     if comparison.partitions == 0 {
         return println!(
             "There is nothing to compare, because no partition has more than one replica."
@@ -171,6 +181,7 @@ fn print_comparison(comparison: &Comparison) {
             "Compared the replicas of {partitions} ({read}), and found no difference."
         );
     }
+
     println!("Compared the replicas of {partitions} ({read}).");
     Table::new(&comparison.differences)
         .column("TOPIC", |row| &row.offsets.topic)
@@ -184,6 +195,7 @@ fn print_comparison(comparison: &Comparison) {
             DifferenceKind::Damaged => "damaged batch",
         })
         .print();
+
     println!(
         "Run 'ottla scrub TOPIC' and compare again: Ottla's brokers repair damaged batches, wrong \
          leader epochs, and gaps in\ntopics without compaction. If a difference remains, decide \

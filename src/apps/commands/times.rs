@@ -1,4 +1,5 @@
-//! Parses times on the command line: `now`, `2h` for two hours ago, or `2026-12-01T10:00`.
+//! Parses durations and times on the command line. A time is `now`, `2h` for two hours ago, or
+//! `2026-12-01T10:00`.
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use super::CommandError;
 const SECONDS_MIN: i64 = 1_000_000_000;
 const MILLISECONDS_MIN: i64 = SECONDS_MIN * 1000;
 
+/// Largest duration that [`wait_time`] accepts: 30 days.
 const WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// Parses a time, and returns milliseconds since the epoch. Without a time zone, it is in UTC. `@`
@@ -23,16 +25,22 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
     if text == "now" {
         return Ok(now_ms());
     }
-    let ago = duration_ms(text).map(|duration_ms| now_ms() - duration_ms);
-    let timestamp = || text.strip_prefix('@')?.parse().ok();
-    ago.or_else(|| date_ms(text))
-        .or_else(timestamp)
-        .ok_or_else(|| {
-            format!(
-                "'{text}' is not a time. Examples: now, 2h, 1d12h, 2026-12-01, 2026-12-01T10:00, \
-                 2026-12-01T10:00+02:00, @MILLIS"
-            )
-        })
+    if let Some(ago_ms) = duration_ms(text) {
+        return Ok(now_ms() - ago_ms);
+    }
+    if let Some(time_ms) = date_ms(text) {
+        return Ok(time_ms);
+    }
+    if let Some(digits) = text.strip_prefix('@')
+        && let Ok(time_ms) = digits.parse()
+    {
+        return Ok(time_ms);
+    }
+
+    Err(format!(
+        "'{text}' is not a time. Examples: now, 2h, 1d12h, 2026-12-01, 2026-12-01T10:00, \
+         2026-12-01T10:00+02:00, @MILLIS"
+    ))
 }
 
 /// Fails if an offset is after the end of all partitions and looks like a time.
@@ -58,8 +66,9 @@ pub fn offset_after_end(offset: i64) -> CommandError {
 /// Parses a duration between 100 ms and one hour. A number without a unit is in seconds.
 pub fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
     let range = Duration::from_millis(100)..=Duration::from_secs(3600);
-    let duration = duration_or_number(text, "s").filter(|duration| range.contains(duration));
-    duration.ok_or("expected a duration from 100ms to 1h, such as 3s")
+    duration_or_number(text, "s")
+        .filter(|duration| range.contains(duration))
+        .ok_or("expected a duration from 100ms to 1h, such as 3s")
 }
 
 /// Parses a duration. A number without a unit is in minutes.
@@ -80,10 +89,12 @@ pub fn duration_ms(text: &str) -> Option<i64> {
     if !text.chars().all(|c| c.is_ascii_alphanumeric() || c == '.') {
         return None;
     }
-    let span = SpanParser::new()
-        .parse_span(text)
-        .ok()
-        .filter(|span| span.get_weeks() == 0)?;
+
+    let span = SpanParser::new().parse_span(text).ok()?;
+    if span.get_weeks() != 0 {
+        return None;
+    }
+
     let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
     duration.as_millis().try_into().ok()
 }
@@ -95,6 +106,7 @@ fn date_ms(text: &str) -> Option<i64> {
     if pieces.time().is_some() && !text.contains(':') {
         return None;
     }
+
     let zone = match pieces.to_numeric_offset() {
         Some(offset) => TimeZone::fixed(offset),
         None => pieces.to_time_zone().ok()?.unwrap_or(TimeZone::UTC),
@@ -142,6 +154,7 @@ mod tests {
         }
         assert_eq!(parse_minutes("15"), parse_minutes("900s"));
         assert!(parse_time("now").is_ok());
+
         let ten = Some(1_796_119_200_000_i64);
         for text in [
             "2026-12-01T10:00",
@@ -152,6 +165,7 @@ mod tests {
             assert_eq!(date_ms(text), ten, "{text}");
         }
         assert_eq!(date_ms("2026-12-01"), ten.map(|ten| ten - 36_000_000));
+
         for text in [
             "",
             "yesterday",

@@ -27,26 +27,40 @@ pub enum Verb {
 impl Verbs for Verb {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         match self {
-            Self::List => output.list(&Token::list(client).await?, |table| {
-                table
-                    .column("TOKEN", |token| &token.id)
-                    .column("OWNER", |token| &token.owner)
-                    .column("RENEWERS", |token| token.renewers.join(", "))
-                    .column("EXPIRES", |token| {
-                        or_dash(Timestamp::from_second(token.expires_ms / 1000).ok())
-                    })
-            }),
-            Self::Expire { id, confirm } => {
-                let token = Token::find(client, &id)
-                    .await?
-                    .ok_or_else(|| missing("token", &id))?;
-                let line = format!("expire token {id} of {}", token.owner);
-                if confirm.ask(client, output, &[&token], &[line])? {
-                    token.expire(client).await?;
-                    output.print(&[&token], || println!("expired token {id}"))?;
-                }
-                Ok(())
-            }
+            Self::List => list(client, output).await,
+            Self::Expire { id, confirm } => expire(client, output, &id, confirm).await,
         }
     }
+}
+
+async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
+    let tokens = Token::list(client).await?;
+    output.list(&tokens, |table| {
+        table
+            .column("TOKEN", |token| &token.id)
+            .column("OWNER", |token| &token.owner)
+            .column("RENEWERS", |token| token.renewers.join(", "))
+            .column("EXPIRES", |token| {
+                or_dash(Timestamp::from_second(token.expires_ms / 1000).ok())
+            })
+    })
+}
+
+async fn expire(
+    client: &Client,
+    output: Output,
+    id: &str,
+    confirm: Confirm,
+) -> Result<(), CommandError> {
+    let Some(token) = Token::find(client, id).await? else {
+        return Err(missing("token", id));
+    };
+
+    let line = format!("expire token {id} of {}", token.owner);
+    if !confirm.ask(client, output, &[&token], &[line])? {
+        return Ok(());
+    }
+
+    token.expire(client).await?;
+    output.print(&[&token], || println!("expired token {id}"))
 }

@@ -1,4 +1,4 @@
-//! `ottla txn`: transactions.
+//! `ottla txn`: lists, describes and aborts transactions, including hanging ones (KIP-664).
 
 use std::time::Duration;
 
@@ -6,14 +6,13 @@ use clap::Subcommand;
 use ottla_base::TopicPartition;
 use ottla_client::Client;
 use ottla_client::time::now_ms;
-use ottla_client::transactions::{
-    AbortTarget, OpenTransaction, TransactionFilter, TransactionListing,
-};
+use ottla_client::transactions::{AbortTarget, OpenTransaction, TransactionFilter};
 use ottla_client_operations::transactions;
 use serde::Serialize;
 
 use super::connection::Verbs;
 use super::output::{Output, Table, count};
+use super::times::parse_minutes;
 use super::{CommandError, Confirm};
 
 pub const EXAMPLES: &str = "\
@@ -34,7 +33,13 @@ pub enum Verb {
         hanging: bool,
         /// With --hanging: ignore transactions that have been open for less. A number is in
         /// minutes.
-        #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = super::times::parse_minutes, requires = "hanging")]
+        #[arg(
+            long,
+            value_name = "DURATION",
+            default_value = "15m",
+            value_parser = parse_minutes,
+            requires = "hanging"
+        )]
         min_age: Duration,
     },
     /// Show the latest transaction of a transactional id.
@@ -50,7 +55,12 @@ pub enum Verb {
         #[arg(required_unless_present = "partition", conflicts_with = "partition")]
         id: Option<String>,
         /// Partition with a hanging transaction.
-        #[arg(long, value_name = "TOPIC-NUMBER", value_parser = partition, requires = "start_offset")]
+        #[arg(
+            long,
+            value_name = "TOPIC-NUMBER",
+            value_parser = parse_partition,
+            requires = "start_offset"
+        )]
         partition: Option<TopicPartition>,
         /// First offset of the hanging transaction.
         #[arg(long, value_name = "OFFSET", requires = "partition")]
@@ -80,6 +90,7 @@ struct Described {
     partitions: Vec<String>,
 }
 
+/// A transaction that is open in a partition, and that no coordinator will end.
 #[derive(Serialize)]
 struct Hanging {
     partition: String,
@@ -103,8 +114,9 @@ impl Verbs for Verb {
                 confirm,
                 ..
             } => {
-                let start = start_offset.unwrap_or_default();
-                abort_hanging(client, output, partition, start, confirm).await
+                // clap requires `--start-offset` with `--partition`, and the id without it.
+                let start_offset = start_offset.unwrap_or_default();
+                abort_hanging(client, output, partition, start_offset, confirm).await
             }
             Self::Abort { id, confirm, .. } => {
                 abort(client, output, &id.unwrap_or_default(), confirm).await
@@ -114,17 +126,20 @@ impl Verbs for Verb {
 }
 
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
-    let mut found = client
+    let mut listings = client
         .list_transactions(&TransactionFilter::default())
         .await?;
-    found.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-    let listed = |found: TransactionListing| Listed {
-        id: found.transactional_id,
-        state: found.state,
-        producer_id: found.producer_id,
-        coordinator: found.coordinator,
-    };
-    let rows: Vec<Listed> = found.into_iter().map(listed).collect();
+    listings.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+
+    let rows: Vec<Listed> = listings
+        .into_iter()
+        .map(|listing| Listed {
+            id: listing.transactional_id,
+            state: listing.state,
+            producer_id: listing.producer_id,
+            coordinator: listing.coordinator,
+        })
+        .collect();
     output.list(&rows, |table| {
         table
             .column("ID", |row| &row.id)
@@ -140,8 +155,9 @@ async fn list_hanging(
     min_age: Duration,
 ) -> Result<(), CommandError> {
     let topics = client.all_topics().await?;
-    let found = client.hanging_transactions(&topics, None, min_age).await?;
-    let rows: Vec<Hanging> = found.into_iter().map(hanging).collect();
+    let hanging = client.hanging_transactions(&topics, None, min_age).await?;
+
+    let rows: Vec<Hanging> = hanging.into_iter().map(hanging_row).collect();
     output.list(&rows, |table| {
         table
             .column("PARTITION", |row| &row.partition)
@@ -153,7 +169,7 @@ async fn list_hanging(
     })
 }
 
-fn hanging(open: OpenTransaction) -> Hanging {
+fn hanging_row(open: OpenTransaction) -> Hanging {
     Hanging {
         partition: open.partition.to_string(),
         start_offset: open.producer.current_txn_start_offset,
@@ -163,41 +179,46 @@ fn hanging(open: OpenTransaction) -> Hanging {
 }
 
 async fn describe(client: &Client, output: Output, id: &str) -> Result<(), CommandError> {
-    let found = client.describe_transaction(id).await?;
+    let transaction = client.describe_transaction(id).await?;
+    let partitions = transaction
+        .partitions
+        .iter()
+        .map(TopicPartition::to_string)
+        .collect();
+
     let described = Described {
         id: id.to_owned(),
-        open_for_ms: found.start_ms.map(|start| now_ms() - start),
-        partitions: found
-            .partitions
-            .iter()
-            .map(TopicPartition::to_string)
-            .collect(),
-        state: found.state,
-        producer_id: found.producer_id,
-        producer_epoch: found.producer_epoch,
-        coordinator: found.coordinator,
-        timeout_ms: found.timeout_ms,
+        state: transaction.state,
+        producer_id: transaction.producer_id,
+        producer_epoch: transaction.producer_epoch,
+        coordinator: transaction.coordinator,
+        timeout_ms: transaction.timeout_ms,
+        open_for_ms: transaction.start_ms.map(|start_ms| now_ms() - start_ms),
+        partitions,
     };
-    output.print(&described, || {
-        let open = described.open_for_ms.map(|ms| format!("{} s", ms / 1000));
-        let fields = [
-            ("id", described.id.clone()),
-            ("state", described.state.clone()),
-            ("open for", open.unwrap_or_default()),
-            ("timeout", format!("{} s", described.timeout_ms / 1000)),
-            ("partitions", described.partitions.join(", ")),
-            ("producer id", described.producer_id.to_string()),
-            ("producer epoch", described.producer_epoch.to_string()),
-            ("coordinator", described.coordinator.to_string()),
-        ];
-        let table = Table::new(&fields);
-        table
-            .column("FIELD", |field| field.0)
-            .column("VALUE", |field| &field.1)
-            .print();
-    })
+    output.print(&described, || print_described(&described))
 }
 
+fn print_described(described: &Described) {
+    let open_for = described.open_for_ms.map(|ms| format!("{} s", ms / 1000));
+    let fields = [
+        ("id", described.id.clone()),
+        ("state", described.state.clone()),
+        ("open for", open_for.unwrap_or_default()),
+        ("timeout", format!("{} s", described.timeout_ms / 1000)),
+        ("partitions", described.partitions.join(", ")),
+        ("producer id", described.producer_id.to_string()),
+        ("producer epoch", described.producer_epoch.to_string()),
+        ("coordinator", described.coordinator.to_string()),
+    ];
+
+    Table::new(&fields)
+        .column("FIELD", |(name, _)| name)
+        .column("VALUE", |(_, value)| value)
+        .print();
+}
+
+/// Aborts the transaction of a transactional id through its coordinator, which fences the producer.
 async fn abort(
     client: &Client,
     output: Output,
@@ -206,51 +227,60 @@ async fn abort(
 ) -> Result<(), CommandError> {
     // Describe the transaction first, which fails for an unknown id. `terminate_transaction` would
     // create that id.
-    let found = client.describe_transaction(id).await?;
-    let partitions = count(found.partitions.len(), "partition");
+    let transaction = client.describe_transaction(id).await?;
+
+    let partitions = count(transaction.partitions.len(), "partition");
     let change = format!(
         "abort the transaction of {id} (state {}, {partitions}) and fence its producer",
-        found.state
+        transaction.state
     );
     let aborted = [Listed {
         id: id.to_owned(),
-        state: found.state,
-        producer_id: found.producer_id,
-        coordinator: found.coordinator,
+        state: transaction.state,
+        producer_id: transaction.producer_id,
+        coordinator: transaction.coordinator,
     }];
-    if confirm.ask(client, output, &aborted, &[change])? {
-        client.terminate_transaction(id).await?;
-        output.print(&aborted, || println!("aborted the transaction of {id}"))?;
+    if !confirm.ask(client, output, &aborted, &[change])? {
+        return Ok(());
     }
-    Ok(())
+
+    client.terminate_transaction(id).await?;
+    output.print(&aborted, || println!("aborted the transaction of {id}"))
 }
 
+/// Aborts the transaction that starts at an offset of one partition, without its coordinator.
 async fn abort_hanging(
     client: &Client,
     output: Output,
     partition: TopicPartition,
-    start: i64,
+    start_offset: i64,
     confirm: Confirm,
 ) -> Result<(), CommandError> {
-    let open = transactions::starting_at(client, partition, start).await?;
-    let (id, partition) = (open.producer.producer_id.0, &open.partition);
-    let change =
-        format!("abort the transaction of producer {id} in {partition}, from offset {start}");
+    let open = transactions::starting_at(client, partition, start_offset).await?;
     let target = AbortTarget::from(&open);
-    let aborted = [hanging(open)];
-    if confirm.ask(client, output, &aborted, &[change])? {
-        client.abort_transaction(&target).await?;
-        output.print(&aborted, || {
-            println!("aborted the transaction of producer {id}")
-        })?;
+    let id = open.producer.producer_id.0;
+    let partition = &open.partition;
+
+    let change = format!(
+        "abort the transaction of producer {id} in {partition}, from offset {start_offset}"
+    );
+    let aborted = [hanging_row(open)];
+    if !confirm.ask(client, output, &aborted, &[change])? {
+        return Ok(());
     }
-    Ok(())
+
+    client.abort_transaction(&target).await?;
+    output.print(&aborted, || {
+        println!("aborted the transaction of producer {id}")
+    })
 }
 
 /// Parses a partition as Kafka prints it, such as `orders-0`.
-fn partition(text: &str) -> Result<TopicPartition, String> {
-    let parts = text.rsplit_once('-');
-    let partition =
-        parts.and_then(|(topic, index)| Some(TopicPartition::new(topic, index.parse().ok()?)));
-    partition.ok_or_else(|| "expected TOPIC-NUMBER, such as orders-0".to_owned())
+fn parse_partition(text: &str) -> Result<TopicPartition, String> {
+    if let Some((topic, index)) = text.rsplit_once('-')
+        && let Ok(index) = index.parse()
+    {
+        return Ok(TopicPartition::new(topic, index));
+    }
+    Err("expected TOPIC-NUMBER, such as orders-0".to_owned())
 }

@@ -22,9 +22,10 @@ pub fn config(text: &str) -> Result<(String, String), String> {
     let (key, value) = key_value(text)?;
     let (converted, units) = match key.rsplit('.').next() {
         Some("ms") => (duration_ms(&value), "d, h, m, s or ms".to_owned()),
-        Some("bytes") => (size_bytes(&value), SIZES.map(|(unit, _)| unit).join(", ")),
+        Some("bytes") => (size_bytes(&value), size_units()),
         _ => return Ok((key, value)),
     };
+
     let has_unit =
         value.starts_with(|c: char| c.is_ascii_digit()) && value.ends_with(char::is_alphabetic);
     match converted {
@@ -38,11 +39,15 @@ pub fn config(text: &str) -> Result<(String, String), String> {
 
 /// Parses a number of bytes, optionally with a unit.
 pub fn bytes(text: &str) -> Result<i64, String> {
-    let bytes = text.parse().ok().or_else(|| size_bytes(text));
-    bytes.filter(|bytes| *bytes >= 0).ok_or_else(|| {
-        let units = SIZES.map(|(unit, _)| unit).join(", ");
-        format!("expected a number of bytes, optionally with a unit: {units}")
-    })
+    match text.parse().ok().or_else(|| size_bytes(text)) {
+        Some(bytes) if bytes >= 0 => Ok(bytes),
+        _ => {
+            let units = size_units();
+            Err(format!(
+                "expected a number of bytes, optionally with a unit: {units}"
+            ))
+        }
+    }
 }
 
 /// Parses a number of bytes with a unit.
@@ -50,6 +55,11 @@ pub fn size_bytes(text: &str) -> Option<i64> {
     let (unit, factor) = SIZES.iter().find(|(unit, _)| text.ends_with(unit))?;
     let count: i64 = text.strip_suffix(unit)?.trim_end().parse().ok()?;
     count.checked_mul(*factor)
+}
+
+/// Lists the units of sizes for an error message.
+fn size_units() -> String {
+    SIZES.map(|(unit, _)| unit).join(", ")
 }
 
 #[cfg(test)]
@@ -63,6 +73,7 @@ mod tests {
         assert_eq!(value("retention.ms=-1"), "-1");
         assert_eq!(value("segment.bytes=256MiB"), "268435456");
         assert_eq!(value("max.message.bytes=2MB"), "2000000");
+
         assert!(config("retention.bytes=9999999999G").is_err());
         assert!(
             config("retention.ms=1w")

@@ -34,7 +34,7 @@ pub enum Verb {
         /// Name of the user.
         name: String,
         /// SCRAM-SHA-256 or SCRAM-SHA-512. Default: both.
-        #[arg(short, long, value_parser = mechanism)]
+        #[arg(short, long, value_parser = parse_mechanism)]
         mechanism: Option<Mechanism>,
         /// Set the password also if the user exists.
         #[arg(long)]
@@ -63,8 +63,12 @@ pub enum Verb {
 #[derive(Args)]
 pub struct PasswordOptions {
     /// Rounds of hashing. More rounds make a stolen hash harder to guess, and logins slower.
-    #[arg(long, default_value_t = ITERATIONS_MIN, value_parser = clap::value_parser!(u32)
-        .range(i64::from(ITERATIONS_MIN)..=i64::from(ITERATIONS_MAX)))]
+    #[arg(
+        long,
+        default_value_t = ITERATIONS_MIN,
+        value_parser = clap::value_parser!(u32)
+            .range(i64::from(ITERATIONS_MIN)..=i64::from(ITERATIONS_MAX))
+    )]
     iterations: u32,
     /// Read the password from the first line of this file.
     #[arg(long, value_name = "FILE")]
@@ -72,9 +76,12 @@ pub struct PasswordOptions {
 }
 
 impl PasswordOptions {
+    /// Checks that the password file, if there is one, can be read and has a password.
     pub fn validate(&self) -> Result<(), CommandError> {
-        let password = self.password_file.as_deref().map(password::read_file);
-        password.transpose().map(drop)
+        if let Some(path) = &self.password_file {
+            password::read_file(path)?;
+        }
+        Ok(())
     }
 }
 
@@ -84,7 +91,7 @@ struct Row {
     mechanisms: Vec<&'static str>,
 }
 
-fn mechanism(text: &str) -> Result<Mechanism, String> {
+fn parse_mechanism(text: &str) -> Result<Mechanism, String> {
     let mechanism = Mechanism::parse(&text.to_ascii_uppercase());
     mechanism.ok_or_else(|| "expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
 }
@@ -92,44 +99,77 @@ fn mechanism(text: &str) -> Result<Mechanism, String> {
 impl Verbs for Verb {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         match self {
-            Self::List => list(client, output).await?,
+            Self::List => list(client, output).await,
             Self::Create {
                 name,
                 mechanism,
                 replace,
                 options,
-            } => {
-                if !replace && find(client, &name).await?.is_some() {
-                    return Err(CommandError::Failed(format!(
-                        "user {name} already exists. Change the password with: ottla user passwd \
-                         {name}"
-                    )));
-                }
-                let mechanisms = mechanism.map_or(users::MECHANISMS.to_vec(), |one| vec![one]);
-                set_password(client, &name, &mechanisms, &options).await?;
-                output.print(&row(&name, &mechanisms), || {
-                    println!("created user {name} for {}", names(&mechanisms));
-                })?;
-            }
+            } => create(client, output, &name, mechanism, replace, &options).await,
             Self::Passwd { name, options } => {
-                let mechanisms = existing(client, &name).await?;
-                set_password(client, &name, &mechanisms, &options).await?;
-                output.print(&row(&name, &mechanisms), || {
-                    println!("changed the password of {name}");
-                })?;
+                change_password(client, output, &name, &options).await
             }
-            Self::Delete { name, confirm } => {
-                let mechanisms = existing(client, &name).await?;
-                let deleted = [row(&name, &mechanisms)];
-                let line = format!("delete user {name} ({})", names(&mechanisms));
-                if confirm.ask(client, output, &deleted, &[line])? {
-                    users::delete(client, &name, &mechanisms).await?;
-                    output.print(&deleted, || println!("deleted user {name}"))?;
-                }
-            }
+            Self::Delete { name, confirm } => delete(client, output, &name, confirm).await,
         }
-        Ok(())
     }
+}
+
+async fn create(
+    client: &Client,
+    output: Output,
+    name: &str,
+    mechanism: Option<Mechanism>,
+    replace: bool,
+    options: &PasswordOptions,
+) -> Result<(), CommandError> {
+    if !replace && find(client, name).await?.is_some() {
+        return Err(CommandError::Failed(format!(
+            "user {name} already exists. Change the password with: ottla user passwd {name}"
+        )));
+    }
+
+    let mechanisms = match mechanism {
+        Some(mechanism) => vec![mechanism],
+        None => users::MECHANISMS.to_vec(),
+    };
+    set_password(client, name, &mechanisms, options).await?;
+
+    output.print(&row(name, &mechanisms), || {
+        println!("created user {name} for {}", names(&mechanisms));
+    })
+}
+
+/// Sets a new password for all mechanisms that the user has.
+async fn change_password(
+    client: &Client,
+    output: Output,
+    name: &str,
+    options: &PasswordOptions,
+) -> Result<(), CommandError> {
+    let mechanisms = mechanisms_of(client, name).await?;
+    set_password(client, name, &mechanisms, options).await?;
+
+    output.print(&row(name, &mechanisms), || {
+        println!("changed the password of {name}");
+    })
+}
+
+async fn delete(
+    client: &Client,
+    output: Output,
+    name: &str,
+    confirm: Confirm,
+) -> Result<(), CommandError> {
+    let mechanisms = mechanisms_of(client, name).await?;
+
+    let deleted = [row(name, &mechanisms)];
+    let line = format!("delete user {name} ({})", names(&mechanisms));
+    if !confirm.ask(client, output, &deleted, &[line])? {
+        return Ok(());
+    }
+
+    users::delete(client, name, &mechanisms).await?;
+    output.print(&deleted, || println!("deleted user {name}"))
 }
 
 fn row(name: &str, mechanisms: &[Mechanism]) -> Row {
@@ -145,6 +185,7 @@ fn row(name: &str, mechanisms: &[Mechanism]) -> Row {
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     let mut users = client.scram_users(&[]).await?;
     users.sort_by(|(a, _), (b, _)| a.cmp(b));
+
     let mut rows = Vec::new();
     for (name, credentials) in users {
         let mechanisms = credentials?
@@ -153,6 +194,7 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
             .collect();
         rows.push(Row { name, mechanisms });
     }
+
     output.list(&rows, |table| {
         table
             .column("USER", |row| &row.name)
@@ -160,22 +202,25 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     })
 }
 
+/// Returns the credentials of a user, or `None` if the user does not exist.
 async fn find(client: &Client, name: &str) -> Result<Option<ScramCredentials>, CommandError> {
-    let user = client.scram_users(&[name]).await?.pop();
-    Ok(user.map(|(_, credentials)| credentials).transpose()?)
+    match client.scram_users(&[name]).await?.pop() {
+        Some((_, credentials)) => Ok(Some(credentials?)),
+        None => Ok(None),
+    }
 }
 
 /// Returns the mechanisms of a user. It is an error if the user does not exist.
-async fn existing(client: &Client, name: &str) -> Result<Vec<Mechanism>, CommandError> {
-    let credentials = find(client, name)
-        .await?
-        .ok_or_else(|| missing("user", name))?;
-    Ok(credentials
-        .into_iter()
-        .map(|(mechanism, _)| mechanism)
-        .collect())
+async fn mechanisms_of(client: &Client, name: &str) -> Result<Vec<Mechanism>, CommandError> {
+    let Some(credentials) = find(client, name).await? else {
+        return Err(missing("user", name));
+    };
+
+    let mechanisms = credentials.into_iter().map(|(mechanism, _)| mechanism);
+    Ok(mechanisms.collect())
 }
 
+/// Reads a password from the file, the terminal or standard input, and sets it for `mechanisms`.
 async fn set_password(
     client: &Client,
     name: &str,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use ottla_base::ErrorCode;
 use ottla_client::features::FeatureChange;
-use ottla_client::quorum::{Endpoint, Quorum};
+use ottla_client::quorum::{Endpoint, Quorum, QuorumReplica};
 use ottla_client::{Client, ClientError};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -38,35 +38,23 @@ pub struct RemoveController {
 impl RemoveController {
     pub async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         let quorum = client.describe_quorum().await?;
-        let is_selected =
-            |id: i32| self.id == Some(id) || self.from_id.is_some_and(|first| id >= first);
-        let (mut removed, kept): (Vec<_>, Vec<_>) = quorum
+        let (mut removed, remaining): (Vec<_>, Vec<_>) = quorum
             .voters
             .iter()
-            .partition(|voter| is_selected(voter.id));
-        if let Some(id) = self.id.filter(|_| removed.is_empty()) {
+            .partition(|voter| self.is_selected(voter.id));
+        if let Some(id) = self.id
+            && removed.is_empty()
+        {
             return Err(CommandError::Failed(format!("node {id} is not a voter")));
         }
+        if !removed.is_empty() {
+            check_majority(&quorum, &remaining)?;
+        }
+
         // Remove lagging voters first, so that each step can be committed, and the leader last, so
         // that there is only one election.
         removed.sort_by_key(|voter| (voter.id == quorum.leader, voter.last_caught_up_ms));
-        let latest_ms = quorum.leader().and_then(|leader| leader.last_caught_up_ms);
-        let is_current = |caught_up_ms: Option<i64>| {
-            caught_up_ms
-                .zip(latest_ms)
-                .is_some_and(|(ms, latest)| latest - ms < LAG_MAX_MS)
-        };
-        let current = kept
-            .iter()
-            .filter(|voter| is_current(voter.last_caught_up_ms))
-            .count();
-        if !removed.is_empty() && current * 2 <= kept.len() {
-            return Err(CommandError::Failed(format!(
-                "the quorum would lose its majority: {current} of the {} remaining voters are \
-                 caught up",
-                kept.len()
-            )));
-        }
+
         let ids: Vec<i32> = removed.iter().map(|voter| voter.id).collect();
         let lines: Vec<String> = ids
             .iter()
@@ -75,6 +63,7 @@ impl RemoveController {
         if !ids.is_empty() && !self.confirm.ask(client, output, &ids, &lines)? {
             return Ok(());
         }
+
         for voter in removed {
             match client.remove_voter(voter.id, voter.directory).await {
                 // Either a retry has followed the removal, or the directory id is outdated. The
@@ -83,14 +72,39 @@ impl RemoveController {
                 result => result?,
             }
         }
-        let voters = voter_ids(&client.describe_quorum().await?);
-        if let Some(id) = voters.iter().find(|id| is_selected(**id)) {
+
+        let updated = client.describe_quorum().await?;
+        let voters = voter_ids(&updated);
+        if let Some(id) = voters.iter().find(|id| self.is_selected(**id)) {
             return Err(CommandError::Failed(format!(
                 "controller {id} has joined the voters again"
             )));
         }
         print_voters(output, &voters)
     }
+
+    fn is_selected(&self, id: i32) -> bool {
+        self.id == Some(id) || self.from_id.is_some_and(|first| id >= first)
+    }
+}
+
+/// Fails unless a majority of the `remaining` voters has caught up with the leader.
+fn check_majority(quorum: &Quorum, remaining: &[&QuorumReplica]) -> Result<(), CommandError> {
+    let leader_ms = quorum.leader().and_then(|leader| leader.last_caught_up_ms);
+    let is_caught_up = |voter: &QuorumReplica| match (leader_ms, voter.last_caught_up_ms) {
+        (Some(leader_ms), Some(voter_ms)) => leader_ms - voter_ms < LAG_MAX_MS,
+        _ => false,
+    };
+
+    let caught_up = remaining.iter().filter(|voter| is_caught_up(voter)).count();
+    if caught_up * 2 <= remaining.len() {
+        return Err(CommandError::Failed(format!(
+            "the quorum would lose its majority: {caught_up} of the {} remaining voters are \
+             caught up",
+            remaining.len()
+        )));
+    }
+    Ok(())
 }
 
 #[derive(Args)]
@@ -99,7 +113,7 @@ pub struct AddController {
     #[arg(value_name = "ID")]
     id: i32,
     /// Advertised address of its controller listener.
-    #[arg(value_name = "LISTENER://HOST:PORT", value_parser = endpoint)]
+    #[arg(value_name = "LISTENER://HOST:PORT", value_parser = parse_endpoint)]
     endpoint: Endpoint,
     /// How long to wait until the controller runs and has caught up.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = wait_time)]
@@ -107,6 +121,7 @@ pub struct AddController {
 }
 
 impl AddController {
+    /// Retries until the controller is a voter, or the time of `--wait` is over.
     pub async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         let deadline = Instant::now() + self.wait;
         loop {
@@ -118,43 +133,43 @@ impl AddController {
         }
     }
 
-    /// Returns the new voters.
+    /// Adds the controller unless it is already a voter. Returns the ids of all voters.
     async fn try_add(&self, client: &Client) -> Result<Vec<i32>, CommandError> {
         let quorum = client.describe_quorum().await?;
         let mut voters = voter_ids(&quorum);
-        if !voters.contains(&self.id) {
-            // The leader also lists the previous directory of the node for a while.
-            let observers = quorum
-                .observers
-                .iter()
-                .filter(|observer| observer.id == self.id);
-            let missing = || {
-                CommandError::Failed(format!("node {} does not fetch the metadata log", self.id))
-            };
-            let observer = observers
-                .max_by_key(|observer| observer.last_fetch_ms)
-                .ok_or_else(missing)?;
-            client
-                .add_voter(
-                    self.id,
-                    observer.directory,
-                    std::slice::from_ref(&self.endpoint),
-                )
-                .await?;
-            voters.push(self.id);
+        if voters.contains(&self.id) {
+            return Ok(voters);
         }
+
+        // The leader also lists the previous directory of the node for a while, so the entry with
+        // the latest fetch is the current one.
+        let observer = quorum
+            .observers
+            .iter()
+            .filter(|observer| observer.id == self.id)
+            .max_by_key(|observer| observer.last_fetch_ms);
+        let Some(observer) = observer else {
+            let message = format!("node {} does not fetch the metadata log", self.id);
+            return Err(CommandError::Failed(message));
+        };
+
+        let endpoints = std::slice::from_ref(&self.endpoint);
+        client
+            .add_voter(self.id, observer.directory, endpoints)
+            .await?;
+        voters.push(self.id);
         Ok(voters)
     }
 }
 
-fn endpoint(text: &str) -> Result<Endpoint, &'static str> {
-    let parsed = text.split_once("://").and_then(|(listener, address)| {
-        Some(Endpoint {
-            listener: listener.to_uppercase(),
-            address: address.parse().ok()?,
-        })
-    });
-    parsed.ok_or("expected an address such as CONTROLLER://node-4:9093")
+fn parse_endpoint(text: &str) -> Result<Endpoint, &'static str> {
+    let expected = "expected an address such as CONTROLLER://node-4:9093";
+    let (listener, address) = text.split_once("://").ok_or(expected)?;
+
+    Ok(Endpoint {
+        listener: listener.to_uppercase(),
+        address: address.parse().map_err(|_| expected)?,
+    })
 }
 
 fn voter_ids(quorum: &Quorum) -> Vec<i32> {
@@ -167,22 +182,24 @@ fn print_voters(output: Output, voters: &[i32]) -> Result<(), CommandError> {
     })
 }
 
+/// Upgrades `kraft.version` to 1, unless the quorum is already dynamic.
 pub async fn make_dynamic(client: &Client, output: Output) -> Result<(), CommandError> {
     let features = client.features(None).await?;
-    if features
+    let is_static = features
         .finalized
         .get(KRAFT_VERSION)
-        .is_none_or(|level| *level == 0)
-    {
+        .is_none_or(|level| *level == 0);
+
+    if is_static {
         let levels = BTreeMap::from([(KRAFT_VERSION.to_owned(), 1)]);
-        for result in client
+        let results = client
             .update_features(&levels, FeatureChange::Upgrade, false)
-            .await?
-            .into_values()
-        {
+            .await?;
+        for result in results.into_values() {
             result.map_err(ClientError::from)?;
         }
     }
+
     output.print(&json!({ KRAFT_VERSION: 1 }), || {
         println!("the quorum is dynamic ({KRAFT_VERSION} 1)")
     })

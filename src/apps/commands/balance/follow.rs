@@ -34,7 +34,7 @@ const OUTAGE_MAX: Duration = Duration::from_secs(300);
 pub struct MoveOptions {
     /// Maximum rate of the copies for each broker, such as 100MiB. The rate is an average: a copy
     /// starts with one fetch of up to 1 MiB. Default: ottla.balancer.rate, or 50MiB.
-    #[arg(long, alias = "throttle", value_name = "BYTES_PER_SECOND", value_parser = rate)]
+    #[arg(long, alias = "throttle", value_name = "BYTES_PER_SECOND", value_parser = parse_rate)]
     rate: Option<u64>,
     /// Return when the cluster has stored the request. Requires an Ottla broker.
     #[arg(long)]
@@ -44,7 +44,8 @@ pub struct MoveOptions {
     wait: bool,
 }
 
-pub fn rate(text: &str) -> Result<u64, String> {
+/// Parses a rate in bytes per second, such as `100MiB` or `100MiB/s`.
+pub fn parse_rate(text: &str) -> Result<u64, String> {
     match units::bytes(text.strip_suffix("/s").unwrap_or(text))? {
         0 => Err("the rate must not be 0".to_owned()),
         rate => Ok(rate.unsigned_abs()),
@@ -66,10 +67,9 @@ impl MoveOptions {
         let observation = Observation::read(client).await?;
         let mut preview = request.preview(&observation.cluster).await?;
         preview.check()?;
-        preview
-            .plan
-            .warnings
-            .extend(warnings.into_iter().chain(observation.request_warning()));
+        preview.plan.warnings.extend(warnings);
+        preview.plan.warnings.extend(observation.request_warning());
+
         if self.no_wait && observation.driver().is_none() {
             let why = observation.why_no_driver();
             return Err(CommandError::Usage(format!(
@@ -79,15 +79,13 @@ impl MoveOptions {
         if preview.is_needless && !confirm.is_dry_run() {
             return super::observe(client).await.map(Some);
         }
+
         let document = PlanDocument::new(&preview.plan);
-        if !confirm.ask(
-            client,
-            output,
-            &document,
-            &view::plan(&preview.plan, &observation),
-        )? {
+        let lines = view::plan(&preview.plan, &observation);
+        if !confirm.ask(client, output, &document, &lines)? {
             return Ok(None);
         }
+
         preview.submit(client).await?;
         if self.no_wait {
             output.print(&document, || {
@@ -95,6 +93,7 @@ impl MoveOptions {
             })?;
             return Ok(None);
         }
+
         let mut completion = Completion::new(request, &preview);
         let driver = Driver::for_command(&observation, &preview.added);
         let end = follow(client, driver, |progress| completion.stage(progress)).await?;
@@ -110,7 +109,8 @@ pub async fn follow(
     driver: Driver,
     stage: impl FnMut(&Progress) -> Stage,
 ) -> Result<Progress, CommandError> {
-    let (mut signals, role) = (Signals::new()?, driver.role());
+    let mut signals = Signals::new()?;
+    let role = driver.role();
     let mut follower = Follower {
         driver,
         role,
@@ -119,11 +119,13 @@ pub async fn follow(
         failing_since: None,
         last_success: Instant::now(),
     };
+
     let result = tokio::select! {
         result = follower.run(client, stage) => result,
         code = signals.next() => Err(CommandError::Interrupted(code)),
     };
     follower.bar.clear();
+
     if result.is_err() && role == Role::Command {
         match follower.is_driving {
             Some(true) => eprintln!(
@@ -136,14 +138,24 @@ pub async fn follow(
     result
 }
 
+/// State of [`follow`] between the steps of the driver.
 struct Follower {
     driver: Driver,
     role: Role,
     bar: ProgressBar,
-    /// `None` before the first step.
+    /// Whether this command executed the moves in the latest step. `None` before the first step.
     is_driving: Option<bool>,
+    /// Time since which every step has shown a [`Problem`].
     failing_since: Option<Instant>,
+    /// Time of the latest step without an error.
     last_success: Instant,
+}
+
+/// A state in which the request makes no progress.
+struct Problem {
+    message: String,
+    /// The command fails with the message if problems persist for this time.
+    wait_max: Duration,
 }
 
 impl Follower {
@@ -157,25 +169,30 @@ impl Follower {
             match self.driver.step(client).await {
                 Ok(progress) => {
                     // Another of Apache Kafka's brokers may show the new directives later than the
-                    // one that has received them.
+                    // one that has received them. Without a built-in driver, the first step
+                    // therefore does not count as the completion.
                     let is_current = self.is_driving.is_some() || progress.driver.is_some();
                     let stage = stage(&progress);
                     if stage == Stage::Complete && is_current {
                         return Ok(progress);
                     }
+
                     self.show(&progress);
                     self.check(&progress, stage)?;
                     self.last_success = Instant::now();
                 }
                 Err(error) => self.tolerate(error)?,
             }
+
             sleep((start.elapsed() * 2).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         }
     }
 
+    /// Updates the progress bar, and reports when the moves pass between this command and a broker.
     fn show(&mut self, progress: &Progress) {
         let was_driving = self.is_driving.replace(progress.is_driving) == Some(true);
         let mut notes = progress.obstacles();
+
         match (self.role, progress.driver) {
             (Role::Command, None) if progress.is_driving && !was_driving => {
                 let why = progress.observation.why_no_driver();
@@ -183,73 +200,53 @@ impl Follower {
                     "Note: {why}, so this command executes the moves. Keep it running."
                 ));
             }
-            (Role::Command, Some(id)) if was_driving => self
-                .bar
-                .print(&format!("Broker {id} has taken over the moves.")),
+            (Role::Command, Some(id)) if was_driving => {
+                let message = format!("Broker {id} has taken over the moves.");
+                self.bar.print(&message);
+            }
             (Role::Observer, None) => {
                 let message = view::no_driver(&progress.observation);
                 notes.push(Obstacle::without_reason(message));
             }
             _ => {}
         }
+
         self.bar.update(progress, notes);
     }
 
     /// Fails if the request cannot be completed without the operator.
     fn check(&mut self, progress: &Progress, stage: Stage) -> Result<(), CommandError> {
-        let is_waiting_for_driver = self.role == Role::Command && !progress.is_driving;
-        let (why, limit) = match (stage, progress.driver, &progress.driver_error) {
-            _ if self.role == Role::Stop => {
-                let obstacles = join(progress.obstacles(), "\n");
-                match (obstacles, progress.is_driver_active()) {
-                    (obstacles, _) if !obstacles.is_empty() && progress.is_settled => (
-                        format!("the balancer cannot stop yet:\n{obstacles}"),
-                        OBSTACLE_WAIT_MAX,
-                    ),
-                    (_, true) if progress.is_settled => (
-                        "the balancer is still active, for example because a move waits for an \
-                         offline log directory"
-                            .to_owned(),
-                        STOP_WAIT_MAX,
-                    ),
-                    _ => (
-                        "the balancer still has moves or throttles. Show them with: ottla balance \
-                         status"
-                            .to_owned(),
-                        STOP_WAIT_MAX,
-                    ),
-                }
-            }
-            (Stage::Cancelled, ..) => (
-                "the request was cancelled".to_owned(),
-                CANCELLATION_WAIT_MAX,
-            ),
-            (Stage::Blocked(obstacles), ..) => (
-                format!("the request is blocked:\n{obstacles}"),
-                OBSTACLE_WAIT_MAX,
-            ),
-            (_, Some(id), Some(error)) if is_waiting_for_driver => (
-                format!("the balancer on broker {id} fails: {error}"),
-                OBSTACLE_WAIT_MAX,
-            ),
-            _ if is_waiting_for_driver && !progress.is_driver_active() => (
-                "no broker that this command can reach runs the balancer".to_owned(),
-                OBSTACLE_WAIT_MAX,
-            ),
-            _ => {
-                self.failing_since = None;
-                return Ok(());
-            }
+        let Some(problem) = self.problem(progress, stage) else {
+            self.failing_since = None;
+            return Ok(());
         };
-        if self
-            .failing_since
-            .get_or_insert_with(Instant::now)
-            .elapsed()
-            < limit
-        {
+
+        let failing_since = self.failing_since.get_or_insert_with(Instant::now);
+        if failing_since.elapsed() < problem.wait_max {
             return Ok(());
         }
-        Err(CommandError::Failed(why))
+        Err(CommandError::Failed(problem.message))
+    }
+
+    /// Returns the reason why the request makes no progress, if there is one.
+    fn problem(&self, progress: &Progress, stage: Stage) -> Option<Problem> {
+        if self.role == Role::Stop {
+            return Some(stop_problem(progress));
+        }
+
+        let is_waiting_for_driver = self.role == Role::Command && !progress.is_driving;
+        match stage {
+            Stage::Cancelled => Some(Problem {
+                message: "the request was cancelled".to_owned(),
+                wait_max: CANCELLATION_WAIT_MAX,
+            }),
+            Stage::Blocked(obstacles) => Some(Problem {
+                message: format!("the request is blocked:\n{obstacles}"),
+                wait_max: OBSTACLE_WAIT_MAX,
+            }),
+            _ if is_waiting_for_driver => driver_problem(progress),
+            _ => None,
+        }
     }
 
     /// Fails unless the next step may succeed, for example after a failover.
@@ -263,9 +260,46 @@ impl Follower {
         if error.is_denied() || self.last_success.elapsed() >= limit {
             return Err(error.into());
         }
+
         self.failing_since = None;
         self.bar
             .note(vec![Obstacle::without_reason(error.to_string())]);
         Ok(())
+    }
+}
+
+/// Returns the reason why the built-in driver does not execute the moves, if there is one.
+fn driver_problem(progress: &Progress) -> Option<Problem> {
+    let message = match (progress.driver, &progress.driver_error) {
+        (Some(id), Some(error)) => format!("the balancer on broker {id} fails: {error}"),
+        _ if progress.is_driver_active() => return None,
+        _ => "no broker that this command can reach runs the balancer".to_owned(),
+    };
+
+    Some(Problem {
+        message,
+        wait_max: OBSTACLE_WAIT_MAX,
+    })
+}
+
+/// Returns the reason why the balancer has not stopped yet.
+fn stop_problem(progress: &Progress) -> Problem {
+    let obstacles = join(progress.obstacles(), "\n");
+    if progress.is_settled && !obstacles.is_empty() {
+        return Problem {
+            message: format!("the balancer cannot stop yet:\n{obstacles}"),
+            wait_max: OBSTACLE_WAIT_MAX,
+        };
+    }
+
+    let message = if progress.is_settled && progress.is_driver_active() {
+        "the balancer is still active, for example because a move waits for an offline log \
+         directory"
+    } else {
+        "the balancer still has moves or throttles. Show them with: ottla balance status"
+    };
+    Problem {
+        message: message.to_owned(),
+        wait_max: STOP_WAIT_MAX,
     }
 }

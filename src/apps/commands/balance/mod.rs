@@ -1,4 +1,7 @@
 //! `ottla balance`: plans, starts, shows and stops the work of the balancer.
+//!
+//! `follow` submits a request and waits for it, `progress_bar` shows the moves meanwhile, and
+//! `view` formats plans and the status. Other commands that move replicas use `follow` too.
 
 mod follow;
 mod progress_bar;
@@ -13,12 +16,13 @@ use ottla_client::{Client, join};
 use ottla_client_operations::balancer::{
     self, Automation, Driver, Goal, Observation, PERMISSIONS, Request, Role, Stage,
 };
+use ottla_client_operations::groups::duration_text;
 use serde_json::json;
 
 use super::connection::Verbs;
 use super::output::Output;
 use super::{CommandError, Confirm};
-pub use follow::{MoveOptions, follow, rate};
+pub use follow::{MoveOptions, follow, parse_rate};
 use view::PlanDocument;
 
 /// Limit of `--add-brokers`.
@@ -75,13 +79,13 @@ The limits are settings, for example:
   ottla config set broker/default ottla.balancer.disk.max.percent=80")]
     Enable {
         /// Kinds of work to add. Default: all except load.
-        #[arg(value_name = "KIND", value_delimiter = ',', value_parser = automation())]
+        #[arg(value_name = "KIND", value_delimiter = ',', value_parser = automation_parser())]
         kinds: Vec<Automation>,
     },
     /// Start no more moves without a command. Running moves and requests continue.
     Disable {
         /// Kinds of work to remove. Default: all.
-        #[arg(value_name = "KIND", value_delimiter = ',', value_parser = automation())]
+        #[arg(value_name = "KIND", value_delimiter = ',', value_parser = automation_parser())]
         kinds: Vec<Automation>,
     },
     /// Start no moves until 'resume'. Running moves continue.
@@ -127,14 +131,20 @@ pub struct PlanOptions {
     #[command(flatten)]
     scope: Scope,
     /// Plan as if the cluster had this many additional brokers, optionally in a rack.
-    #[arg(long, value_name = "COUNT[:RACK],...", value_delimiter = ',', value_parser = new_brokers)]
+    #[arg(
+        long,
+        value_name = "COUNT[:RACK],...",
+        value_delimiter = ',',
+        value_parser = parse_new_brokers
+    )]
     add_brokers: Vec<(usize, Option<String>)>,
     /// Plan the decommission of these brokers.
     #[arg(long, value_name = "ID,...", value_delimiter = ',')]
     without: Vec<i32>,
 }
 
-fn automation() -> impl TypedValueParser<Value = Automation> {
+/// Returns the parser for kinds of automatic work, with the help text of each.
+fn automation_parser() -> impl TypedValueParser<Value = Automation> {
     let values = Automation::ALL.map(|kind| {
         PossibleValue::new(kind.name()).help(match kind {
             Automation::NewBrokers => "Fill a broker 5 minutes after it has joined",
@@ -147,25 +157,28 @@ fn automation() -> impl TypedValueParser<Value = Automation> {
             Automation::Load => "Even out disk usage, traffic and replicas",
         })
     });
+
     PossibleValuesParser::new(values).try_map(|name| {
         let kind = Automation::ALL.into_iter().find(|kind| kind.name() == name);
         kind.ok_or("unknown kind")
     })
 }
 
-fn new_brokers(text: &str) -> Result<(usize, Option<String>), String> {
-    let (number, rack) = text.split_once(':').unwrap_or((text, ""));
-    let number = number
-        .parse()
-        .ok()
-        .filter(|number| (1..=NEW_BROKERS_MAX).contains(number));
-    let number = number.ok_or(format!(
-        "expected 1 to {NEW_BROKERS_MAX} brokers, as in 3 or 3:rack-a"
-    ))?;
-    Ok((number, (!rack.is_empty()).then(|| rack.to_owned())))
+/// Parses `COUNT[:RACK]`.
+fn parse_new_brokers(text: &str) -> Result<(usize, Option<String>), String> {
+    let (count, rack) = text.split_once(':').unwrap_or((text, ""));
+    let Ok(count @ 1..=NEW_BROKERS_MAX) = count.parse() else {
+        return Err(format!(
+            "expected 1 to {NEW_BROKERS_MAX} brokers, as in 3 or 3:rack-a"
+        ));
+    };
+
+    let rack = (!rack.is_empty()).then(|| rack.to_owned());
+    Ok((count, rack))
 }
 
 impl Verb {
+    /// Describes the ACLs that the verb requires.
     pub fn permissions(&self) -> &'static str {
         match self {
             Self::Plan(_) | Self::Status { .. } => {
@@ -185,27 +198,7 @@ impl Verbs for Verb {
                 scope,
                 moves,
                 confirm,
-            } => {
-                match moves
-                    .run(
-                        client,
-                        output,
-                        confirm,
-                        Request::new(scope.goals()),
-                        Vec::new(),
-                    )
-                    .await?
-                {
-                    Some(progress) => output.print(&progress, || {
-                        let deviation = progress.deviation_percent();
-                        println!(
-                            "No moves are left. The largest deviation of a broker from its share \
-                             is {deviation:.0} %."
-                        );
-                    }),
-                    None => Ok(()),
-                }
-            }
+            } => rebalance(client, output, &scope, moves, confirm).await,
             Self::Status { watch } => status(client, output, watch).await,
             Self::Enable { kinds } => automate(client, output, kinds, true).await,
             Self::Disable { kinds } => automate(client, output, kinds, false).await,
@@ -229,18 +222,27 @@ impl Scope {
 
 impl PlanOptions {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
-        let new = self.add_brokers.into_iter();
-        let racks: Vec<_> = new.flat_map(|(number, rack)| vec![rack; number]).collect();
+        // One entry for each additional broker.
+        let racks: Vec<Option<String>> = self
+            .add_brokers
+            .into_iter()
+            .flat_map(|(count, rack)| vec![rack; count])
+            .collect();
+
+        // `--without` alone previews a decommission, which does not even out the other brokers.
         let mut goals = self.scope.goals();
         if !self.without.is_empty() && racks.is_empty() {
             goals.retain(|goal| *goal != Goal::Balance);
         }
         goals.extend(self.without.into_iter().map(Goal::Drain));
+
         let observation = Observation::read(client).await?;
         let cluster = balancer::with_new_brokers(&observation.cluster, &racks);
         let preview = Request::new(goals).preview(&cluster).await?;
+
         let lines = view::plan(&preview.plan, &observation);
         output.print(&PlanDocument::new(&preview.plan), || view::print(&lines))?;
+
         if preview.refusals.is_empty() {
             return Ok(());
         }
@@ -250,11 +252,35 @@ impl PlanOptions {
     }
 }
 
+/// Implements `ottla balance run`.
+async fn rebalance(
+    client: &Client,
+    output: Output,
+    scope: &Scope,
+    moves: MoveOptions,
+    confirm: Confirm,
+) -> Result<(), CommandError> {
+    let request = Request::new(scope.goals());
+    let Some(progress) = moves
+        .run(client, output, confirm, request, Vec::new())
+        .await?
+    else {
+        return Ok(());
+    };
+
+    output.print(&progress, || {
+        let deviation = progress.deviation_percent();
+        println!(
+            "No moves are left. The largest deviation of a broker from its share \
+             is {deviation:.0} %."
+        );
+    })
+}
+
 /// Returns the current state, and retries like other commands.
 pub async fn observe(client: &Client) -> Result<balancer::Progress, CommandError> {
-    Ok(client
-        .retry(|| async { Driver::new(Role::Observer).step(client).await })
-        .await?)
+    let step = || async { Driver::new(Role::Observer).step(client).await };
+    Ok(client.retry(step).await?)
 }
 
 async fn status(client: &Client, output: Output, watch: bool) -> Result<(), CommandError> {
@@ -270,9 +296,11 @@ async fn status(client: &Client, output: Output, watch: bool) -> Result<(), Comm
     } else {
         observe(client).await?
     };
+
     output.print(&progress, || view::print(&view::status(&progress)))
 }
 
+/// Enables or disables kinds of automatic work. The other kinds stay as they are.
 async fn automate(
     client: &Client,
     output: Output,
@@ -281,8 +309,11 @@ async fn automate(
 ) -> Result<(), CommandError> {
     if kinds.is_empty() {
         kinds.extend(Automation::ALL);
-        kinds.retain(|kind| !is_enabled || *kind != Automation::Load);
+        if is_enabled {
+            kinds.retain(|kind| *kind != Automation::Load);
+        }
     }
+
     let observation = Observation::read(client).await?;
     if is_enabled && observation.driver().is_none() {
         let why = observation.why_no_driver();
@@ -291,6 +322,7 @@ async fn automate(
              balance once, use: ottla balance run"
         )));
     }
+
     let mut enabled: BTreeSet<Automation> = observation.cluster.settings.auto.clone();
     if is_enabled {
         enabled.extend(kinds);
@@ -298,6 +330,7 @@ async fn automate(
         enabled.retain(|kind| !kinds.contains(kind));
     }
     balancer::set_automation(client, &enabled).await?;
+
     let names: Vec<&str> = enabled.iter().map(|kind| kind.name()).collect();
     output.print(&json!({ "automation": names }), || match names[..] {
         [] => println!("Nothing moves without a command."),
@@ -319,21 +352,25 @@ async fn pause(client: &Client, output: Output, is_paused: bool) -> Result<(), C
     })
 }
 
+/// Implements `ottla balance confirm`.
 async fn approve(client: &Client, output: Output, confirm: Confirm) -> Result<(), CommandError> {
     let progress = observe(client).await?;
     if !balancer::is_unconfirmed(&progress.observation.cluster) {
         return output.print(&[""; 0], || println!("Nothing needs a confirmation."));
     }
+
     let changes = progress.effects_of_confirmation();
     if !confirm.ask(client, output, &changes, &changes)? {
         return Ok(());
     }
+
     // Apache Kafka's controller may have been active again during the prompt.
     if observe(client).await?.effects_of_confirmation() != changes {
         return Err(CommandError::Failed(
             "the requests have changed, so nothing was confirmed. Run the command again".to_owned(),
         ));
     }
+
     balancer::confirm(client).await?;
     output.print(&changes, || {
         println!("Confirmed. Show the progress with: ottla balance status")
@@ -347,14 +384,16 @@ async fn stop(
     confirm: Confirm,
 ) -> Result<(), CommandError> {
     let mut changes = observe(client).await?.effects_of_stop();
-    changes.extend(
-        purge.then(|| "delete all settings of the balancer, and end any maintenance".to_owned()),
-    );
-    if (confirm.is_dry_run() || !changes.is_empty())
-        && !confirm.ask(client, output, &changes, &changes)?
-    {
+    if purge {
+        changes.push("delete all settings of the balancer, and end any maintenance".to_owned());
+    }
+
+    // A dry run goes through `ask` even without changes, because `ask` prints its result.
+    let must_ask = confirm.is_dry_run() || !changes.is_empty();
+    if must_ask && !confirm.ask(client, output, &changes, &changes)? {
         return Ok(());
     }
+
     let stage = |progress: &balancer::Progress| {
         if progress.is_stopped() {
             Stage::Complete
@@ -366,12 +405,12 @@ async fn stop(
     if purge {
         balancer::purge(client, &progress.observation).await?;
     }
+
     output.print(&changes, || println!("The balancer is stopped."))
 }
 
 /// Formats a duration such as `12 min`.
 fn duration(duration: Duration) -> String {
-    ottla_client_operations::groups::duration_text(
-        i64::try_from(duration.as_millis()).unwrap_or(i64::MAX),
-    )
+    let duration_ms = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+    duration_text(duration_ms)
 }

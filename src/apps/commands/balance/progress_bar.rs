@@ -11,6 +11,7 @@ use super::duration;
 use super::view::bytes;
 use crate::output::count;
 
+/// Number of characters of the bar.
 const WIDTH: usize = 20;
 /// The rate is the average of this time.
 const RATE_WINDOW: Duration = Duration::from_secs(30);
@@ -26,46 +27,67 @@ pub struct ProgressBar {
     /// The most bytes and moves that have remained.
     total_bytes: u64,
     total_moves: usize,
-    last_line: Option<(Instant, String)>,
-    /// The current notes without their digits, with the time and the text of their last output.
-    notes: BTreeMap<String, (Instant, String)>,
+    /// The latest progress line, if standard error is not a terminal.
+    last_line: Option<Printed>,
+    /// The last output of each current note. The key is the note without its digits.
+    notes: BTreeMap<String, Printed>,
+}
+
+/// A text and the time at which it was printed.
+struct Printed {
+    time: Instant,
+    text: String,
 }
 
 impl ProgressBar {
     /// Shows the remaining work, and the `notes` that are new.
     pub fn update(&mut self, progress: &Progress, notes: Vec<Obstacle>) {
         self.note(notes);
-        let (moves, now) = (progress.remaining_moves(), Instant::now());
+
+        let moves = progress.remaining_moves();
         if moves == 0 {
             return self.clear();
         }
+
+        let now = Instant::now();
         let (share, line) = self.record(now, moves, progress.remaining_bytes());
         if stderr().is_terminal() {
             let bar = "#".repeat((share * WIDTH as f64) as usize);
             std::eprint!("\r\x1b[K[{bar:WIDTH$}] {line}");
-        } else if (self.last_line.as_ref())
-            .is_none_or(|(time, last)| now - *time >= LINE_INTERVAL && *last != line)
-        {
+        } else if self.is_line_due(now, &line) {
             eprintln!("{line}");
-            self.last_line = Some((now, line));
+            self.last_line = Some(Printed {
+                time: now,
+                text: line,
+            });
         }
     }
 
-    /// Returns the completed share of the work, and its description.
+    fn is_line_due(&self, now: Instant, line: &str) -> bool {
+        match &self.last_line {
+            Some(last) => now - last.time >= LINE_INTERVAL && last.text != line,
+            None => true,
+        }
+    }
+
+    /// Adds a sample. Returns the completed share of the work, and its description.
     fn record(&mut self, now: Instant, moves: usize, remaining_bytes: u64) -> (f64, String) {
         self.total_bytes = self.total_bytes.max(remaining_bytes);
         self.total_moves = self.total_moves.max(moves);
         self.samples.retain(|(time, _)| now - *time <= RATE_WINDOW);
         self.samples.push_back((now, remaining_bytes));
+
         let share = match self.total_bytes {
             0 => 1.0 - moves as f64 / self.total_moves as f64,
             total => 1.0 - remaining_bytes as f64 / total as f64,
         };
-        let (percent, moves) = ((share * 100.0).floor(), count(moves, "move"));
+        let percent = (share * 100.0).floor();
+        let moves = count(moves, "move");
         let mut line = format!(
             "{percent:.0} %, {moves} and {} left",
             bytes(remaining_bytes)
         );
+
         if let Some(&(time, earlier_bytes)) = self.samples.front()
             && earlier_bytes > remaining_bytes
         {
@@ -74,6 +96,7 @@ impl ProgressBar {
                 Duration::try_from_secs_f64(remaining_bytes as f64 / rate).unwrap_or(Duration::MAX);
             line += &format!(", {}/s, about {}", bytes(rate as u64), duration(left));
         }
+
         (share, line)
     }
 
@@ -81,17 +104,23 @@ impl ProgressBar {
     pub fn note(&mut self, notes: Vec<Obstacle>) {
         let mut previous = std::mem::take(&mut self.notes);
         for obstacle in notes {
-            let note = obstacle.to_string();
-            let key = note.replace(|c: char| c.is_ascii_digit(), "");
-            let printed = previous.remove(&key);
-            let printed =
-                printed.filter(|(time, text)| *text == note || time.elapsed() < NOTE_INTERVAL);
-            if printed.is_none() && !self.notes.contains_key(&key) {
-                self.print(&waiting_line(&obstacle));
+            let text = obstacle.to_string();
+            let key = text.replace(|c: char| c.is_ascii_digit(), "");
+            if self.notes.contains_key(&key) {
+                continue;
             }
-            self.notes
-                .entry(key)
-                .or_insert(printed.unwrap_or((Instant::now(), note)));
+
+            let printed = match previous.remove(&key) {
+                Some(last) if last.text == text || last.time.elapsed() < NOTE_INTERVAL => last,
+                _ => {
+                    self.print(&waiting_line(&obstacle));
+                    Printed {
+                        time: Instant::now(),
+                        text,
+                    }
+                }
+            };
+            self.notes.insert(key, printed);
         }
     }
 
@@ -101,6 +130,7 @@ impl ProgressBar {
         eprintln!("{line}");
     }
 
+    /// Erases the bar.
     pub fn clear(&self) {
         if stderr().is_terminal() {
             std::eprint!("\r\x1b[K");
@@ -124,11 +154,13 @@ mod tests {
 
     #[test]
     fn the_time_follows_the_recent_rate() {
-        let (mut bar, start) = (ProgressBar::default(), Instant::now());
+        let mut bar = ProgressBar::default();
+        let start = Instant::now();
         let mut line = |seconds, moves, mib: u64| {
-            bar.record(start + Duration::from_secs(seconds), moves, mib << 20)
-                .1
+            let (_, line) = bar.record(start + Duration::from_secs(seconds), moves, mib << 20);
+            line
         };
+
         assert_eq!(line(0, 4, 400), "0 %, 4 moves and 400 MiB left");
         assert_eq!(
             line(20, 2, 200),

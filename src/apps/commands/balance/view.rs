@@ -21,9 +21,12 @@ pub const COLUMNS: &str = "\
 Columns:
   OF CAPACITY   the size of the replicas, relative to the file systems of the log directories
   WRITES/S      the bytes that its replicas receive, averaged over several minutes
-  DEVIATION     the figure that is farthest from the broker's share, unless the difference is negligible
-  THROTTLE/S    the maximum rate of the copies, plus the writes of clients to the moving partitions";
+  DEVIATION     the figure that is farthest from the broker's share, unless the difference is \
+                           negligible
+  THROTTLE/S    the maximum rate of the copies, plus the writes of clients to the moving \
+                           partitions";
 
+/// Explains why no broker executes moves.
 pub fn no_driver(observation: &Observation) -> String {
     format!(
         "{}, so moves start only while a command executes them",
@@ -51,7 +54,9 @@ impl<'a> PlanDocument<'a> {
 }
 
 pub fn print(lines: &[String]) {
-    lines.iter().for_each(|line| println!("{line}"));
+    for line in lines {
+        println!("{line}");
+    }
 }
 
 pub fn bytes(bytes: u64) -> String {
@@ -62,12 +67,49 @@ pub fn bytes(bytes: u64) -> String {
 pub fn plan(plan: &Plan, observation: &Observation) -> Vec<String> {
     let mut lines = brokers(&plan.brokers, true).lines();
     lines.push(String::new());
-    let copies = plan
+    lines.push(plan_summary(plan));
+
+    // The bound covers only the sizes, so it is 0 for a plan that evens out other figures.
+    if plan.lower_bound_bytes > 0 {
+        lines.push(format!(
+            "Any plan has to copy at least {}.",
+            bytes(plan.lower_bound_bytes)
+        ));
+    }
+
+    let deleted = plan
         .moves
         .iter()
-        .filter(|one| !one.dirs.is_empty() || one.to.iter().any(|id| !one.from.contains(id)));
+        .map(|planned| planned.from.len().saturating_sub(planned.to.len()))
+        .sum();
+    if deleted > 0 {
+        lines.push(format!(
+            "Deletes {}. To verify the remaining ones first, use: ottla scrub",
+            count(deleted, "replica")
+        ));
+    }
+
+    for blocked in &plan.blocked {
+        lines.push(format!("Blocked: {}", describe_blocked(blocked)));
+    }
+    for (id, error) in &observation.unresponsive {
+        lines.push(format!(
+            "Warning: The figures of broker {id} are missing: {error}"
+        ));
+    }
+    lines.extend(warnings(plan, observation));
+    lines
+}
+
+/// Describes in one sentence how many partitions a plan changes, and how much data it copies.
+fn plan_summary(plan: &Plan) -> String {
     let moves = count(plan.moves.len(), "partition");
-    lines.push(match copies.count() {
+    let copies = plan.moves.iter().filter(|planned| {
+        let has_new_broker = planned.to.iter().any(|id| !planned.from.contains(id));
+        has_new_broker || !planned.dirs.is_empty()
+    });
+
+    match copies.count() {
         0 if plan.moves.is_empty() && plan.blocked.is_empty() => "Nothing to move.".to_owned(),
         0 if plan.moves.is_empty() => "No move is possible.".to_owned(),
         0 => format!("Changes {moves} without a copy."),
@@ -76,67 +118,41 @@ pub fn plan(plan: &Plan, observation: &Observation) -> Vec<String> {
             bytes(plan.copied_bytes),
             duration(Duration::from_millis(plan.duration_ms.max(1000)))
         ),
-    });
-    // The bound covers only the sizes, so it is 0 for a plan that evens out other figures.
-    if plan.lower_bound_bytes > 0 {
-        lines.push(format!(
-            "Any plan has to copy at least {}.",
-            bytes(plan.lower_bound_bytes)
-        ));
     }
-    let deleted = plan
-        .moves
-        .iter()
-        .map(|one| one.from.len().saturating_sub(one.to.len()))
-        .sum();
-    if deleted > 0 {
-        lines.push(format!(
-            "Deletes {}. To verify the remaining ones first, use: ottla scrub",
-            count(deleted, "replica")
-        ));
-    }
-    lines.extend(
-        plan.blocked
-            .iter()
-            .map(|blocked| format!("Blocked: {}", describe_blocked(blocked))),
-    );
-    let unresponsive = observation.unresponsive.iter();
-    lines
-        .extend(unresponsive.map(|(id, error)| {
-            format!("Warning: The figures of broker {id} are missing: {error}")
-        }));
-    lines.extend(warnings(plan, observation));
-    lines
 }
 
 fn warnings(plan: &Plan, observation: &Observation) -> Vec<String> {
+    let mut warnings = plan.warnings.clone();
+
     let hidden = observation.hidden_settings();
-    let hidden = (!hidden.is_empty()).then(|| {
-        format!(
+    if !hidden.is_empty() {
+        warnings.push(format!(
             "Apache Kafka's brokers hide these settings, so their defaults apply: {}.",
             join(hidden, ", ")
-        )
-    });
-    let all = plan.warnings.iter().chain(&hidden);
-    all.map(|warning| format!("Warning: {warning}")).collect()
+        ));
+    }
+
+    warnings
+        .iter()
+        .map(|warning| format!("Warning: {warning}"))
+        .collect()
 }
 
+/// Returns a table with the load of each broker. With `with_plan`, each figure that the plan
+/// changes is shown as `before -> after`.
 fn brokers(brokers: &[BrokerBalance], with_plan: bool) -> Table<'_, BrokerBalance> {
     let change = |figure: fn(&BrokerBalance, &Load) -> String| {
-        move |broker: &BrokerBalance| match [&broker.before, &broker.after]
-            .map(|load| figure(broker, load))
-        {
-            [before, after] if with_plan && before != after => format!("{before} -> {after}"),
-            [before, _] => before,
+        move |broker: &BrokerBalance| {
+            let before = figure(broker, &broker.before);
+            let after = figure(broker, &broker.after);
+            if with_plan && before != after {
+                format!("{before} -> {after}")
+            } else {
+                before
+            }
         }
     };
-    let disk =
-        |broker: &BrokerBalance, load: &Load| {
-            let capacity = broker.capacity_bytes.filter(|capacity| *capacity > 0);
-            or_dash(capacity.map(|capacity| {
-                format!("{:.0} %", load.size_bytes as f64 * 100.0 / capacity as f64)
-            }))
-        };
+
     Table::new(brokers)
         .column("BROKER", |broker| broker.broker)
         .column("RACK", |broker| or_dash(broker.rack.as_ref()))
@@ -144,7 +160,7 @@ fn brokers(brokers: &[BrokerBalance], with_plan: bool) -> Table<'_, BrokerBalanc
         .column("REPLICAS", change(|_, load| load.replicas.to_string()))
         .column("LEADERS", change(|_, load| load.leaders.to_string()))
         .column("SIZE", change(|_, load| bytes(load.size_bytes)))
-        .column("OF CAPACITY", change(disk))
+        .column("OF CAPACITY", change(disk_usage))
         .column(
             "WRITES/S",
             change(|_, load| bytes(load.written_bytes_per_s)),
@@ -152,24 +168,62 @@ fn brokers(brokers: &[BrokerBalance], with_plan: bool) -> Table<'_, BrokerBalanc
         .column("DEVIATION", change(|_, load| deviation(load)))
 }
 
-fn deviation(load: &Load) -> String {
-    let percent = format!("{:+} %", load.deviation_percent.round() as i64);
-    load.deviation_of
-        .map_or("0 %".to_owned(), |figure| format!("{percent} {figure}"))
+/// Formats the size of the replicas as a percentage of the broker's capacity.
+fn disk_usage(broker: &BrokerBalance, load: &Load) -> String {
+    match broker.capacity_bytes {
+        Some(capacity) if capacity > 0 => {
+            format!("{:.0} %", load.size_bytes as f64 * 100.0 / capacity as f64)
+        }
+        _ => "-".to_owned(),
+    }
 }
 
+fn deviation(load: &Load) -> String {
+    let percent = format!("{:+} %", load.deviation_percent.round() as i64);
+    match load.deviation_of {
+        Some(figure) => format!("{percent} {figure}"),
+        None => "0 %".to_owned(),
+    }
+}
+
+/// Describes the state of the balancer, the load of each broker, and the running moves.
 pub fn status(progress: &Progress) -> Vec<String> {
-    let (status, plan) = (&progress.status, &progress.status.plan);
-    let list = |items: String| {
-        if items.is_empty() {
-            "none".to_owned()
-        } else {
-            items
-        }
+    let status = &progress.status;
+    let driver = match progress.driver {
+        Some(id) => format!("broker {id}"),
+        None => no_driver(&progress.observation),
     };
-    let state = match (progress.remaining_moves(), progress.is_paused) {
+    let mut lines = vec![
+        format!("State      {}", state(progress)),
+        format!("Requests   {}", or_none(join(&progress.requests, "; "))),
+        format!("Automatic  {}", or_none(join(&progress.automation, ", "))),
+        format!("Runs on    {driver}"),
+        String::new(),
+    ];
+
+    let throttle = |broker: &BrokerBalance| {
+        or_dash(progress.throttles.get(&broker.broker).copied().map(bytes))
+    };
+    let table = brokers(&status.plan.brokers, false).column("THROTTLE/S", throttle);
+    lines.extend(table.lines());
+
+    if !status.running.is_empty() {
+        lines.push(String::new());
+        lines.extend(largest_moves(&status.running));
+    }
+
+    let notes = notes(progress);
+    if !notes.is_empty() {
+        lines.push(String::new());
+        lines.extend(notes);
+    }
+    lines
+}
+
+fn state(progress: &Progress) -> String {
+    match (progress.remaining_moves(), progress.is_paused) {
         (0, true) => "paused".to_owned(),
-        (0, false) if status.is_idle => "idle".to_owned(),
+        (0, false) if progress.status.is_idle => "idle".to_owned(),
         (0, false) => "waiting".to_owned(),
         (moves, is_paused) => format!(
             "{}{} and {} left",
@@ -177,76 +231,66 @@ pub fn status(progress: &Progress) -> Vec<String> {
             count(moves, "move"),
             bytes(progress.remaining_bytes())
         ),
-    };
-    let driver = (progress.driver).map_or_else(
-        || no_driver(&progress.observation),
-        |id| format!("broker {id}"),
-    );
-    let mut lines = vec![
-        format!("State      {state}"),
-        format!("Requests   {}", list(join(&progress.requests, "; "))),
-        format!("Automatic  {}", list(join(&progress.automation, ", "))),
-        format!("Runs on    {driver}"),
-        String::new(),
-    ];
-    let throttle = |broker: &BrokerBalance| {
-        or_dash(progress.throttles.get(&broker.broker).copied().map(bytes))
-    };
-    lines.extend(
-        brokers(&plan.brokers, false)
-            .column("THROTTLE/S", throttle)
-            .lines(),
-    );
-    if !status.running.is_empty() {
-        lines.push(String::new());
-        lines.extend(largest_moves(&status.running));
     }
-    let mut notes: Vec<String> = progress
-        .obstacles()
-        .iter()
-        .map(|one| format!("Blocked: {one}"))
-        .collect();
-    notes.extend(
-        status
-            .drained_brokers
-            .iter()
-            .map(|id| format!("Broker {id} is drained and can be stopped.")),
-    );
-    let dirs = status.drained_dirs.iter();
-    notes.extend(dirs.map(|(id, path)| format!("Log directory {path} of broker {id} is drained.")));
-    notes.extend(warnings(plan, &progress.observation));
-    notes.extend(
-        progress
-            .remote_warnings()
-            .map(|wait| format!("Warning: {wait}")),
-    );
-    lines.extend((!notes.is_empty()).then(String::new));
-    lines.extend(notes);
-    lines
 }
 
+fn or_none(items: String) -> String {
+    if items.is_empty() {
+        "none".to_owned()
+    } else {
+        items
+    }
+}
+
+/// Lists the obstacles, the completed drains and the warnings.
+fn notes(progress: &Progress) -> Vec<String> {
+    let status = &progress.status;
+    let mut notes = Vec::new();
+
+    for obstacle in progress.obstacles() {
+        notes.push(format!("Blocked: {obstacle}"));
+    }
+
+    for id in &status.drained_brokers {
+        notes.push(format!("Broker {id} is drained and can be stopped."));
+    }
+    for (id, path) in &status.drained_dirs {
+        notes.push(format!("Log directory {path} of broker {id} is drained."));
+    }
+
+    notes.extend(warnings(&status.plan, &progress.observation));
+    for warning in progress.remote_warnings() {
+        notes.push(format!("Warning: {warning}"));
+    }
+    notes
+}
+
+/// Returns a table of the [`MOVES_MAX`] largest moves, and counts the others.
 fn largest_moves(running: &[RunningMove]) -> Vec<String> {
     let mut largest: Vec<_> = running.iter().collect();
-    largest.sort_by_key(|one| Reverse(one.total_bytes));
+    largest.sort_by_key(|row| Reverse(row.total_bytes));
     largest.truncate(MOVES_MAX);
-    let moves = Table::new(&largest)
-        .column("PARTITION", |one| {
-            format!("{}-{}", one.topic, one.partition)
+
+    let mut lines = Table::new(&largest)
+        .column("PARTITION", |row| {
+            format!("{}-{}", row.topic, row.partition)
         })
-        .column("FROM", |one| ids(&one.from))
-        .column("TO", |one| ids(&one.to))
-        .column("COPIED", |one| bytes(one.copied_bytes))
-        .column("SIZE", |one| bytes(one.total_bytes))
-        .column("STARTED BY", |one| {
-            if one.is_own {
+        .column("FROM", |row| ids(&row.from))
+        .column("TO", |row| ids(&row.to))
+        .column("COPIED", |row| bytes(row.copied_bytes))
+        .column("SIZE", |row| bytes(row.total_bytes))
+        .column("STARTED BY", |row| {
+            if row.is_own {
                 "balancer"
             } else {
                 "another tool"
             }
-        });
+        })
+        .lines();
 
-    let mut lines = moves.lines();
     let omitted = running.len().saturating_sub(MOVES_MAX);
-    lines.extend((omitted > 0).then(|| format!("and {omitted} more")));
+    if omitted > 0 {
+        lines.push(format!("and {omitted} more"));
+    }
     lines
 }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use ottla_client::Client;
+use ottla_client::quorum::Quorum;
 use ottla_client_operations::balancer::{
     self, Drain, Driver, Goal, Observation, Progress, Request, Stage,
 };
@@ -56,6 +57,7 @@ pub struct Decommission {
     confirm: Confirm,
 }
 
+/// The result for one broker or log directory.
 #[derive(Serialize)]
 struct Outcome<'a> {
     broker: i32,
@@ -69,8 +71,9 @@ struct Outcome<'a> {
 impl Decommission {
     pub async fn run(mut self, client: &Client, output: Output) -> Result<(), CommandError> {
         if let Some(first) = self.from_id {
-            let registered = client.describe_nodes(true).await?.into_iter();
+            let registered = client.describe_nodes(true).await?;
             self.brokers = registered
+                .into_iter()
                 .map(|(node, _)| node.id)
                 .filter(|id| *id >= first)
                 .collect();
@@ -82,6 +85,7 @@ impl Decommission {
         }
         self.brokers.sort_unstable();
         self.brokers.dedup();
+
         let request = Request {
             relaxes_racks: self.relax_racks,
             ..Request::new(self.drains().map(Drain::goal))
@@ -89,56 +93,40 @@ impl Decommission {
         if self.cancel {
             return self.cancel(client, output, &request.goals).await;
         }
-        // Afterwards, the broker to which the client is connected may be gone.
+
+        // Describe the quorum before the moves. Afterwards, the broker to which the client is
+        // connected may be gone.
         let quorum = client.describe_quorum().await?;
-        let warnings = self.drains().filter_map(|drain| drain.warning(&quorum));
-        let run = self
+        let warnings = self
+            .drains()
+            .filter_map(|drain| drain.warning(&quorum))
+            .collect();
+        let Some(progress) = self
             .moves
-            .run(client, output, self.confirm, request, warnings.collect());
-        let Some(progress) = run.await? else {
+            .run(client, output, self.confirm, request, warnings)
+            .await?
+        else {
             return Ok(());
         };
-        let observation = &progress.observation;
-        let outcomes = self.drains().map(|drain| {
-            let is_registered = observation.cluster.brokers.contains_key(&drain.broker);
-            Outcome {
-                broker: drain.broker,
-                log_dir: drain.log_dir,
-                state: if is_registered {
-                    "drained"
-                } else {
-                    "unregistered"
-                },
-                steps: drain.remaining_steps(observation, &quorum),
-            }
-        });
-        let outcomes: Vec<Outcome> = outcomes.collect();
+
+        let outcomes: Vec<Outcome> = self
+            .drains()
+            .map(|drain| Outcome::new(drain, &progress.observation, &quorum))
+            .collect();
         output.print(&outcomes, || {
             for (drain, outcome) in self.drains().zip(&outcomes) {
-                let heading = if outcome.steps.is_empty() {
-                    ""
-                } else {
-                    " Remaining steps:"
-                };
-                let name = drain.to_string();
-                let (first, rest) = name.split_at(1);
-                println!(
-                    "{}{rest} is {}.{heading}",
-                    first.to_uppercase(),
-                    outcome.state
-                );
-                (1..)
-                    .zip(&outcome.steps)
-                    .for_each(|(number, step)| println!("  {number}. {step}"));
+                outcome.print(drain);
             }
         })
     }
 
     fn drains(&self) -> impl Iterator<Item = Drain<'_>> {
-        let brokers = self.brokers.iter();
-        brokers.map(|id| Drain::new(*id, self.log_dir.as_deref()))
+        self.brokers
+            .iter()
+            .map(|id| Drain::new(*id, self.log_dir.as_deref()))
     }
 
+    /// Ends the decommissions after confirmation, and waits until their cordons are removed.
     async fn cancel(
         &self,
         client: &Client,
@@ -146,15 +134,17 @@ impl Decommission {
         goals: &[Goal],
     ) -> Result<(), CommandError> {
         let observation = Observation::read(client).await?;
+
         let mut changes = Vec::new();
         for drain in self.drains() {
             if !drain.goal().is_requested(&observation.cluster) {
-                let why = format!(
+                let message = format!(
                     "{drain} is not being decommissioned. Show the requests with: ottla balance \
                      status"
                 );
-                return Err(CommandError::Failed(why));
+                return Err(CommandError::Failed(message));
             }
+
             let moves = if drain.log_dir.is_none() {
                 ", and all moves of the balancer off it"
             } else {
@@ -162,26 +152,64 @@ impl Decommission {
             };
             changes.push(format!("cancel the decommission of {drain}{moves}"));
         }
-        let warning = observation
-            .request_warning()
-            .map(|warning| format!("Warning: {warning}"));
-        let lines: Vec<String> = changes.iter().cloned().chain(warning).collect();
+
+        let mut lines = changes.clone();
+        if let Some(warning) = observation.request_warning() {
+            lines.push(format!("Warning: {warning}"));
+        }
         if !self.confirm.ask(client, output, &changes, &lines)? {
             return Ok(());
         }
+
         balancer::cancel_drain(client, &observation.cluster, goals).await?;
         let stage = |progress: &Progress| {
-            if goals
-                .iter()
-                .any(|goal| goal.has_cordon(&progress.observation.cluster))
-            {
+            let cluster = &progress.observation.cluster;
+            if goals.iter().any(|goal| goal.has_cordon(cluster)) {
                 return Stage::Running;
             }
             Request::default().stage(progress)
         };
         follow(client, Driver::for_command(&observation, &[]), stage).await?;
+
         output.print(&changes, || {
             println!("Cancelled. To even out the brokers again, use: ottla balance run")
         })
+    }
+}
+
+impl<'a> Outcome<'a> {
+    fn new(drain: Drain<'a>, observation: &Observation, quorum: &Quorum) -> Self {
+        let is_registered = observation.cluster.brokers.contains_key(&drain.broker);
+        let state = if is_registered {
+            "drained"
+        } else {
+            "unregistered"
+        };
+
+        Self {
+            broker: drain.broker,
+            log_dir: drain.log_dir,
+            state,
+            steps: drain.remaining_steps(observation, quorum),
+        }
+    }
+
+    fn print(&self, drain: Drain<'_>) {
+        let name = drain.to_string();
+        let (initial, rest) = name.split_at(1);
+        let heading = if self.steps.is_empty() {
+            ""
+        } else {
+            " Remaining steps:"
+        };
+        println!(
+            "{}{rest} is {}.{heading}",
+            initial.to_uppercase(),
+            self.state
+        );
+
+        for (number, step) in (1..).zip(&self.steps) {
+            println!("  {number}. {step}");
+        }
     }
 }

@@ -37,10 +37,21 @@ pub enum Verb {
         #[command(flatten)]
         nodes: Nodes,
         /// End the maintenance automatically after this time.
-        #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = duration)]
+        #[arg(
+            long = "for",
+            value_name = "DURATION",
+            default_value = "1h",
+            value_parser = parse_duration
+        )]
         duration: Duration,
         /// Wait until the nodes can be stopped, for at most this time. Default: 10m.
-        #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "10m", value_parser = wait_time)]
+        #[arg(
+            long,
+            value_name = "DURATION",
+            num_args = 0..=1,
+            default_missing_value = "10m",
+            value_parser = wait_time
+        )]
         wait: Option<Duration>,
         /// Accept an interruption of partitions with no more replicas than min.insync.replicas, and
         /// of a quorum of 1 or 2 controllers.
@@ -54,7 +65,13 @@ pub enum Verb {
         nodes: Nodes,
         /// Wait until the brokers are in all their ISRs, and until their leaders have returned, for
         /// at most this time each. Default: 10m.
-        #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "10m", value_parser = wait_time)]
+        #[arg(
+            long,
+            value_name = "DURATION",
+            num_args = 0..=1,
+            default_missing_value = "10m",
+            value_parser = wait_time
+        )]
         wait: Option<Duration>,
     },
     /// List the nodes in maintenance.
@@ -65,7 +82,12 @@ pub enum Verb {
 #[derive(Args)]
 pub struct Nodes {
     /// Ids of brokers or controllers.
-    #[arg(value_name = "ID,...", required = true, value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(
+        value_name = "ID,...",
+        required = true,
+        value_delimiter = ',',
+        value_parser = clap::value_parser!(i32).range(0..)
+    )]
     ids: Vec<i32>,
 }
 
@@ -98,7 +120,7 @@ impl Verb {
     }
 }
 
-/// Prints each new reason for waiting.
+/// Returns the options for a wait of at most `limit`, which prints each new reason for waiting.
 pub fn waiting(limit: Duration) -> Waiting<'static> {
     Waiting {
         limit,
@@ -121,9 +143,10 @@ pub async fn check_controller(client: &Client) -> Result<bool, CommandError> {
 }
 
 /// Parses a duration with a unit.
-pub fn duration(text: &str) -> Result<Duration, &'static str> {
-    let duration_ms = duration_ms(text).filter(|ms| maintenance::DURATIONS_MS.contains(ms));
-    let duration_ms = duration_ms.ok_or("expected a duration such as 30m or 2h, from 1s to 30d")?;
+pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    let duration_ms = duration_ms(text)
+        .filter(|ms| maintenance::DURATIONS_MS.contains(ms))
+        .ok_or("expected a duration such as 30m or 2h, from 1s to 30d")?;
     Ok(Duration::from_millis(duration_ms.unsigned_abs()))
 }
 
@@ -135,15 +158,17 @@ async fn begin(
     wait: Option<Duration>,
 ) -> Result<(), CommandError> {
     let is_enforced = check_controller(client).await?;
-    let expiry_ms =
-        match maintenance::begin(client, nodes, terms, waiting(wait.unwrap_or_default())).await {
-            Err(MaintenanceError::Pending(reason)) if wait.is_none() => {
-                return Err(CommandError::Failed(format!(
-                    "{reason}\nTo wait until it is safe, use --wait."
-                )));
-            }
-            begun => begun?,
-        };
+
+    let limit = wait.unwrap_or_default();
+    let expiry_ms = match maintenance::begin(client, nodes, terms, waiting(limit)).await {
+        Err(MaintenanceError::Pending(reason)) if wait.is_none() => {
+            return Err(CommandError::Failed(format!(
+                "{reason}\nTo wait until it is safe, use --wait."
+            )));
+        }
+        result => result?,
+    };
+
     let result = json!({ "nodes": nodes, "expiry_ms": expiry_ms, "is_enforced": is_enforced });
     output.print(&result, || {
         let duration = duration_text(i64::try_from(terms.duration.as_millis()).unwrap_or(i64::MAX));
@@ -166,10 +191,12 @@ async fn end(
     for id in others {
         eprintln!("warning: node {id} is not in maintenance");
     }
+
     match wait {
         Some(limit) => maintenance::end_when_in_sync(client, nodes, waiting(limit)).await?,
         None => maintenance::end(client, nodes).await?,
     }
+
     output.print(&json!({ "nodes": nodes }), || {
         if !ended.is_empty() {
             println!("ended the maintenance of {}", nodes_text(&ended));
@@ -182,6 +209,7 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     if nodes.is_empty() {
         return output.print(&nodes, || println!("No node is in maintenance."));
     }
+
     let remaining = |node: &InMaintenance| match node.expiry_ms {
         Some(expiry_ms) => duration_text(expiry_ms.saturating_sub(now_ms())),
         None => "(hidden)".to_owned(),

@@ -19,6 +19,7 @@ use crate::record_printer::{RecordPrinter, output_closed};
 const METADATA_AGE: &str = "metadata.max.age.ms";
 
 impl Consume {
+    /// Joins the group, prints its records, and commits their offsets before it leaves.
     pub(super) async fn consume_group(
         &self,
         group: &str,
@@ -35,11 +36,13 @@ impl Consume {
             return Err(usage(message));
         };
         settings.reset = Some(position);
+
         if self.exit {
             // With --exit, fail if a topic does not exist. Otherwise, the member waits until it is
             // created.
             self.partitions(&client).await?;
         }
+
         let stop = StopSignal::listen(None)?;
         let subscription = self.subscription()?;
         let mut config = config.clone();
@@ -48,26 +51,25 @@ impl Consume {
         }
         let mut consumer =
             GroupConsumer::new(client.clone(), settings, &config, Some(group), subscription)?;
-        let (outage, watched) = (consumer.outage(), client.clone());
-        tokio::spawn(async move {
-            if let Ok(topic) = warn_of_outages(&watched, outage).await {
-                // A full pipe must not block the worker thread, which sends the heartbeats.
-                run_blocking(|| eprintln!("warning: topic {topic} was deleted"));
-            }
-        });
+        spawn_outage_warnings(client.clone(), &consumer);
+
         let result = self
             .follow_group(&client, &mut consumer, printer, &stop)
             .await;
-        let result = printer.flush().map_err(CommandError::from).and(result);
+        let flushed = printer.flush().map_err(CommandError::from);
+        let result = flushed.and(result);
         if let Err(CommandError::Io(_)) = result {
             // The output has failed. Leave without committing, so that the group reads the
             // unprinted records again.
             consumer.leave().await;
             return result;
         }
+
         let Err(error) = consumer.close().await else {
             return result;
         };
+
+        // A failed commit is the error of the command, unless an earlier error has ended it.
         let failure = format!(
             "failed to commit the offsets, so group {group} reads the last records again: {error}"
         );
@@ -88,10 +90,13 @@ impl Consume {
         printer: &mut RecordPrinter,
         stop: &StopSignal,
     ) -> Result<(), CommandError> {
+        // With `--exit`, the offset at which each assigned partition ends.
         let mut ends = BTreeMap::new();
         let mut closed = std::pin::pin!(output_closed());
+
         while !self.is_limit_reached(printer) {
             check_stop(stop)?;
+
             let event = match consumer.next_ready()? {
                 Some(record) => ConsumerEvent::Record(record),
                 None => {
@@ -100,18 +105,23 @@ impl Consume {
                     tokio::select! {
                         biased;
                         code = stop.wait() => return Err(CommandError::Interrupted(code)),
-                        () = &mut closed => return Err(io::Error::from(ErrorKind::BrokenPipe).into()),
+                        () = &mut closed => {
+                            return Err(io::Error::from(ErrorKind::BrokenPipe).into());
+                        }
                         event = consumer.next_until(&ends) => match event? {
                             Some(event) => event,
                             None => break,
                         },
                         () = unassigned, if self.exit && ends.is_empty() => {
-                            eprintln!("warning: the group has assigned all partitions to other members");
+                            eprintln!(
+                                "warning: the group has assigned all partitions to other members"
+                            );
                             break;
                         }
                     }
                 }
             };
+
             match event {
                 ConsumerEvent::Record(record) => print(record, consumer, printer).await?,
                 ConsumerEvent::Revoked(partitions) => {
@@ -120,18 +130,29 @@ impl Consume {
                 ConsumerEvent::Assigned(partitions) if self.exit => {
                     let latest = partitions
                         .into_iter()
-                        .map(|partition| (partition, Position::Latest));
-                    ends.extend(
-                        client
-                            .find_positions(&latest.collect(), Isolation::ReadCommitted)
-                            .await?,
-                    );
+                        .map(|partition| (partition, Position::Latest))
+                        .collect();
+                    let assigned_ends = client
+                        .find_positions(&latest, Isolation::ReadCommitted)
+                        .await?;
+                    ends.extend(assigned_ends);
                 }
                 ConsumerEvent::Assigned(_) => {}
             }
         }
         Ok(())
     }
+}
+
+/// Starts a task that warns of unresponsive leaders and of a deleted topic.
+fn spawn_outage_warnings(client: Arc<Client>, consumer: &GroupConsumer) {
+    let outage = consumer.outage();
+    tokio::spawn(async move {
+        if let Ok(topic) = warn_of_outages(&client, outage).await {
+            // A full pipe must not block the worker thread, which sends the heartbeats.
+            run_blocking(|| eprintln!("warning: topic {topic} was deleted"));
+        }
+    });
 }
 
 /// Prints a record. If the schema registry is unavailable, seeks back to the record, so that it is
@@ -141,8 +162,14 @@ async fn print(
     consumer: &mut GroupConsumer,
     printer: &mut RecordPrinter,
 ) -> Result<(), CommandError> {
-    let (partition, offset) = (record.partition.clone(), record.record.offset);
-    let decoded = printer.decoder.decode(record).await;
-    let decoded = decoded.inspect_err(|_| consumer.seek(partition, offset))?;
-    Ok(printer.print(&decoded)?)
+    let partition = record.partition.clone();
+    let offset = record.record.offset;
+
+    match printer.decoder.decode(record).await {
+        Ok(decoded) => Ok(printer.print(&decoded)?),
+        Err(error) => {
+            consumer.seek(partition, offset);
+            Err(error.into())
+        }
+    }
 }

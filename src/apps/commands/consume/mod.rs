@@ -1,4 +1,8 @@
 //! `ottla consume`: prints the records of topics.
+//!
+//! This module reads a range of offsets from the selected partitions, and `group` reads as a member
+//! of a consumer group. Both pass the records to a [`RecordPrinter`], which filters and formats
+//! them.
 
 mod group;
 
@@ -63,11 +67,17 @@ pub struct Consume {
     /// Where to start: start, end, an offset, a time (now, 2026-12-01T10:00 in UTC, or @MILLIS
     /// since 1970), or how long ago (2h). With --group, this is only used if the group has no
     /// committed offset.
-    #[arg(long, visible_alias = "offset", value_name = "WHERE", default_value = "start", value_parser = position,
-        allow_hyphen_values = true)]
+    #[arg(
+        long,
+        visible_alias = "offset",
+        value_name = "WHERE",
+        default_value = "start",
+        value_parser = parse_bound,
+        allow_hyphen_values = true
+    )]
     from: Bound,
     /// Where to stop: end, an offset, or a time.
-    #[arg(long, value_name = "WHERE", value_parser = position)]
+    #[arg(long, value_name = "WHERE", value_parser = parse_bound)]
     until: Option<Bound>,
     /// Exit at the current end. Otherwise, wait for new records, also in new partitions and topics.
     #[arg(short = 'e', long, conflicts_with = "until")]
@@ -97,24 +107,49 @@ pub struct Consume {
 
 /// Parses a position. As in rpk, a time may have the prefix `@`, which is required for milliseconds
 /// since the epoch.
-fn position(text: &str) -> Result<Bound, String> {
-    let at = match text {
-        "start" | "beginning" | "earliest" | "oldest" => Position::Earliest,
-        "end" | "latest" | "newest" => Position::Latest,
-        _ => match (text.parse::<i64>(), text.strip_prefix('@')) {
-            (Ok(offset), _) if offset < 0 => return Ok(Bound::BeforeEnd(offset.saturating_neg())),
-            (Ok(offset), _) => Position::Offset(offset),
-            (_, Some(time)) => Position::Time(time.parse().or_else(|_| parse_time(time))?),
-            _ => Position::Time(
-                parse_time(text).map_err(|error| format!("{error}, start, end, or an offset"))?,
-            ),
-        },
+fn parse_bound(text: &str) -> Result<Bound, String> {
+    let position = match (text, text.parse::<i64>()) {
+        ("start" | "beginning" | "earliest" | "oldest", _) => Position::Earliest,
+        ("end" | "latest" | "newest", _) => Position::Latest,
+        (_, Ok(offset)) if offset < 0 => return Ok(Bound::BeforeEnd(offset.saturating_neg())),
+        (_, Ok(offset)) => Position::Offset(offset),
+        (_, Err(_)) => Position::Time(match text.strip_prefix('@') {
+            Some(time) => time.parse().or_else(|_| parse_time(time))?,
+            None => {
+                parse_time(text).map_err(|error| format!("{error}, start, end, or an offset"))?
+            }
+        }),
     };
-    Ok(Bound::At(at))
+    Ok(Bound::At(position))
 }
 
 impl Consume {
     pub fn run(self) -> Result<(), CommandError> {
+        self.check_arguments()?;
+
+        let mut printer = RecordPrinter::new(self.records.clone(), terminal::record_output());
+        let result = block_on(async {
+            let consumed = match self.consume(&mut printer).await {
+                Err(CommandError::Interrupted(_)) if !self.has_end() => Ok(()),
+                result => result,
+            };
+
+            // Flush inside `block_on`: the flush can block, and signals are only handled while the
+            // runtime exists.
+            let flushed = printer.flush().map_err(CommandError::from);
+            consumed.and(flushed)
+        });
+
+        match result {
+            Ok(()) => printer.check_decoded(),
+            // A broken pipe is not an error: the reader of the output, such as `head`, has exited.
+            Err(CommandError::Io(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Rejects invalid arguments that the parser cannot detect.
+    fn check_arguments(&self) -> Result<(), CommandError> {
         if let Bound::At(Position::Time(at_ms)) = self.from
             && at_ms > now_ms()
         {
@@ -125,35 +160,20 @@ impl Consume {
         if self.group.is_some() && self.count.is_some_and(|count| count < 0) {
             return Err(usage("with --group, --count cannot be negative"));
         }
+
         // Catch `-r URL`: in kcat, `-r` selects the schema registry, but here the URL would be
         // parsed as a topic.
-        if self
-            .topics
-            .iter()
-            .any(|topic| topic.contains("://") || topic.contains('@'))
-        {
+        let is_url = |topic: &String| topic.contains("://") || topic.contains('@');
+        if self.topics.iter().any(is_url) {
             // The message omits the URL, because it may contain a password.
             return Err(usage(
                 "a URL is not a topic; select a schema registry with --schema-registry URL",
             ));
         }
-        let mut printer = RecordPrinter::new(self.records.clone(), terminal::record_output());
-        let result = block_on(async {
-            let result = match self.consume(&mut printer).await {
-                Err(CommandError::Interrupted(_)) if !self.has_end() => Ok(()),
-                result => result,
-            };
-            // Flush inside `block_on`: the flush can block, and signals are only handled while the
-            // runtime exists.
-            result.and(printer.flush().map_err(CommandError::from))
-        });
-        match result.and_then(|()| printer.check_decoded()) {
-            // A broken pipe is not an error: the reader of the output, such as `head`, has exited.
-            Err(CommandError::Io(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-            result => result,
-        }
+        Ok(())
     }
 
+    /// Describes the ACLs that the command requires.
     pub fn permissions(&self) -> String {
         let topics = if self.regex {
             "read on the topics".to_owned()
@@ -175,17 +195,20 @@ impl Consume {
         let config = self.connection.client_config()?;
         printer.decoder = self.schemas.decoder(&config)?;
         let client = Arc::new(self.connection.connect().await?);
+
         let mut settings = ConsumerSettings::new(&config)?;
         // Default to `read_committed`, unlike the Java consumer, because users do not expect
         // records of aborted transactions.
         if config.get("isolation.level").is_none() {
             settings.isolation = Isolation::ReadCommitted;
         }
+
         if let Some(group) = &self.group {
             return self
                 .consume_group(group, client, settings, &config, printer)
                 .await;
         }
+
         let stop = StopSignal::listen(Some(FLUSH_LIMIT))?;
         tokio::select! {
             biased;
@@ -203,16 +226,14 @@ impl Consume {
         stop: &StopSignal,
     ) -> Result<(), CommandError> {
         let partitions = self.partitions(&client).await?;
-        let last = self.last.map(i64::from).or(self
-            .count
-            .filter(|count| *count < 0)
-            .map(i64::saturating_neg));
-        let Some(last) = last else {
+        let Some(last) = self.last_records() else {
             return self
                 .consume_partitions(partitions, client, settings, printer, stop)
                 .await;
         };
-        for record in records::last(&client, &settings, &partitions, last, printer).await? {
+
+        let last_records = records::last(&client, &settings, &partitions, last, printer).await?;
+        for record in last_records {
             check_stop(stop)?;
             let record = printer.decoder.decode(record).await?;
             printer.print(&record)?;
@@ -220,6 +241,16 @@ impl Consume {
         Ok(())
     }
 
+    /// Returns the number of records that `--last` or a negative `--count` selects.
+    fn last_records(&self) -> Option<i64> {
+        match (self.last, self.count) {
+            (Some(last), _) => Some(i64::from(last)),
+            (None, Some(count)) if count < 0 => Some(count.saturating_neg()),
+            _ => None,
+        }
+    }
+
+    /// Prints the records of `partitions` between `--from` and `--until` or `--exit`.
     async fn consume_partitions(
         &self,
         partitions: Vec<TopicPartition>,
@@ -228,23 +259,15 @@ impl Consume {
         printer: &mut RecordPrinter,
         stop: &StopSignal,
     ) -> Result<(), CommandError> {
-        if let Bound::At(Position::Offset(offset)) = self.from
-            && let Some(outside) = OutOfRange::check(&client, &partitions, offset).await?
-        {
-            check_offset(offset, [outside.end].into_iter())?;
-            if offset > outside.end {
-                return Err(usage(&outside.to_string()));
-            }
-            eprintln!("warning: {outside}");
+        if let Bound::At(Position::Offset(offset)) = self.from {
+            check_start_offset(&client, &partitions, offset).await?;
         }
-        let until = if self.exit {
-            Some(Bound::At(Position::Latest))
-        } else {
-            self.until
-        };
+
+        let latest = Bound::At(Position::Latest);
+        let until = if self.exit { Some(latest) } else { self.until };
+
         // Look up the high watermarks before the range. In the opposite order, records written
         // between the two lookups would be mistaken for an open transaction.
-        let latest = Bound::At(Position::Latest);
         let watched = if self.exit { &partitions[..] } else { &[] };
         let ends = records::offsets(&client, watched, latest, Isolation::ReadUncommitted).await?;
         let range =
@@ -252,7 +275,10 @@ impl Consume {
         if let Some(Bound::At(Position::Offset(offset))) = until {
             check_offset(offset, range.stops.values().copied())?;
         }
-        let growing = Some(self.subscription()?).filter(|_| self.partitions.is_empty());
+
+        // The reader also follows new partitions and topics, unless `--partition` selects some.
+        let subscription = self.subscription()?;
+        let growing = self.partitions.is_empty().then_some(subscription);
         let mut reader = RangeReader::new(client.clone(), settings, &range, growing);
         let outage = reader.outage();
         tokio::select! {
@@ -261,6 +287,7 @@ impl Consume {
                 return Err(CommandError::Failed(format!("topic {topic} was deleted")));
             }
         }
+
         if !self.is_limit_reached(printer) {
             warn_of_open_transactions(&range.stops, &ends);
         }
@@ -275,12 +302,13 @@ impl Consume {
         outage: watch::Receiver<Option<TopicPartition>>,
     ) -> String {
         let deleted = warn_of_outages(client, outage).await;
-        let is_only = self.topics.len() == 1 && !self.regex;
+        let is_only_topic = self.topics.len() == 1 && !self.regex;
         match deleted {
-            Ok(topic) if is_only => return topic,
+            Ok(topic) if is_only_topic => return topic,
             Ok(topic) => eprintln!("warning: topic {topic} was deleted"),
             Err(_) => {}
         }
+
         std::future::pending().await
     }
 
@@ -293,9 +321,11 @@ impl Consume {
     ) -> Result<(), CommandError> {
         while !self.is_limit_reached(printer) {
             check_stop(stop)?;
+
             let record = match reader.next_ready()? {
                 Some(record) => record,
                 None => {
+                    // Show the buffered output before waiting for more records.
                     printer.flush()?;
                     match reader.next().await? {
                         Some(record) => record,
@@ -303,6 +333,7 @@ impl Consume {
                     }
                 }
             };
+
             let record = printer.decoder.decode(record).await?;
             printer.print(&record)?;
         }
@@ -319,12 +350,14 @@ impl Consume {
             let pattern = Subscription::pattern(&self.topics.join("|"));
             return pattern.map_err(|error| usage(&format!("invalid regular expression: {error}")));
         }
+
         Ok(Subscription::Topics {
             names: self.topics.clone(),
             create: false,
         })
     }
 
+    /// Returns the selected partitions. Fails if a topic does not exist, or if none matches.
     async fn partitions(&self, client: &Client) -> Result<Vec<TopicPartition>, CommandError> {
         let mut topics: Vec<Topic> = Vec::new();
         if self.regex {
@@ -340,15 +373,38 @@ impl Consume {
                 topics.push(find_topic(client, name).await?);
             }
         }
+
         Ok(records::select_partitions(&topics, &self.partitions)?)
     }
+}
+
+/// Checks the offset of `--from` against the partitions. An offset after their end is an error, and
+/// one before their start is a warning.
+async fn check_start_offset(
+    client: &Client,
+    partitions: &[TopicPartition],
+    offset: i64,
+) -> Result<(), CommandError> {
+    let Some(outside) = OutOfRange::check(client, partitions, offset).await? else {
+        return Ok(());
+    };
+
+    check_offset(offset, [outside.end].into_iter())?;
+    if offset > outside.end {
+        return Err(usage(&outside.to_string()));
+    }
+
+    eprintln!("warning: {outside}");
+    Ok(())
 }
 
 /// Fails if a signal has arrived. Loops must call this for each record, because they do not yield
 /// while records are buffered.
 fn check_stop(stop: &StopSignal) -> Result<(), CommandError> {
-    stop.received()
-        .map_or(Ok(()), |code| Err(CommandError::Interrupted(code)))
+    match stop.received() {
+        Some(code) => Err(CommandError::Interrupted(code)),
+        None => Ok(()),
+    }
 }
 
 /// Warns of partitions in which an open transaction made `--exit` stop early. `stops` are the last
@@ -358,7 +414,9 @@ fn warn_of_open_transactions(
     ends: &BTreeMap<TopicPartition, i64>,
 ) {
     for (partition, end) in ends {
-        if let Some(stop) = stops.get(partition).filter(|stop| *stop < end) {
+        if let Some(stop) = stops.get(partition)
+            && stop < end
+        {
             eprintln!(
                 "warning: {partition} has an open transaction, so records from offset {stop} on \
                  are not printed. To print them: -X isolation.level=read_uncommitted"
@@ -390,14 +448,14 @@ mod tests {
 
     #[test]
     fn positions_are_parsed() {
-        assert_eq!(position("start"), Ok(Bound::At(Position::Earliest)));
-        assert_eq!(position("100"), Ok(Bound::At(Position::Offset(100))));
-        assert_eq!(position("-10"), Ok(Bound::BeforeEnd(10)));
-        assert_eq!(position("@1000"), Ok(Bound::At(Position::Time(1000))));
+        assert_eq!(parse_bound("start"), Ok(Bound::At(Position::Earliest)));
+        assert_eq!(parse_bound("100"), Ok(Bound::At(Position::Offset(100))));
+        assert_eq!(parse_bound("-10"), Ok(Bound::BeforeEnd(10)));
+        assert_eq!(parse_bound("@1000"), Ok(Bound::At(Position::Time(1000))));
         assert_eq!(
-            position("1970-01-01T00:01"),
+            parse_bound("1970-01-01T00:01"),
             Ok(Bound::At(Position::Time(60_000)))
         );
-        assert!(position("tomorrow").is_err());
+        assert!(parse_bound("tomorrow").is_err());
     }
 }

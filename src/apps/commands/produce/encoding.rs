@@ -8,27 +8,38 @@ use ottla_config::ClientConfig;
 
 use crate::CommandError;
 use crate::record_input::{Bytes, InputRecord, Notation};
-use crate::schema_registry::{kcat_parts, parts, selected_parts};
+use crate::schema_registry::{parse_kcat_parts, parse_parts, selected_parts};
 
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Schema registry")]
 pub struct EncodingOptions {
     /// Encode keys or values from JSON with the schema registry: Avro, Protobuf and JSON Schema.
     /// Without a value, each is encoded if the registry has its subject, TOPIC-key or TOPIC-value.
-    #[arg(long, value_name = "key,value", num_args = 0..=1, require_equals = true, default_missing_value = "auto",
-        value_parser = parts)]
+    #[arg(
+        long,
+        value_name = "key,value",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "auto",
+        value_parser = parse_parts
+    )]
     use_schema_registry: Option<Parts>,
     /// The same in the notation of kcat, such as -s value=avro.
-    #[arg(short = 's', long = "encode", value_name = "[key=|value=]avro", value_parser = kcat_parts)]
+    #[arg(
+        short = 's',
+        long = "encode",
+        value_name = "[key=|value=]avro",
+        value_parser = parse_kcat_parts
+    )]
     kcat_parts: Vec<Parts>,
     /// URL of the schema registry. Default: the setting schema.registry.url.
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
     /// Schema of the keys. Default: the latest version of TOPIC-key.
-    #[arg(long, value_name = "ID|SUBJECT[@VERSION]", value_parser = selector)]
+    #[arg(long, value_name = "ID|SUBJECT[@VERSION]", value_parser = parse_selector)]
     key_schema: Option<SchemaSelector>,
     /// Schema of the values. Default: the latest version of TOPIC-value.
-    #[arg(long, value_name = "ID|SUBJECT[@VERSION]", value_parser = selector)]
+    #[arg(long, value_name = "ID|SUBJECT[@VERSION]", value_parser = parse_selector)]
     value_schema: Option<SchemaSelector>,
     /// Protobuf message of the keys. Default: the first message of the schema.
     #[arg(long, value_name = "NAME")]
@@ -38,10 +49,12 @@ pub struct EncodingOptions {
     value_message: Option<String>,
 }
 
-fn selector(text: &str) -> Result<SchemaSelector, String> {
+/// Parses `ID` or `SUBJECT[@VERSION]`.
+fn parse_selector(text: &str) -> Result<SchemaSelector, String> {
     if let Ok(id) = text.parse() {
         return Ok(SchemaSelector::Id(id));
     }
+
     let (subject, version) = match text.rsplit_once('@') {
         None => (text, None),
         Some((subject, "latest")) => (subject, None),
@@ -50,6 +63,7 @@ fn selector(text: &str) -> Result<SchemaSelector, String> {
             (subject, Some(version.parse::<i32>().map_err(invalid)?))
         }
     };
+
     let subject = subject.to_owned();
     Ok(SchemaSelector::Subject { subject, version })
 }
@@ -80,25 +94,23 @@ impl EncodingOptions {
         if parts == Parts::default() {
             return Ok(Encoders::default());
         }
+
         let registry = Registry::open(url, config)?;
-        let selected = |schema: &Option<SchemaSelector>, part: &str| {
+        let or_latest = |schema: &Option<SchemaSelector>, part: &str| {
             schema.clone().unwrap_or_else(|| SchemaSelector::Subject {
                 subject: format!("{topic}-{part}"),
                 version: None,
             })
         };
-        let (key, value) = (
-            selected(&self.key_schema, "key"),
-            selected(&self.value_schema, "value"),
-        );
-        let key = load(&registry, parts.key, &key, self.key_message.as_deref()).await?;
-        let value = load(
-            &registry,
-            parts.value,
-            &value,
-            self.value_message.as_deref(),
-        )
-        .await?;
+
+        let key_schema = or_latest(&self.key_schema, "key");
+        let key_message = self.key_message.as_deref();
+        let key = load(&registry, parts.key, &key_schema, key_message).await?;
+
+        let value_schema = or_latest(&self.value_schema, "value");
+        let value_message = self.value_message.as_deref();
+        let value = load(&registry, parts.value, &value_schema, value_message).await?;
+
         if key.is_none() && value.is_none() {
             return Err(CommandError::Failed(format!(
                 "the schema registry has neither {topic}-key nor {topic}-value. Select a schema \
@@ -109,6 +121,8 @@ impl EncodingOptions {
     }
 }
 
+/// Loads the encoder for keys or for values. With [`Mode::IfEncoded`], a missing schema is not an
+/// error.
 async fn load(
     registry: &Registry,
     mode: Mode,
@@ -118,6 +132,7 @@ async fn load(
     if mode == Mode::Never {
         return Ok(None);
     }
+
     match Encoder::load(registry, selector, message).await {
         Ok(encoder) => Ok(Some(encoder)),
         Err(RegistryError::NotFound(_)) if mode == Mode::IfEncoded => Ok(None),
@@ -143,26 +158,33 @@ impl Encoders {
     }
 }
 
+/// Encodes a key or a value in place. `name` says which of them it is, for errors.
 fn encode_part(
     name: &str,
     encoder: Option<&Encoder>,
     part: &mut Option<Bytes<'_>>,
     notation: Notation<'_>,
 ) -> Result<(), String> {
-    let (Some(encoder), Some(bytes)) = (encoder, part.as_deref()) else {
+    let Some(encoder) = encoder else {
         return Ok(());
     };
+    let Some(bytes) = part.as_deref() else {
+        return Ok(());
+    };
+
     let json = match notation {
         Notation::Base64 => return Ok(()),
         Notation::Json(json) => Cow::Borrowed(json),
         Notation::Text => {
-            as_json(str::from_utf8(bytes).map_err(|_| format!("the {name} is not UTF-8"))?)
+            let text = str::from_utf8(bytes).map_err(|_| format!("the {name} is not UTF-8"))?;
+            as_json(text)
         }
     };
+
     let id = encoder.schema_id();
-    let encoded = encoder.encode(&json);
-    let encoded =
-        encoded.map_err(|error| format!("the {name} does not match schema {id}: {error}"))?;
+    let encoded = encoder
+        .encode(&json)
+        .map_err(|error| format!("the {name} does not match schema {id}: {error}"))?;
     *part = Some(encoded.into());
     Ok(())
 }

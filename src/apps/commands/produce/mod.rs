@@ -1,4 +1,10 @@
 //! `ottla produce`: writes records to a topic.
+//!
+//! The command reads its input line by line, encodes each record, and passes it to a producer. A
+//! separate task waits for a signal, so that Ctrl-C also works while a read of the input blocks.
+//!
+//! `encoding` applies the schemas of a registry, `placement` has the options for the bytes and the
+//! partition of a key, and `progress` counts the results.
 
 mod encoding;
 mod placement;
@@ -35,22 +41,18 @@ use progress::Progress;
 
 /// Time that the command waits for the broker after a signal.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Buffer for the input of `--file`.
+const FILE_BUFFER_BYTES: usize = 1 << 18;
 
 const EXAMPLES: &str = "\
 Examples:
   ottla produce orders 'hello'                      one record
-  ottla \
-                        produce orders -k customer-7 'hello'        with a key
-  ottla produce orders \
-                        < orders.txt                 a record for each line
-  ottla produce orders -K \
-                        : < orders.txt            lines with 'key:value'
-  ottla produce orders -k customer-7 \
-                        --tombstone    delete a key from a compacted topic
-  ottla produce orders --json \
-                        --transactional -f orders.json
-  ottla produce orders --schema-registry http://localhost:8081 \
-                        '{\"id\": 7}'
+  ottla produce orders -k customer-7 'hello'        with a key
+  ottla produce orders < orders.txt                 a record for each line
+  ottla produce orders -K : < orders.txt            lines with 'key:value'
+  ottla produce orders -k customer-7 --tombstone    delete a key from a compacted topic
+  ottla produce orders --json --transactional -f orders.json
+  ottla produce orders --schema-registry http://localhost:8081 '{\"id\": 7}'
   ottla consume orders -e -o json | ottla produce copy --json
 
 A JSON line is {\"key\": .., \"value\": .., \"headers\": {..}, \"timestamp\": ..}; only the value \
@@ -79,10 +81,15 @@ pub struct Produce {
     #[arg(short = 'k', long)]
     key: Option<String>,
     /// Encoding of --key. Integers are big-endian, as in the Java client. Default: text.
-    #[arg(long, value_name = "ENCODING", requires = "key", conflicts_with_all = ["key_schema", "key_message"])]
+    #[arg(
+        long,
+        value_name = "ENCODING",
+        requires = "key",
+        conflicts_with_all = ["key_schema", "key_message"]
+    )]
     key_encoding: Option<KeyEncoding>,
     /// Header of the records. Can be repeated.
-    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
+    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
     /// Partition for the records. Default: the one that the partitioner selects for the key.
     #[arg(short = 'p', long)]
@@ -120,7 +127,7 @@ pub struct Produce {
 }
 
 /// Parses a header. kcat separates key and value by `=`, rpk by a colon.
-fn header(text: &str) -> Result<(String, String), String> {
+fn parse_header(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once(['=', ':']).ok_or("expected KEY=VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
 }
@@ -129,6 +136,7 @@ fn header(text: &str) -> Result<(String, String), String> {
 /// appended to the advice in the error message.
 pub async fn check_topic(client: &Client, topic: &str, option: &str) -> Result<(), CommandError> {
     match client.topic(topic).await {
+        Ok(_) => Ok(()),
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             let problem = format!(
                 "topic {topic} does not exist. Create it with 'ottla topic create \
@@ -136,7 +144,7 @@ pub async fn check_topic(client: &Client, topic: &str, option: &str) -> Result<(
             );
             Err(CommandError::Failed(problem))
         }
-        result => Ok(result.map(|_| ())?),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -160,6 +168,7 @@ impl Produce {
         block_on(self.produce())
     }
 
+    /// Describes the ACLs that the command requires.
     pub fn permissions(&self) -> String {
         let operations = if self.create {
             "create and write"
@@ -171,6 +180,7 @@ impl Produce {
         } else {
             ""
         };
+
         permission(operations, "topic", [&self.topic]) + transaction
     }
 
@@ -180,13 +190,14 @@ impl Produce {
         if !self.create {
             check_topic(&client, &self.topic, ", or add --create").await?;
         }
+
         let writer = self.open(client.clone(), &config).await?;
         if self.tombstone {
             let record = self
                 .encode(&writer, InputRecord::default())
                 .map_err(CommandError::Failed)?;
-            placement::check_tombstone(&client, self, record.key.as_deref().unwrap_or_default())
-                .await?;
+            let key = record.key.as_deref().unwrap_or_default();
+            placement::check_tombstone(&client, self, key).await?;
         }
 
         let writer = Arc::new(writer);
@@ -197,21 +208,25 @@ impl Produce {
         if self.transactional {
             writer.producer.begin()?;
         }
-        let interrupted = tokio::spawn(finish_after_signal(writer.clone(), self.output, signals));
-        let read = self.write_all(&writer).await;
+        let signal_task = tokio::spawn(finish_after_signal(writer.clone(), self.output, signals));
+
+        let input_result = self.write_all(&writer).await;
         writer.producer.flush().await;
         if writer.is_interrupted.load(Ordering::SeqCst) {
             // `finish_after_signal` exits the process.
             return std::future::pending().await;
         }
+
         // Hold the lock, so that a signal cannot abort the transaction while it is being committed.
         let _finishing = writer.sending.lock().await;
-        let result = writer.finish(read).await;
-        interrupted.abort();
+        let result = writer.finish(input_result).await;
+        signal_task.abort();
+
         writer.progress.print_summary(self.output)?;
         result
     }
 
+    /// Loads the schemas and opens the producer.
     async fn open(
         &self,
         client: Arc<Client>,
@@ -231,10 +246,14 @@ impl Produce {
         } else {
             settings.transactional_id = None;
         }
+
         let encoders = self.encoding.encoders(&self.topic, config).await?;
+
         let progress = Arc::new(Progress::new(&self.topic));
-        let completed = progress.clone();
-        let on_completed = move |batch: Completed<'_, ()>| completed.complete(&batch);
+        let on_completed = {
+            let progress = progress.clone();
+            move |batch: Completed<'_, ()>| progress.complete(&batch)
+        };
         let linger = settings.linger;
         let producer = Arc::new(Producer::open(client, settings, on_completed).await?);
         tokio::spawn(progress::warn_if_stalled(
@@ -242,6 +261,7 @@ impl Produce {
             producer.clone(),
             linger,
         ));
+
         Ok(Writer {
             topic: producer.topic(&self.topic).await?,
             producer,
@@ -256,51 +276,66 @@ impl Produce {
     /// Sends all records of the arguments or of the input.
     async fn write_all(&self, writer: &Writer) -> Result<(), CommandError> {
         if self.tombstone {
-            let record = self.encode(writer, InputRecord::default());
-            self.send(writer, record.map_err(CommandError::Failed)?)
-                .await;
-            return Ok(());
+            let record = self
+                .encode(writer, InputRecord::default())
+                .map_err(CommandError::Failed)?;
+            self.send(writer, record).await;
+            Ok(())
+        } else if self.values.is_empty() {
+            self.write_input(writer).await
+        } else {
+            self.write_values(writer).await
         }
-        if !self.values.is_empty() {
-            // Encode all arguments first, so that an invalid one writes nothing.
-            let mut records = Vec::new();
-            for value in &self.values {
-                let record = InputRecord {
-                    value: Some(value.as_bytes().into()),
-                    ..InputRecord::default()
-                };
-                records.push(self.encode(writer, record).map_err(CommandError::Failed)?);
-            }
-            for record in records {
-                self.send(writer, record).await;
-            }
-            return Ok(());
+    }
+
+    /// Sends a record for each value on the command line.
+    async fn write_values(&self, writer: &Writer) -> Result<(), CommandError> {
+        // Encode all arguments first, so that an invalid one writes nothing.
+        let mut records = Vec::new();
+        for value in &self.values {
+            let record = InputRecord {
+                value: Some(value.as_bytes().into()),
+                ..InputRecord::default()
+            };
+            records.push(self.encode(writer, record).map_err(CommandError::Failed)?);
         }
+
+        for record in records {
+            self.send(writer, record).await;
+        }
+        Ok(())
+    }
+
+    /// Sends the records of `--file` or of standard input.
+    async fn write_input(&self, writer: &Writer) -> Result<(), CommandError> {
         let format = match &self.key_separator {
             Some(separator) => InputFormat::KeyedLines(separator.clone()),
             None if self.json => InputFormat::Json,
             None => InputFormat::Lines,
         };
-        let (mut input, size): (Box<dyn BufRead>, _) = match &self.file {
+
+        let (mut input, size_bytes): (Box<dyn BufRead>, _) = match &self.file {
             Some(path) => {
-                let open = |error| CommandError::Usage(format!("{}: {error}", path.display()));
-                let file = File::open(path).map_err(open)?;
-                let size = file.metadata()?.len();
-                (
-                    Box::new(BufReader::with_capacity(1 << 18, file)),
-                    Some(size),
-                )
+                let file = File::open(path)
+                    .map_err(|error| CommandError::Usage(format!("{}: {error}", path.display())))?;
+                let size_bytes = file.metadata()?.len();
+                let reader = BufReader::with_capacity(FILE_BUFFER_BYTES, file);
+                (Box::new(reader), Some(size_bytes))
             }
             None => (Box::new(stdin().lock()), None),
         };
+
         if self.file.is_none() && stdin().is_terminal() {
             eprintln!("Type one record per line. Ctrl-D ends the input.");
         } else if stderr().is_terminal() {
-            tokio::spawn(progress::show(writer.progress.clone(), size));
+            tokio::spawn(progress::show(writer.progress.clone(), size_bytes));
         }
+
         self.write_lines(writer, &format, &mut *input).await
     }
 
+    /// Sends a record for each line. Stops at the first invalid line, after a signal, or as soon as
+    /// the transaction can no longer be committed.
     async fn write_lines(
         &self,
         writer: &Writer,
@@ -310,12 +345,15 @@ impl Produce {
         let mut line = Vec::new();
         for number in 1.. {
             line.clear();
-            let read = input.read_until(b'\n', &mut line)?;
+            let read_bytes = input.read_until(b'\n', &mut line)?;
+
             // After a signal, stop without sending the line, because it may be truncated.
             let is_interrupted = writer.is_interrupted.load(Ordering::SeqCst);
-            if read == 0 || is_interrupted || (self.transactional && writer.progress.has_failed()) {
+            let has_transaction_failed = self.transactional && writer.progress.has_failed();
+            if read_bytes == 0 || is_interrupted || has_transaction_failed {
                 break;
             }
+
             let line = line.strip_suffix(b"\n").unwrap_or(&line);
             let invalid =
                 |problem: String| CommandError::Failed(format!("line {number}: {problem}"));
@@ -323,7 +361,8 @@ impl Produce {
                 .parse(line)
                 .map_err(|error| invalid(error.to_string()))?;
             let record = self.encode(writer, record).map_err(invalid)?;
-            writer.progress.add_read(read);
+
+            writer.progress.add_read(read_bytes);
             self.send(writer, record).await;
         }
         Ok(())
@@ -337,49 +376,70 @@ impl Produce {
         mut record: InputRecord<'a>,
     ) -> Result<InputRecord<'a>, String> {
         if record.key.is_none() {
-            record.key = self.key.as_ref().map(|key| key.as_bytes().into());
-            record.key_notation = Notation::Text;
-            if let (Some(key), Some(form)) = (
-                &self.key,
-                self.key_encoding.and_then(KeyEncoding::binary_form),
-            ) {
-                let invalid = || format!("the key '{key}' cannot be written as a {form}");
-                record.key = Some(
-                    form.encode(key.as_bytes())
-                        .ok_or_else(invalid)?
-                        .to_vec()
-                        .into(),
-                );
-                record.key_notation = Notation::Base64;
-            }
+            self.add_key(&mut record)?;
         }
         writer.encoders.encode(&mut record)?;
         Ok(record)
     }
 
+    /// Gives a record the key of `--key`, in the encoding of `--key-encoding`.
+    fn add_key<'a>(&'a self, record: &mut InputRecord<'a>) -> Result<(), String> {
+        record.key_notation = Notation::Text;
+        let Some(key) = &self.key else {
+            return Ok(());
+        };
+        let Some(form) = self.key_encoding.and_then(KeyEncoding::binary_form) else {
+            record.key = Some(key.as_bytes().into());
+            return Ok(());
+        };
+
+        let bytes = form
+            .encode(key.as_bytes())
+            .ok_or_else(|| format!("the key '{key}' cannot be written as a {form}"))?;
+        record.key = Some(bytes.to_vec().into());
+        // This notation marks binary data, which is not encoded with a schema.
+        record.key_notation = Notation::Base64;
+        Ok(())
+    }
+
+    /// Returns the partition that the options select for a record. `None` leaves the choice to the
+    /// producer, which hashes keys with murmur2.
+    fn partition_of(&self, writer: &Writer, record: &InputRecord<'_>) -> Option<i32> {
+        if self.partition.is_some() {
+            return self.partition;
+        }
+        if self.keep_partitions && record.partition.is_some() {
+            return record.partition;
+        }
+
+        match (self.partitioner, record.key.as_deref()) {
+            (Some(PartitionerName::Crc32), Some(key)) => {
+                Some(Partitioner::Crc32.partition(key, writer.topic.partition_count()))
+            }
+            _ => None,
+        }
+    }
+
     /// Sends a record with the headers and the partition of the options.
     async fn send(&self, writer: &Writer, record: InputRecord<'_>) {
-        let common = self
+        let option_headers = self
             .headers
             .iter()
             .map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
-        let own = record.headers.iter();
-        let headers: Vec<_> = common
-            .chain(own.map(|(key, value)| (&**key, value.as_deref())))
-            .collect();
-        let named = self
-            .partition
-            .or(record.partition.filter(|_| self.keep_partitions));
-        // The producer itself uses murmur2.
-        let hashed_key = record
-            .key
-            .as_deref()
-            .filter(|_| matches!(self.partitioner, Some(PartitionerName::Crc32)));
-        let hashed =
-            hashed_key.map(|key| Partitioner::Crc32.partition(key, writer.topic.partition_count()));
+        let record_headers = record
+            .headers
+            .iter()
+            .map(|(key, value)| (&**key, value.as_deref()));
+        let headers: Vec<_> = option_headers.chain(record_headers).collect();
+
+        let timestamp = if self.new_timestamps {
+            None
+        } else {
+            record.timestamp
+        };
         let record = Record {
-            partition: named.or(hashed),
-            timestamp: record.timestamp.filter(|_| !self.new_timestamps),
+            partition: self.partition_of(writer, &record),
+            timestamp,
             key: record.key.as_deref(),
             value: record.value.as_deref(),
             headers: &headers,
@@ -392,12 +452,14 @@ impl Produce {
 }
 
 impl Writer {
-    /// Ends the transaction. It is committed only if there was no error.
-    async fn finish(&self, read: Result<(), CommandError>) -> Result<(), CommandError> {
-        let result = read.and_then(|()| self.progress.result());
+    /// Returns the result of the command, and ends its transaction. The transaction is committed
+    /// only if the input was valid and all records were written.
+    async fn finish(&self, input_result: Result<(), CommandError>) -> Result<(), CommandError> {
+        let result = input_result.and_then(|()| self.progress.result());
         if !self.is_transactional {
             return result;
         }
+
         let result = match result {
             Ok(()) => self.producer.commit().await.map_err(CommandError::from),
             error => error,
@@ -408,25 +470,23 @@ impl Writer {
         result
     }
 
+    /// Aborts the transaction, and counts its records as failed.
     async fn abort(&self) {
         let is_fenced = |error: &ClientError| {
             let fenced = [ErrorCode::ProducerFenced, ErrorCode::InvalidProducerEpoch];
             error.code().is_some_and(|code| fenced.contains(&code))
         };
+
         // A fencing error counts as success: a new producer with the same id, or `ottla txn abort`,
         // has already aborted the transaction.
-        let result = self.producer.abort().await;
-        if let Err(error) = result.or_else(|error| {
-            if is_fenced(&error) {
-                Ok(())
-            } else {
-                Err(error)
-            }
-        }) {
+        if let Err(error) = self.producer.abort().await
+            && !is_fenced(&error)
+        {
             eprintln!(
                 "failed to abort the transaction; the broker aborts it after its timeout: {error}"
             );
         }
+
         self.progress.discard();
     }
 }
@@ -435,6 +495,8 @@ impl Writer {
 /// the process. Gives up on the broker after [`FINISH_TIMEOUT`] or a second signal.
 async fn finish_after_signal(writer: Arc<Writer>, output: Output, mut signals: Signals) {
     let code = signals.next().await;
+
+    // The future returns the guard, so that no further record is sent before the process exits.
     let finish = async {
         let sending = writer.sending.lock().await;
         if writer.is_transactional {
@@ -448,12 +510,14 @@ async fn finish_after_signal(writer: Arc<Writer>, output: Output, mut signals: S
         sending = timeout(FINISH_TIMEOUT, finish) => sending.ok(),
         _ = signals.next() => None,
     };
+
     if sending.is_none() {
         writer.progress.give_up();
         if writer.is_transactional {
             writer.progress.discard();
         }
     }
+
     let _ = writer.progress.print_summary(output);
     if let Err(error) = writer.progress.result() {
         eprintln!("error: {error}");

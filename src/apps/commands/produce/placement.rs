@@ -10,6 +10,8 @@ use crate::CommandError;
 
 /// Bit in the authorized operations of a topic.
 const DESCRIBE_CONFIGS: i32 = 1 << 10;
+/// Value of the authorized operations if the broker does not report them.
+const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 const PARTITIONS_PER_RESPONSE: i32 = 2000;
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -29,6 +31,7 @@ pub enum KeyEncoding {
 }
 
 impl KeyEncoding {
+    /// Returns `None` for text, which is written as it is.
     pub fn binary_form(self) -> Option<BinaryForm> {
         match self {
             Self::Text => None,
@@ -55,12 +58,15 @@ pub async fn check_tombstone(
     };
 
     // A denied request would appear in the broker's log. Old brokers do not report the operations.
-    let may_describe = topic.authorized_operations == i32::MIN
+    let may_describe = topic.authorized_operations == OPERATIONS_UNKNOWN
         || topic.authorized_operations & DESCRIBE_CONFIGS != 0;
     if may_describe && is_compacted(client, name).await == Some(false) {
         eprintln!("warning: {name} is not compacted, so the tombstone deletes nothing");
-    } else if options.partition.is_none()
-        && options.partitioner.is_none()
+        return Ok(());
+    }
+
+    let is_partition_chosen = options.partition.is_some() || options.partitioner.is_some();
+    if !is_partition_chosen
         && let Some(partitions) = Partitioner::disagreement(key, topic.partitions.len())
     {
         eprintln!(
@@ -71,9 +77,12 @@ pub async fn check_tombstone(
     Ok(())
 }
 
-/// Returns `None` if the cleanup policy cannot be read.
+/// Returns whether a topic is compacted, or `None` if its cleanup policy cannot be read.
 async fn is_compacted(client: &Client, topic: &str) -> Option<bool> {
-    let topics = client.topic_configs(&[topic], Some("cleanup.policy")).await;
-    let mut configs = topics.ok()?.into_values().flatten().flatten();
-    Some(configs.next()?.value?.contains("compact"))
+    let topics = client
+        .topic_configs(&[topic], Some("cleanup.policy"))
+        .await
+        .ok()?;
+    let policy = topics.into_values().flatten().flatten().next()?;
+    Some(policy.value?.contains("compact"))
 }

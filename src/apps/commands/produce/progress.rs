@@ -25,12 +25,15 @@ pub struct Progress {
     topic: String,
     start: Instant,
     read_bytes: AtomicU64,
+
+    // Numbers of records. Each sent record is later counted as written or as failed.
     sent: AtomicU64,
     written: AtomicU64,
     failed: AtomicU64,
+
     /// Partition and offset of the last batch.
-    last: Mutex<Option<(i32, i64)>>,
-    error: Mutex<Option<String>>,
+    last_batch: Mutex<Option<(i32, i64)>>,
+    first_error: Mutex<Option<String>>,
 }
 
 #[derive(Serialize)]
@@ -52,8 +55,8 @@ impl Progress {
             sent: AtomicU64::new(0),
             written: AtomicU64::new(0),
             failed: AtomicU64::new(0),
-            last: Mutex::new(None),
-            error: Mutex::new(None),
+            last_batch: Mutex::new(None),
+            first_error: Mutex::new(None),
         }
     }
 
@@ -65,9 +68,14 @@ impl Progress {
         self.sent.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Returns the number of records that have been acknowledged or have failed.
+    fn completed(&self) -> u64 {
+        self.written.load(Ordering::Relaxed) + self.failed.load(Ordering::Relaxed)
+    }
+
     /// Returns the number of sent records that have been neither acknowledged nor failed.
     fn pending(&self) -> u64 {
-        let completed = self.written.load(Ordering::Relaxed) + self.failed.load(Ordering::Relaxed);
+        let completed = self.completed();
         self.sent.load(Ordering::Relaxed).saturating_sub(completed)
     }
 
@@ -79,16 +87,20 @@ impl Progress {
     fn fail(&self, records: u64, reason: &str) {
         if records > 0 {
             self.failed.fetch_add(records, Ordering::Relaxed);
-            self.error.lock().get_or_insert_with(|| reason.to_owned());
+            self.first_error
+                .lock()
+                .get_or_insert_with(|| reason.to_owned());
         }
     }
 
+    /// Counts the records of a batch that the producer has completed.
     pub fn complete(&self, batch: &Completed<'_, ()>) {
         let records = batch.contexts.len() as u64;
         match batch.result {
             Ok(offset) => {
                 self.written.fetch_add(records, Ordering::Relaxed);
-                *self.last.lock() = Some((batch.partition, offset)).filter(|_| offset >= 0);
+                // With `acks=0`, there is no response and therefore no offset.
+                *self.last_batch.lock() = (offset >= 0).then_some((batch.partition, offset));
             }
             Err(error) => self.fail(records, &error.to_string()),
         }
@@ -104,9 +116,10 @@ impl Progress {
         self.fail(written, "the transaction was aborted");
     }
 
+    /// Fails with the first error if any record was not written.
     pub fn result(&self) -> Result<(), CommandError> {
         let failed = self.failed.load(Ordering::Relaxed);
-        match &*self.error.lock() {
+        match &*self.first_error.lock() {
             Some(error) => Err(CommandError::Failed(format!(
                 "{} not written: {error}",
                 records(failed)
@@ -119,22 +132,26 @@ impl Progress {
     /// offset.
     pub fn print_summary(&self, output: Output) -> Result<(), CommandError> {
         let written = self.written.load(Ordering::Relaxed);
-        let last = self.last.lock().filter(|_| written == 1);
+        let last_batch = *self.last_batch.lock();
+        let location = if written == 1 { last_batch } else { None };
         let summary = Summary {
             topic: &self.topic,
             written,
             failed: self.failed.load(Ordering::Relaxed),
-            partition: last.map(|(partition, _)| partition),
-            offset: last.map(|(_, offset)| offset),
+            partition: location.map(|(partition, _)| partition),
+            offset: location.map(|(_, offset)| offset),
         };
+
         if stderr().is_terminal() {
             // Erase the progress, which is longer than the summary.
             std::eprint!("\r\x1b[K");
         }
+
         output.print(&summary, || {
-            let location =
-                last.map(|(partition, offset)| format!(": partition {partition}, offset {offset}"));
-            let location = location.unwrap_or_default();
+            let location = match location {
+                Some((partition, offset)) => format!(": partition {partition}, offset {offset}"),
+                None => String::new(),
+            };
             println!("{} written to {}{location}", records(written), self.topic);
         })
     }
@@ -149,14 +166,16 @@ fn records(number: u64) -> String {
 pub async fn show(progress: Arc<Progress>, input_bytes: Option<u64>) {
     sleep(SHOW_AFTER).await;
     loop {
-        let read = progress.read_bytes.load(Ordering::Relaxed);
-        let part = input_bytes
-            .filter(|size| *size > 0)
-            .map(|size| format!("{:3}%  ", read * 100 / size));
-        let mib = read as f64 / f64::from(1 << 20);
+        let read_bytes = progress.read_bytes.load(Ordering::Relaxed);
+        let percent = match input_bytes {
+            Some(input_bytes @ 1..) => format!("{:3}%  ", read_bytes * 100 / input_bytes),
+            _ => String::new(),
+        };
+        let mib = read_bytes as f64 / f64::from(1 << 20);
+
         std::eprint!(
             "\r{}{} written, {mib:.1} MiB read, {:.1} MiB/s\x1b[K\r",
-            part.unwrap_or_default(),
+            percent,
             records(progress.written.load(Ordering::Relaxed)),
             mib / progress.start.elapsed().as_secs_f64(),
         );
@@ -170,16 +189,18 @@ pub async fn warn_if_stalled(
     producer: Arc<Producer<()>>,
     linger: Duration,
 ) {
-    let completed =
-        || progress.written.load(Ordering::Relaxed) + progress.failed.load(Ordering::Relaxed);
-    let (mut last, mut since) = (completed(), Instant::now());
-    while since.elapsed() < STALLED_AFTER + linger {
+    let mut last_completed = progress.completed();
+    let mut stalled_since = Instant::now();
+    while stalled_since.elapsed() < STALLED_AFTER + linger {
         sleep(SHOW_EVERY).await;
-        let now = completed();
-        if now != last || progress.pending() == 0 {
-            (last, since) = (now, Instant::now());
+
+        let completed = progress.completed();
+        if completed != last_completed || progress.pending() == 0 {
+            last_completed = completed;
+            stalled_since = Instant::now();
         }
     }
+
     let pending = records(progress.pending());
     let reason = match producer.retry_reason() {
         Some(error) => format!(

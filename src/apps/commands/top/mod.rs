@@ -1,4 +1,7 @@
 //! `ottla top`: live view of the brokers, topics and groups.
+//!
+//! The command measures the cluster at a fixed interval. `view` computes the rates between the
+//! measurements and formats them, and `screen` draws the lines and reads the keyboard.
 
 mod screen;
 mod view;
@@ -30,7 +33,8 @@ Keys:
   up, down      sort the groups by another column
   q             quit
 
-Write rates are measured between two updates, the trend of the lag over 15 seconds. If the output is not a
+Write rates are measured between two updates, the trend of the lag over 15 seconds. If the output \
+                        is not a
 terminal, or with -o json, the command prints one update and exits.")]
 pub struct Top {
     /// Time between two updates.
@@ -46,7 +50,10 @@ impl Top {
     pub fn run(self) -> Result<(), CommandError> {
         block_on(async {
             let client = self.connection.connect().await?;
-            if self.output.is_table() && stdin().is_terminal() && stdout().is_terminal() {
+
+            let is_interactive =
+                self.output.is_table() && stdin().is_terminal() && stdout().is_terminal();
+            if is_interactive {
                 self.show(&client).await
             } else {
                 self.print(&client).await
@@ -60,6 +67,7 @@ impl Top {
         history.add(Measurement::read(client).await?);
         sleep(self.interval).await;
         history.add(Measurement::read(client).await?);
+
         let view = history.view(Order::default());
         self.output.print(&view, || {
             let tables = view.tables().map(|lines| lines.join("\n"));
@@ -78,16 +86,25 @@ impl Top {
         let mut problem = None;
         let mut ticks = interval(self.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             let mut measurement = std::pin::pin!(async {
                 ticks.tick().await;
                 Measurement::read(client).await
             });
+
+            // Handle keys while the measurement is pending, without starting it again.
             let mut is_measured = false;
             while !is_measured {
                 tokio::select! {
                     result = &mut measurement => {
-                        problem = result.map(|measurement| history.add(measurement)).err();
+                        match result {
+                            Ok(measurement) => {
+                                history.add(measurement);
+                                problem = None;
+                            }
+                            Err(error) => problem = Some(error),
+                        }
                         is_measured = true;
                     }
                     event = screen.event() => match event {
@@ -103,6 +120,7 @@ impl Top {
     }
 }
 
+/// Draws the latest view. If the last measurement has failed, its error replaces the title line.
 fn draw(
     screen: &mut Screen,
     history: &History,
@@ -114,6 +132,7 @@ fn draw(
     if let (Some(problem), Some(status)) = (problem, lines.first_mut()) {
         *status = screen::fit(&format!("No update: {problem}"), width);
     }
+
     Ok(screen.draw(&lines)?)
 }
 
@@ -131,16 +150,17 @@ impl History {
         while self.measurements.len() > 1 && self.measurements.front().is_some_and(is_old) {
             self.measurements.pop_front();
         }
+
         self.measurements.push_back(measurement);
     }
 
     fn view(&self, order: Order) -> View {
-        let mut latest = self.measurements.iter().rev();
-        match (latest.next(), self.measurements.front()) {
-            (Some(last), Some(first)) => {
-                View::new(last, latest.next().unwrap_or(last), first, order)
-            }
-            _ => View::default(),
-        }
+        let Some(last) = self.measurements.back() else {
+            return View::default();
+        };
+        let previous = self.measurements.iter().nth_back(1).unwrap_or(last);
+        let first = self.measurements.front().unwrap_or(last);
+
+        View::new(last, previous, first, order)
     }
 }

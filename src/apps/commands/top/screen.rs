@@ -16,7 +16,9 @@ const CLOSE: &str = "\x1b[?25h\x1b[?1049l";
 const BEGIN_UPDATE: &str = "\x1b[?2026h\x1b[H";
 const END_UPDATE: &str = "\x1b[J\x1b[?2026l";
 const CLEAR_REST_OF_LINE: &str = "\x1b[K";
+/// In raw mode, Ctrl-C arrives as this byte instead of a signal.
 const CTRL_C: u8 = 3;
+const ESCAPE: u8 = 0x1b;
 /// Size of terminals that do not report one.
 const DEFAULT_SIZE: (usize, usize) = (80, 24);
 
@@ -28,6 +30,7 @@ pub struct Screen {
     hung_up: Signal,
 }
 
+/// A key press or a signal.
 pub enum Event {
     Quit,
     Resized,
@@ -39,6 +42,8 @@ pub enum Event {
 impl Screen {
     pub fn open() -> io::Result<Self> {
         let (sender, keys) = channel(1);
+        // Create the screen before changing the terminal, so that `drop` restores it after an
+        // error.
         let screen = Self {
             keys,
             resized: signal(SignalKind::window_change())?,
@@ -47,6 +52,7 @@ impl Screen {
         };
         enable_raw_mode()?;
         write(OPEN)?;
+
         // The thread is detached and runs until the process exits, because a read from the terminal
         // cannot be cancelled.
         thread::spawn(move || read_keys(&sender));
@@ -62,6 +68,7 @@ impl Screen {
         write(&format!("{BEGIN_UPDATE}{}{END_UPDATE}", lines.join("\r\n")))
     }
 
+    /// Waits for the next key press or signal.
     pub async fn event(&mut self) -> Event {
         tokio::select! {
             key = self.keys.recv() => key.unwrap_or(Event::Quit),
@@ -83,21 +90,24 @@ impl Drop for Screen {
 fn read_keys(events: &Sender<Event>) {
     let mut bytes = [0; 32];
     while let Ok(length @ 1..) = stdin().read(&mut bytes) {
-        let event = event(bytes.get(..length).unwrap_or_default());
-        if event.is_some_and(|event| events.blocking_send(event).is_err()) {
+        let key = bytes.get(..length).unwrap_or_default();
+        if let Some(event) = key_event(key)
+            && events.blocking_send(event).is_err()
+        {
             return;
         }
     }
 }
 
-/// Interprets the bytes of a key.
-fn event(key: &[u8]) -> Option<Event> {
+/// Interprets the bytes of a key. The sequences of the arrow keys end with `A` for up, `B` for
+/// down, `C` for right and `D` for left.
+fn key_event(key: &[u8]) -> Option<Event> {
     match key {
         [b'q' | b'Q' | CTRL_C, ..] => Some(Event::Quit),
-        [b'\t', ..] | [0x1b, b'[' | b'O', b'C', ..] => Some(Event::SortTopics(1)),
-        [0x1b, b'[' | b'O', b'D', ..] => Some(Event::SortTopics(-1)),
-        [0x1b, b'[' | b'O', b'B', ..] => Some(Event::SortGroups(1)),
-        [0x1b, b'[' | b'O', b'A', ..] => Some(Event::SortGroups(-1)),
+        [b'\t', ..] | [ESCAPE, b'[' | b'O', b'C', ..] => Some(Event::SortTopics(1)),
+        [ESCAPE, b'[' | b'O', b'D', ..] => Some(Event::SortTopics(-1)),
+        [ESCAPE, b'[' | b'O', b'B', ..] => Some(Event::SortGroups(1)),
+        [ESCAPE, b'[' | b'O', b'A', ..] => Some(Event::SortGroups(-1)),
         _ => None,
     }
 }

@@ -8,21 +8,23 @@ use ottla_client_operations::measurement::Measurement;
 use ottla_client_operations::sizes::size;
 use serde::Serialize;
 
-use super::super::output::{Table, count, or_dash};
 use super::screen::fit;
+use crate::output::{Table, count, or_dash};
 
 const TOPIC_COLUMNS: &[&str] = &["TOPIC", "PARTITIONS", "RECORDS/S", "BYTES/S", "SIZE"];
 const GROUP_COLUMNS: &[&str] = &["GROUP", "STATE", "LAG", "TREND/S"];
 const TABLES: usize = 3;
 const KEYS: &str = "left/right: sort topics   up/down: sort groups   q: quit";
 
-/// Columns by which topics and groups are sorted.
+/// Columns by which topics and groups are sorted, as indexes into [`TOPIC_COLUMNS`] and
+/// [`GROUP_COLUMNS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Order {
     topics: usize,
     groups: usize,
 }
 
+/// The rows of the three tables.
 #[derive(Default, Serialize)]
 pub struct View {
     brokers: Vec<Broker>,
@@ -41,7 +43,7 @@ struct Broker {
     written_bytes_per_second: Option<i64>,
 }
 
-#[derive(Default, Serialize)]
+#[derive(Serialize)]
 struct Topic {
     topic: String,
     partitions: usize,
@@ -80,6 +82,7 @@ impl Order {
     }
 }
 
+/// Moves the index of a column by `step`, and wraps around at both ends.
 fn moved(column: usize, step: isize, columns: usize) -> usize {
     (column as isize + step).rem_euclid(columns as isize) as usize
 }
@@ -92,68 +95,20 @@ impl View {
         first: &Measurement,
         order: Order,
     ) -> Self {
-        let rate = |change: i64, since: &Measurement| {
-            let seconds = (last.time - since.time).as_secs_f64();
-            (seconds > 0.0).then(|| (change as f64 / seconds).round() as i64)
-        };
-        let brokers = last.brokers.iter().map(|(id, broker)| {
-            let before = previous
-                .brokers
-                .get(id)
-                .map_or(broker.size, |before| before.size);
-            Broker {
-                id: *id,
-                address: broker.address.clone(),
-                leaders: broker.leaders,
-                size_bytes: broker.size,
-                // Clamp at 0, because logs shrink when segments are deleted.
-                written_bytes_per_second: rate((broker.size - before).max(0), previous),
-            }
-        });
-        let mut topics: BTreeMap<&str, Topic> = BTreeMap::new();
-        for (partition, now) in &last.partitions {
-            let before = previous.partitions.get(partition).unwrap_or(now);
-            let records = now
-                .end
-                .zip(before.end)
-                .map_or(0, |(now, before)| (now - before).max(0));
-            let topic = topics.entry(&partition.topic).or_default();
-            topic.partitions += 1;
-            topic.size_bytes += now.size;
-            *topic.records_per_second.get_or_insert(0) += records;
-            *topic.bytes_per_second.get_or_insert(0) += (now.size - before.size).max(0);
-        }
-        let topics = topics.into_iter().map(|(name, topic)| Topic {
-            topic: name.to_owned(),
-            records_per_second: topic
-                .records_per_second
-                .and_then(|records| rate(records, previous)),
-            bytes_per_second: topic
-                .bytes_per_second
-                .and_then(|bytes| rate(bytes, previous)),
-            ..topic
-        });
-        let groups = last.groups.iter().map(|(id, group)| {
-            let before = first.groups.get(id).and_then(|before| before.lag);
-            Group {
-                group: id.clone(),
-                state: group.state.map_or("Unknown", GroupState::name),
-                lag: group.lag,
-                lag_change_per_second: group
-                    .lag
-                    .zip(before)
-                    .and_then(|(now, before)| rate(now - before, first)),
-            }
-        });
-        let mut view = Self {
-            brokers: brokers.collect(),
-            topics: topics.collect(),
-            groups: groups.collect(),
+        let mut topics = topic_rows(last, previous);
+        let topic_column = TOPIC_COLUMNS.get(order.topics).copied();
+        topics.sort_by(|a, b| a.compare(b, topic_column));
+
+        let mut groups = group_rows(last, first);
+        let group_column = GROUP_COLUMNS.get(order.groups).copied();
+        groups.sort_by(|a, b| a.compare(b, group_column));
+
+        Self {
+            brokers: broker_rows(last, previous),
+            topics,
+            groups,
             missing_groups: last.missing_groups.clone(),
-        };
-        view.topics.sort_by(|a, b| a.compare(b, order.topics));
-        view.groups.sort_by(|a, b| a.compare(b, order.groups));
-        view
+        }
     }
 
     /// Returns a warning if groups may be missing.
@@ -172,6 +127,7 @@ impl View {
                 format!("{change:+}")
             }
         };
+
         let brokers = Table::new(&self.brokers)
             .column("BROKER", |broker| broker.id)
             .column("ADDRESS", |broker| &broker.address)
@@ -191,6 +147,7 @@ impl View {
             .column("TREND/S", |group| {
                 or_dash(group.lag_change_per_second.map(trend))
             });
+
         [brokers.lines(), topics.lines(), groups.lines()]
     }
 
@@ -204,40 +161,120 @@ impl View {
         ];
         let mut lines = vec![fit(&format!("{}   {KEYS}", counts.join(", ")), width)];
         lines.extend(self.warning().map(|warning| fit(&warning, width)));
+
         // Reserve a blank line and a heading for each table.
         let rows = height.saturating_sub(lines.len() + 2 * TABLES);
-        let shown = share(
-            [self.brokers.len(), self.topics.len(), self.groups.len()],
-            rows,
-        );
-        let sorted = [
+        let needed_rows = [self.brokers.len(), self.topics.len(), self.groups.len()];
+        let shown_rows = share(needed_rows, rows);
+        let sort_columns = [
             None,
             TOPIC_COLUMNS.get(order.topics),
             GROUP_COLUMNS.get(order.groups),
         ];
-        for ((table, shown), sorted) in self.tables().iter().zip(shown).zip(sorted) {
+
+        for ((table, shown), sort_column) in self.tables().iter().zip(shown_rows).zip(sort_columns)
+        {
             let mut text = table.iter().map(|line| fit(line, width));
             let heading = text.next().unwrap_or_default();
-            let heading = match sorted {
+            let heading = match sort_column {
                 Some(column) => heading.replacen(column, &format!("\x1b[4m{column}\x1b[24m"), 1),
                 None => heading,
             };
             lines.extend([String::new(), format!("\x1b[1m{heading}\x1b[0m")]);
             lines.extend(text.take(shown));
         }
+
         lines.truncate(height);
         lines
     }
 }
 
+fn broker_rows(last: &Measurement, previous: &Measurement) -> Vec<Broker> {
+    let mut rows = Vec::new();
+    for (id, now) in &last.brokers {
+        let before = previous.brokers.get(id).unwrap_or(now);
+        // Clamp at 0, because logs shrink when segments are deleted.
+        let written_bytes = (now.size - before.size).max(0);
+
+        rows.push(Broker {
+            id: *id,
+            address: now.address.clone(),
+            leaders: now.leaders,
+            size_bytes: now.size,
+            written_bytes_per_second: rate(written_bytes, previous, last),
+        });
+    }
+    rows
+}
+
+/// Sums over the partitions of a topic.
+#[derive(Default)]
+struct TopicTotals {
+    partitions: usize,
+    size_bytes: i64,
+    written_records: i64,
+    written_bytes: i64,
+}
+
+fn topic_rows(last: &Measurement, previous: &Measurement) -> Vec<Topic> {
+    let mut topics: BTreeMap<&str, TopicTotals> = BTreeMap::new();
+    for (partition, now) in &last.partitions {
+        let before = previous.partitions.get(partition).unwrap_or(now);
+
+        let totals = topics.entry(&partition.topic).or_default();
+        totals.partitions += 1;
+        totals.size_bytes += now.size;
+        totals.written_bytes += (now.size - before.size).max(0);
+        if let (Some(end), Some(previous_end)) = (now.end, before.end) {
+            totals.written_records += (end - previous_end).max(0);
+        }
+    }
+
+    topics
+        .into_iter()
+        .map(|(name, totals)| Topic {
+            topic: name.to_owned(),
+            partitions: totals.partitions,
+            records_per_second: rate(totals.written_records, previous, last),
+            bytes_per_second: rate(totals.written_bytes, previous, last),
+            size_bytes: totals.size_bytes,
+        })
+        .collect()
+}
+
+fn group_rows(last: &Measurement, first: &Measurement) -> Vec<Group> {
+    let mut rows = Vec::new();
+    for (id, group) in &last.groups {
+        let first_lag = first.groups.get(id).and_then(|before| before.lag);
+        let lag_change_per_second = match (group.lag, first_lag) {
+            (Some(lag), Some(first_lag)) => rate(lag - first_lag, first, last),
+            _ => None,
+        };
+
+        rows.push(Group {
+            group: id.clone(),
+            state: group.state.map_or("Unknown", GroupState::name),
+            lag: group.lag,
+            lag_change_per_second,
+        });
+    }
+    rows
+}
+
+/// Returns a change per second between two measurements, or `None` if no time lies between them.
+fn rate(change: i64, from: &Measurement, to: &Measurement) -> Option<i64> {
+    let seconds = (to.time - from.time).as_secs_f64();
+    (seconds > 0.0).then(|| (change as f64 / seconds).round() as i64)
+}
+
 impl Topic {
     /// Compares by a column: names in ascending order, numbers in descending order.
-    fn compare(&self, other: &Self, column: usize) -> Ordering {
+    fn compare(&self, other: &Self, column: Option<&str>) -> Ordering {
         let by_column = match column {
-            1 => other.partitions.cmp(&self.partitions),
-            2 => other.records_per_second.cmp(&self.records_per_second),
-            3 => other.bytes_per_second.cmp(&self.bytes_per_second),
-            4 => other.size_bytes.cmp(&self.size_bytes),
+            Some("PARTITIONS") => other.partitions.cmp(&self.partitions),
+            Some("RECORDS/S") => other.records_per_second.cmp(&self.records_per_second),
+            Some("BYTES/S") => other.bytes_per_second.cmp(&self.bytes_per_second),
+            Some("SIZE") => other.size_bytes.cmp(&self.size_bytes),
             _ => Ordering::Equal,
         };
         by_column.then_with(|| self.topic.cmp(&other.topic))
@@ -245,11 +282,12 @@ impl Topic {
 }
 
 impl Group {
-    fn compare(&self, other: &Self, column: usize) -> Ordering {
+    /// Compares by a column: names and states in ascending order, numbers in descending order.
+    fn compare(&self, other: &Self, column: Option<&str>) -> Ordering {
         let by_column = match column {
-            1 => self.state.cmp(other.state),
-            2 => other.lag.cmp(&self.lag),
-            3 => other.lag_change_per_second.cmp(&self.lag_change_per_second),
+            Some("STATE") => self.state.cmp(other.state),
+            Some("LAG") => other.lag.cmp(&self.lag),
+            Some("TREND/S") => other.lag_change_per_second.cmp(&self.lag_change_per_second),
             _ => Ordering::Equal,
         };
         by_column.then_with(|| self.group.cmp(&other.group))
@@ -260,11 +298,13 @@ impl Group {
 fn share(needed: [usize; TABLES], rows: usize) -> [usize; TABLES] {
     let mut shown = [0; TABLES];
     for _ in 0..rows {
-        let open = shown
+        // Each row goes to the shortest table that has more to show.
+        let shortest = shown
             .iter_mut()
             .zip(needed)
-            .filter(|(shown, needed)| **shown < *needed);
-        match open.min_by_key(|(shown, _)| **shown) {
+            .filter(|(shown, needed)| **shown < *needed)
+            .min_by_key(|(shown, _)| **shown);
+        match shortest {
             Some((shown, _)) => *shown += 1,
             None => break,
         }
@@ -280,6 +320,7 @@ mod tests {
     fn missing_groups_are_reported_below_the_title() {
         let mut view = View::default();
         assert_eq!(view.lines(Order::default(), 80, 24)[1], "");
+
         view.missing_groups
             .push("broker 4: no response in time".to_owned());
         assert_eq!(

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use ottla_base::ids::uuid_to_string;
 use ottla_base::{ErrorCode, TopicPartition};
-use ottla_client::configs::ConfigSource;
-use ottla_client::terminal;
-use ottla_client::{Client, Isolation, OffsetSpec, Partition, Topic};
+use ottla_client::configs::{ConfigEntry, ConfigSource};
+use ottla_client::{Client, Isolation, OffsetSpec, Partition, Topic, terminal};
 use serde::Serialize;
 
 use crate::CommandError;
@@ -34,26 +33,29 @@ struct DescribedPartition {
     end_offset: Option<i64>,
 }
 
+/// The log start offset and the end offset of a partition.
+pub struct LogOffsets {
+    pub start: i64,
+    pub end: i64,
+}
+
 pub async fn run(client: &Client, output: Output, topics: Vec<Topic>) -> Result<(), CommandError> {
     let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-    let mut configs = client.topic_configs(&names, None).await?;
+    let mut configs_by_topic = client.topic_configs(&names, None).await?;
+
     let mut described = Vec::new();
     for topic in topics {
-        let configs = match configs.remove(&topic.name).transpose() {
+        let configs = match configs_by_topic.remove(&topic.name).transpose() {
+            Ok(configs) => Some(changed_configs(configs.unwrap_or_default())),
             Err(error) if error.code == ErrorCode::TopicAuthorizationFailed => {
                 let required = permission("describe-configs", "topic", [&topic.name]);
                 eprintln!("warning: the configs are not shown, because they require {required}");
                 None
             }
-            configs => Some(configs?.unwrap_or_default()),
+            Err(error) => return Err(error.into()),
         };
-        let configs = configs.map(|configs| {
-            let changed = configs
-                .into_iter()
-                .filter(|config| config.source != ConfigSource::Default);
-            changed.map(|config| (config.name, config.value)).collect()
-        });
         let offsets = offsets(client, &topic).await;
+
         described.push(DescribedTopic {
             id: uuid_to_string(topic.id),
             replication_factor: topic.replication_factor(),
@@ -66,6 +68,7 @@ pub async fn run(client: &Client, output: Output, topics: Vec<Topic>) -> Result<
             name: topic.name,
         });
     }
+
     output.print(&described, || {
         for (index, topic) in described.iter().enumerate() {
             if index > 0 {
@@ -76,12 +79,24 @@ pub async fn run(client: &Client, output: Output, topics: Vec<Topic>) -> Result<
     })
 }
 
-/// Returns the log start offset and the end offset of the partitions that have a leader.
-pub async fn offsets(client: &Client, topic: &Topic) -> BTreeMap<i32, (i64, i64)> {
-    let with_leader = topic
+/// Returns the values of the configs that do not have their default.
+fn changed_configs(configs: Vec<ConfigEntry>) -> BTreeMap<String, Option<String>> {
+    configs
+        .into_iter()
+        .filter(|config| config.source != ConfigSource::Default)
+        .map(|config| (config.name, config.value))
+        .collect()
+}
+
+/// Returns the offsets of a topic by partition. Partitions without a leader, and those whose lookup
+/// fails, are missing.
+pub async fn offsets(client: &Client, topic: &Topic) -> BTreeMap<i32, LogOffsets> {
+    let partitions: Vec<TopicPartition> = topic
         .named_partitions()
-        .filter(|(_, partition)| partition.leader.is_some());
-    let partitions: Vec<TopicPartition> = with_leader.map(|(name, _)| name).collect();
+        .filter(|(_, partition)| partition.leader.is_some())
+        .map(|(name, _)| name)
+        .collect();
+
     let lookup = async |spec: OffsetSpec| {
         let specs = partitions
             .iter()
@@ -92,16 +107,18 @@ pub async fn offsets(client: &Client, topic: &Topic) -> BTreeMap<i32, (i64, i64)
             .await
     };
     let (starts, ends) = tokio::join!(lookup(OffsetSpec::Earliest), lookup(OffsetSpec::Latest));
+
     let offsets = starts.into_iter().filter_map(|(partition, start)| {
+        let start = start.ok()?.offset?;
         let end = ends.get(&partition)?.as_ref().ok()?.offset?;
-        Some((partition.partition, (start.ok()?.offset?, end)))
+        Some((partition.partition, LogOffsets { start, end }))
     });
     offsets.collect()
 }
 
 fn described_partition(
     partition: Partition,
-    offsets: &BTreeMap<i32, (i64, i64)>,
+    offsets: &BTreeMap<i32, LogOffsets>,
 ) -> DescribedPartition {
     let offsets = offsets.get(&partition.index);
     DescribedPartition {
@@ -109,8 +126,8 @@ fn described_partition(
         leader: partition.leader,
         replicas: partition.replicas,
         isr: partition.isr,
-        start_offset: offsets.map(|(start, _)| *start),
-        end_offset: offsets.map(|(_, end)| *end),
+        start_offset: offsets.map(|log| log.start),
+        end_offset: offsets.map(|log| log.end),
     }
 }
 
@@ -126,12 +143,12 @@ fn print(topic: &DescribedTopic) {
         let value = value.as_deref().unwrap_or("(hidden)");
         println!("  {name}={}", terminal::name(value));
     }
+
     Table::new(&topic.partitions)
         .column("PARTITION", |partition| partition.partition)
-        .column("LEADER", |partition| {
-            partition
-                .leader
-                .map_or("none".to_owned(), |id| id.to_string())
+        .column("LEADER", |partition| match partition.leader {
+            Some(id) => id.to_string(),
+            None => "none".to_owned(),
         })
         .column("REPLICAS", |partition| ids(&partition.replicas))
         .column("ISR", |partition| ids(&partition.isr))

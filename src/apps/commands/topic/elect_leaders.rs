@@ -35,12 +35,14 @@ pub async fn run(
     if dry_run {
         return preview(client, output, names).await;
     }
+
     let mut partitions: Option<Vec<TopicPartition>> = None;
     if !names.is_empty() {
         let topics = selection::find(client, names).await?;
         partitions = Some(topics.iter().flat_map(Topic::topic_partitions).collect());
     }
     let Outcome { elected, failures } = elections::elect(client, partitions.as_deref()).await?;
+
     let elected: Vec<Elected> = elected.into_iter().map(Elected::from).collect();
     output.print(&elected, || {
         for Elected { topic, partition } in &elected {
@@ -59,15 +61,18 @@ async fn preview(client: &Client, output: Output, names: &[String]) -> Result<()
         [] => client.all_topics().await?,
         names => selection::find(client, names).await?,
     };
+
     let mut elected = Vec::new();
     for candidate in elections::candidates(&topics) {
-        let (name, id) = (candidate.partition, candidate.preferred);
+        let name = candidate.partition;
+        let id = candidate.preferred;
         if candidate.is_in_sync {
             elected.push(Elected::from(name));
         } else {
             eprintln!("warning: the preferred leader of {name}, broker {id}, is not in the ISR");
         }
     }
+
     output.print(&elected, || {
         for Elected { topic, partition } in &elected {
             println!("{topic}-{partition} would get its preferred leader");

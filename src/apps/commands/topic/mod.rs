@@ -123,7 +123,13 @@ pub struct Alter {
     reset: Vec<String>,
     /// Add or remove replicas until each partition has this many. The copies are throttled, and the
     /// command waits for them.
-    #[arg(short, long, visible_alias = "replicas", value_name = "COUNT", conflicts_with_all = ["partitions", "configs", "reset"])]
+    #[arg(
+        short,
+        long,
+        visible_alias = "replicas",
+        value_name = "COUNT",
+        conflicts_with_all = ["partitions", "configs", "reset"]
+    )]
     replication_factor: Option<u16>,
     #[command(flatten)]
     moves: MoveOptions,
@@ -164,6 +170,7 @@ struct Deleted {
 }
 
 impl Verb {
+    /// Describes the ACLs that the verb requires.
     pub fn permissions(&self) -> String {
         match self {
             Self::List { .. } => "describe on the topics".to_owned(),
@@ -188,7 +195,8 @@ impl Verbs for Verb {
             Self::List { all, regex } => list(client, output, all, regex.as_deref()).await,
             Self::Create(create) => create.run(client, output).await,
             Self::Describe(selection) => {
-                describe::run(client, output, selection.topics(client).await?).await
+                let topics = selection.topics(client).await?;
+                describe::run(client, output, topics).await
             }
             Self::Alter(alter) => alter.run(client, output).await,
             Self::Delete {
@@ -221,15 +229,16 @@ async fn list(
         Some(pattern) => selection::matching(client, pattern).await?,
         None => client.all_topics().await?,
     };
-    let topics = topics
+
+    let topics: Vec<Listed> = topics
         .into_iter()
-        .filter(|topic| with_internal || !topic.is_internal);
-    let topics = topics.map(|topic| Listed {
-        partitions: topic.partitions.len(),
-        replication_factor: topic.replication_factor(),
-        name: topic.name,
-    });
-    let topics: Vec<Listed> = topics.collect();
+        .filter(|topic| with_internal || !topic.is_internal)
+        .map(|topic| Listed {
+            partitions: topic.partitions.len(),
+            replication_factor: topic.replication_factor(),
+            name: topic.name,
+        })
+        .collect();
     output.list(&topics, |table| {
         table
             .column("TOPIC", |topic| &topic.name)
@@ -239,8 +248,12 @@ async fn list(
 }
 
 impl Create {
+    /// Creates the topics one after the other. A topic that the cluster rejects does not stop the
+    /// others.
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
-        let (mut created, mut failures) = (Vec::new(), Vec::new());
+        let mut created = Vec::new();
+        let mut failures = Vec::new();
+
         for name in &self.names {
             let topic = NewTopic {
                 name: name.clone(),
@@ -249,6 +262,7 @@ impl Create {
                 assignment: Vec::new(),
                 configs: self.configs.iter().cloned().collect(),
             };
+
             let (line, is_created) = match client.create_topic(&topic, self.dry_run).await {
                 Ok(()) if self.dry_run => (format!("{name} can be created"), false),
                 Ok(()) => (format!("created {name}"), true),
@@ -266,6 +280,7 @@ impl Create {
                 }
                 Err(error) => return Err(error.into()),
             };
+
             if output.is_table() {
                 println!("{line}");
             }
@@ -274,6 +289,8 @@ impl Create {
                 created: is_created,
             });
         }
+
+        // The loop has already printed the lines of the table format.
         output.print(&created, || ())?;
         fail_if_any(&failures)
     }
@@ -286,6 +303,7 @@ impl Alter {
                 .change_replication_factor(client, output, factor.into())
                 .await;
         }
+
         let dry_run = self.confirm.is_dry_run();
         let sets = self
             .configs
@@ -294,10 +312,12 @@ impl Alter {
         let resets = self.reset.into_iter().map(|key| (key, None));
         let configs: Vec<(String, Option<String>)> = sets.chain(resets).collect();
         if configs.is_empty() && self.partitions.is_none() {
-            let why = "nothing to change: use --partitions, --replication-factor, --topic-config \
-                       or --reset";
-            return Err(CommandError::Usage(why.to_owned()));
+            let message = "nothing to change: use --partitions, --replication-factor, \
+                           --topic-config or --reset";
+            return Err(CommandError::Usage(message.to_owned()));
         }
+
+        // This fails if the topic does not exist, and suggests a similar name.
         selection::find(client, std::slice::from_ref(&self.name)).await?;
         let resource = ConfigResource::new(ResourceKind::Topic, &self.name);
         if !configs.is_empty() {
@@ -305,18 +325,21 @@ impl Alter {
             // were rejected.
             config_changes::check(client, output, &resource, &configs, self.confirm).await?;
         }
+
         if let Some(total) = self.partitions {
             let change = NewPartitions {
                 topic: self.name.clone(),
                 total,
                 assignment: Vec::new(),
             };
-            let (_, failures) = split_results(client.add_partitions(&[change], dry_run).await?);
+            let results = client.add_partitions(&[change], dry_run).await?;
+            let (_, failures) = split_results(results);
             fail_if_any(&failures)?;
         }
         if !configs.is_empty() && !dry_run {
             client.alter_configs(&resource, &configs, false).await?;
         }
+
         let altered = Altered {
             topic: self.name,
             partitions: self.partitions,
@@ -325,6 +348,7 @@ impl Alter {
         output.print(&altered, || altered.print(dry_run))
     }
 
+    /// Lets the balancer add or remove replicas, and waits for it.
     async fn change_replication_factor(
         self,
         client: &Client,
@@ -340,11 +364,11 @@ impl Alter {
             topic: self.name,
             factor,
         }]);
-        match self
+
+        let moves = self
             .moves
-            .run(client, output, self.confirm, request, Vec::new())
-            .await?
-        {
+            .run(client, output, self.confirm, request, Vec::new());
+        match moves.await? {
             Some(progress) => output.print(&progress, || println!("{done}")),
             None => Ok(()),
         }
@@ -358,12 +382,28 @@ impl Altered {
         } else {
             ("has", "is")
         };
+
         if let Some(total) = self.partitions {
             println!("{} {has} {total} partitions", self.topic);
         }
         for (key, value) in &self.configs {
             println!("{key} {is} {}", value.as_deref().unwrap_or("the default"));
         }
+    }
+}
+
+impl Deleted {
+    /// Describes the deletion and the data that it loses, for the confirmation.
+    fn describe(&self) -> String {
+        let partitions = count(self.partitions, "partition");
+        let records = match self.records_max {
+            0 => "no records".to_owned(),
+            _ if self.topic == REMOTE_LOG_METADATA_TOPIC => {
+                "without which the remote records of all tiered topics are lost".to_owned()
+            }
+            records => format!("up to {records} records"),
+        };
+        format!("delete {}: {partitions}, {records}", self.topic)
     }
 }
 
@@ -377,33 +417,30 @@ async fn delete(
     if selected.is_empty() {
         return output.print(&topics, || println!("there are no such topics"));
     }
+
     for topic in selected {
         let offsets = describe::offsets(client, &topic).await;
         topics.push(Deleted {
             partitions: topic.partitions.len(),
-            records_max: offsets.values().map(|(start, end)| end - start).sum(),
+            records_max: offsets.values().map(|log| log.end - log.start).sum(),
             topic: topic.name,
         });
     }
-    let lines = topics.iter().map(|topic| {
-        let partitions = count(topic.partitions, "partition");
-        let records = match topic.records_max {
-            0 => "no records".to_owned(),
-            _ if topic.topic == REMOTE_LOG_METADATA_TOPIC => {
-                "without which the remote records of all tiered topics are lost".to_owned()
-            }
-            records => format!("up to {records} records"),
-        };
-        format!("delete {}: {partitions}, {records}", topic.topic)
-    });
-    if !confirm.ask(client, output, &topics, &lines.collect::<Vec<_>>())? {
+
+    let lines: Vec<String> = topics.iter().map(Deleted::describe).collect();
+    if !confirm.ask(client, output, &topics, &lines)? {
         return Ok(());
     }
+
     let names: Vec<&str> = topics.iter().map(|topic| topic.topic.as_str()).collect();
-    let (deleted, failures) = split_results(client.delete_topics(&names).await?);
+    let results = client.delete_topics(&names).await?;
+    let (deleted, failures) = split_results(results);
+
     topics.retain(|topic| deleted.contains(&topic.topic));
     output.print(&topics, || {
-        deleted.iter().for_each(|name| println!("deleted {name}"));
+        for name in &deleted {
+            println!("deleted {name}");
+        }
     })?;
     fail_if_any(&failures)
 }

@@ -26,6 +26,7 @@ impl Selection {
         if !self.regex {
             return find(client, &self.names).await;
         }
+
         let topics = self.existing(client).await?;
         if topics.is_empty() {
             let patterns = self.names.join(" or ");
@@ -39,6 +40,7 @@ impl Selection {
         if !self.regex {
             return describe(client, &self.names, true).await;
         }
+
         let mut topics = matching(client, &self.names.join("|")).await?;
         // Brokers do not mark the metadata of tiered storage as internal.
         topics.retain(|topic| !topic.is_internal && topic.name != REMOTE_LOG_METADATA_TOPIC);
@@ -59,6 +61,7 @@ pub async fn matching(client: &Client, pattern: &str) -> Result<Vec<Topic>, Comm
     let invalid =
         |error| CommandError::Usage(format!("invalid regular expression {pattern}: {error}"));
     let pattern = JavaPattern::whole(pattern, Limits::NAMES).map_err(invalid)?;
+
     let mut topics = Vec::new();
     for topic in client.all_topics().await? {
         if pattern.is_match(&topic.name).map_err(ClientError::from)? {
@@ -73,6 +76,8 @@ pub async fn find(client: &Client, names: &[String]) -> Result<Vec<Topic>, Comma
     describe(client, names, false).await
 }
 
+/// Returns the topics with these names, or one error that lists all failures. With `skips_missing`,
+/// a topic that does not exist is not a failure.
 async fn describe(
     client: &Client,
     names: &[String],
@@ -80,13 +85,16 @@ async fn describe(
 ) -> Result<Vec<Topic>, CommandError> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let results = client.retry(|| client.topics(&names)).await?;
-    let (mut topics, mut failures) = (Vec::new(), Vec::new());
+
+    let mut topics = Vec::new();
+    let mut failures = Vec::new();
     for (name, topic) in results {
         match topic {
             Ok(topic) => topics.push(topic),
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition && skips_missing => {}
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {
-                failures.push(CommandError::from(missing_topic(client, &name).await).to_string());
+                let error = missing_topic(client, &name).await;
+                failures.push(CommandError::from(error).to_string());
             }
             Err(error) if error.code == ErrorCode::InvalidTopicException => {
                 failures.push(format!(
@@ -96,6 +104,7 @@ async fn describe(
             Err(error) => failures.push(format!("{name}: {error}")),
         }
     }
+
     fail_if_any(&failures)?;
     Ok(topics)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use ottla_base::TopicPartition;
-use ottla_client::{Client, Isolation, Position};
+use ottla_client::{Client, Isolation, Position, Topic};
 use serde::Serialize;
 
 use super::{describe, selection};
@@ -20,7 +20,7 @@ pub struct Trim {
     pub name: String,
     /// Delete the records before this: an offset, a time (2026-12-01T10:00, UTC, or @MILLIS since
     /// 1970), how long ago (7d), or end for all.
-    #[arg(long, value_name = "WHERE", value_parser = position)]
+    #[arg(long, value_name = "WHERE", value_parser = parse_position)]
     before: Position,
     /// Only delete records of these partitions, such as 0,3.
     #[arg(
@@ -43,7 +43,19 @@ struct Trimmed {
     new_start_offset: i64,
 }
 
-fn position(text: &str) -> Result<Position, String> {
+impl Trimmed {
+    /// Describes the deletion for the confirmation.
+    fn describe(&self) -> String {
+        let name = format!("{}-{}", self.topic, self.partition);
+        let new = self.new_start_offset;
+        format!(
+            "delete up to {} records of {name}, before offset {new}",
+            new - self.old_start_offset
+        )
+    }
+}
+
+fn parse_position(text: &str) -> Result<Position, String> {
     match text.parse() {
         Ok(offset) if offset >= 0 => Ok(Position::Offset(offset)),
         _ if text == "end" || text == "latest" => Ok(Position::Latest),
@@ -55,29 +67,22 @@ fn position(text: &str) -> Result<Position, String> {
 
 impl Trim {
     pub async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
-        let mut trimmed = self.find(client).await?;
+        let mut trimmed = self.plan(client).await?;
         if trimmed.is_empty() {
             return output.print(&trimmed, || println!("there are no such records"));
         }
-        let lines = trimmed.iter().map(|partition| {
-            let (old, new) = (partition.old_start_offset, partition.new_start_offset);
-            let name = format!("{}-{}", partition.topic, partition.partition);
-            format!(
-                "delete up to {} records of {name}, before offset {new}",
-                new - old
-            )
-        });
-        if !self
-            .confirm
-            .ask(client, output, &trimmed, &lines.collect::<Vec<_>>())?
-        {
+
+        let lines: Vec<String> = trimmed.iter().map(Trimmed::describe).collect();
+        if !self.confirm.ask(client, output, &trimmed, &lines)? {
             return Ok(());
         }
+
         let offsets = trimmed.iter().map(|partition| {
             let name = TopicPartition::new(partition.topic.as_str(), partition.partition);
             (name, partition.new_start_offset)
         });
         let results = client.delete_records(&offsets.collect()).await;
+
         let mut failures = Vec::new();
         for (partition, result) in results {
             if let Err(error) = result {
@@ -85,67 +90,86 @@ impl Trim {
                 trimmed.retain(|trimmed| trimmed.partition != partition.partition);
             }
         }
+
         output.print(&trimmed, || {
-            for Trimmed {
-                topic,
-                partition,
-                new_start_offset,
-                ..
-            } in &trimmed
-            {
-                println!("{topic}-{partition} now starts at offset {new_start_offset}");
+            for row in &trimmed {
+                println!(
+                    "{}-{} now starts at offset {}",
+                    row.topic, row.partition, row.new_start_offset
+                );
             }
         })?;
         fail_if_any(&failures)
     }
 
     /// Returns the selected partitions that have records before `--before`.
-    async fn find(&self, client: &Client) -> Result<Vec<Trimmed>, CommandError> {
+    async fn plan(&self, client: &Client) -> Result<Vec<Trimmed>, CommandError> {
         let topics = selection::find(client, std::slice::from_ref(&self.name)).await?;
+
         let mut trimmed = Vec::new();
-        for topic in topics {
-            if let Some(index) = self
-                .partitions
-                .iter()
-                .find(|index| topic.partition(**index).is_none())
-            {
-                let problem = format!("topic {} has no partition {index}", topic.name);
-                return Err(CommandError::Usage(problem));
-            }
-            let mut positions: BTreeMap<TopicPartition, Position> = topic
-                .topic_partitions()
-                .map(|partition| (partition, self.before))
-                .collect();
-            positions.retain(|name, _| {
-                self.partitions.is_empty() || self.partitions.contains(&name.partition)
-            });
-            let requested = client
-                .find_positions(&positions, Isolation::ReadUncommitted)
-                .await?;
-            let log = describe::offsets(client, &topic).await;
-            let ends = positions
-                .keys()
-                .filter_map(|name| Some(log.get(&name.partition)?.1));
-            if let Position::Offset(offset) = self.before
-                && ends.max().is_some_and(|end| offset > end)
-            {
-                return Err(offset_after_end(offset));
-            }
-            for (partition, requested) in requested {
-                let Some((start, end)) = log.get(&partition.partition) else {
-                    let problem = format!("{partition} has no leader");
-                    return Err(CommandError::Failed(problem));
-                };
-                if requested.min(*end) > *start {
-                    trimmed.push(Trimmed {
-                        topic: topic.name.clone(),
-                        partition: partition.partition,
-                        old_start_offset: *start,
-                        new_start_offset: requested.min(*end),
-                    });
-                }
+        for topic in &topics {
+            trimmed.extend(self.plan_topic(client, topic).await?);
+        }
+        Ok(trimmed)
+    }
+
+    async fn plan_topic(
+        &self,
+        client: &Client,
+        topic: &Topic,
+    ) -> Result<Vec<Trimmed>, CommandError> {
+        let positions = self.positions(topic)?;
+        let requested = client
+            .find_positions(&positions, Isolation::ReadUncommitted)
+            .await?;
+        let logs = describe::offsets(client, topic).await;
+
+        let largest_end = positions
+            .keys()
+            .filter_map(|name| logs.get(&name.partition))
+            .map(|log| log.end)
+            .max();
+        if let Position::Offset(offset) = self.before
+            && largest_end.is_some_and(|end| offset > end)
+        {
+            return Err(offset_after_end(offset));
+        }
+
+        let mut trimmed = Vec::new();
+        for (partition, requested_offset) in requested {
+            let Some(log) = logs.get(&partition.partition) else {
+                let problem = format!("{partition} has no leader");
+                return Err(CommandError::Failed(problem));
+            };
+
+            // The same offset applies to all partitions, so it may lie after the end of this one.
+            let new_start_offset = requested_offset.min(log.end);
+            if new_start_offset > log.start {
+                trimmed.push(Trimmed {
+                    topic: topic.name.clone(),
+                    partition: partition.partition,
+                    old_start_offset: log.start,
+                    new_start_offset,
+                });
             }
         }
         Ok(trimmed)
+    }
+
+    /// Returns the position of `--before` for each selected partition. Fails if the topic does not
+    /// have one of the partitions.
+    fn positions(&self, topic: &Topic) -> Result<BTreeMap<TopicPartition, Position>, CommandError> {
+        for &index in &self.partitions {
+            if topic.partition(index).is_none() {
+                let problem = format!("topic {} has no partition {index}", topic.name);
+                return Err(CommandError::Usage(problem));
+            }
+        }
+
+        let is_selected = |name: &TopicPartition| {
+            self.partitions.is_empty() || self.partitions.contains(&name.partition)
+        };
+        let selected = topic.topic_partitions().filter(is_selected);
+        Ok(selected.map(|name| (name, self.before)).collect())
     }
 }
