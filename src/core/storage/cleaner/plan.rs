@@ -182,6 +182,11 @@ pub(super) fn group(
         }
     }
 
+    debug_assert_eq!(
+        groups.iter().map(Vec::len).sum::<usize>(),
+        segments.len(),
+        "each segment must be in exactly one group"
+    );
     groups
 }
 

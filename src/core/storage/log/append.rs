@@ -195,7 +195,13 @@ impl Log {
         };
         while !remaining.headers.is_empty() {
             match self.append_with_offsets(&mut writer, &config, remaining, now_ms) {
-                Ok(unwritten) => remaining = unwritten,
+                Ok(unwritten) => {
+                    debug_assert!(
+                        unwritten.headers.len() < remaining.headers.len(),
+                        "each write must append at least one batch"
+                    );
+                    remaining = unwritten;
+                }
                 // An earlier write has succeeded, and the caller must learn about it.
                 Err(_) if remaining.headers.len() < headers.len() => break,
                 Err(error) => return Err(error),
@@ -319,6 +325,20 @@ impl Log {
                 .all(|header| header.leader_epoch == first.leader_epoch),
             "the batches of one write must have the same leader epoch"
         );
+        debug_assert!(
+            headers.is_sorted_by(|previous, next| previous.next_offset() <= next.base_offset),
+            "the offsets of the batches must not overlap"
+        );
+        debug_assert!(
+            marker.is_none() || headers.len() == 1,
+            "a transaction marker must be written alone"
+        );
+        debug_assert!(
+            self.segments
+                .active()
+                .is_some_and(|active| Arc::ptr_eq(&active, segment)),
+            "only the active segment may grow"
+        );
 
         self.record_epoch(first);
 
@@ -342,6 +362,11 @@ impl Log {
                 self.offsets.publish_first_unstable(writer.producers());
             }
         }
+        debug_assert_eq!(
+            writer.producers().end_offset(),
+            last.next_offset(),
+            "the producer state must cover the log up to its new end"
+        );
 
         // Publish the log end last, so that readers find the bytes and the open transactions before
         // it.

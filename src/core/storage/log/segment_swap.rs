@@ -171,6 +171,10 @@ impl Log {
         }
 
         let is_replaced = self.segments.replace(old, new);
+        debug_assert!(
+            is_replaced,
+            "the segments must not change between `prepare_swap` and the swap"
+        );
         if is_replaced {
             self.retain_damaged_ranges(|range| {
                 old.iter()

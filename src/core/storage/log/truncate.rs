@@ -255,6 +255,10 @@ impl Log {
             self.recovery_point() <= offset,
             "the recovery point must not exceed the log end offset after a truncation"
         );
+        debug_assert!(
+            self.log_start_offset() <= offset && self.local_start_offset() <= offset,
+            "the start offsets must not exceed the log end offset after a truncation"
+        );
 
         self.offsets.set_end(End::of(&self.segments.load(), offset));
         self.flush_state

@@ -149,6 +149,15 @@ impl ProducerEntry {
             self.batches.remove(before);
         }
         self.batches.push(batch);
+
+        debug_assert!(
+            before <= BATCHES_MAX,
+            "too many batches of earlier leader epochs are remembered"
+        );
+        debug_assert!(
+            self.batches.len() <= before + BATCHES_MAX,
+            "too many batches of the current leader epoch are remembered"
+        );
     }
 
     /// Returns whether data with this epoch continues an open transaction.

@@ -74,6 +74,10 @@ impl LogEnd {
     /// Publishes `end`. Requires the lock of the log.
     pub fn store(&self, end: End) {
         let version = self.version.load(Ordering::Relaxed);
+        debug_assert!(
+            version.is_multiple_of(2),
+            "the log end must have one writer at a time"
+        );
         self.version.store(version + 1, Ordering::Relaxed);
         fence(Ordering::Release);
 

@@ -116,6 +116,7 @@ impl FlushState {
 
     /// Lowers both marks, before the records from `offset` on are removed.
     pub fn lower(&self, offset: i64) {
+        self.debug_assert_locked();
         self.recovery_point.fetch_min(offset, Ordering::AcqRel);
         self.indexed_point.fetch_min(offset, Ordering::AcqRel);
     }
@@ -123,12 +124,22 @@ impl FlushState {
     /// Records that a truncation has made the segment at `base_offset` active again, so that the
     /// next roll changes its indexes.
     pub fn reopen_segment(&self, base_offset: i64) {
+        self.debug_assert_locked();
         self.indexed_point.fetch_min(base_offset, Ordering::AcqRel);
     }
 
     /// Sets both marks for an empty log that starts at `offset`.
     pub fn reset(&self, offset: i64) {
+        self.debug_assert_locked();
         self.recovery_point.store(offset, Ordering::Release);
         self.indexed_point.store(offset, Ordering::Release);
+    }
+
+    /// Without the lock, a flush could advance the marks past records that a truncation removes.
+    fn debug_assert_locked(&self) {
+        debug_assert!(
+            self.flushing.is_locked(),
+            "a truncation must hold the flush lock"
+        );
     }
 }

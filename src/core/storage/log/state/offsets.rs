@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use super::end::{End, LogEnd};
+use super::end::{End, LastBatch, LogEnd};
 use crate::producer_state::ProducerState;
 
 /// Value of `first_unstable` if no transaction limits the last stable offset.
@@ -51,6 +51,10 @@ impl Offsets {
     /// Publishes the log end. The bytes before it must be written.
     #[inline]
     pub fn set_end(&self, end: End) {
+        debug_assert!(
+            end.last == LastBatch::UNKNOWN || end.last.position < end.position,
+            "the last batch must start before the log end"
+        );
         self.end.store(end);
     }
 
@@ -166,6 +170,10 @@ impl Offsets {
     /// Sets the start offsets of a log without local records. It must be compared with remote
     /// storage again.
     pub fn reset_start(&self, log_start: i64, local_start: i64) {
+        debug_assert!(
+            log_start <= local_start,
+            "the log start offset must not exceed the local start offset"
+        );
         self.local_start.store(local_start, Ordering::Release);
         self.log_start.store(log_start, Ordering::Release);
         self.set_tiered_end(0);
