@@ -68,6 +68,15 @@ impl GroupCommit {
     /// Starts the requested round. Later requests are for the next one.
     pub fn start_round(&self) {
         let mut rounds = self.rounds.lock();
+        debug_assert!(
+            rounds.is_requested && rounds.is_scheduled,
+            "only a requested round may start"
+        );
+        debug_assert_eq!(
+            rounds.started, rounds.ended,
+            "the rounds of a partition must not overlap"
+        );
+
         rounds.started += 1;
         rounds.is_requested = false;
     }
@@ -75,6 +84,12 @@ impl GroupCommit {
     /// Ends the current round. Returns true if another one is already requested.
     pub fn end(&self) -> bool {
         let mut rounds = self.rounds.lock();
+        debug_assert_eq!(
+            rounds.started,
+            rounds.ended + 1,
+            "exactly one round must be running"
+        );
+
         rounds.ended = rounds.started;
         rounds.is_scheduled = rounds.is_requested;
         let number = rounds.ended;
@@ -152,6 +167,10 @@ impl Syncers {
     fn next(&self, dir_id: Uuid, again: Option<Arc<Partition>>) -> Option<Arc<Partition>> {
         let mut dirs = self.dirs.lock();
         let syncer = dirs.entry(dir_id).or_default();
+        debug_assert!(
+            (1..=THREADS_PER_DIR_MAX).contains(&syncer.threads),
+            "the calling thread must be counted, within the limit of the log directory"
+        );
         syncer.waiting.extend(again);
 
         let next = syncer.waiting.pop_front();

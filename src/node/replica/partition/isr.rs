@@ -231,6 +231,29 @@ impl Isr {
         for follower in &mut self.followers {
             follower.directory = state.directory_of(follower.id);
         }
+
+        self.debug_assert_invariants(replicas);
+    }
+
+    /// Asserts that the followers are exactly the `replicas` other than the leader. The checks of
+    /// `min.insync.replicas` count them.
+    fn debug_assert_invariants(&self, replicas: &[i32]) {
+        debug_assert!(
+            self.follower(self.leader_id).is_none(),
+            "the leader must not be its own follower"
+        );
+        debug_assert!(
+            replicas
+                .iter()
+                .all(|id| *id == self.leader_id || self.follower(*id).is_some()),
+            "every other replica must be a follower"
+        );
+        debug_assert!(
+            self.followers
+                .iter()
+                .all(|follower| replicas.contains(&follower.id)),
+            "every follower must be a replica"
+        );
     }
 
     fn follower(&self, id: i32) -> Option<&Follower> {
@@ -330,6 +353,14 @@ impl Isr {
                 high_watermark = high_watermark.min(follower.log_end);
             }
         }
+
+        debug_assert!(
+            self.followers
+                .iter()
+                .filter(|follower| self.is_in_maximal_isr(follower.id))
+                .all(|follower| follower.log_end >= high_watermark),
+            "every follower in the current or the proposed ISR must have all committed records"
+        );
         Some(high_watermark)
     }
 
@@ -363,7 +394,7 @@ impl Isr {
             return false;
         }
 
-        self.proposed = Some(self.members.iter().copied().chain([id]).collect());
+        self.propose(self.members.iter().copied().chain([id]).collect());
         true
     }
 
@@ -390,12 +421,23 @@ impl Isr {
             return false;
         }
 
+        self.propose(staying);
+        true
+    }
+
+    /// Makes `isr` the pending change.
+    fn propose(&mut self, isr: Vec<i32>) {
         debug_assert!(
-            staying.contains(&self.leader_id) || !self.members.contains(&self.leader_id),
+            self.proposed.is_none(),
+            "a partition must have only one ISR change in flight"
+        );
+        debug_assert!(isr != self.members, "a proposal must change the ISR");
+        debug_assert!(
+            isr.contains(&self.leader_id) || !self.members.contains(&self.leader_id),
             "the leader must not remove itself from the ISR"
         );
-        self.proposed = Some(staying);
-        true
+
+        self.proposed = Some(isr);
     }
 
     /// Returns the pending ISR change as an AlterPartition request.

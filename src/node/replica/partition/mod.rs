@@ -214,6 +214,17 @@ impl Partition {
             };
             new_leader = Some(state.leader);
         }
+
+        debug_assert_eq!(
+            role.epoch(),
+            state.leader_epoch,
+            "the role must have the leader epoch of the metadata"
+        );
+        debug_assert_eq!(
+            role.leadership().is_ok(),
+            state.leader == self.cluster.node_id,
+            "this node must lead exactly if the metadata names it as the leader"
+        );
         drop(role);
 
         self.waiters.wake();
@@ -249,6 +260,10 @@ impl Partition {
             }
 
             Role::Leader(leadership) => {
+                debug_assert!(
+                    leadership.epoch < state.leader_epoch,
+                    "the leader epoch must not decrease"
+                );
                 let since = leadership.since;
 
                 // If an epoch was skipped, another node was the leader in between, and followers
@@ -417,6 +432,10 @@ impl Partition {
         // Waiting readers receive the batch from memory. The append consumes it, so clone it first.
         let shared_batch = self.waiters.has_readers().then(|| batch.clone());
         let info = log.append_as_leader(batch, leadership.epoch, origin, now_ms)?;
+        debug_assert_eq!(
+            info.leader_epoch, leadership.epoch,
+            "a leader must append in its own epoch"
+        );
         if !leadership.is_only_replica {
             log.record_end();
         }

@@ -259,6 +259,14 @@ impl Purgatory {
         }
     }
 
+    fn uncount_reader(&self) {
+        let previous = self.readers.fetch_sub(1, Ordering::Relaxed);
+        debug_assert!(
+            previous > 0,
+            "a reader must be counted while it is in the list"
+        );
+    }
+
     #[cfg(test)]
     pub(crate) fn waiter_count(&self) -> usize {
         self.list.lock().len()
@@ -296,7 +304,7 @@ impl Purgatory {
             // A watcher needs no further reports, and its session may have been abandoned.
             let has_ended = change.is_append && matches!(waiter, Waiter::Watcher(..));
             if has_ended {
-                self.readers.fetch_sub(1, Ordering::Relaxed);
+                self.uncount_reader();
             }
             !has_ended
         });
@@ -361,7 +369,7 @@ impl Drop for Registration {
 
         let removed = list.swap_remove(index);
         if removed.receives_batches() {
-            self.waiters.readers.fetch_sub(1, Ordering::Relaxed);
+            self.waiters.uncount_reader();
         }
     }
 }

@@ -175,6 +175,7 @@ impl FetchSchedule {
                 }
             }
         });
+        self.debug_assert_invariants();
 
         if self.partitions.is_empty() {
             return Step::Stop;
@@ -189,6 +190,30 @@ impl FetchSchedule {
         }
         changes.removed = std::mem::take(&mut self.removed).into_iter().collect();
         Step::Fetch(changes)
+    }
+
+    /// Asserts what holds once [`Self::next`] has examined the pending partitions.
+    fn debug_assert_invariants(&self) {
+        let is_in_session = |id| {
+            self.partitions
+                .get(id)
+                .is_some_and(|state| state.position.is_some())
+        };
+
+        debug_assert!(
+            self.pending
+                .iter()
+                .all(|id| self.partitions.contains_key(id)),
+            "a pending partition must be in the schedule"
+        );
+        debug_assert!(
+            !self.pending.iter().any(is_in_session),
+            "a waiting partition must not be in the fetch session"
+        );
+        debug_assert!(
+            !self.removed.iter().any(is_in_session),
+            "a request must not both fetch and remove a partition"
+        );
     }
 
     /// Marks the partitions as pending whose position differs from the one in the session.

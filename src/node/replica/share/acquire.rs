@@ -290,6 +290,15 @@ impl Acquisition<'_> {
     /// Acquires a batch up to `last_taken`. The rest remains available and stays part of the batch.
     fn add(&mut self, batch: (i64, i64), last_taken: i64) {
         let (first, last) = batch;
+        debug_assert!(
+            (first..=last).contains(&last_taken),
+            "a member must acquire at least one record, and none beyond the batch"
+        );
+        debug_assert!(
+            first >= self.records.start,
+            "records before the start offset must not be delivered again"
+        );
+
         let taken = OffsetRange {
             last: last_taken,
             batch,
@@ -395,6 +404,11 @@ impl Acquisition<'_> {
     fn acquire_range(&mut self, first: i64, last: i64, delivery_count: i16, begin: usize) {
         let state = self.acquired_state();
         self.records.runs.change(first, last, |run| {
+            debug_assert!(run.is_available(), "only available records may be acquired");
+            debug_assert!(
+                run.acknowledgement.is_none(),
+                "records must not be acquired while their acknowledgement is pending"
+            );
             run.state = state.clone();
             run.delivery_count = delivery_count;
         });

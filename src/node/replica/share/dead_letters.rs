@@ -71,6 +71,10 @@ impl Records {
         for range in std::mem::take(&mut self.dead_letters_in_flight) {
             self.runs
                 .change(range.first_offset, range.last_offset, |run| {
+                    debug_assert!(
+                        matches!(run.state, DeliveryState::Archiving(_)),
+                        "records must keep their state while they are written to the queue"
+                    );
                     run.state = DeliveryState::Archived;
                     run.is_unsaved = true;
                 });

@@ -169,6 +169,7 @@ impl OffsetRanges {
     /// Inserts a range of offsets that are not in any range yet.
     pub fn insert(&mut self, first: i64, run: OffsetRange) {
         let last = run.last;
+        debug_assert!(first <= last, "an offset range must not be empty");
         debug_assert!(
             self.within(first, last).next().is_none(),
             "the offset ranges of a share partition must not overlap"

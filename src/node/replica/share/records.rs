@@ -197,6 +197,14 @@ impl Records {
             return None;
         }
 
+        debug_assert!(
+            self.runs
+                .iter()
+                .filter_map(|(_, run)| run.acknowledgement)
+                .all(|(write, _)| write == self.write),
+            "all pending acknowledgements must belong to this write"
+        );
+
         let write = Write {
             number: self.write,
             start_offset: self.start,
@@ -225,12 +233,23 @@ impl Records {
 
     /// Completes a write. If it failed, members keep the records that they had acquired.
     pub fn written(&mut self, number: u64, has_succeeded: bool) {
+        debug_assert!(
+            self.is_writing && number + 1 == self.write,
+            "only the write in flight may complete"
+        );
         self.is_writing = false;
 
         self.runs.change_all(|run| {
             if let Some((write, outcome)) = run.acknowledgement
                 && write == number
             {
+                debug_assert!(
+                    matches!(
+                        run.state,
+                        DeliveryState::Acquired { .. } | DeliveryState::Archiving(_)
+                    ),
+                    "acknowledged records must not be released before the write completes"
+                );
                 run.acknowledgement = None;
                 if has_succeeded {
                     run.state = outcome.into();
@@ -251,9 +270,24 @@ impl Records {
             self.runs.remove_first();
         }
 
+        self.debug_assert_invariants();
+    }
+
+    /// Asserts that all runs are between `start` and `next`.
+    fn debug_assert_invariants(&self) {
         debug_assert!(
             self.start <= self.next,
             "the start offset of a share partition must not exceed its end offset"
+        );
+        debug_assert!(
+            self.runs
+                .first()
+                .is_none_or(|(first, _)| first >= self.start),
+            "records before the start offset must have no state"
+        );
+        debug_assert!(
+            self.runs.within(self.next, i64::MAX).next().is_none(),
+            "records from the end offset on must have no state"
         );
     }
 
