@@ -90,6 +90,14 @@ impl Controller {
 
         let mut after = partition.as_ref().clone();
         after.change(&record);
+        debug_assert!(
+            after.isr.iter().all(|id| after.replicas.contains(id)),
+            "the ISR must contain only replicas"
+        );
+        debug_assert!(
+            after.leader != broker_id || after.isr.contains(&broker_id),
+            "a leader that stays must be in the ISR"
+        );
         draft.push(record).map_err(|problem| problem.code)?;
 
         // The change may complete a reassignment that moves the leadership to another broker. The

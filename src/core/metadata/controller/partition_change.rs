@@ -149,18 +149,7 @@ impl<'a> PartitionChange<'a> {
         self.complete_reassignment();
         self.update_elr();
         self.elect(&mut record);
-        debug_assert!(
-            record.leader < 0 || self.isr.contains(&record.leader),
-            "a new leader must be in the ISR"
-        );
-        debug_assert!(
-            record.leader < 0 || self.is_alive(record.leader),
-            "a new leader must be on an active broker and an online log directory"
-        );
-        debug_assert!(
-            self.elr.iter().all(|id| !self.isr.contains(id)),
-            "the ELR and the ISR must be disjoint"
-        );
+        self.debug_assert_invariants(record.leader);
 
         self.bump_epoch_if_replica_left(&mut record);
         self.set_elr(&mut record);
@@ -173,6 +162,41 @@ impl<'a> PartitionChange<'a> {
         }
 
         (record != untouched).then_some(record)
+    }
+
+    /// Asserts the results of the election and of the ELR update. `new_leader` is negative if the
+    /// leader stays or there is none.
+    ///
+    /// The previous state comes from the metadata log, so nothing is assumed about it.
+    fn debug_assert_invariants(&self, new_leader: i32) {
+        if new_leader >= 0 {
+            debug_assert!(
+                self.replicas.contains(&new_leader),
+                "a new leader must be a replica"
+            );
+            debug_assert!(
+                self.isr.contains(&new_leader),
+                "a new leader must be in the ISR"
+            );
+            debug_assert!(
+                self.is_alive(new_leader),
+                "a new leader must be on an active broker and an online log directory"
+            );
+        }
+
+        debug_assert!(
+            self.elr.iter().all(|id| !self.isr.contains(id)),
+            "the ELR and the ISR must be disjoint"
+        );
+        debug_assert!(
+            self.elr.iter().all(|id| self.replicas.contains(id)),
+            "the ELR must contain only replicas"
+        );
+        debug_assert!(
+            self.unclean_shutdown
+                .is_none_or(|id| !self.elr.contains(&id)),
+            "a broker must leave the ELR after an unclean shutdown"
+        );
     }
 
     /// Completes a reassignment when all new replicas are in sync. If it reduces the number of

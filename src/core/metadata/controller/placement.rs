@@ -242,6 +242,18 @@ impl Placer {
             index = (index + 1) % self.racks.len();
         }
 
+        debug_assert_eq!(
+            replicas.iter().collect::<BTreeSet<_>>().len(),
+            replication_factor,
+            "the replicas of a partition must be on different brokers"
+        );
+        debug_assert!(
+            replicas
+                .first()
+                .is_none_or(|first| self.racks.iter().any(|rack| rack.leaders.contains(first))),
+            "the first replica must be on a broker that can lead"
+        );
+
         // The next partition starts one rack later, and one broker later in each rack that was
         // used.
         for (rack, taken) in self.racks.iter_mut().zip(taken_by_rack) {

@@ -73,6 +73,11 @@ impl Leading {
 
     /// Records a fetch from `offset`. The replica has synced all records before it.
     pub fn record_fetch(&mut self, key: ReplicaKey, is_voter: bool, offset: i64, now: &Now) {
+        debug_assert!(
+            offset <= now.end_offset,
+            "a replica must not acknowledge records that the leader does not have"
+        );
+
         let previous = self.followers.get(&key).copied();
         let is_new_observer = previous.is_none() && !is_voter;
         if is_new_observer && self.is_full() {
@@ -145,6 +150,14 @@ impl Leading {
         if !includes_this_epoch || Some(majority_end) <= self.high_watermark {
             return None;
         }
+
+        debug_assert!(
+            ends.iter()
+                .filter(|end| **end >= Some(majority_end))
+                .count()
+                > ends.len() / 2,
+            "a majority of the voters must have synced the committed records"
+        );
         self.high_watermark = Some(majority_end);
         self.high_watermark
     }

@@ -353,6 +353,8 @@ impl Quorum {
     /// request accepted by the leader also gets the leader's response, and not that of a node that
     /// has just resigned.
     fn report(&mut self) -> Vec<Action> {
+        self.debug_assert_invariants();
+
         if self.is_leader() {
             self.record_membership();
         }
@@ -362,6 +364,15 @@ impl Quorum {
         // The state is saved first, because the other actions and the response rely on it.
         let mut actions = Vec::new();
         let saved = self.persisted_state();
+        if let Some(previous) = &self.reported.saved {
+            debug_assert!(previous.epoch <= saved.epoch, "the epoch must not decrease");
+            debug_assert!(
+                previous.epoch < saved.epoch
+                    || previous.leader_id.is_none()
+                    || previous.leader_id == saved.leader_id,
+                "the leader of an epoch must not change"
+            );
+        }
         if self.reported.saved.as_ref() != Some(&saved) {
             actions.push(Action::Save(saved.clone()));
             self.reported.saved = Some(saved);
@@ -386,6 +397,52 @@ impl Quorum {
 
         actions.extend(self.calls.drain(..).map(Action::Send));
         actions
+    }
+
+    /// Asserts that the role of this node agrees with the leader and the vote of the epoch.
+    fn debug_assert_invariants(&self) {
+        match &self.state {
+            State::Unattached { .. } | State::Prospective { .. } => {}
+            State::Follower(_) => {
+                debug_assert!(
+                    self.term.leader.is_some(),
+                    "a follower must know its leader"
+                );
+            }
+            State::Candidate { .. } => {
+                debug_assert_eq!(
+                    self.term.voted,
+                    Some(self.me),
+                    "a candidate must have voted for itself"
+                );
+                debug_assert!(
+                    self.term.leader.is_none(),
+                    "an election must end when the epoch has a leader"
+                );
+            }
+            State::Leader(leading) => {
+                debug_assert_eq!(
+                    self.leader_id(),
+                    Some(self.me.id),
+                    "a leader must be the leader of the current epoch"
+                );
+                debug_assert_eq!(
+                    leading.start.epoch, self.term.epoch,
+                    "a leadership must end with its epoch"
+                );
+                debug_assert!(
+                    leading.high_watermark <= self.high_watermark,
+                    "a leader must commit the high watermark that it sends to followers"
+                );
+            }
+            State::Resigned { .. } => {
+                debug_assert_eq!(
+                    self.leader_id(),
+                    Some(self.me.id),
+                    "only the leader of the current epoch can have resigned"
+                );
+            }
+        }
     }
 
     fn persisted_state(&self) -> PersistedState {

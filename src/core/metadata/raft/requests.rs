@@ -160,6 +160,14 @@ impl Quorum {
             !is_granted || request.pre_vote || self.voted_id() == Some(request.candidate.id),
             "a voter must grant only one vote per epoch"
         );
+        debug_assert!(
+            !is_granted || request.epoch == self.term.epoch,
+            "a voter must grant votes only in its current epoch"
+        );
+        debug_assert!(
+            !is_granted || !self.is_leader(),
+            "a leader must grant neither votes nor pre-votes"
+        );
         Ok(is_granted)
     }
 

@@ -226,6 +226,11 @@ impl Quorum {
 
     /// Sets the leader of this epoch. It can be followed only if its address is known.
     pub(super) fn set_leader(&mut self, leader: Leader) {
+        debug_assert!(
+            self.leader_id().is_none_or(|id| id == leader.id),
+            "an epoch must have only one leader"
+        );
+
         let has_address = leader.address.is_some();
         self.term.leader = Some(leader);
         if has_address {
@@ -283,6 +288,11 @@ impl Quorum {
 
     /// Starts an election in the next epoch, in which this node votes for itself.
     pub(super) fn become_candidate(&mut self) {
+        debug_assert!(
+            matches!(self.state, State::Prospective { .. }),
+            "an election must follow a pre-vote"
+        );
+
         let Some(epoch) = self.term.epoch.checked_add(1) else {
             return;
         };
@@ -316,6 +326,10 @@ impl Quorum {
     }
 
     fn become_leader(&mut self, granted_by: Vec<ReplicaKey>) {
+        debug_assert!(
+            matches!(&self.state, State::Candidate { votes, .. } if votes.is_won()),
+            "only a candidate that has won its election may lead"
+        );
         debug_assert!(
             self.term.voted == Some(self.me) && self.term.leader.is_none(),
             "a new leader must have voted for itself in an epoch without a leader"

@@ -79,6 +79,11 @@ impl VoterRequests {
         } else if *progress != VoterProgress::Granted {
             *progress = VoterProgress::Rejected;
         }
+
+        debug_assert!(
+            !(self.is_won() && self.is_lost()),
+            "an election must not be both won and lost"
+        );
     }
 
     /// Repeats the request at `at_ms`, unless the voter has responded.

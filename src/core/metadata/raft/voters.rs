@@ -121,6 +121,10 @@ fn truncate<T>(entries: &mut Vec<(i64, T)>, end_offset: i64) {
 fn discard_before<T>(entries: &mut Vec<(i64, T)>, offset: i64) {
     let in_effect = entries.iter().rposition(|(start, _)| *start < offset);
     entries.drain(..in_effect.unwrap_or(0));
+    debug_assert!(
+        !entries.is_empty(),
+        "the entry that is in effect must remain"
+    );
 }
 
 #[cfg(test)]
