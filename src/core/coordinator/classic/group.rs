@@ -117,6 +117,21 @@ impl ClassicGroup {
     }
 
     pub fn transition_to(&mut self, state: State, now_ms: i64) {
+        debug_assert!(
+            state != State::Empty || self.members.is_empty(),
+            "a group with members must not become empty"
+        );
+        debug_assert!(
+            state != State::Stable || self.state == State::CompletingRebalance,
+            "a group must become stable only by receiving its assignment"
+        );
+        debug_assert!(
+            self.members().all(|member| member.awaiting_sync.is_none())
+                || state == State::CompletingRebalance,
+            "all SyncGroup requests must be answered before the group stops waiting for an \
+             assignment"
+        );
+
         self.previous_state = Some(self.state);
         self.state = state;
         self.state_since_ms = Some(now_ms);

@@ -382,6 +382,12 @@ impl GroupTransition<'_> {
         let members = self.group.members().len();
         let leader = self.group.leader.as_deref();
         let protocol = self.group.protocol.as_deref();
+        debug_assert!(
+            leader
+                .and_then(|id| self.group.member(id))
+                .is_some_and(Member::is_awaiting_join),
+            "the leader of a new generation must be a member that has joined"
+        );
         info!(
             group = &*self.group.id,
             generation, members, leader, protocol, "rebalance completed"
@@ -399,6 +405,11 @@ impl GroupTransition<'_> {
             self.group.pending_sync.insert(id);
         }
         debug_assert_eq!(self.group.awaiting_join_count(), 0);
+        debug_assert_eq!(
+            self.group.pending_sync.len(),
+            members,
+            "a new generation must wait for SyncGroup from exactly its members"
+        );
 
         let key = TimerKey::Sync(self.group.id.clone());
         let timeout_ms = self.group.rebalance_timeout_ms();

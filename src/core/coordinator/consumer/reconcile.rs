@@ -112,6 +112,11 @@ impl Reconciliation<'_> {
         }
 
         let is_complete = self.add_free_partitions(member, &mut retained);
+        debug_assert!(
+            assignment::iter(&retained)
+                .all(|(topic, partition, _)| self.is_in_target(topic, partition)),
+            "a member must reach the target epoch only with partitions of its target"
+        );
         member.assign(self.target_epoch, retained, is_complete);
     }
 

@@ -128,6 +128,11 @@ impl<T: GroupType> Member<T> {
     /// The member keeps part of its assignment, and must revoke the rest before it receives
     /// anything new.
     pub fn start_revocation(&mut self, epoch: i32, retained: T::Owned, revoked: T::Owned) {
+        debug_assert!(
+            revoked != T::Owned::default(),
+            "a member must not wait for the revocation of nothing"
+        );
+
         self.advance_to(epoch);
         self.state = MemberState::UnrevokedPartitions;
         self.assigned = retained;

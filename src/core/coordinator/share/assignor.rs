@@ -49,6 +49,17 @@ pub fn assign(members: &Members, assignable: &Partitions) -> BTreeMap<Arc<str>, 
         distribution.add_to(&mut assignment);
     }
 
+    debug_assert!(
+        assignment.keys().eq(members.keys()),
+        "exactly the members must have a target"
+    );
+    debug_assert!(
+        members
+            .values()
+            .zip(assignment.values())
+            .all(|(member, target)| target.keys().all(|topic| member.subscribed.contains(topic))),
+        "a member must receive only topics that it subscribes to"
+    );
     assignment
 }
 

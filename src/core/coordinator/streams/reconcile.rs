@@ -95,6 +95,18 @@ impl Reconciliation<'_> {
         assigned.active.extend(added.active);
         assigned.standby.extend(added.standby);
         assigned.warmup.extend(added.warmup);
+
+        debug_assert!(
+            assigned
+                .active
+                .keys()
+                .all(|task| self.target.active.contains(task)),
+            "a member must reach the target epoch only with active tasks of its target"
+        );
+        debug_assert!(
+            difference.is_incomplete || assigned.active.len() == self.target.active.len(),
+            "a stable member must have all active tasks of its target"
+        );
         member.assign(self.target_epoch, assigned, !difference.is_incomplete);
     }
 

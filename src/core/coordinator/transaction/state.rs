@@ -95,6 +95,15 @@ impl Transaction {
 
     /// Returns the state for a new producer session with the given epoch.
     pub fn initialized(&self, epoch: i16, last_epoch: i16, timeout_ms: i32, now_ms: i64) -> Self {
+        debug_assert!(
+            self.state != State::Ongoing && !self.state.is_prepared(),
+            "a producer session must not start before the last transaction is complete"
+        );
+        debug_assert!(
+            epoch <= CLIENT_EPOCH_MAX,
+            "the coordinator must keep one epoch to fence the producer"
+        );
+
         Self {
             producer_epoch: epoch,
             last_producer_epoch: last_epoch,
@@ -117,6 +126,11 @@ impl Transaction {
 
     /// Returns the state with the added partitions. This starts a transaction if none is ongoing.
     pub fn with_partitions(&self, added: &Partitions, client_version: i16, now_ms: i64) -> Self {
+        debug_assert!(
+            !self.state.is_prepared(),
+            "a prepared transaction must not get more partitions"
+        );
+
         let mut partitions = self.partitions.clone();
         let all = Arc::make_mut(&mut partitions);
         for (topic, indexes) in added {
@@ -139,6 +153,11 @@ impl Transaction {
     /// Returns the prepared state with `transaction.version` 0 and 1: the epoch is unchanged,
     /// unless the coordinator has fenced the producer.
     pub fn prepared(&self, committed: bool, now_ms: i64) -> Self {
+        debug_assert!(
+            self.state == State::Ongoing,
+            "without an epoch bump, only an ongoing transaction can end"
+        );
+
         Self {
             last_update_ms: now_ms,
             client_version: 0,
@@ -156,6 +175,15 @@ impl Transaction {
         version: i16,
         now_ms: i64,
     ) -> Self {
+        debug_assert!(
+            !self.state.is_prepared(),
+            "the outcome of a prepared transaction must not change"
+        );
+        debug_assert!(
+            self.state == State::Ongoing || !committed,
+            "only an ongoing transaction can commit"
+        );
+
         Self {
             producer_epoch: self.producer_epoch.saturating_add(1),
             last_producer_epoch: self.producer_epoch,
@@ -169,6 +197,11 @@ impl Transaction {
 
     /// Returns the completed state, after all partitions have received the marker.
     pub fn completed(&self, now_ms: i64) -> Self {
+        debug_assert!(
+            self.state.is_prepared(),
+            "only a prepared transaction can complete"
+        );
+
         // The markers needed the old producer id, so the next one only takes effect now.
         let rotates_producer_id =
             self.client_version >= EPOCH_BUMP_VERSION && self.next_producer_id != NO_PRODUCER_ID;

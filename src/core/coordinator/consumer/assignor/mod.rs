@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ottla_base::Uuid;
 
-use crate::modern_group::assignment::Partitions;
+use crate::modern_group::assignment::{Partitions, pairs};
 use crate::modern_group::topics::Topics;
 
 /// Member properties that an assignor uses.
@@ -69,10 +69,52 @@ impl Assignor {
 
     /// Computes the target assignment. It has an entry for every member.
     pub fn assign(self, members: &Members, topics: &Topics) -> Assignment {
-        match self {
+        let assignment = match self {
             Self::Uniform => uniform::assign(members, topics),
             Self::Range => range::assign(members, topics),
+        };
+
+        debug_assert_valid(&assignment, members, topics);
+        assignment
+    }
+}
+
+/// Asserts that each partition of the subscribed topics belongs to exactly one subscriber.
+fn debug_assert_valid(assignment: &Assignment, members: &Members, topics: &Topics) {
+    if !cfg!(debug_assertions) {
+        return;
+    }
+
+    debug_assert!(
+        assignment.keys().eq(members.keys()),
+        "exactly the members must have a target"
+    );
+
+    let mut assigned = BTreeSet::new();
+    for (member, target) in members.values().zip(assignment.values()) {
+        for (topic, partition) in pairs(target) {
+            let is_first_owner = assigned.insert((topic, partition));
+            debug_assert!(is_first_owner, "a partition must have only one owner");
+            debug_assert!(
+                member.subscribed.contains(&topic),
+                "a member must receive only topics that it subscribes to"
+            );
         }
+    }
+
+    // Members with the same subscription share one set, which is checked only once.
+    let mut subscriptions: Vec<_> = members.values().map(|member| &member.subscribed).collect();
+    subscriptions.dedup_by(|a, b| Arc::ptr_eq(a, b));
+    let subscribed: BTreeSet<Uuid> = subscriptions
+        .into_iter()
+        .flat_map(|set| set.iter().copied())
+        .collect();
+    for topic in subscribed {
+        debug_assert!(
+            (0..topics.partition_count(topic))
+                .all(|partition| assigned.contains(&(topic, partition))),
+            "each partition of a subscribed topic must have an owner"
+        );
     }
 }
 
