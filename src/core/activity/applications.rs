@@ -1,4 +1,7 @@
-//! Applications, and the topics that they write and read.
+//! Applications, and the topics that they write and read, as they appear in a report.
+//!
+//! Each broker reports only the connections that it serves. [`Application::merge`] combines the
+//! reports of several brokers. [`application_id`] decides which client ids form one application.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +14,7 @@ use crate::{Refetch, SAMPLE_INTERVAL_MS, Telemetry, shortened};
 
 /// Maximum number of instances that are listed for an application.
 pub(crate) const INSTANCES_MAX: usize = 100;
+/// Length of a UUID in its hyphenated form.
 const UUID_BYTES: usize = 36;
 
 /// All connections with the same principal and the same client id, apart from a trailing number or
@@ -138,10 +142,12 @@ impl Application {
     pub fn merge(&mut self, other: Self) {
         self.first_seen_ms = self.first_seen_ms.min(other.first_seen_ms);
         self.last_seen_ms = self.last_seen_ms.max(other.last_seen_ms);
+
         self.instances.extend(other.instances);
         self.instances.sort();
         self.instances.dedup();
         self.instances.truncate(INSTANCES_MAX);
+
         add(&mut self.open_connections, other.open_connections);
         add(&mut self.connections, other.connections);
         add(&mut self.requests, other.requests);
@@ -153,18 +159,14 @@ impl Application {
             other.timed_produce_requests,
         );
         add(&mut self.produce_time_us, other.produce_time_us);
+
         for (api, version) in other.oldest_versions {
             let oldest = self.oldest_versions.entry(api).or_insert(version);
             *oldest = version.min(*oldest);
         }
+
         self.groups.extend(other.groups);
-        self.telemetry.extend(other.telemetry);
-        self.telemetry
-            .sort_by_key(|instance| Reverse(instance.pushed_ms));
-        let mut instance_ids = BTreeSet::new();
-        self.telemetry
-            .retain(|instance| instance_ids.insert(instance.instance_id.clone()));
-        self.telemetry.truncate(TELEMETRY_INSTANCES_MAX);
+        self.merge_telemetry(other.telemetry);
         merge_rows(
             &mut self.writes,
             other.writes,
@@ -173,22 +175,37 @@ impl Application {
         );
         merge_rows(&mut self.reads, other.reads, |row| &row.topic, Reads::merge);
     }
+
+    /// Keeps the latest push of each instance, for the instances that have pushed most recently.
+    fn merge_telemetry(&mut self, other: Vec<Telemetry>) {
+        self.telemetry.extend(other);
+        self.telemetry
+            .sort_by_key(|instance| Reverse(instance.pushed_ms));
+
+        let mut seen_ids = BTreeSet::new();
+        self.telemetry
+            .retain(|instance| seen_ids.insert(instance.instance_id.clone()));
+        self.telemetry.truncate(TELEMETRY_INSTANCES_MAX);
+    }
 }
 
 impl Writes {
     fn merge(&mut self, other: Self) {
         self.replicas = self.replicas.max(other.replicas);
         self.last_seen_ms = self.last_seen_ms.max(other.last_seen_ms);
+
         add(&mut self.batches, other.batches);
         add(&mut self.records, other.records);
         add(&mut self.bytes, other.bytes);
         add(&mut self.duplicates, other.duplicates);
         self.records_per_second += other.records_per_second;
         self.bytes_per_second += other.bytes_per_second;
+
         self.acks.extend(other.acks);
         self.compression.extend(other.compression);
         self.is_idempotent |= other.is_idempotent;
         self.is_transactional |= other.is_transactional;
+
         self.last_error_ms = self.last_error_ms.max(other.last_error_ms);
         add_errors(&mut self.retries, other.retries);
         add_errors(&mut self.errors, other.errors);
@@ -197,22 +214,26 @@ impl Writes {
 
 impl Reads {
     fn merge(&mut self, other: Self) {
-        // A former leader keeps the lag of its last fetch.
+        // A former leader keeps reporting the lag of its last fetch, so a clearly newer row wins.
+        // If both rows are about equally recent, the larger lag wins.
         let newer_by_ms = other.last_seen_ms.saturating_sub(self.last_seen_ms);
         if newer_by_ms > 2 * SAMPLE_INTERVAL_MS {
             self.lag_max = other.lag_max;
         } else if newer_by_ms >= -2 * SAMPLE_INTERVAL_MS {
             self.lag_max = self.lag_max.max(other.lag_max);
         }
+
         self.last_seen_ms = self.last_seen_ms.max(other.last_seen_ms);
         add(&mut self.bytes, other.bytes);
         self.bytes_per_second += other.bytes_per_second;
+
         self.isolation.extend(other.isolation);
         self.is_share_group |= other.is_share_group;
+
         self.last_error_ms = self.last_error_ms.max(other.last_error_ms);
         add_errors(&mut self.retries, other.retries);
-        self.refetches.extend(other.refetches);
         add_errors(&mut self.errors, other.errors);
+        self.refetches.extend(other.refetches);
     }
 }
 
@@ -227,6 +248,7 @@ fn add_errors(errors: &mut BTreeMap<String, u64>, more: BTreeMap<String, u64>) {
     }
 }
 
+/// Adds `more` to `rows`, and merges the rows of the same topic. The result is sorted by topic.
 fn merge_rows<T>(
     rows: &mut Vec<T>,
     more: Vec<T>,
@@ -235,36 +257,44 @@ fn merge_rows<T>(
 ) {
     let mut by_topic = BTreeMap::new();
     for row in rows.drain(..).chain(more) {
-        if let Some(known) = by_topic.get_mut(topic(&row)) {
-            merge(known, row);
+        if let Some(existing) = by_topic.get_mut(topic(&row)) {
+            merge(existing, row);
         } else {
             by_topic.insert(topic(&row).clone(), row);
         }
     }
+
     rows.extend(by_topic.into_values());
 }
 
 /// Returns the client id without the trailing numbers and UUIDs with which libraries distinguish
 /// their instances.
 pub fn application_id(client_id: &str) -> &str {
-    let client_id = shortened(client_id);
-    let mut id = client_id;
+    let mut id = shortened(client_id);
     loop {
-        let rest =
-            strip_uuid(id).unwrap_or_else(|| id.trim_end_matches(|c: char| c.is_ascii_digit()));
+        let rest = strip_uuid(id).unwrap_or_else(|| strip_number(id));
         if rest.len() == id.len() {
             return id;
         }
+
         id = rest.trim_end_matches(['-', '_', '.', '#', ':']);
     }
 }
 
+fn strip_number(id: &str) -> &str {
+    id.trim_end_matches(|c: char| c.is_ascii_digit())
+}
+
+/// Returns `id` without its trailing UUID, or `None` if it does not end with one.
 fn strip_uuid(id: &str) -> Option<&str> {
-    let (rest, uuid) = id.split_at_checked(id.len().checked_sub(UUID_BYTES)?)?;
-    let is_uuid = uuid.bytes().enumerate().all(|(at, byte)| match at {
+    let uuid_start = id.len().checked_sub(UUID_BYTES)?;
+    let (rest, uuid) = id.split_at_checked(uuid_start)?;
+
+    let is_uuid = uuid.bytes().enumerate().all(|(index, byte)| match index {
         8 | 13 | 18 | 23 => byte == b'-',
         _ => byte.is_ascii_hexdigit(),
     });
+
     is_uuid.then_some(rest)
 }
 
@@ -297,9 +327,11 @@ mod tests {
             })),
             ..Application::default()
         };
+
         let mut merged = application(&["b", "c"], 1);
         merged.merge(application(&["a", "b"], 10));
         merged.merge(application(&["c"], u64::MAX));
+
         let bytes: Vec<u64> = merged.writes.iter().map(|row| row.bytes).collect();
         assert_eq!(bytes, [10, 11, u64::MAX]);
     }

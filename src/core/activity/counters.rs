@@ -25,10 +25,13 @@ const CONNECTION_TOPICS_MAX: usize = 2_000;
 const NODE_TOPICS_MAX: usize = 100_000;
 /// A consumer has one group. Only tools that commit offsets for other applications have more.
 const GROUPS_MAX: usize = 4;
+/// Versions are tracked for the API keys below this number.
 const API_KEYS: usize = 128;
+/// Marks an API that the connection has not used. It is greater than every real version.
 const NO_VERSION: u8 = u8::MAX;
 
-/// Set of the client's settings that are visible in its requests.
+/// Set of the client's settings that are visible in its requests. The lower 8 bits are the
+/// compression codecs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientFlags(u16);
 
@@ -69,19 +72,23 @@ impl BitOr for ClientFlags {
 pub struct ConnectionCounters {
     /// Set after each update, so that the collector can skip idle connections.
     has_changed: AtomicBool,
+
     requests: AtomicU64,
     producer_ids: AtomicU64,
     throttle_ms: AtomicU64,
     timed_produce_requests: AtomicU64,
     produce_time_us: AtomicU64,
+
     /// Oldest version in use, by API key.
     versions: [AtomicU8; API_KEYS],
     /// Group ids with their number of requests.
     groups: [OnceLock<(Box<str>, AtomicU64)>; GROUPS_MAX],
     /// Client instance id and metrics of the pushes since the last collection.
     telemetry: Mutex<Option<(Uuid, PushedMetrics)>>,
+
     writes: TopicTree,
     reads: TopicTree,
+    /// Number of nodes in `writes` and `reads`.
     topic_count: AtomicUsize,
     /// Sum of `topic_count` over all connections.
     node_topic_count: Arc<AtomicUsize>,
@@ -91,20 +98,24 @@ pub struct ConnectionCounters {
 /// random, so the tree is balanced.
 type TopicTree = OnceLock<Box<TopicCounters>>;
 
+/// The writes or reads of one topic, and a node of a [`TopicTree`].
 #[derive(Default)]
 struct TopicCounters {
     id: Uuid,
     children: [TopicTree; 4],
+
     /// Appended batches, or partitions in fetch responses.
     operations: AtomicU64,
     bytes: AtomicU64,
     records: AtomicU64,
     duplicates: AtomicU64,
+
     lag_max: AtomicU64,
     /// Position of the fetch that last raised `lag_max`, and the number of such fetches there.
     farthest_partition: AtomicI32,
     farthest_offset: AtomicI64,
     farthest_fetches: AtomicU64,
+
     settings: AtomicU16,
     errors: Mutex<BTreeMap<&'static str, u64>>,
 }
@@ -119,12 +130,14 @@ pub(crate) struct Counts {
     pub produce_time_us: u64,
     /// API keys with their oldest version.
     pub versions: Vec<(i16, i16)>,
+    /// Group ids with their number of requests.
     pub groups: Vec<(String, u64)>,
     pub telemetry: Option<(Uuid, PushedMetrics)>,
     pub writes: Vec<TopicCounts>,
     pub reads: Vec<TopicCounts>,
 }
 
+/// The values of [`TopicCounters`] between two collections.
 #[derive(Default)]
 pub(crate) struct TopicCounts {
     /// `None` for unknown and deleted topics, and for those above the limits.
@@ -190,10 +203,12 @@ impl ConnectionCounters {
         if group_id.is_empty() || group_id.len() > NAME_BYTES_MAX {
             return;
         }
+
         for slot in &self.groups {
             let (id, requests) = slot.get_or_init(|| (group_id.into(), AtomicU64::new(0)));
             if **id == *group_id {
-                return self.add(requests, 1);
+                self.add(requests, 1);
+                return;
             }
         }
     }
@@ -220,7 +235,8 @@ impl ConnectionCounters {
 
     /// Counts a batch that an idempotent producer has sent again.
     pub fn record_duplicate(&self, topic_id: Uuid) {
-        self.add(&self.topic(&self.writes, topic_id).duplicates, 1);
+        let topic = self.topic(&self.writes, topic_id);
+        self.add(&topic.duplicates, 1);
     }
 
     /// Counts a partition in a fetch response. `position` is its index and the fetch offset. `lag`
@@ -238,6 +254,7 @@ impl ConnectionCounters {
         if lag > topic.lag_max.load(Relaxed) {
             topic.record_farthest(position, bytes, lag);
         }
+
         topic.record(bytes, settings);
         self.has_changed.store(true, Release);
     }
@@ -265,6 +282,7 @@ impl ConnectionCounters {
         self.has_changed.store(true, Release);
     }
 
+    /// Returns the counters of a topic. Only the check for the connection's first topic is inlined.
     #[inline]
     fn topic<'a>(&self, tree: &'a TopicTree, id: Uuid) -> &'a TopicCounters {
         match tree.get() {
@@ -273,12 +291,18 @@ impl ConnectionCounters {
         }
     }
 
+    /// Searches the tree, and inserts the topic if it is missing. Returns the counters of the nil
+    /// id instead if a limit is reached.
     fn find_or_insert<'a>(&self, tree: &'a TopicTree, id: Uuid) -> &'a TopicCounters {
-        let (mut slot, mut bits) = (tree, id.as_u128());
+        let mut slot = tree;
+        let mut bits = id.as_u128();
         loop {
             if slot.get().is_none() && !id.is_nil() && self.is_full() {
                 return self.find_or_insert(tree, Uuid::nil());
             }
+
+            // Another thread may fill an empty slot with another topic first. The search then
+            // continues below that topic.
             let topic = slot.get_or_init(|| {
                 self.topic_count.fetch_add(1, Relaxed);
                 self.node_topic_count.fetch_add(1, Relaxed);
@@ -287,9 +311,11 @@ impl ConnectionCounters {
                     ..TopicCounters::default()
                 })
             });
+
             if topic.id == id {
                 return topic;
             }
+
             slot = &topic.children[(bits & 3) as usize];
             bits >>= 2;
         }
@@ -305,22 +331,26 @@ impl ConnectionCounters {
         if !self.has_changed.swap(false, Acquire) {
             return None;
         }
-        let versions = (0..).zip(self.versions.iter().map(|oldest| oldest.load(Relaxed)));
-        let groups = self.groups.iter().filter_map(OnceLock::get);
+
+        let versions = (0..)
+            .zip(self.versions.iter().map(|oldest| oldest.load(Relaxed)))
+            .filter(|(_, version)| *version != NO_VERSION)
+            .map(|(api_key, version)| (api_key, i16::from(version)));
+        let groups = self
+            .groups
+            .iter()
+            .filter_map(OnceLock::get)
+            .map(|(id, requests)| (id.to_string(), requests.swap(0, Relaxed)))
+            .filter(|(_, requests)| *requests > 0);
+
         Some(Counts {
             requests: self.requests.swap(0, Relaxed),
             producer_ids: self.producer_ids.swap(0, Relaxed),
             throttle_ms: self.throttle_ms.swap(0, Relaxed),
             timed_produce_requests: self.timed_produce_requests.swap(0, Relaxed),
             produce_time_us: self.produce_time_us.swap(0, Relaxed),
-            versions: versions
-                .filter(|(_, version)| *version != NO_VERSION)
-                .map(|(key, version)| (key, i16::from(version)))
-                .collect(),
-            groups: groups
-                .map(|(id, requests)| (id.to_string(), requests.swap(0, Relaxed)))
-                .filter(|(_, requests)| *requests > 0)
-                .collect(),
+            versions: versions.collect(),
+            groups: groups.collect(),
             telemetry: self.telemetry.lock().take(),
             writes: take_topics(&self.writes, topic_name),
             reads: take_topics(&self.reads, topic_name),
@@ -336,19 +366,23 @@ impl Drop for ConnectionCounters {
 }
 
 impl TopicCounters {
+    /// Records a fetch that has the largest lag since the last collection. See
+    /// [`crate::refetches`].
     #[cold]
     fn record_farthest(&self, (partition, offset): (i32, i64), bytes: u64, lag: u64) {
         self.lag_max.store(lag, Relaxed);
+
         // A full response has no records for some partitions, so the client must request the same
         // offset again.
         if bytes == 0 {
             return;
         }
-        let known = (
+
+        let previous = (
             self.farthest_partition.load(Relaxed),
             self.farthest_offset.load(Relaxed),
         );
-        if known == (partition, offset) {
+        if previous == (partition, offset) {
             self.farthest_fetches.fetch_add(1, Relaxed);
         } else {
             self.farthest_partition.store(partition, Relaxed);
@@ -363,6 +397,25 @@ impl TopicCounters {
         self.bytes.fetch_add(bytes, Relaxed);
         self.settings.fetch_or(settings.0, Relaxed);
     }
+
+    /// Returns the counts, without the name of the topic, and resets them.
+    fn take(&self) -> TopicCounts {
+        TopicCounts {
+            topic: None,
+            operations: self.operations.swap(0, Relaxed),
+            bytes: self.bytes.swap(0, Relaxed),
+            records: self.records.swap(0, Relaxed),
+            duplicates: self.duplicates.swap(0, Relaxed),
+            lag_max: self.lag_max.swap(0, Relaxed),
+            farthest: FarthestFetch {
+                partition: self.farthest_partition.load(Relaxed),
+                offset: self.farthest_offset.load(Relaxed),
+                fetches: self.farthest_fetches.swap(0, Relaxed),
+            },
+            settings: ClientFlags(self.settings.swap(0, Relaxed)),
+            errors: std::mem::take(&mut *self.errors.lock()),
+        }
+    }
 }
 
 /// Returns the counts of the topics with activity, and resets them.
@@ -370,24 +423,13 @@ fn take_topics(
     tree: &TopicTree,
     topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>,
 ) -> Vec<TopicCounts> {
-    let (mut taken, mut unvisited) = (Vec::new(), Vec::from_iter(tree.get()));
+    let mut taken = Vec::new();
+    let mut unvisited = Vec::from_iter(tree.get());
+
     while let Some(topic) = unvisited.pop() {
         unvisited.extend(topic.children.iter().filter_map(OnceLock::get));
-        let mut counts = TopicCounts {
-            topic: None,
-            operations: topic.operations.swap(0, Relaxed),
-            bytes: topic.bytes.swap(0, Relaxed),
-            records: topic.records.swap(0, Relaxed),
-            duplicates: topic.duplicates.swap(0, Relaxed),
-            lag_max: topic.lag_max.swap(0, Relaxed),
-            farthest: FarthestFetch {
-                partition: topic.farthest_partition.load(Relaxed),
-                offset: topic.farthest_offset.load(Relaxed),
-                fetches: topic.farthest_fetches.swap(0, Relaxed),
-            },
-            settings: ClientFlags(topic.settings.swap(0, Relaxed)),
-            errors: std::mem::take(&mut *topic.errors.lock()),
-        };
+        let mut counts = topic.take();
+
         // A concurrent request may have updated only some of the counters.
         let sum = counts.operations + counts.bytes + counts.records + counts.duplicates;
         if sum > 0 || !counts.errors.is_empty() {
@@ -395,6 +437,7 @@ fn take_topics(
             taken.push(counts);
         }
     }
+
     taken
 }
 
@@ -410,15 +453,18 @@ mod tests {
     fn topics_above_the_limit_share_counters() {
         let node_topic_count = Arc::new(AtomicUsize::new(0));
         let counters = ConnectionCounters::new(node_topic_count.clone());
+
         for id in (1..=3000).chain(1..=3000) {
             counters.record_write(Uuid::from_u128(id), 10, 1, ClientFlags::ACKS_ALL);
         }
+
         let writes = counters.take(&name).unwrap().writes;
         let (named, others): (Vec<_>, Vec<_>) =
             writes.iter().partition(|counts| counts.topic.is_some());
         assert_eq!(named.len(), CONNECTION_TOPICS_MAX);
         assert!(named.iter().all(|counts| counts.bytes == 20));
         assert_eq!((others.len(), others[0].records), (1, 2000));
+
         assert!(counters.take(&name).is_none());
         drop(counters);
         assert_eq!(node_topic_count.load(Relaxed), 0);
@@ -436,6 +482,7 @@ mod tests {
                 counters.record_write(Uuid::from_u128(id % 50 + 1), 1, 1, ClientFlags::ACKS_ALL);
             }
         };
+
         let early: u64 = std::thread::scope(|scope| {
             scope.spawn(write);
             scope.spawn(write);

@@ -8,8 +8,10 @@ use crate::{Application, Rebalance, Writes};
 const BATCHING_RECORDS_PER_SECOND_MIN: f64 = 100.0;
 /// Fewer connections or producer ids than this can come from restarts.
 const CHURN_MIN: u64 = 100;
+/// A group rebalances constantly if it has this many rebalances within the window.
 const REBALANCES_MIN: usize = 8;
 const REBALANCE_WINDOW_MINUTES: i64 = 10;
+const MINUTE_MS: i64 = 60_000;
 
 /// A problem of an application.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -35,7 +37,7 @@ pub enum HintKind {
 }
 
 impl HintKind {
-    fn with(self, evidence: String) -> Hint {
+    fn hint(self, evidence: String) -> Hint {
         let advice = match self {
             Self::WeakAcks => "Records can be lost when the leader changes. Set acks=all.",
             Self::NoBatching => {
@@ -54,6 +56,7 @@ impl HintKind {
                  max.poll.interval.ms."
             }
         };
+
         Hint {
             kind: self,
             evidence,
@@ -65,73 +68,91 @@ impl HintKind {
 /// Returns the hints for an application. They name topics and groups, so filter the arguments by
 /// permission first.
 pub fn hints(application: &Application, rebalances: &[Rebalance], now_ms: i64) -> Vec<Hint> {
-    let writes = application.writes.iter();
-    let mut hints: Vec<Hint> = writes
-        .flat_map(|row| [weak_acks(row), no_batching(row)])
-        .flatten()
-        .collect();
-    let records = application.records;
-    for (kind, count, what) in [
-        (
-            HintKind::ConnectionPerRecord,
-            application.connections,
-            "connections",
-        ),
-        (
-            HintKind::ProducerIdPerRecord,
-            application.producer_ids,
-            "producer ids",
-        ),
-    ] {
-        if count >= CHURN_MIN && records >= CHURN_MIN && count >= records / 2 {
-            hints.push(kind.with(format!("{count} {what} for {records} records")));
-        }
+    let mut hints = Vec::new();
+
+    for writes in &application.writes {
+        hints.extend(weak_acks(writes));
+        hints.extend(no_batching(writes));
     }
-    let groups = application.groups.iter();
-    hints.extend(groups.filter_map(|group| constant_rebalances(group, rebalances, now_ms)));
+
+    hints.extend(connection_per_record(application));
+    hints.extend(producer_id_per_record(application));
+
+    for group in &application.groups {
+        hints.extend(constant_rebalances(group, rebalances, now_ms));
+    }
+
     hints
 }
 
+/// Detects `acks=0` or `acks=1` on a topic that has followers.
 fn weak_acks(writes: &Writes) -> Option<Hint> {
     let topic = writes.topic.as_ref()?;
     let acks = writes.acks.iter().find(|acks| **acks >= 0)?;
     let replicas = writes.replicas.filter(|replicas| *replicas > 1)?;
-    Some(HintKind::WeakAcks.with(format!(
-        "acks={acks} on topic {topic} with {replicas} replicas"
-    )))
+
+    let evidence = format!("acks={acks} on topic {topic} with {replicas} replicas");
+    Some(HintKind::WeakAcks.hint(evidence))
 }
 
+/// Detects a busy producer with at most 1.1 records per batch.
 fn no_batching(writes: &Writes) -> Option<Hint> {
-    let Writes {
-        records, batches, ..
-    } = *writes;
     let topic = writes.topic.as_ref()?;
+    let records = writes.records;
+    let batches = writes.batches;
+
     let is_unbatched = records.saturating_sub(batches) <= batches / 10;
-    (is_unbatched && writes.records_per_second >= BATCHING_RECORDS_PER_SECOND_MIN).then(|| {
-        HintKind::NoBatching.with(format!(
-            "{records} records in {batches} batches to topic {topic}"
-        ))
-    })
+    let is_busy = writes.records_per_second >= BATCHING_RECORDS_PER_SECOND_MIN;
+    if !is_unbatched || !is_busy {
+        return None;
+    }
+
+    let evidence = format!("{records} records in {batches} batches to topic {topic}");
+    Some(HintKind::NoBatching.hint(evidence))
+}
+
+fn connection_per_record(application: &Application) -> Option<Hint> {
+    let evidence = churn(application.connections, "connections", application.records)?;
+    Some(HintKind::ConnectionPerRecord.hint(evidence))
+}
+
+fn producer_id_per_record(application: &Application) -> Option<Hint> {
+    let evidence = churn(
+        application.producer_ids,
+        "producer ids",
+        application.records,
+    )?;
+    Some(HintKind::ProducerIdPerRecord.hint(evidence))
+}
+
+/// Returns the evidence if there is a new connection or producer id for at least every other
+/// record.
+fn churn(count: u64, what: &str, records: u64) -> Option<String> {
+    let is_churning = count >= CHURN_MIN && records >= CHURN_MIN && count >= records / 2;
+    is_churning.then(|| format!("{count} {what} for {records} records"))
 }
 
 fn constant_rebalances(group: &str, rebalances: &[Rebalance], now_ms: i64) -> Option<Hint> {
-    let since_ms = now_ms.saturating_sub(REBALANCE_WINDOW_MINUTES * 60_000);
+    let since_ms = now_ms.saturating_sub(REBALANCE_WINDOW_MINUTES * MINUTE_MS);
     let recent = rebalances
         .iter()
-        .filter(|one| one.group == group && one.time_ms >= since_ms);
-    let times = || recent.clone().map(|one| one.time_ms);
+        .filter(|rebalance| rebalance.group == group && rebalance.time_ms >= since_ms);
+    let first = recent.clone().min_by_key(|rebalance| rebalance.time_ms)?;
+    let last = recent.clone().max_by_key(|rebalance| rebalance.time_ms)?;
+    let count = recent.count();
+
     // The members of a group that starts or stops cause many rebalances within a short time.
-    let is_lasting = times().max()?.saturating_sub(times().min()?) >= 60_000;
-    let (count, reason) = (
-        times().count(),
-        &recent.clone().max_by_key(|one| one.time_ms)?.reason,
+    let is_lasting = last.time_ms.saturating_sub(first.time_ms) >= MINUTE_MS;
+    if !is_lasting || count < REBALANCES_MIN {
+        return None;
+    }
+
+    let reason = &last.reason;
+    let evidence = format!(
+        "at least {count} rebalances of group {group} in {REBALANCE_WINDOW_MINUTES} minutes; \
+         last reason: {reason}"
     );
-    (is_lasting && count >= REBALANCES_MIN).then(|| {
-        HintKind::ConstantRebalances.with(format!(
-            "at least {count} rebalances of group {group} in {REBALANCE_WINDOW_MINUTES} minutes; \
-             last reason: {reason}"
-        ))
-    })
+    Some(HintKind::ConstantRebalances.hint(evidence))
 }
 
 #[cfg(test)]
@@ -169,6 +190,7 @@ mod tests {
                 .map(|hint| hint.evidence)
                 .collect()
         };
+
         assert!(evidence(application(-1, 3, 100, 3), 100).is_empty());
         assert!(evidence(application(1, 1, 100, 3), 3_600_000).is_empty());
         assert_eq!(

@@ -3,6 +3,9 @@
 //! The number of topics and groups is limited so that their series fit even when they are complete.
 //! The busiest ones have their own series, and the counters of the others are summed. An idle
 //! subject gets no samples and costs no time.
+//!
+//! Every [`SAMPLE_INTERVAL_MS`], the caller calls [`History::advance`] and then [`History::record`]
+//! for each kind of subject.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -109,22 +112,26 @@ pub struct History {
     subjects: BTreeMap<Subject, Entries>,
 }
 
+/// The series of all subjects of one kind.
 #[derive(Default)]
 struct Entries {
     named: BTreeMap<String, Entry>,
+    /// The node, or the sum of the subjects that have no entry of their own.
     unnamed: Entry,
     /// Start of the latest interval in which a sample or an entry was dropped. Until then, a
     /// missing counter is unknown; afterwards it is 0.
     overflowed_ms: Option<i64>,
 }
 
+/// The series of one subject.
 #[derive(Default)]
 struct Entry {
     /// `Entries::overflowed_ms` when the entry was created.
     unknown_until_ms: Option<i64>,
     sampled_ms: i64,
+    /// How busy the subject was at `sampled_ms`. See [`Self::weight_at`].
     weight: f64,
-    /// The points of the hour and of the day.
+    /// The points of the hour and of the day, indexed by [`Range`].
     series: BTreeMap<Metric, [Points; 2]>,
 }
 
@@ -136,6 +143,7 @@ struct Points {
 }
 
 impl Subject {
+    /// Returns how many subjects of this kind can have their own series.
     fn entries_max(self) -> usize {
         match self {
             Self::Node => 0,
@@ -158,6 +166,7 @@ impl Metric {
         }
     }
 
+    /// Returns whether the metric is a counter rather than a gauge.
     pub fn is_counter(self) -> bool {
         use Metric::*;
         matches!(
@@ -193,10 +202,10 @@ impl Range {
 impl Series {
     /// Returns the value of the step that contains this time.
     pub fn value_at(&self, time_ms: i64) -> Option<f64> {
-        let step = time_ms
-            .checked_sub(self.start_ms)?
-            .checked_div_euclid(self.step_ms)?;
-        *self.values.get(usize::try_from(step).ok()?)?
+        let elapsed_ms = time_ms.checked_sub(self.start_ms)?;
+        let step = elapsed_ms.checked_div_euclid(self.step_ms)?;
+        let index = usize::try_from(step).ok()?;
+        *self.values.get(index)?
     }
 }
 
@@ -212,9 +221,13 @@ impl History {
     /// Starts the samples of the interval that has just ended. `now_ms` is rounded to a multiple of
     /// the interval, so a timer that fires slightly early or late neither skips nor repeats a step.
     pub fn advance(&mut self, now_ms: i64) {
-        let ended = (now_ms + SAMPLE_INTERVAL_MS / 2) / SAMPLE_INTERVAL_MS;
-        let previous_ms = std::mem::replace(&mut self.latest_ms, (ended - 1) * SAMPLE_INTERVAL_MS);
-        if previous_ms / Range::Day.step_ms() != self.latest_ms / Range::Day.step_ms() {
+        let previous_ms = self.latest_ms;
+        let current_step = (now_ms + SAMPLE_INTERVAL_MS / 2) / SAMPLE_INTERVAL_MS;
+        self.latest_ms = (current_step - 1) * SAMPLE_INTERVAL_MS;
+
+        // Entries without a sample for a day are removed once per step of the day.
+        let day_step_ms = Range::Day.step_ms();
+        if previous_ms / day_step_ms != self.latest_ms / day_step_ms {
             for entries in self.subjects.values_mut() {
                 entries
                     .named
@@ -227,25 +240,30 @@ impl History {
     pub fn record(&mut self, subject: Subject, samples: Vec<Sample>) {
         let time_ms = self.latest_ms;
         let entries = self.subjects.entry(subject).or_default();
-        let mut new = Vec::new();
+
+        let mut candidates = Vec::new();
         for sample in samples {
-            match sample.name.as_ref().map(|name| entries.named.get_mut(name)) {
-                None => entries.unnamed.record(sample, time_ms),
-                Some(Some(entry)) => entry.record(sample, time_ms),
-                Some(None) if sample.weight > 0.0 => new.push(sample),
-                Some(None) => {}
+            let entry = match &sample.name {
+                Some(name) => entries.named.get_mut(name),
+                None => Some(&mut entries.unnamed),
+            };
+            if let Some(entry) = entry {
+                entry.record(sample, time_ms);
+            } else if sample.weight > 0.0 {
+                candidates.push(sample);
             }
         }
-        new.sort_by(|a, b| b.weight.total_cmp(&a.weight));
-        entries.insert(new, subject.entries_max(), time_ms);
+
+        candidates.sort_by(|a, b| b.weight.total_cmp(&a.weight));
+        entries.insert(candidates, subject.entries_max(), time_ms);
     }
 
     /// Returns the log directories, topics or groups that have their own series.
     pub fn names(&self, subject: Subject) -> Vec<String> {
-        let entries = self.subjects.get(&subject).into_iter();
-        entries
-            .flat_map(|entries| entries.named.keys().cloned())
-            .collect()
+        match self.subjects.get(&subject) {
+            Some(entries) => entries.named.keys().cloned().collect(),
+            None => Vec::new(),
+        }
     }
 
     /// Returns a series up to the latest interval. It starts later than its range if the node has
@@ -256,26 +274,35 @@ impl History {
             Some(subject) => entries.named.get(subject),
             None => Some(&entries.unnamed),
         });
+        let points = entry
+            .and_then(|entry| entry.series.get(&name.metric))
+            .map(|ranges| &ranges[range as usize]);
         let unknown_until_ms = match entry {
             Some(entry) => entry.unknown_until_ms,
             None => entries.and_then(|entries| entries.overflowed_ms),
         };
-        let points = entry.and_then(|entry| entry.series.get(&name.metric));
+
         let step_ms = range.step_ms();
-        let last = self.latest_ms / step_ms;
-        let first = (self.first_ms / step_ms).max(last + 1 - range.steps());
-        let value = |step: i64| {
-            let is_zero = name.metric.is_counter()
-                && unknown_until_ms.is_none_or(|until| step * step_ms > until);
-            points
-                .and_then(|points| points[range as usize].get(step))
-                .or(is_zero.then_some(0.0))
+        let last_step = self.latest_ms / step_ms;
+        let first_step = (self.first_ms / step_ms).max(last_step + 1 - range.steps());
+
+        let value_at = |step: i64| {
+            if let Some(value) = points.and_then(|points| points.get(step)) {
+                return Some(value);
+            }
+
+            // An idle subject gets no sample, so a missing counter is 0, unless its sample may have
+            // been dropped.
+            let may_be_dropped =
+                unknown_until_ms.is_some_and(|until_ms| step * step_ms <= until_ms);
+            (name.metric.is_counter() && !may_be_dropped).then_some(0.0)
         };
+
         Series {
             name: name.clone(),
-            start_ms: first * step_ms,
+            start_ms: first_step * step_ms,
             step_ms,
-            values: (first..=last).map(value).collect(),
+            values: (first_step..=last_step).map(value_at).collect(),
         }
     }
 }
@@ -286,56 +313,78 @@ impl Entries {
         let unknown_until_ms = self.overflowed_ms;
         // Once a sample is too light to replace an entry, the following ones are too.
         let mut may_replace = true;
+
         for mut sample in samples {
-            let name = sample
-                .name
-                .take()
-                .filter(|name| name.len() <= NAME_BYTES_MAX);
-            if name.is_some() && self.named.len() >= entries_max && may_replace {
+            let name = sample.name.take();
+            let Some(name) = name.filter(|name| name.len() <= NAME_BYTES_MAX) else {
+                self.record_overflow(sample, time_ms);
+                continue;
+            };
+
+            if self.named.len() >= entries_max && may_replace {
                 may_replace = self.remove_lightest(sample.weight / REPLACEMENT_FACTOR, time_ms);
                 self.overflowed_ms = Some(time_ms);
             }
-            if let Some(name) = name.filter(|_| self.named.len() < entries_max) {
+
+            if self.named.len() < entries_max {
                 let entry = self.named.entry(name).or_default();
                 entry.unknown_until_ms = unknown_until_ms;
                 entry.record(sample, time_ms);
             } else {
-                self.overflowed_ms = Some(time_ms);
-                sample.values.retain(|(metric, _)| metric.is_counter());
-                self.unnamed.record(sample, time_ms);
+                self.record_overflow(sample, time_ms);
             }
         }
+    }
+
+    /// Adds the counters of a subject without an entry to the sum of such subjects. Its gauges are
+    /// dropped.
+    fn record_overflow(&mut self, mut sample: Sample, time_ms: i64) {
+        self.overflowed_ms = Some(time_ms);
+        sample.values.retain(|(metric, _)| metric.is_counter());
+        self.unnamed.record(sample, time_ms);
     }
 
     /// Removes the entry with the lowest weight if that is below `weight_max`. Returns whether it
     /// did.
     fn remove_lightest(&mut self, weight_max: f64, time_ms: i64) -> bool {
-        let weights = self
+        let lightest = self
             .named
             .iter()
-            .map(|(name, entry)| (entry.weight_at(time_ms), name));
-        let lightest = weights.min_by(|a, b| a.0.total_cmp(&b.0));
-        let name = lightest
-            .filter(|(weight, _)| *weight < weight_max)
-            .map(|(_, name)| name.clone());
-        name.is_some_and(|name| self.named.remove(&name).is_some())
+            .map(|(name, entry)| (entry.weight_at(time_ms), name))
+            .min_by(|(a, _), (b, _)| a.total_cmp(b));
+
+        match lightest {
+            Some((weight, name)) if weight < weight_max => {
+                let name = name.clone();
+                self.named.remove(&name);
+                true
+            }
+            _ => false,
+        }
     }
 }
 
 impl Entry {
+    /// Returns the weight, which decays exponentially since the last sample.
     fn weight_at(&self, time_ms: i64) -> f64 {
-        self.weight * 0.5_f64.powf((time_ms - self.sampled_ms).max(0) as f64 / WEIGHT_HALF_LIFE_MS)
+        let idle_ms = (time_ms - self.sampled_ms).max(0);
+        self.weight * 0.5_f64.powf(idle_ms as f64 / WEIGHT_HALF_LIFE_MS)
     }
 
     fn record(&mut self, sample: Sample, time_ms: i64) {
         self.weight = self.weight_at(time_ms).max(sample.weight);
         self.sampled_ms = time_ms;
+
         for (metric, value) in sample.values {
             let ranges = self.series.entry(metric).or_default();
             for (points, range) in ranges.iter_mut().zip([Range::Hour, Range::Day]) {
                 let step = time_ms / range.step_ms();
-                let before = points.get(step).filter(|_| metric.is_counter());
-                points.set(step, value + before.unwrap_or(0.0), range.steps());
+                // The samples of one step add up for a counter, and replace each other for a gauge.
+                let base = match points.get(step) {
+                    Some(earlier) if metric.is_counter() => earlier,
+                    _ => 0.0,
+                };
+                points.set(step, value + base, range.steps());
             }
         }
     }
@@ -343,9 +392,8 @@ impl Entry {
 
 impl Points {
     fn get(&self, step: i64) -> Option<f64> {
-        let value = self
-            .values
-            .get(usize::try_from(step - self.first_step).ok()?)?;
+        let index = usize::try_from(step - self.first_step).ok()?;
+        let value = self.values.get(index)?;
         value.is_finite().then_some(*value)
     }
 
@@ -360,13 +408,15 @@ impl Points {
             self.values.drain(..expired as usize);
             self.first_step += expired;
         }
-        let before = (step - self.first_step) as usize;
-        if before >= self.values.capacity() {
+
+        let index = (step - self.first_step) as usize;
+        if index >= self.values.capacity() {
             // The default growth would exceed the size of a complete series.
-            let capacity = (2 * before + 1).min(steps_max as usize);
+            let capacity = (2 * index + 1).min(steps_max as usize);
             self.values.reserve_exact(capacity - self.values.len());
         }
-        self.values.resize(before, f64::NAN);
+
+        self.values.resize(index, f64::NAN);
         self.values.push_back(value);
     }
 }
@@ -404,11 +454,13 @@ mod tests {
     fn counters_are_summed_and_gauges_keep_their_last_value() {
         let mut history = History::new(START_MS);
         assert_eq!(values(&history, TopicBytesIn, Some("t"), Range::Hour), []);
+
         for (elapsed_ms, value) in [(20_020, 1.0), (29_990, 2.0), (50_000, 4.0)] {
             history.advance(START_MS + elapsed_ms);
             let both = [(GroupRebalances, value), (GroupLag, value)];
             history.record(Subject::Group, vec![sample("g", 1.0, &both)]);
         }
+
         let of = |metric, range| values(&history, metric, Some("g"), range);
         assert_eq!(
             of(GroupRebalances, Range::Hour),
@@ -434,10 +486,12 @@ mod tests {
             history.advance(START_MS + elapsed_ms);
             history.record(Subject::Group, vec![sample("g", 1.0, &[(GroupLag, value)])]);
         }
+
         assert_eq!(
             values(&history, GroupLag, Some("g"), Range::Hour),
             [Some(2.0), Some(4.0)]
         );
+
         history.advance(START_MS + 2 * DAY_MS);
         assert!(history.names(Subject::Group).is_empty());
     }
@@ -446,14 +500,17 @@ mod tests {
     fn the_busiest_topics_have_their_own_series() {
         let mut history = History::new(START_MS);
         let topic = |name: &str, bytes| sample(name, bytes, &[(TopicBytesIn, bytes)]);
+
         history.advance(START_MS + 10_000);
         let topics = (1..=300).map(|n| topic(&n.to_string(), f64::from(n)));
         history.record(Subject::Topic, topics.collect());
+
         history.advance(START_MS + 20_000);
         history.record(
             Subject::Topic,
             vec![topic("busy", 1000.0), topic("similar", 60.0)],
         );
+
         let of = |metric, subject| values(&history, metric, subject, Range::Hour);
         assert_eq!(of(TopicBytesIn, Some("300")), [Some(300.0), Some(0.0)]);
         assert_eq!(of(TopicBytesIn, Some("busy")), [None, Some(1000.0)]);
@@ -473,13 +530,16 @@ mod tests {
                 vec![sample("g", 1.0, &[(GroupLag, step as f64)])],
             );
         }
+
         let hour = values(&history, GroupLag, Some("g"), Range::Hour);
         assert_eq!(
             (hour.len(), hour[0], hour[359]),
             (360, Some(8641.0), Some(9000.0))
         );
+
         let day = values(&history, GroupLag, Some("g"), Range::Day);
         assert_eq!((day.len(), day[0]), (720, Some(372.0)));
+
         let points = &history.subjects[&Subject::Group].named["g"].series[&GroupLag];
         let series_bytes: usize = points
             .iter()

@@ -16,6 +16,7 @@ const STALLS_MAX: usize = 10_000;
 /// The sums cover a little more than a minute, and the lags 10 minutes.
 const SUMS_MAX: usize = 8;
 const LAGS_MAX: usize = 60;
+/// Maximum number of commits of a group, and of holds of a stall. Newer ones displace the oldest.
 const COMMITS_MAX: usize = 8;
 const HOLDS_MAX: usize = 2;
 /// Limit for the wait of a single offset, which may be a transaction marker in an idle partition.
@@ -63,6 +64,7 @@ pub struct Stall {
     /// High watermark at `since_ms`.
     pub end: i64,
     pub since_ms: i64,
+    /// The latest open transactions that have held back records of the partition.
     #[serde(default)]
     pub holds: VecDeque<Hold>,
 }
@@ -90,6 +92,7 @@ pub struct Position<'a> {
 #[derive(Debug, Default)]
 pub struct Progress {
     groups: BTreeMap<String, GroupProgress>,
+    /// Number of stalls over all groups.
     stall_count: usize,
 }
 
@@ -101,15 +104,19 @@ impl Progress {
         self.stall_count = self.groups.values().map(|group| group.stalls.len()).sum();
     }
 
+    /// Adds a sample of a group's partitions. Ignores a new group if the table is full.
     pub fn record(&mut self, group: &str, positions: &[Position<'_>], now_ms: i64) {
         let is_full = self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(group);
         if is_full || group.len() > NAME_BYTES_MAX || positions.is_empty() {
             return;
         }
+
         let progress = self.groups.entry(group.to_owned()).or_default();
         group.clone_into(&mut progress.group);
         progress.add_sums(positions, now_ms);
         progress.add_commit(positions);
+
+        // The group can have as many stalls as the other groups leave room for.
         self.stall_count -= progress.stalls.len();
         progress.update_stalls(positions, STALLS_MAX - self.stall_count, now_ms);
         self.stall_count += progress.stalls.len();
@@ -118,12 +125,13 @@ impl Progress {
     /// Returns the topic, the partition and the committed offset of each partition with lag in a
     /// group's latest sample.
     pub fn lagging(&self, group: &str) -> BTreeSet<(&str, i32, i64)> {
-        let stalls = self
-            .groups
-            .get(group)
-            .into_iter()
-            .flat_map(|group| &group.stalls);
-        stalls
+        let Some(progress) = self.groups.get(group) else {
+            return BTreeSet::new();
+        };
+
+        progress
+            .stalls
+            .iter()
             .map(|stall| (stall.topic.as_str(), stall.partition, stall.offset))
             .collect()
     }
@@ -131,20 +139,11 @@ impl Progress {
     /// Returns the progress of all groups, or of `only` one. Omits the stalls that only one sample
     /// has seen.
     pub fn latest(&self, only: Option<&str>) -> Vec<GroupProgress> {
-        let groups = self.groups.values();
-        let groups = groups.filter(|group| only.is_none_or(|only| group.group == only));
-        let confirmed = |group: &GroupProgress| {
-            let stalls = group.stalls.iter();
-            let stalls = stalls.filter(|stall| stall.since_ms < group.sampled_ms());
-            GroupProgress {
-                group: group.group.clone(),
-                sums: group.sums.clone(),
-                lags: group.lags.clone(),
-                commits: group.commits.clone(),
-                stalls: stalls.cloned().collect(),
-            }
-        };
-        groups.map(confirmed).collect()
+        self.groups
+            .values()
+            .filter(|progress| only.is_none_or(|group| progress.group == group))
+            .map(GroupProgress::with_confirmed_stalls)
+            .collect()
     }
 }
 
@@ -154,6 +153,23 @@ impl GroupProgress {
         self.sums.back().map_or(0, |sums| sums.time_ms)
     }
 
+    /// Returns a copy without the stalls that start with the latest sample.
+    fn with_confirmed_stalls(&self) -> Self {
+        let stalls = self
+            .stalls
+            .iter()
+            .filter(|stall| stall.since_ms < self.sampled_ms())
+            .cloned()
+            .collect();
+        Self {
+            group: self.group.clone(),
+            sums: self.sums.clone(),
+            lags: self.lags.clone(),
+            commits: self.commits.clone(),
+            stalls,
+        }
+    }
+
     fn add_sums(&mut self, positions: &[Position<'_>], time_ms: i64) {
         let mut sums = OffsetSums {
             time_ms,
@@ -161,17 +177,14 @@ impl GroupProgress {
             ..OffsetSums::default()
         };
         for position in positions {
-            sums.committed = sums
-                .committed
-                .saturating_add(position.offset.min(position.end));
+            let committed = position.offset.min(position.end);
+            sums.committed = sums.committed.saturating_add(committed);
             sums.end = sums.end.saturating_add(position.end);
         }
+        let lag = sums.end.saturating_sub(sums.committed);
+
         push_limited(&mut self.sums, sums, SUMS_MAX);
-        push_limited(
-            &mut self.lags,
-            sums.end.saturating_sub(sums.committed),
-            LAGS_MAX,
-        );
+        push_limited(&mut self.lags, lag, LAGS_MAX);
     }
 
     /// Records a commit if the last two sums show one. The stalls must still be those of the
@@ -181,75 +194,91 @@ impl GroupProgress {
         let (Some(&sums), Some(previous)) = (latest.next(), latest.next()) else {
             return;
         };
+
+        // Sums over different numbers of partitions are not comparable.
         if sums.partitions != previous.partitions || sums.committed <= previous.committed {
             return;
         }
+
         let offsets: BTreeMap<_, _> = positions
             .iter()
-            .map(|one| ((one.topic, one.partition), one.offset))
+            .map(|position| ((position.topic, position.partition), position.offset))
             .collect();
-        let ended = self.stalls.iter().filter(|stall| {
-            offsets.get(&(stall.topic.as_str(), stall.partition)) > Some(&stall.offset)
-        });
-        let waited_ms = ended
+        let has_ended = |stall: &&Stall| {
+            let committed = offsets.get(&(stall.topic.as_str(), stall.partition));
+            committed.is_some_and(|offset| *offset > stall.offset)
+        };
+        let waited_ms = self
+            .stalls
+            .iter()
+            .filter(has_ended)
             .map(|stall| stall.waited_ms(sums.time_ms))
             .max()
             .unwrap_or(0);
+
         push_limited(&mut self.commits, Commit { sums, waited_ms }, COMMITS_MAX);
     }
 
+    /// Continues or starts a stall for each partition with lag, and drops the other stalls.
     fn update_stalls(&mut self, positions: &[Position<'_>], stalls_max: usize, now_ms: i64) {
         let earlier: BTreeMap<(&str, i32), &Stall> = self
             .stalls
             .iter()
             .map(|stall| ((stall.topic.as_str(), stall.partition), stall))
             .collect();
-        let stall =
-            |position: &Position<'_>| match earlier.get(&(position.topic, position.partition)) {
-                Some(&stall) if stall.continues_at(position) => stall.clone(),
-                _ => Stall {
-                    topic: position.topic.to_owned(),
-                    partition: position.partition,
-                    offset: position.offset,
-                    end: position.end,
-                    since_ms: now_ms,
-                    holds: VecDeque::new(),
-                },
-            };
+
         let lagging = positions
             .iter()
             .filter(|position| position.offset < position.end);
-        self.stalls = lagging
-            .take(stalls_max)
-            .map(|position| stall(position).with_hold(position, now_ms))
-            .collect();
+        let mut stalls = Vec::new();
+        for position in lagging.take(stalls_max) {
+            let mut stall = match earlier.get(&(position.topic, position.partition)) {
+                Some(&stall) if stall.continues_at(position) => stall.clone(),
+                _ => Stall::starting_at(position, now_ms),
+            };
+            stall.update_holds(position, now_ms);
+            stalls.push(stall);
+        }
+
+        self.stalls = stalls;
     }
 }
 
 impl Stall {
-    fn with_hold(mut self, position: &Position<'_>, until_ms: i64) -> Self {
+    fn starting_at(position: &Position<'_>, now_ms: i64) -> Self {
+        Self {
+            topic: position.topic.to_owned(),
+            partition: position.partition,
+            offset: position.offset,
+            end: position.end,
+            since_ms: now_ms,
+            holds: VecDeque::new(),
+        }
+    }
+
+    /// Records a hold if an open transaction keeps the group from reading to the high watermark.
+    fn update_holds(&mut self, position: &Position<'_>, until_ms: i64) {
         // A group that is past the last stable offset reads uncommitted records.
-        if let Some(offset) = position
-            .stable
-            .filter(|stable| (position.offset..position.end).contains(stable))
+        if let Some(offset) = position.stable
+            && (position.offset..position.end).contains(&offset)
         {
             self.holds.retain(|hold| hold.offset != offset);
             push_limited(&mut self.holds, Hold { offset, until_ms }, HOLDS_MAX);
         }
-        self
     }
 
     /// Returns for how long readable records have waited for a commit.
     fn waited_ms(&self, now_ms: i64) -> i64 {
-        let holds = self
+        // A hold at the committed offset, or after a single offset that may be a marker, left the
+        // group nothing to read.
+        let held_until_ms = self
             .holds
             .iter()
-            .filter(|hold| hold.offset <= self.offset.saturating_add(1));
-        let waited_ms = now_ms
-            - holds
-                .map(|hold| hold.until_ms)
-                .max()
-                .unwrap_or(self.since_ms);
+            .filter(|hold| hold.offset <= self.offset.saturating_add(1))
+            .map(|hold| hold.until_ms)
+            .max();
+        let waited_ms = now_ms - held_until_ms.unwrap_or(self.since_ms);
+
         if self.may_be_marker() {
             waited_ms.min(MARKER_WAIT_MAX_MS)
         } else {
@@ -263,11 +292,13 @@ impl Stall {
         self.end.saturating_sub(self.offset) == 1
     }
 
+    /// Returns whether a later position of the partition belongs to the same stall.
     fn continues_at(&self, position: &Position<'_>) -> bool {
         self.offset == position.offset && (!self.may_be_marker() || self.end == position.end)
     }
 }
 
+/// Appends a value, and removes the oldest if the list is full.
 fn push_limited<T>(values: &mut VecDeque<T>, value: T, len_max: usize) {
     if values.len() >= len_max {
         values.pop_front();
@@ -293,11 +324,11 @@ mod tests {
             });
         progress.expire(time_s * 1000);
         progress.record("g", &Vec::from_iter(positions), time_s * 1000);
-        let stalls = progress
+
+        progress
             .latest(None)
             .into_iter()
-            .flat_map(|group| group.stalls);
-        stalls
+            .flat_map(|group| group.stalls)
             .map(|stall| (stall.partition, stall.since_ms / 1000))
             .collect()
     }
@@ -311,6 +342,7 @@ mod tests {
             record(progress, 20, &[(6, 30), (15, 30), (5, 5)]),
             [(1, 10)]
         );
+
         // The group has had no members in between.
         assert_eq!(record(progress, 90, &[(6, 30), (15, 30), (5, 5)]), []);
     }
@@ -336,10 +368,9 @@ mod tests {
 
     #[test]
     fn the_number_of_stalls_is_limited() {
-        let (progress, offsets) = (
-            &mut Progress::default(),
-            vec![(0, i64::MAX); STALLS_MAX + 1],
-        );
+        let progress = &mut Progress::default();
+        let offsets = vec![(0, i64::MAX); STALLS_MAX + 1];
+
         record(progress, 0, &offsets);
         assert_eq!(record(progress, 10, &offsets).len(), STALLS_MAX);
     }

@@ -21,37 +21,48 @@ pub struct Rebalance {
 
 /// The latest 10 rebalances of each group, and at most 1,000 of all groups.
 #[derive(Debug, Default)]
-pub struct Rebalances(VecDeque<Rebalance>);
+pub struct Rebalances {
+    latest_first: VecDeque<Rebalance>,
+}
 
 impl Rebalances {
+    /// Adds a rebalance. Ignores an overlong group id, because ACLs would not match a shortened id.
     pub fn record(&mut self, mut rebalance: Rebalance) {
         if rebalance.group.len() > NAME_BYTES_MAX {
             return;
         }
         shorten(&mut rebalance.reason);
-        let mut of_group = 1;
-        self.0.retain(|older| {
-            let is_same_group = older.group == rebalance.group;
-            of_group += usize::from(is_same_group);
-            !is_same_group || of_group <= GROUP_REBALANCES_MAX
+
+        // The count includes the new rebalance.
+        let mut group_count = 1;
+        self.latest_first.retain(|older| {
+            if older.group != rebalance.group {
+                return true;
+            }
+            group_count += 1;
+            group_count <= GROUP_REBALANCES_MAX
         });
-        self.0.truncate(REBALANCES_MAX - 1);
-        self.0.push_front(rebalance);
+
+        self.latest_first.truncate(REBALANCES_MAX - 1);
+        self.latest_first.push_front(rebalance);
     }
 
     /// Removes all rebalances and returns them, the oldest first.
     pub fn take(&mut self) -> Vec<Rebalance> {
-        std::mem::take(&mut self.0).into_iter().rev().collect()
+        std::mem::take(&mut self.latest_first)
+            .into_iter()
+            .rev()
+            .collect()
     }
 
     /// Returns the rebalances of the last day. Those of one group are ordered from the latest to
     /// the oldest.
     pub fn latest(&self, now_ms: i64) -> Vec<Rebalance> {
-        let recent = self
-            .0
+        self.latest_first
             .iter()
-            .filter(|rebalance| now_ms - rebalance.time_ms < DAY_MS);
-        recent.cloned().collect()
+            .filter(|rebalance| now_ms - rebalance.time_ms < DAY_MS)
+            .cloned()
+            .collect()
     }
 }
 
@@ -70,6 +81,7 @@ mod tests {
                 reason: String::new(),
             });
         }
+
         let times: Vec<i64> = rebalances
             .latest(2000)
             .iter()

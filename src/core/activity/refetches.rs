@@ -4,6 +4,8 @@
 //! A connection remembers only the fetch that was farthest from the log end. Such a consumer soon
 //! has the largest lag.
 
+use std::cmp::Reverse;
+
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of partitions that are followed for one application and topic.
@@ -37,52 +39,91 @@ pub(crate) struct FarthestFetch {
     pub fetches: u64,
 }
 
-/// Candidates of one application and topic, each with its lag.
+/// The possible refetches of one application and topic, at most one for each partition.
 #[derive(Default)]
-pub(crate) struct Refetches(Vec<(Refetch, u64)>);
+pub(crate) struct Refetches {
+    candidates: Vec<Candidate>,
+}
+
+/// A refetch that may have too few fetches to be reported yet.
+struct Candidate {
+    refetch: Refetch,
+    /// Lag of the first fetch.
+    lag: u64,
+}
 
 impl Refetches {
+    /// Adds the farthest fetch of a connection.
     pub fn add(&mut self, fetch: FarthestFetch, lag: u64, now_ms: i64) {
         if fetch.fetches == 0 {
             return;
         }
-        self.0
-            .retain(|(known, _)| now_ms - known.last_ms <= GAP_MAX_MS);
-        let new = Refetch {
+
+        self.candidates
+            .retain(|candidate| now_ms - candidate.refetch.last_ms <= GAP_MAX_MS);
+
+        let same_partition = self
+            .candidates
+            .iter_mut()
+            .find(|candidate| candidate.refetch.partition == fetch.partition);
+        let Some(candidate) = same_partition else {
+            self.insert(Candidate::new(fetch, lag, now_ms));
+            return;
+        };
+
+        if candidate.refetch.offset == fetch.offset {
+            candidate.add_fetches(fetch.fetches, now_ms);
+            return;
+        }
+
+        // Clients prefetch later records between two attempts.
+        let is_prefetch =
+            fetch.offset > candidate.refetch.offset && fetch.fetches < candidate.refetch.fetches;
+        if !is_prefetch {
+            *candidate = Candidate::new(fetch, lag, now_ms);
+        }
+    }
+
+    /// Adds a candidate, and keeps those with the most fetches and then with the largest lag.
+    fn insert(&mut self, candidate: Candidate) {
+        self.candidates.push(candidate);
+        self.candidates
+            .sort_by_key(|candidate| Reverse((candidate.refetch.fetches, candidate.lag)));
+        self.candidates.truncate(PARTITIONS_MAX);
+    }
+
+    /// Returns the candidates that were fetched often enough and recently.
+    pub fn confirmed(&self, now_ms: i64) -> Vec<Refetch> {
+        self.candidates
+            .iter()
+            .map(|candidate| candidate.refetch)
+            .filter(|refetch| refetch.fetches >= FETCHES_MIN)
+            .filter(|refetch| now_ms - refetch.last_ms <= GAP_MAX_MS)
+            .collect()
+    }
+}
+
+impl Candidate {
+    fn new(fetch: FarthestFetch, lag: u64, now_ms: i64) -> Self {
+        let refetch = Refetch {
             partition: fetch.partition,
             offset: fetch.offset,
             fetches: fetch.fetches,
             first_ms: now_ms,
             last_ms: now_ms,
         };
-        match self
-            .0
-            .iter_mut()
-            .find(|(known, _)| known.partition == fetch.partition)
-        {
-            Some((known, _)) if known.offset == fetch.offset => {
-                let counted = fetch.fetches - u64::from(now_ms - known.last_ms < GAP_MIN_MS);
-                if counted > 0 {
-                    known.fetches += counted;
-                    known.last_ms = now_ms;
-                }
-            }
-            // Clients prefetch later records between two attempts.
-            Some((known, _)) if known.fetches > fetch.fetches && known.offset < fetch.offset => {}
-            Some(slot) => *slot = (new, lag),
-            None => {
-                self.0.push((new, lag));
-                self.0
-                    .sort_by_key(|(known, lag)| std::cmp::Reverse((known.fetches, *lag)));
-                self.0.truncate(PARTITIONS_MAX);
-            }
-        }
+        Self { refetch, lag }
     }
 
-    pub fn confirmed(&self, now_ms: i64) -> Vec<Refetch> {
-        let all = self.0.iter().map(|(refetch, _)| *refetch);
-        all.filter(|one| one.fetches >= FETCHES_MIN && now_ms - one.last_ms <= GAP_MAX_MS)
-            .collect()
+    /// Counts further fetches of the same offset. The first is not counted if it follows the
+    /// previous one within [`GAP_MIN_MS`].
+    fn add_fetches(&mut self, fetches: u64, now_ms: i64) {
+        let is_simultaneous = now_ms - self.refetch.last_ms < GAP_MIN_MS;
+        let counted = fetches - u64::from(is_simultaneous);
+        if counted > 0 {
+            self.refetch.fetches += counted;
+            self.refetch.last_ms = now_ms;
+        }
     }
 }
 
@@ -92,23 +133,22 @@ mod tests {
 
     /// Adds a fetch for each time and offset, and returns the confirmed offsets.
     fn confirmed(fetches: &[(i64, i64)]) -> Vec<i64> {
-        let (mut refetches, mut now_ms) = (Refetches::default(), 0);
+        let mut refetches = Refetches::default();
+        let mut now_ms = 0;
         for &(time_s, offset) in fetches {
             now_ms = time_s * 1000;
-            refetches.add(
-                FarthestFetch {
-                    partition: 0,
-                    offset,
-                    fetches: 1,
-                },
-                1,
-                now_ms,
-            );
+            let fetch = FarthestFetch {
+                partition: 0,
+                offset,
+                fetches: 1,
+            };
+            refetches.add(fetch, 1, now_ms);
         }
+
         refetches
             .confirmed(now_ms)
             .iter()
-            .map(|one| one.offset)
+            .map(|refetch| refetch.offset)
             .collect()
     }
 

@@ -82,33 +82,42 @@ pub struct Refusal {
 pub struct Refusals {
     /// By the sequence number of their last occurrence.
     by_age: BTreeMap<u64, Refusal>,
+    /// The key in `by_age` of each client and cause.
     sequences: HashMap<(RefusedClient, Cause), u64>,
+    /// Sequence number of the latest occurrence.
     sequence: u64,
 }
 
 impl Refusals {
+    /// Counts a refusal, and makes it the latest.
     pub fn record(&mut self, mut client: RefusedClient, mut cause: Cause, now_ms: i64) {
         client.client_id = client.client_id.map(|id| application_id(&id).to_owned());
-        client
-            .principal
-            .iter_mut()
-            .chain(cause.text())
-            .for_each(shorten);
+        if let Some(principal) = &mut client.principal {
+            shorten(principal);
+        }
+        if let Some(text) = cause.text() {
+            shorten(text);
+        }
+
+        // A repetition moves the earlier refusal to the new sequence number.
         self.sequence += 1;
-        let previous = self
-            .sequences
-            .insert((client.clone(), cause.clone()), self.sequence);
-        let previous = previous.and_then(|sequence| self.by_age.remove(&sequence));
-        let (count, first_ms) =
-            previous.map_or((0, now_ms), |refusal| (refusal.count, refusal.first_ms));
+        let key = (client.clone(), cause.clone());
+        let previous_sequence = self.sequences.insert(key, self.sequence);
+        let previous = previous_sequence.and_then(|sequence| self.by_age.remove(&sequence));
+        let (count, first_ms) = match previous {
+            Some(previous) => (previous.count + 1, previous.first_ms),
+            None => (1, now_ms),
+        };
+
         let refusal = Refusal {
             client,
             cause,
-            count: count + 1,
+            count,
             first_ms,
             last_ms: now_ms,
         };
         self.by_age.insert(self.sequence, refusal);
+
         if self.by_age.len() > REFUSALS_MAX
             && let Some((_, oldest)) = self.by_age.pop_first()
         {
@@ -183,10 +192,12 @@ mod tests {
             };
             refusals.record(client, Cause::RecordTooLarge { topic }, now_ms);
         };
+
         for n in 0..3000 {
             record("hostile".to_owned(), format!("{n}{}", "x".repeat(1000)), n);
             record(format!("shop-{n}"), "orders".to_owned(), n);
         }
+
         let latest = refusals.latest();
         assert_eq!((latest.len(), refusals.sequences.len()), (1000, 1000));
         assert_eq!(

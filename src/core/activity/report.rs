@@ -150,42 +150,45 @@ pub enum ResourceKind {
 impl Report {
     /// Removes everything that names a resource for which `may_describe` returns false.
     pub fn retain_visible(&mut self, may_describe: impl Fn(ResourceKind, &str) -> bool) {
-        let is_visible =
-            |kind, name: &Option<String>| name.as_ref().is_none_or(|name| may_describe(kind, name));
+        let may_describe_topic = |topic: &str| may_describe(ResourceKind::Topic, topic);
+        let may_describe_group = |group: &str| may_describe(ResourceKind::Group, group);
+        // A row or series without a name is a sum, which names no resource.
+        let is_topic_visible =
+            |topic: &Option<String>| topic.as_deref().is_none_or(may_describe_topic);
+        let is_group_visible =
+            |group: &Option<String>| group.as_deref().is_none_or(may_describe_group);
+
         for application in &mut self.applications {
-            application
-                .groups
-                .retain(|group| may_describe(ResourceKind::Group, group));
+            application.groups.retain(|group| may_describe_group(group));
             application
                 .writes
-                .retain(|row| is_visible(ResourceKind::Topic, &row.topic));
-            application
-                .reads
-                .retain(|row| is_visible(ResourceKind::Topic, &row.topic));
+                .retain(|row| is_topic_visible(&row.topic));
+            application.reads.retain(|row| is_topic_visible(&row.topic));
         }
-        self.refusals.retain(|refusal| {
-            refusal
-                .cause
-                .resource()
-                .is_none_or(|(kind, name)| may_describe(kind, name))
-        });
+
+        self.refusals
+            .retain(|refusal| match refusal.cause.resource() {
+                Some((kind, name)) => may_describe(kind, name),
+                None => true,
+            });
+
         self.rebalances
-            .retain(|rebalance| may_describe(ResourceKind::Group, &rebalance.group));
+            .retain(|rebalance| may_describe_group(&rebalance.group));
         self.progress.retain_mut(|progress| {
             progress
                 .stalls
-                .retain(|stall| may_describe(ResourceKind::Topic, &stall.topic));
-            may_describe(ResourceKind::Group, &progress.group)
+                .retain(|stall| may_describe_topic(&stall.topic));
+            may_describe_group(&progress.group)
         });
         self.dead_letters
-            .retain(|group, _| may_describe(ResourceKind::Group, group));
-        self.traffic
-            .retain(|row| may_describe(ResourceKind::Topic, &row.topic));
+            .retain(|group, _| may_describe_group(group));
+
+        self.traffic.retain(|row| may_describe_topic(&row.topic));
         self.series
             .retain(|Series { name, .. }| match name.metric.subject() {
                 Subject::Node | Subject::Disk => true,
-                Subject::Topic => is_visible(ResourceKind::Topic, &name.subject),
-                Subject::Group => is_visible(ResourceKind::Group, &name.subject),
+                Subject::Topic => is_topic_visible(&name.subject),
+                Subject::Group => is_group_visible(&name.subject),
             });
     }
 
@@ -193,17 +196,15 @@ impl Report {
     /// neither rows nor groups. Groups are kept because a consumer may read the topic from another
     /// broker than its coordinator.
     pub fn retain_topic(&mut self, topic: &str) {
+        let is_topic = |name: &Option<String>| name.as_deref() == Some(topic);
         self.applications.retain_mut(|application| {
-            application
-                .writes
-                .retain(|row| row.topic.as_deref() == Some(topic));
-            application
-                .reads
-                .retain(|row| row.topic.as_deref() == Some(topic));
-            !(application.writes.is_empty()
-                && application.reads.is_empty()
-                && application.groups.is_empty())
+            application.writes.retain(|row| is_topic(&row.topic));
+            application.reads.retain(|row| is_topic(&row.topic));
+
+            let has_rows = !application.writes.is_empty() || !application.reads.is_empty();
+            has_rows || !application.groups.is_empty()
         });
+
         self.refusals
             .retain(|refusal| refusal.cause.resource() == Some((ResourceKind::Topic, topic)));
         self.traffic.retain(|row| row.topic == topic);
@@ -214,6 +215,7 @@ impl Report {
         self.applications
             .sort_by_key(|application| Reverse(application.last_seen_ms));
         self.applications.truncate(self.applications.len() / 2);
+
         // The other lists have at most a few megabytes together, so they are shortened last.
         if self.applications.is_empty() {
             self.refusals.truncate(self.refusals.len() / 2);
@@ -224,9 +226,12 @@ impl Report {
             self.traffic.truncate(self.traffic.len() / 2);
             if let Some(balancer) = &mut self.balancer {
                 balancer.obstacles.truncate(balancer.obstacles.len() / 2);
-                balancer.error.iter_mut().for_each(shorten);
+                if let Some(error) = &mut balancer.error {
+                    shorten(error);
+                }
             }
         }
+
         self.is_truncated = true;
     }
 }

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const TELEMETRY_INSTANCES_MAX: usize = 16;
 /// Larger values are dropped, so that sums stay finite.
 const VALUE_MAX: f64 = 1e18;
+
+/// The metrics that are kept are named by this prefix and one of [`NAMES`].
 const PREFIX: &[u8] = b"org.apache.kafka.";
 const NAMES: [&str; 22] = [
     "producer.connection.creation.total",
@@ -51,6 +53,12 @@ const AS_INT: u64 = 6;
 /// Value of `AggregationTemporality`.
 const DELTA: u64 = 1;
 
+// Wire types of Protobuf, in the lowest 3 bits of the key of a field.
+const WIRE_VARINT: u64 = 0;
+const WIRE_FIXED64: u64 = 1;
+const WIRE_BYTES: u64 = 2;
+const WIRE_FIXED32: u64 = 5;
+
 /// The latest metrics of one client instance. The client reports them, so they prove nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
@@ -67,7 +75,9 @@ pub struct Telemetry {
 
 /// Known metrics of one or more pushes.
 #[derive(Debug, Default)]
-pub(crate) struct PushedMetrics(BTreeMap<&'static str, Value>);
+pub(crate) struct PushedMetrics {
+    by_name: BTreeMap<&'static str, Value>,
+}
 
 #[derive(Debug)]
 struct Value {
@@ -79,19 +89,16 @@ struct Value {
 impl PushedMetrics {
     /// Decodes an uncompressed `MetricsData`. Ignores the rest of a message after an invalid field.
     pub fn decode(data: &[u8]) -> Self {
+        let metrics = nested(data, RESOURCE_METRICS)
+            .flat_map(|resource| nested(resource, SCOPE_METRICS))
+            .flat_map(|scope| nested(scope, METRICS));
+
         let mut pushed = Self::default();
-        let scopes =
-            nested(data, RESOURCE_METRICS).flat_map(|resource| nested(resource, SCOPE_METRICS));
-        for metric in scopes.flat_map(|scope| nested(scope, METRICS)) {
-            let name = nested(metric, NAME)
-                .next()
-                .and_then(|name| name.strip_prefix(PREFIX));
-            let Some(name) = NAMES
-                .into_iter()
-                .find(|known| Some(known.as_bytes()) == name)
-            else {
+        for metric in metrics {
+            let Some(name) = known_name(metric) else {
                 continue;
             };
+
             for gauge in nested(metric, GAUGE) {
                 pushed.add_points(name, gauge, false, f64::max);
             }
@@ -101,9 +108,11 @@ impl PushedMetrics {
                 pushed.add_points(name, sum, is_delta, |a, b| a + b);
             }
         }
+
         pushed
     }
 
+    /// Adds the points of a `Gauge` or `Sum` message. `combine` reduces them to one number.
     fn add_points(
         &mut self,
         name: &'static str,
@@ -118,39 +127,47 @@ impl PushedMetrics {
                 (AS_INT, Field::Fixed64(bytes)) => Some(i64::from_le_bytes(bytes) as f64),
                 _ => None,
             });
+
+        // The comparison also drops NaN.
         for number in numbers.filter(|number| number.abs() <= VALUE_MAX) {
-            let entry = self
-                .0
+            self.by_name
                 .entry(name)
-                .and_modify(|value| value.number = combine(value.number, number));
-            entry.or_insert(Value { number, is_delta });
+                .and_modify(|value| value.number = combine(value.number, number))
+                .or_insert(Value { number, is_delta });
         }
     }
 
     /// Applies a later push.
     pub fn update(&mut self, later: Self) {
-        for (name, value) in later.0 {
-            match self.0.get_mut(name) {
-                Some(known) if value.is_delta => known.number += value.number,
+        for (name, value) in later.by_name {
+            match self.by_name.get_mut(name) {
+                Some(total) if value.is_delta => total.number += value.number,
                 _ => {
-                    self.0.insert(name, value);
+                    self.by_name.insert(name, value);
                 }
             }
         }
     }
 
     pub fn values(&self) -> BTreeMap<String, f64> {
-        self.0
+        self.by_name
             .iter()
             .map(|(name, value)| ((*name).to_owned(), value.number))
             .collect()
     }
 }
 
+/// Returns the entry of [`NAMES`] for a `Metric` message, or `None` if the metric is not kept.
+fn known_name(metric: &[u8]) -> Option<&'static str> {
+    let full_name = nested(metric, NAME).next()?;
+    let name = full_name.strip_prefix(PREFIX)?;
+    NAMES.into_iter().find(|known| known.as_bytes() == name)
+}
+
 /// Returns the contents of the length-delimited fields with this number.
 fn nested(message: &[u8], number: u64) -> impl Iterator<Item = &[u8]> {
     Fields(message).filter_map(move |field| match field {
-        (found, Field::Bytes(bytes)) if found == number => Some(bytes),
+        (field_number, Field::Bytes(bytes)) if field_number == number => Some(bytes),
         _ => None,
     })
 }
@@ -186,15 +203,19 @@ impl<'a> Iterator for Fields<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let key = self.varint()?;
         let field = match key & 7 {
-            0 => Field::Varint(self.varint()?),
-            1 => Field::Fixed64(self.0.split_off(..8)?.try_into().ok()?),
-            2 => {
+            WIRE_VARINT => Field::Varint(self.varint()?),
+            WIRE_FIXED64 => Field::Fixed64(self.0.split_off(..8)?.try_into().ok()?),
+            WIRE_BYTES => {
                 let len = usize::try_from(self.varint()?).ok()?;
                 Field::Bytes(self.0.split_off(..len)?)
             }
-            5 => self.0.split_off(..4).map(|_| Field::Fixed32)?,
+            WIRE_FIXED32 => {
+                self.0.split_off(..4)?;
+                Field::Fixed32
+            }
             _ => return None,
         };
+
         Some((key >> 3, field))
     }
 }
@@ -212,6 +233,7 @@ mod tests {
     fn deltas_are_added_and_other_values_are_replaced() {
         let mut metrics = PushedMetrics::decode(PUSH);
         metrics.update(PushedMetrics::decode(PUSH));
+
         let expected = [
             ("producer.record.queue.time.max", 7.5),
             ("producer.record.retry.total", 14.0),
@@ -229,6 +251,7 @@ mod tests {
     fn damaged_data_yields_only_finite_values() {
         for at in 0..PUSH.len() {
             PushedMetrics::decode(&PUSH[..at]);
+
             for byte in [0, 0x7f, 0xff] {
                 let mut damaged = PUSH.to_vec();
                 damaged[at..(at + 12).min(PUSH.len())].fill(byte);

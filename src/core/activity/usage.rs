@@ -29,6 +29,7 @@ pub struct Usage {
     last_seen_ms: i64,
 }
 
+/// The totals of a principal. `total` also includes its client ids that have expired.
 #[derive(Clone, Debug, Default)]
 pub struct PrincipalUsage {
     pub total: Usage,
@@ -39,6 +40,7 @@ pub struct PrincipalUsage {
 #[derive(Default)]
 pub(crate) struct UsageTable {
     pub principals: BTreeMap<String, PrincipalUsage>,
+    /// Number of client ids over all principals.
     client_ids: usize,
 }
 
@@ -47,12 +49,15 @@ impl UsageTable {
         let has_room = self.principals.len() < PRINCIPALS_MAX;
         let usage = entry(&mut self.principals, principal, has_room);
         usage.total.add(counts, now_ms);
-        let known = usage.by_client_id.len();
-        let has_room = known < CLIENT_IDS_PER_PRINCIPAL_MAX && self.client_ids < CLIENT_IDS_MAX;
+
+        let ids_before = usage.by_client_id.len();
+        let has_room =
+            ids_before < CLIENT_IDS_PER_PRINCIPAL_MAX && self.client_ids < CLIENT_IDS_MAX;
         entry(&mut usage.by_client_id, client_id, has_room).add(counts, now_ms);
-        self.client_ids += usage.by_client_id.len() - known;
+        self.client_ids += usage.by_client_id.len() - ids_before;
     }
 
+    /// Removes the client ids that were unused for a day, and the principals that have none left.
     pub fn expire(&mut self, now_ms: i64) {
         self.client_ids = 0;
         self.principals.retain(|_, usage| {
@@ -65,6 +70,7 @@ impl UsageTable {
     }
 }
 
+/// Returns the entry for `name`, or that for [`OTHER`] if the name is new and there is no room.
 fn entry<'a, T: Default>(
     map: &'a mut BTreeMap<String, T>,
     name: &str,
@@ -83,11 +89,13 @@ impl Usage {
         self.last_seen_ms = now_ms;
         self.requests += counts.requests;
         self.throttle_ms += counts.throttle_ms;
+
         for write in &counts.writes {
             self.records_in += write.records;
             self.bytes_in += write.bytes;
         }
         self.bytes_out += counts.reads.iter().map(|read| read.bytes).sum::<u64>();
+
         let topics = counts.writes.iter().chain(&counts.reads);
         self.errors += topics.flat_map(|topic| topic.errors.values()).sum::<u64>();
     }
@@ -104,10 +112,12 @@ mod tests {
             requests: 1,
             ..Counts::default()
         };
+
         for n in 0..2000 {
             table.add("User:a", &format!("{n}x"), &counts, 0);
             table.add(&format!("User:{n}"), "x", &counts, 0);
         }
+
         let by_client_id = &table.principals["User:a"].by_client_id;
         assert_eq!(
             (by_client_id.len(), by_client_id[OTHER].requests),
@@ -120,6 +130,7 @@ mod tests {
             ),
             (1001, 1001)
         );
+
         table.add("User:a", "0x", &counts, 1);
         table.expire(DAY_MS);
         assert_eq!((table.principals.len(), table.client_ids), (1, 1));

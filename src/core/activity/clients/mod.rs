@@ -1,4 +1,8 @@
 //! Open connections of a broker, and the bounded table into which their counters are collected.
+//!
+//! Requests update only the [`ConnectionCounters`] of their connection. [`Clients::collect`] moves
+//! these counts to three places: the table of applications, the [`Traffic`] from which the history
+//! is sampled, and the totals by principal.
 
 mod table;
 #[cfg(test)]
@@ -27,12 +31,15 @@ type TopicName<'a> = &'a dyn Fn(Uuid) -> Option<Arc<str>>;
 pub struct Clients {
     connections: HashMap<u64, Connection>,
     next_id: u64,
+    /// Number of topics with their own counters, over all connections.
     topic_count: Arc<AtomicUsize>,
+
     table: Table,
     traffic: Traffic,
     usage: UsageTable,
 }
 
+/// An open connection. `principal` and `application_id` select its row in the table.
 struct Connection {
     principal: String,
     application_id: String,
@@ -72,6 +79,7 @@ impl Clients {
             shorten(name);
             shorten(version);
         }
+
         let counters = Arc::new(ConnectionCounters::new(self.topic_count.clone()));
         let connection = Connection {
             principal: shortened(principal).to_owned(),
@@ -79,7 +87,9 @@ impl Clients {
             instance,
             counters: counters.clone(),
         };
+
         self.table.connect(&connection, now_ms);
+
         self.next_id += 1;
         self.connections.insert(self.next_id, connection);
         (self.next_id, counters)
@@ -87,18 +97,21 @@ impl Clients {
 
     /// Collects the counters of a connection for the last time, and removes it.
     pub fn close(&mut self, id: u64, topic_name: TopicName<'_>, now_ms: i64) {
-        if let Some(connection) = self.connections.remove(&id)
-            && let Some(counts) = connection.counters.take(topic_name)
-        {
-            self.traffic.add(&counts);
-            self.usage.add(
-                &connection.principal,
-                &connection.application_id,
-                &counts,
-                now_ms,
-            );
-            self.table.add(&connection, counts, now_ms);
-        }
+        let Some(connection) = self.connections.remove(&id) else {
+            return;
+        };
+        let Some(counts) = connection.counters.take(topic_name) else {
+            return;
+        };
+
+        self.traffic.add(&counts);
+        self.usage.add(
+            &connection.principal,
+            &connection.application_id,
+            &counts,
+            now_ms,
+        );
+        self.table.add(&connection, counts, now_ms);
     }
 
     /// Moves the counts of all connections into the table, and removes the rows that were unused
@@ -106,17 +119,20 @@ impl Clients {
     pub fn collect(&mut self, topic_name: TopicName<'_>, now_ms: i64) {
         self.table.expire(now_ms);
         self.usage.expire(now_ms);
+
         for connection in self.connections.values() {
-            if let Some(counts) = connection.counters.take(topic_name) {
-                self.traffic.add(&counts);
-                self.usage.add(
-                    &connection.principal,
-                    &connection.application_id,
-                    &counts,
-                    now_ms,
-                );
-                self.table.add(connection, counts, now_ms);
-            }
+            let Some(counts) = connection.counters.take(topic_name) else {
+                continue;
+            };
+
+            self.traffic.add(&counts);
+            self.usage.add(
+                &connection.principal,
+                &connection.application_id,
+                &counts,
+                now_ms,
+            );
+            self.table.add(connection, counts, now_ms);
         }
     }
 
@@ -138,20 +154,21 @@ impl Clients {
     /// Returns all applications as of the last collection. `Writes::replicas` is not set.
     pub fn applications(&self, api_name: fn(i16) -> &'static str, now_ms: i64) -> Vec<Application> {
         let mut applications: BTreeMap<_, _> = self.table.applications(api_name, now_ms).collect();
+
+        // The table keeps only the latest instances, and does not know which connections are open.
         for connection in self.connections.values() {
-            let Some(application) = self
-                .table
-                .find(connection)
-                .and_then(|key| applications.get_mut(key))
-            else {
+            let key = self.table.find(connection);
+            let Some(application) = key.and_then(|key| applications.get_mut(key)) else {
                 continue;
             };
+
             application.open_connections += 1;
             let instances = &mut application.instances;
             if instances.len() < INSTANCES_MAX && !instances.contains(&connection.instance) {
                 instances.push(connection.instance.clone());
             }
         }
+
         applications.into_values().collect()
     }
 }
@@ -159,15 +176,18 @@ impl Clients {
 impl Traffic {
     fn add(&mut self, counts: &Counts) {
         self.requests += counts.requests;
+
         for write in &counts.writes {
             self.update(&write.topic, |totals| {
                 totals.bytes_in += write.bytes;
                 totals.records_in += write.records;
             });
         }
+
         for read in counts.reads.iter().filter(|read| read.bytes > 0) {
             self.update(&read.topic, |totals| totals.bytes_out += read.bytes);
         }
+
         for (group, requests) in &counts.groups {
             if self.groups.len() < ACTIVE_GROUPS_MAX {
                 *self.groups.entry(group.clone()).or_default() += requests;
@@ -175,6 +195,7 @@ impl Traffic {
         }
     }
 
+    /// Applies `update` to the total, and to the totals of the topic if it has a name.
     fn update(&mut self, topic: &Option<Arc<str>>, update: impl Fn(&mut Totals)) {
         update(&mut self.total);
         if let Some(topic) = topic {
