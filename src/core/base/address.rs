@@ -4,7 +4,8 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// IPv4 in dotted decimal; IPv6 as eight groups without `::` compression.
+/// Formats an address as Java does: IPv4 in dotted decimal, and IPv6 as eight groups without `::`
+/// compression.
 pub fn java_text(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => address.to_string(),
@@ -43,14 +44,15 @@ impl AddressRange {
         }
     }
 
-    /// An IPv4 address is never in an IPv6 range, and vice versa.
+    /// Returns whether the range contains the address. An IPv4 address is never in an IPv6 range,
+    /// and vice versa.
     pub fn contains(&self, address: IpAddr) -> bool {
         let common_bits = match (self.address, address) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                (own.to_bits() ^ other.to_bits()).leading_zeros()
+            (IpAddr::V4(range), IpAddr::V4(other)) => {
+                (range.to_bits() ^ other.to_bits()).leading_zeros()
             }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                (own.to_bits() ^ other.to_bits()).leading_zeros()
+            (IpAddr::V6(range), IpAddr::V6(other)) => {
+                (range.to_bits() ^ other.to_bits()).leading_zeros()
             }
             _ => return false,
         };
@@ -66,17 +68,14 @@ impl FromStr for AddressRange {
     fn from_str(text: &str) -> Result<Self, RangeError> {
         let (address, prefix) = text.split_once('/').ok_or(RangeError::Syntax)?;
         let address = if address.contains(':') {
-            let bare = address
-                .strip_prefix('[')
-                .and_then(|rest| rest.strip_suffix(']'));
-            let bare = bare.unwrap_or(address);
-            bare.split_once('%')
-                .map_or(bare, |(address, _zone)| address)
-        } else if is_number(prefix, 2) && address.split('.').all(|octet| is_number(octet, 3)) {
+            without_brackets_and_zone(address)
+        } else if has_ipv4_digits(address, prefix) {
             address
         } else {
             return Err(RangeError::Syntax);
         };
+
+        // Rust's parser rejects leading zeros in an IPv4 address.
         let address: String = address
             .split_inclusive([':', '.'])
             .map(without_leading_zeros)
@@ -85,19 +84,40 @@ impl FromStr for AddressRange {
         if address.to_canonical() != address {
             return Err(RangeError::Ipv4Mapped);
         }
+
         let bits_max = Self::single(address).prefix_bits;
-        let bits = prefix
-            .parse::<i32>()
-            .ok()
-            .and_then(|bits| u8::try_from(bits).ok());
-        let prefix_bits = bits
-            .filter(|bits| *bits <= bits_max)
-            .ok_or(RangeError::PrefixLength(bits_max))?;
+        let prefix_bits =
+            parse_prefix_bits(prefix, bits_max).ok_or(RangeError::PrefixLength(bits_max))?;
+
         Ok(Self {
             address,
             prefix_bits,
         })
     }
+}
+
+/// Returns the IPv6 address in a text such as `[fe80::1%eth0]`.
+fn without_brackets_and_zone(text: &str) -> &str {
+    let inside_brackets = text
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    let text = inside_brackets.unwrap_or(text);
+
+    match text.split_once('%') {
+        Some((address, _zone)) => address,
+        None => text,
+    }
+}
+
+/// Returns whether each octet has at most three digits, and the prefix length at most two.
+fn has_ipv4_digits(address: &str, prefix: &str) -> bool {
+    is_number(prefix, 2) && address.split('.').all(|octet| is_number(octet, 3))
+}
+
+fn parse_prefix_bits(text: &str, bits_max: u8) -> Option<u8> {
+    let bits: i32 = text.parse().ok()?;
+    let bits = u8::try_from(bits).ok()?;
+    (bits <= bits_max).then_some(bits)
 }
 
 fn is_number(text: &str, digits_max: usize) -> bool {

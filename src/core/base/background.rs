@@ -25,12 +25,14 @@ thread_local! {
 
 /// Runs `work` as background work on this thread, which must not be one that serves connections.
 pub fn run<T>(work: impl FnOnce() -> T) -> T {
+    /// Restores the previous state of the thread, also if `work` panics.
     struct Restore(Option<Instant>);
     impl Drop for Restore {
         fn drop(&mut self) {
             TURN_END.set(self.0);
         }
     }
+
     let _restore = Restore(TURN_END.get());
     enter();
     work()
@@ -53,19 +55,26 @@ pub fn yield_if_due() {
 /// Runs `work`, and also returns the time for which it has yielded the core.
 pub fn measure_yields<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let before = YIELDED.get();
-    (work(), YIELDED.get() - before)
+    let result = work();
+    (result, YIELDED.get() - before)
 }
 
+/// Yields the core and starts the next turn, if `turn_end` has passed.
 fn yield_after(turn_end: Instant) {
     let before = Instant::now();
-    if before >= turn_end {
-        std::thread::yield_now();
-        let after = Instant::now();
-        YIELDED.set(YIELDED.get() + (after - before));
-        TURN_END.set(Some(after + turn_after(after - before)));
+    if before < turn_end {
+        return;
     }
+
+    std::thread::yield_now();
+
+    let after = Instant::now();
+    let wait = after - before;
+    YIELDED.set(YIELDED.get() + wait);
+    TURN_END.set(Some(after + turn_after(wait)));
 }
 
+/// Returns the length of the turn that follows a wait.
 fn turn_after(wait: Duration) -> Duration {
     (wait / WAIT_PER_TURN).clamp(TURN_MIN, TURN_MAX)
 }
@@ -78,6 +87,7 @@ mod tests {
     fn only_the_yields_of_the_measured_work_count() {
         let started = Instant::now();
         let yield_often = || (0..1000).for_each(|_| yield_after(started));
+
         let ((), yielded) = measure_yields(|| run(yield_often));
         assert!(yielded > Duration::ZERO && yielded <= started.elapsed());
         assert_eq!(measure_yields(yield_if_due).1, Duration::ZERO);
@@ -96,6 +106,7 @@ mod tests {
             run(yield_if_due);
             assert!(TURN_END.get().is_some());
         });
+
         std::panic::catch_unwind(|| run(|| panic!("on purpose"))).unwrap_err();
         yield_if_due();
         assert!(TURN_END.get().is_none());

@@ -3,8 +3,9 @@
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+/// Source of the wall-clock time and of a monotonic time.
 pub trait Clock: Send + Sync {
     /// Wall-clock time in milliseconds since 1970, the unit of every timestamp in Kafka's formats.
     /// It jumps when an operator or NTP sets the clock.
@@ -23,7 +24,7 @@ impl Clock for SystemClock {
     fn now_ms(&self) -> i64 {
         SystemTime::now()
             .duration_since(UNIX_EPOCH)
-            .map_or(0, |d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX))
+            .map_or(0, saturating_ms)
     }
 
     fn monotonic_ms(&self) -> i64 {
@@ -31,9 +32,15 @@ impl Clock for SystemClock {
         // always far in the past, as with `now_ms`.
         static START: LazyLock<(Instant, i64)> =
             LazyLock::new(|| (Instant::now(), SystemClock.now_ms()));
+
         let (start, start_ms) = *START;
-        start_ms.saturating_add(i64::try_from(start.elapsed().as_millis()).unwrap_or(i64::MAX))
+        start_ms.saturating_add(saturating_ms(start.elapsed()))
     }
+}
+
+#[inline]
+fn saturating_ms(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// A clock that tests advance manually.
@@ -41,17 +48,18 @@ impl Clock for SystemClock {
 pub struct ManualClock {
     monotonic_ms: AtomicI64,
     /// How far the wall clock is ahead of the monotonic one.
-    set_by_ms: AtomicI64,
+    wall_offset_ms: AtomicI64,
 }
 
 impl ManualClock {
     pub fn at(now_ms: i64) -> Self {
         Self {
             monotonic_ms: AtomicI64::new(now_ms),
-            set_by_ms: AtomicI64::new(0),
+            wall_offset_ms: AtomicI64::new(0),
         }
     }
 
+    /// Lets time pass on both clocks.
     pub fn advance(&self, by_ms: i64) {
         self.monotonic_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
@@ -59,13 +67,13 @@ impl ManualClock {
     /// Moves the wall clock forward, or back if `by_ms` is negative. The monotonic clock does not
     /// change.
     pub fn set_by(&self, by_ms: i64) {
-        self.set_by_ms.fetch_add(by_ms, Ordering::SeqCst);
+        self.wall_offset_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
 }
 
 impl Clock for ManualClock {
     fn now_ms(&self) -> i64 {
-        self.monotonic_ms() + self.set_by_ms.load(Ordering::SeqCst)
+        self.monotonic_ms() + self.wall_offset_ms.load(Ordering::SeqCst)
     }
 
     fn monotonic_ms(&self) -> i64 {

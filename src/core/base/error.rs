@@ -4,6 +4,7 @@
 //! error code in one place, its `code()` method. Source: the error table in the protocol guide of
 //! Apache Kafka 4.4.
 
+/// Declares [`ErrorCode`] from rows of the form `Variant = number, "KAFKA_NAME";`.
 macro_rules! error_codes {
     ($($name:ident = $code:literal, $kafka:literal;)*) => {
         /// An error code of the Kafka protocol. `None` (0) means success.
@@ -258,6 +259,7 @@ mod tests {
                 assert!(!error.name().is_empty());
             }
         }
+
         assert_eq!(
             ErrorCode::from_code(3),
             Some(ErrorCode::UnknownTopicOrPartition)

@@ -112,7 +112,8 @@ pub fn uuid_to_string(id: Uuid) -> String {
 /// Parses Kafka's text form of an id. Returns `None` if the text is not 22 characters of URL-safe
 /// base64.
 pub fn uuid_from_string(text: &str) -> Option<Uuid> {
-    Uuid::from_slice(&BASE64.decode(text).ok()?).ok()
+    let bytes = BASE64.decode(text).ok()?;
+    Uuid::from_slice(&bytes).ok()
 }
 
 /// URL-safe Base64. Like Java's decoder, it ignores the four unused bits in the last character of

@@ -3,6 +3,7 @@
 /// Returns the partition for a key. All clients must agree on it, so that records with the same key
 /// stay in order.
 pub fn partition_of_key(key: &[u8], partitions: usize) -> i32 {
+    // The Java client makes the hash positive by clearing its sign bit (`Utils.toPositive`).
     let hash = murmur2(key) & 0x7fff_ffff;
     (hash as usize % partitions.max(1)) as i32
 }
@@ -32,6 +33,7 @@ pub fn listing_order(id: &str) -> u64 {
 fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const FACTOR: u32 = 0x5bd1_e995;
+
     let mut hash = SEED ^ data.len() as u32;
     let (words, rest) = data.as_chunks::<4>();
     for word in words {
@@ -39,12 +41,14 @@ fn murmur2(data: &[u8]) -> u32 {
         word ^= word >> 24;
         hash = hash.wrapping_mul(FACTOR) ^ word.wrapping_mul(FACTOR);
     }
+
     if !rest.is_empty() {
         for (position, byte) in rest.iter().enumerate() {
             hash ^= u32::from(*byte) << (8 * position);
         }
         hash = hash.wrapping_mul(FACTOR);
     }
+
     hash ^= hash >> 13;
     hash = hash.wrapping_mul(FACTOR);
     hash ^ (hash >> 15)

@@ -1,9 +1,15 @@
 //! Basic types shared by all crates.
 //!
-//! Reading order: [`ids`] (topic partitions, UUIDs), `error` (Kafka's error codes), `clock` (time
-//! as a parameter), `file_slice` (record bytes that remain in a file until `sendfile`),
-//! [`platform`] (system calls of Linux and macOS), [`schema`] (Kafka's record serialization),
-//! [`limits`], [`per_core`] and [`background`] (use of the cores).
+//! The most widely used modules, in reading order:
+//!
+//! - [`ids`]: topic partitions and UUIDs.
+//! - [`ErrorCode`]: Kafka's error codes.
+//! - [`Clock`]: time as a parameter.
+//! - [`FileSlice`]: record bytes that remain in a file until `sendfile`.
+//! - [`platform`]: system calls of Linux and macOS.
+//! - [`schema`]: Kafka's record serialization.
+//! - [`limits`]: limits that several modules share.
+//! - [`per_core`] and [`background`]: use of the cores.
 
 pub mod address;
 pub mod background;

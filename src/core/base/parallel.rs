@@ -11,22 +11,32 @@ pub fn try_for_each<T: Sync, E: Send>(
     threads: usize,
     work: impl Fn(&T) -> Result<(), E> + Sync,
 ) -> Result<(), E> {
-    let next = AtomicUsize::new(0);
+    let next_index = AtomicUsize::new(0);
     let run = || {
-        std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed))).try_for_each(&work)
+        while let Some(item) = items.get(next_index.fetch_add(1, Ordering::Relaxed)) {
+            work(item)?;
+        }
+        Ok(())
     };
+
     run_on(threads.min(items.len()), &run)
 }
 
+/// Calls `run` once on each of `threads` threads. A single call runs on the caller's thread.
 fn run_on<E: Send>(threads: usize, run: &(dyn Fn() -> Result<(), E> + Sync)) -> Result<(), E> {
     if threads <= 1 {
         return run();
     }
+
     std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
-        threads
-            .into_iter()
-            .try_for_each(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+        let handles: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
+        for handle in handles {
+            match handle.join() {
+                Ok(result) => result?,
+                Err(panic) => resume_unwind(panic),
+            }
+        }
+        Ok(())
     })
 }
 

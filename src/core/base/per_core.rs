@@ -19,26 +19,27 @@ pub fn cores() -> usize {
 }
 
 /// One `T` for each core. Cores share a copy if a CPU limit is below the size of the machine.
-pub struct PerCore<T>(Box<[CachePadded<T>]>);
+pub struct PerCore<T> {
+    copies: Box<[CachePadded<T>]>,
+}
 
 impl<T> PerCore<T> {
     /// Creates at least one copy.
     pub fn new(cores: usize, mut create: impl FnMut() -> T) -> Self {
-        Self(
-            (0..cores.max(1))
-                .map(|_| CachePadded::new(create()))
-                .collect(),
-        )
+        let copies = (0..cores.max(1))
+            .map(|_| CachePadded::new(create()))
+            .collect();
+        Self { copies }
     }
 
     /// Returns the copy of the core on which this thread runs.
     #[inline]
     pub fn local(&self) -> &T {
-        &self.0[current_core() % self.0.len()]
+        &self.copies[current_core() % self.copies.len()]
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &T> {
-        self.0.iter().map(Deref::deref)
+        self.copies.iter().map(Deref::deref)
     }
 }
 

@@ -20,7 +20,8 @@ pub fn on_panic<T, G: DerefMut<Target = T>>(
 struct PoisonGuard<G: DerefMut, P: FnMut(&mut G::Target)> {
     guard: G,
     poison: P,
-    /// A destructor took the lock during an unrelated panic.
+    /// Whether a destructor took the lock during an unrelated panic, which cannot have damaged the
+    /// state.
     was_panicking: bool,
 }
 

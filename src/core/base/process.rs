@@ -23,42 +23,58 @@ pub fn listening_on(port: u16) -> Option<u32> {
         .filter_map(|table| fs::read_to_string(table).ok())
         .flat_map(|table| listening_sockets(&table, port))
         .collect();
-    let processes = fs::read_dir("/proc").ok().filter(|_| !sockets.is_empty())?;
-    processes
-        .flatten()
+    if sockets.is_empty() {
+        return None;
+    }
+
+    for entry in fs::read_dir("/proc").ok()?.flatten() {
         // `/proc` also lists `self` and `thread-self`, before the process ids.
-        .filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path())))
-        .find(|(_, process)| has_file(&process.join("fd"), &sockets))
-        .map(|(pid, _)| pid)
+        let Some(pid) = entry
+            .file_name()
+            .to_str()
+            .and_then(|name| name.parse().ok())
+        else {
+            continue;
+        };
+        if has_socket(&entry.path().join("fd"), &sockets) {
+            return Some(pid);
+        }
+    }
+
+    None
 }
 
 /// Returns the sockets that listen on `port`, in the form of the links in `/proc/PID/fd`.
 fn listening_sockets(table: &str, port: u16) -> Vec<String> {
-    let port = format!("{port:04X}");
-    let socket = |line: &str| {
-        let columns: Vec<&str> = line.split_whitespace().collect();
-        let [_, local, _, state, _, _, _, _, _, inode, ..] = columns.as_slice() else {
-            return None;
-        };
-        let is_listening =
-            *state == LISTEN && local.rsplit_once(':').is_some_and(|(_, at)| at == port);
-        is_listening.then(|| format!("socket:[{inode}]"))
-    };
-    table.lines().filter_map(socket).collect()
+    let port_hex = format!("{port:04X}");
+    table
+        .lines()
+        .filter_map(|line| listening_socket(line, &port_hex))
+        .collect()
 }
 
-fn has_file(descriptors: &Path, sockets: &HashSet<String>) -> bool {
-    let Ok(descriptors) = fs::read_dir(descriptors) else {
+/// Returns the socket in a line of `/proc/net/tcp` if it listens on the port.
+fn listening_socket(line: &str, port_hex: &str) -> Option<String> {
+    let columns: Vec<&str> = line.split_whitespace().collect();
+    let [_, local_address, _, state, _, _, _, _, _, inode, ..] = columns.as_slice() else {
+        return None;
+    };
+    let (_, local_port) = local_address.rsplit_once(':')?;
+
+    let is_listening = *state == LISTEN && local_port == port_hex;
+    is_listening.then(|| format!("socket:[{inode}]"))
+}
+
+/// Returns whether a directory `/proc/PID/fd` has a link to one of the sockets.
+fn has_socket(fd_dir: &Path, sockets: &HashSet<String>) -> bool {
+    let Ok(descriptors) = fs::read_dir(fd_dir) else {
         return false;
     };
-    descriptors.flatten().any(|descriptor| {
-        let target = fs::read_link(descriptor.path());
-        target.is_ok_and(|target| {
-            target
-                .to_str()
-                .is_some_and(|target| sockets.contains(target))
-        })
-    })
+
+    descriptors
+        .flatten()
+        .filter_map(|descriptor| fs::read_link(descriptor.path()).ok())
+        .any(|target| target.to_str().is_some_and(|name| sockets.contains(name)))
 }
 
 #[cfg(test)]
@@ -76,10 +92,15 @@ mod tests {
 
     #[test]
     fn connected_sockets_are_ignored() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  \
-             timeout inode\n0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 \
-             00000000     0        0 4242 1\n1: 0100007F:2384 0100007F:C350 01 00000000:00000000 \
-             00:00000000 00000000     0        0 4243 1\n";
+        let table = concat!(
+            "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt",
+            "   uid  timeout inode\n",
+            "0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000",
+            "     0        0 4242 1\n",
+            "1: 0100007F:2384 0100007F:C350 01 00000000:00000000 00:00000000 00000000",
+            "     0        0 4243 1\n",
+        );
+
         assert_eq!(listening_sockets(table, 9092), ["socket:[4242]"]);
         assert!(listening_sockets(table, 9093).is_empty());
     }

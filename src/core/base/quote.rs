@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 /// Longer than any valid topic name.
 const NAME_BYTES_MAX: usize = 255;
+/// Length to which a longer name is shortened.
 const PREFIX_BYTES: usize = 32;
 
 /// Returns a name for an error message, or its beginning if it is very long.
@@ -23,10 +24,8 @@ pub fn at_most(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {
         Cow::Borrowed(text)
     } else {
-        Cow::Owned(format!(
-            "{}...",
-            &text[..text.floor_char_boundary(bytes_max)]
-        ))
+        let prefix = &text[..text.floor_char_boundary(bytes_max)];
+        Cow::Owned(format!("{prefix}..."))
     }
 }
 

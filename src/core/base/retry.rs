@@ -32,21 +32,31 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
 
 /// Returns whether the process can open a few more files or connections.
 pub fn has_spare_descriptors() -> bool {
-    let open = || -> io::Result<Vec<File>> {
-        let file = File::open("/dev/null")?;
-        (1..SPARE_DESCRIPTORS).map(|_| file.try_clone()).collect()
-    };
-    !open().is_err_and(|error| is_out_of_descriptors(&error))
+    match open_spare_descriptors() {
+        Ok(()) => true,
+        Err(error) => !is_out_of_descriptors(&error),
+    }
+}
+
+/// Holds [`SPARE_DESCRIPTORS`] descriptors at the same time, and closes them again.
+fn open_spare_descriptors() -> io::Result<()> {
+    let file = File::open("/dev/null")?;
+    let _copies: Vec<File> = (1..SPARE_DESCRIPTORS)
+        .map(|_| file.try_clone())
+        .collect::<io::Result<_>>()?;
+    Ok(())
 }
 
 /// Exponential backoff without a limit on the number of attempts.
 #[derive(Default)]
-pub struct Backoff(Duration);
+pub struct Backoff {
+    delay: Duration,
+}
 
 impl Backoff {
     /// Returns the delay before the next attempt.
     pub fn next_delay(&mut self) -> Duration {
-        self.0 = (self.0 * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
-        self.0
+        self.delay = (self.delay * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        self.delay
     }
 }

@@ -7,13 +7,13 @@ use crate::quote;
 
 /// Returns why a topic name is invalid, as a message for the client, or `None` if it is valid.
 pub fn problem(name: &str) -> Option<String> {
-    let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if name.is_empty() {
         return Some("Topic name is invalid: the empty string is not allowed".to_owned());
     }
     if name == "." || name == ".." {
         return Some(format!("Topic name is invalid: '{name}' is not allowed"));
     }
+
     if name.len() > TOPIC_NAME_LENGTH_MAX {
         return Some(format!(
             "Topic name is invalid: the length of '{}' is longer than the max allowed length \
@@ -21,12 +21,15 @@ pub fn problem(name: &str) -> Option<String> {
             quote::name(name)
         ));
     }
+
+    let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if !name.chars().all(is_legal) {
         return Some(format!(
             "Topic name is invalid: '{name}' contains one or more characters other than ASCII \
              alphanumerics, '.', '_' and '-'"
         ));
     }
+
     None
 }
 

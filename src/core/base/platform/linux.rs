@@ -51,7 +51,8 @@ pub fn tcp_socket(domain: Domain) -> io::Result<Socket> {
 /// the file.
 #[inline]
 pub fn send_file(target: impl AsFd, file: &File, position: u64, len: usize) -> io::Result<usize> {
-    Ok(sendfile64(target, file, Some(&mut offset(position)?), len)?)
+    let mut position = offset(position)?;
+    Ok(sendfile64(target, file, Some(&mut position), len)?)
 }
 
 /// Reads the data at `position` that is already in the page cache. Returns `WouldBlock` if none of
@@ -75,6 +76,7 @@ trait Byte {}
 impl Byte for u8 {}
 impl Byte for MaybeUninit<u8> {}
 
+/// Reads with `RWF_NOWAIT`, which fails instead of waiting for the disk.
 #[allow(unsafe_code)]
 fn preadv2(file: &File, buffer: &mut [impl Byte], position: u64) -> io::Result<usize> {
     let position = offset(position)?;
@@ -82,6 +84,7 @@ fn preadv2(file: &File, buffer: &mut [impl Byte], position: u64) -> io::Result<u
         iov_base: buffer.as_mut_ptr().cast(),
         iov_len: size_of_val(buffer),
     };
+
     // SAFETY: `vector` describes `buffer`, which is borrowed mutably and may hold any bytes. The
     // file stays open until this function returns.
     let read = unsafe {
@@ -118,7 +121,8 @@ pub fn sync_file_system(dir: &File) -> io::Result<()> {
 /// with each boot, and each time that it is mounted. Returns `None` if the kernel cannot show that.
 /// Blocks.
 pub fn page_cache_id(file: &File) -> Option<String> {
-    if !WITHOUT_ROLLBACK.contains(&fstatfs(file).ok()?.filesystem_type()) {
+    let file_system = fstatfs(file).ok()?.filesystem_type();
+    if !WITHOUT_ROLLBACK.contains(&file_system) {
         return None;
     }
 
@@ -168,7 +172,9 @@ fn unique_mount_id(file: &File) -> Option<u64> {
         );
         status.assume_init()
     };
-    (status.stx_mask & libc::STATX_MNT_ID_UNIQUE != 0).then_some(status.stx_mnt_id)
+
+    let has_unique_id = status.stx_mask & libc::STATX_MNT_ID_UNIQUE != 0;
+    has_unique_id.then_some(status.stx_mnt_id)
 }
 
 /// Advises the kernel that the data read through this descriptor is not needed again. Failures are
@@ -178,6 +184,7 @@ pub fn advise_no_reuse(file: &File) {
     let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_NOREUSE);
 }
 
+/// Converts a position or a length to the signed file offset of system calls.
 #[inline]
 fn offset(bytes: u64) -> io::Result<i64> {
     i64::try_from(bytes).map_err(io::Error::other)

@@ -24,6 +24,9 @@ use nix::sys::statvfs::statvfs;
 pub use portable::*;
 use socket2::{Domain, Socket};
 
+/// `OPEN_MAX` of macOS, the number of open files that it guarantees.
+const MACOS_OPEN_MAX: u64 = 10_240;
+
 /// Size and free space of a file system.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskSpace {
@@ -62,14 +65,17 @@ impl ReservedPort {
     pub fn new() -> io::Result<Self> {
         let socket = tcp_socket(Domain::IPV4)?;
         socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
+
         // SO_REUSEADDR lets the node bind the same port. It is set after `bind`, because otherwise
         // two reservations could get the same port.
         socket.set_reuse_address(true)?;
+
+        let local_address = socket.local_addr()?;
+        let address = local_address
+            .as_socket()
+            .ok_or(io::ErrorKind::AddrNotAvailable)?;
         Ok(Self {
-            address: socket
-                .local_addr()?
-                .as_socket()
-                .ok_or(io::ErrorKind::AddrNotAvailable)?,
+            address,
             _socket: (!IS_PORTABLE).then_some(socket),
         })
     }
@@ -78,13 +84,15 @@ impl ReservedPort {
 /// Raises the soft limit on open files as far as the system allows. Returns the hard limit.
 pub fn raise_open_file_limit() -> io::Result<u64> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+
     // macOS reports no hard limit, but guarantees only OPEN_MAX. The hard limit of Linux is always
     // finite.
     let highest = if hard == libc::RLIM_INFINITY {
-        10_240
+        MACOS_OPEN_MAX
     } else {
         hard
     };
+
     if soft < highest {
         setrlimit(Resource::RLIMIT_NOFILE, highest, hard)?;
     }

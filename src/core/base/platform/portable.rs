@@ -1,4 +1,5 @@
-//! Replacements for the items of `linux.rs` that need only POSIX.
+//! Replacements for the items of `linux.rs` that need only POSIX. The items are documented there;
+//! the comments here describe only the differences.
 
 use std::fs::File;
 use std::io;
@@ -47,11 +48,8 @@ pub fn read_now_uninit(
     buffer: &mut [MaybeUninit<u8>],
     position: u64,
 ) -> io::Result<usize> {
-    read_now(
-        file,
-        buffer.write_copy_of_slice(&vec![0; buffer.len()]),
-        position,
-    )
+    let initialized = buffer.write_copy_of_slice(&vec![0; buffer.len()]);
+    read_now(file, initialized, position)
 }
 
 /// Appends zeros.
@@ -101,6 +99,7 @@ mod tests {
             .set_send_buffer_size(10_000)
             .unwrap();
         socket.set_nonblocking(true).unwrap();
+
         assert_eq!(send_file(&socket, &file, 7, 3).unwrap(), 3);
         let mut position = 10;
         let full = loop {
@@ -111,10 +110,12 @@ mod tests {
             }
         };
         assert_eq!(full.kind(), io::ErrorKind::WouldBlock);
+
         assert_eq!(
             send_file(socket, &file, content.len() as u64, 1).unwrap(),
             0
         );
+
         let mut received = Vec::new();
         peer.read_to_end(&mut received).unwrap();
         assert!(received == content[7..position]);
@@ -123,12 +124,14 @@ mod tests {
     #[test]
     fn allocate_keeps_the_content_and_never_shortens_a_file() {
         let file = file_with(b"kept");
+
         for len in [100_000, 2] {
             allocate(&file, len).unwrap();
             file.sync_all().unwrap();
             let metadata = file.metadata().unwrap();
             assert!(metadata.len() == 100_000 && metadata.blocks() * 512 >= 100_000);
         }
+
         let mut start = [1; 5];
         assert_eq!(read_now(&file, &mut start, 0).unwrap(), 5);
         assert_eq!(&start, b"kept\0");

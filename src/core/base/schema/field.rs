@@ -26,11 +26,13 @@ impl Layout {
     }
 
     /// Returns the layout of a message, or an error if the message does not have this version.
+    /// `flexible_from` contains the first flexible version, or is empty if there is none.
     pub fn of<S: Schema>(version: i16, flexible_from: &[i16]) -> Result<Self, SchemaError> {
         if version < S::VERSION_MIN || version > S::VERSION_MAX {
             let name = S::NAME;
             return Err(SchemaError::UnsupportedVersion { name, version });
         }
+
         let flexible = flexible_from.iter().any(|from| version >= *from);
         Ok(Self::new(version, flexible))
     }
@@ -49,6 +51,7 @@ impl Layout {
         self.tagged
     }
 
+    /// Returns the layout for the value of a tagged field.
     pub fn tagged(self) -> Self {
         Self {
             tagged: true,
@@ -93,6 +96,7 @@ impl<T: NullableField> Field for Option<T> {
     }
 }
 
+/// Implements [`Field`] for numbers, which are big-endian and have a fixed size.
 macro_rules! numbers {
     ($($type:ty)*) => {
         $(impl Field for $type {
@@ -202,6 +206,7 @@ impl<T: Field> NullableField for Vec<T> {
         let Some(count) = reader.count(layout)? else {
             return Ok(None);
         };
+
         // The element count is untrusted, so no memory is reserved for it in advance.
         let mut items = Vec::new();
         for _ in 0..count {
@@ -216,6 +221,7 @@ impl<T: Field> NullableField for Vec<T> {
         layout: Layout,
     ) -> Result<(), SchemaError> {
         writer.length(value.map(Vec::len), layout, true)?;
+
         for item in value.into_iter().flatten() {
             item.write(writer, layout.inside())?;
         }
@@ -231,6 +237,7 @@ pub struct TaggedFields {
 }
 
 impl TaggedFields {
+    /// Serializes a value now, because its size precedes it in the output.
     pub fn add<F: Field>(
         &mut self,
         tag: u32,
@@ -243,16 +250,20 @@ impl TaggedFields {
         Ok(())
     }
 
+    /// Writes the number of fields, and then the tag, the size and the value of each.
     pub fn write(mut self, writer: &mut Writer) -> Result<(), SchemaError> {
         self.fields.sort_by_key(|(tag, _)| *tag);
-        let too_long = |len: usize| move |_| SchemaError::TooLong(len);
-        let count = self.fields.len();
-        writer.uvarint(u32::try_from(count).map_err(too_long(count))?);
+
+        writer.uvarint(checked_u32(self.fields.len())?);
         for (tag, bytes) in self.fields {
             writer.uvarint(tag);
-            writer.uvarint(u32::try_from(bytes.len()).map_err(too_long(bytes.len()))?);
+            writer.uvarint(checked_u32(bytes.len())?);
             writer.put(&bytes);
         }
         Ok(())
     }
+}
+
+fn checked_u32(len: usize) -> Result<u32, SchemaError> {
+    u32::try_from(len).map_err(|_| SchemaError::TooLong(len))
 }

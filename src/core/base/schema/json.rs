@@ -41,12 +41,13 @@ impl<'a> JsonObject<'a> {
         }
     }
 
-    /// `name` is the Rust name of the field.
+    /// Appends a field. `name` is its Rust name.
     pub fn field<T: Json>(&mut self, name: &str, value: &T, layout: Layout) {
         if !self.is_empty {
             self.out.push(',');
         }
         self.is_empty = false;
+
         quote(&camel_case(name), self.out);
         self.out.push(':');
         value.write_json(self.out, layout);
@@ -90,6 +91,7 @@ fn camel_case(name: &str) -> String {
     out
 }
 
+/// Implements [`Json`] for types whose `Display` output is valid JSON.
 macro_rules! as_displayed {
     ($($type:ty)*) => {
         $(impl Json for $type {
@@ -145,8 +147,8 @@ impl<T: Json> Json for Option<T> {
 impl<T: Json> Json for Vec<T> {
     fn write_json(&self, out: &mut String, layout: Layout) {
         out.push('[');
-        for (n, value) in self.iter().enumerate() {
-            if n > 0 {
+        for (index, value) in self.iter().enumerate() {
+            if index > 0 {
                 out.push(',');
             }
             value.write_json(out, layout);
@@ -191,11 +193,13 @@ mod tests {
             tagged_one: -1,
             tagged_two: vec![1, 2],
         };
+
         assert_eq!(
             to_json(&sample, 0),
             "{\"topicId\":\"AAAAAAAAAAAAAAAAAAAAAQ\",\"name\":\"a\\\"b\\n\",\
              \"parts\":[{\"isLeader\":true,\"rate\":2.0}],\"payload\":\"YWI=\",\"taggedTwo\":[1,2]}"
         );
+
         let json = to_json(&Sample::default(), 1);
         assert!(
             json.ends_with("\"name\":null,\"parts\":[],\"payload\":\"\",\"later\":0}"),

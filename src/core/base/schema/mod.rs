@@ -14,8 +14,8 @@
 //! use ottla_base::{Uuid, record_schema};
 //!
 //! record_schema! {
-//!     /// A top-level message declares its versions and the first flexible one (compact lengths, tagged fields).
-//!     /// Without `flexible`, no version is flexible.
+//!     /// A top-level message declares its versions and the first flexible one (compact lengths,
+//!     /// tagged fields). Without `flexible`, no version is flexible.
 //!     pub struct Greeting: versions 0..=2, flexible 1.. {
 //!         /// Fields have Kafka's default (zero, empty, null) unless they declare another one.
 //!         id: i32 = -1;
@@ -27,7 +27,8 @@
 //!         replicas: Option<Vec<i32>>, versions 1.., tag 0;
 //!     }
 //!
-//!     /// A struct without `versions` is part of other messages and inherits their version and flexibility.
+//!     /// A struct without `versions` is part of other messages and inherits their version and
+//!     /// flexibility.
 //!     pub struct GreetingTopic {
 //!         topic_id: Uuid;
 //!     }
@@ -104,9 +105,14 @@ pub trait Schema: Sized {
 #[macro_export]
 macro_rules! record_schema {
     () => {};
+
+    // A top-level message is a part that also implements `Schema`.
     (
         $(#[$meta:meta])*
-        $vis:vis struct $name:ident: versions $first:literal ..= $last:literal $(, flexible $flexible:literal ..)? { $($fields:tt)* }
+        $vis:vis struct $name:ident:
+            versions $first:literal ..= $last:literal
+            $(, flexible $flexible:literal ..)?
+        { $($fields:tt)* }
         $($rest:tt)*
     ) => {
         $crate::record_schema!(@part $(#[$meta])* $vis struct $name { $($fields)* });
@@ -138,15 +144,23 @@ macro_rules! record_schema {
 
         $crate::record_schema!($($rest)*);
     };
+
+    // A part of other messages.
     ($(#[$meta:meta])* $vis:vis struct $name:ident { $($fields:tt)* } $($rest:tt)*) => {
         $crate::record_schema!(@part $(#[$meta])* $vis struct $name { $($fields)* });
         $crate::record_schema!($($rest)*);
     };
+
+    // Generates a struct with its serialization. The code for every field tests its tag and its
+    // versions, and the compiler removes the conditions that are constant. Names start with an
+    // underscore if a struct without fields leaves them unused.
     (
         @part $(#[$meta:meta])* $vis:vis struct $name:ident {
             $(
                 $(#[$field_meta:meta])*
-                $field:ident: $type:ty $(= $default:expr)? $(, versions $versions:expr)? $(, tag $tag:literal)?;
+                $field:ident: $type:ty $(= $default:expr)?
+                    $(, versions $versions:expr)?
+                    $(, tag $tag:literal)?;
             )*
         }
     ) => {
@@ -168,6 +182,7 @@ macro_rules! record_schema {
                 #[allow(unused_mut)]
                 let mut value = Self::default();
                 let _inner = layout.inside();
+
                 $(
                     if $crate::record_schema!(@tag $($tag)?).is_none()
                         && $crate::record_schema!(@in_version layout $(, $versions)?)
@@ -175,19 +190,23 @@ macro_rules! record_schema {
                         value.$field = $crate::schema::Field::read(reader, _inner)?;
                     }
                 )*
+
                 if layout.is_flexible() {
                     reader.tagged_fields(|_tag, _field| {
                         $(
                             if $crate::record_schema!(@tag $($tag)?) == Some(_tag)
                                 && $crate::record_schema!(@in_version layout $(, $versions)?)
                             {
-                                value.$field = $crate::schema::Field::read(_field, layout.tagged())?;
+                                value.$field =
+                                    $crate::schema::Field::read(_field, layout.tagged())?;
                                 return _field.expect_end();
                             }
                         )*
+                        // The tag is unknown, so the field is skipped.
                         Ok(())
                     })?;
                 }
+
                 Ok(value)
             }
 
@@ -197,6 +216,7 @@ macro_rules! record_schema {
                 layout: $crate::schema::Layout,
             ) -> ::core::result::Result<(), $crate::schema::SchemaError> {
                 let _inner = layout.inside();
+
                 $(
                     if $crate::record_schema!(@tag $($tag)?).is_none()
                         && $crate::record_schema!(@in_version layout $(, $versions)?)
@@ -204,6 +224,7 @@ macro_rules! record_schema {
                         $crate::schema::Field::write(&self.$field, writer, _inner)?;
                     }
                 )*
+
                 if layout.is_flexible() {
                     #[allow(unused_mut)]
                     let mut tagged = $crate::schema::TaggedFields::default();
@@ -219,6 +240,7 @@ macro_rules! record_schema {
                     )*
                     tagged.write(writer)?;
                 }
+
                 Ok(())
             }
         }
@@ -228,14 +250,17 @@ macro_rules! record_schema {
                 #[allow(unused_mut)]
                 let mut object = $crate::schema::json::JsonObject::begin(out);
                 let _layout = layout;
+
                 $(
                     if $crate::record_schema!(@in_version layout $(, $versions)?) {
                         let default: $type = $crate::record_schema!(@default $($default)?);
-                        if $crate::record_schema!(@tag $($tag)?).is_none() || self.$field != default {
+                        let is_tagged = $crate::record_schema!(@tag $($tag)?).is_some();
+                        if !is_tagged || self.$field != default {
                             object.field(stringify!($field), &self.$field, _layout);
                         }
                     }
                 )*
+
                 object.end();
             }
         }
@@ -258,14 +283,23 @@ macro_rules! record_schema {
                 layout: $crate::schema::Layout,
             ) -> ::core::result::Result<(), $crate::schema::SchemaError> {
                 writer.struct_presence(value.is_some(), layout);
-                value.map_or(Ok(()), |value| $crate::schema::Field::write(value, writer, layout))
+                match value {
+                    Some(value) => $crate::schema::Field::write(value, writer, layout),
+                    None => Ok(()),
+                }
             }
         }
     };
+
+    // The default value of a field.
     (@default) => { ::core::default::Default::default() };
     (@default $default:expr) => { $default };
+
+    // The tag of a field, or `None` if it is not tagged.
     (@tag) => { ::core::option::Option::<u32>::None };
     (@tag $tag:literal) => { ::core::option::Option::<u32>::Some($tag) };
+
+    // Whether a field exists in the version of the layout.
     (@in_version $layout:ident) => { true };
     (@in_version $layout:ident, $versions:expr) => { ($versions).contains(&$layout.version()) };
 }

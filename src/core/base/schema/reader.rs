@@ -10,7 +10,7 @@ use crate::limits::TAGGED_FIELDS_MAX;
 
 const VARINT_BYTES_MAX: u32 = 5;
 
-/// The remaining bytes.
+/// Cursor over the unread bytes of a message.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -33,6 +33,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads the next `len` bytes.
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], SchemaError> {
         let (taken, rest) = self
             .rest
@@ -42,6 +43,7 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
+    /// Reads the next `N` bytes.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], SchemaError> {
         let (taken, rest) = self
             .rest
@@ -90,10 +92,12 @@ impl<'a> Reader<'a> {
     /// versions.
     pub fn length(&mut self, layout: Layout, wide: bool) -> Result<Option<usize>, SchemaError> {
         let length = match (layout.is_flexible(), wide) {
+            // A compact length is stored plus 1, so that null is 0.
             (true, _) => i64::from(self.uvarint()?) - 1,
             (false, true) => i64::from(self.i32()?),
             (false, false) => i64::from(self.i16()?),
         };
+
         match length {
             -1 => Ok(None),
             _ if !wide && length > i64::from(i16::MAX) => Err(SchemaError::BadLength(length)),
@@ -122,12 +126,11 @@ impl<'a> Reader<'a> {
     }
 
     pub fn nullable_bytes(&mut self, layout: Layout) -> Result<Option<Bytes>, SchemaError> {
-        match self.length(layout, true)? {
-            Some(len) => self
-                .take(len)
-                .map(|bytes| Some(Bytes::copy_from_slice(bytes))),
-            None => Ok(None),
-        }
+        let Some(len) = self.length(layout, true)? else {
+            return Ok(None);
+        };
+        let bytes = self.take(len)?;
+        Ok(Some(Bytes::copy_from_slice(bytes)))
     }
 
     /// Reads the null indicator of a nullable struct.
@@ -139,21 +142,22 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the tagged fields of a struct. `field` is called for each one with a reader for its
-    /// bytes.
+    /// Reads the tagged fields of a struct. `read_field` is called for each one with its tag and a
+    /// reader for its bytes.
     pub fn tagged_fields(
         &mut self,
-        mut field: impl FnMut(u32, &mut Reader<'a>) -> Result<(), SchemaError>,
+        mut read_field: impl FnMut(u32, &mut Reader<'a>) -> Result<(), SchemaError>,
     ) -> Result<(), SchemaError> {
         let count = self.uvarint()?;
         if count > TAGGED_FIELDS_MAX {
             return Err(SchemaError::TooManyElements(count as usize));
         }
+
         for _ in 0..count {
             let tag = self.uvarint()?;
             let len = usize::try_from(self.uvarint()?).map_err(|_| SchemaError::Truncated)?;
             let mut bytes = Reader::new(self.take(len)?);
-            field(tag, &mut bytes)?;
+            read_field(tag, &mut bytes)?;
         }
         Ok(())
     }

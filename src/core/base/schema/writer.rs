@@ -72,7 +72,8 @@ impl Writer {
         self.out.put_u8(value as u8);
     }
 
-    /// Counterpart of [`super::Reader::length`].
+    /// Writes the length of a string or, if `wide`, of an array. `None` means null. Counterpart of
+    /// [`super::Reader::length`].
     pub fn length(
         &mut self,
         len: Option<usize>,
@@ -80,17 +81,18 @@ impl Writer {
         wide: bool,
     ) -> Result<(), SchemaError> {
         let too_long = || SchemaError::TooLong(len.unwrap_or(0));
+
         if layout.is_flexible() {
-            let value = len.map_or(Some(0), |len| len.checked_add(1));
-            let value = value
-                .and_then(|v| u32::try_from(v).ok())
-                .ok_or_else(too_long)?;
+            let value = compact_length(len).ok_or_else(too_long)?;
             self.uvarint(value);
         } else if wide {
-            self.i32(len.map_or(Ok(-1), i32::try_from).map_err(|_| too_long())?);
+            let value = len.map_or(Ok(-1), i32::try_from).map_err(|_| too_long())?;
+            self.i32(value);
         } else {
-            self.i16(len.map_or(Ok(-1), i16::try_from).map_err(|_| too_long())?);
+            let value = len.map_or(Ok(-1), i16::try_from).map_err(|_| too_long())?;
+            self.i16(value);
         }
+
         Ok(())
     }
 
@@ -105,6 +107,7 @@ impl Writer {
         {
             return Err(SchemaError::TooLong(text.len()));
         }
+
         self.length(text.map(str::len), layout, false)?;
         self.put(text.unwrap_or("").as_bytes());
         Ok(())
@@ -120,12 +123,23 @@ impl Writer {
         Ok(())
     }
 
-    /// Counterpart of [`super::Reader::struct_is_present`].
+    /// Writes the null indicator of a nullable struct. Counterpart of
+    /// [`super::Reader::struct_is_present`].
     pub fn struct_presence(&mut self, present: bool, layout: Layout) {
         match (layout.is_tagged(), present) {
             (true, present) => self.uvarint(u32::from(present)),
             (false, true) => self.i8(1),
             (false, false) => self.i8(-1),
         }
+    }
+}
+
+/// Returns a length in its compact form, which is 0 for null and otherwise the length plus 1.
+/// Returns `None` if it does not fit.
+#[inline]
+fn compact_length(len: Option<usize>) -> Option<u32> {
+    match len {
+        Some(len) => u32::try_from(len.checked_add(1)?).ok(),
+        None => Some(0),
     }
 }
