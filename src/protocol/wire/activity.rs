@@ -26,8 +26,10 @@ pub const SOFTWARE_NAME: &str = "ottla";
 const QUERY_BYTES_MAX: usize = 128 << 10;
 const REPORT_BYTES_MAX: usize = 8 << 20;
 
+/// A DescribeActivity request.
 pub struct ActivityRequest<'a>(pub &'a Query);
 
+/// The response to an [`ActivityRequest`].
 pub struct ActivityResponse {
     pub error_code: i16,
     /// Empty after an error.
@@ -40,8 +42,7 @@ impl PeerRequest for ActivityRequest<'_> {
     type Response = ActivityResponse;
 
     fn write_body(&self, _version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
-        serde_json::to_writer(frame.writer(), self.0)
-            .map_err(|error| WireError::Unencodable(error.to_string()))
+        serde_json::to_writer(frame.writer(), self.0).map_err(WireError::unencodable)
     }
 }
 
@@ -51,13 +52,11 @@ impl PeerResponseBody for ActivityResponse {
     fn decode_response(_key: i16, _version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         let error_code = body.try_get_i16().map_err(|_| WireError::Truncated)?;
         if body.len() > REPORT_BYTES_MAX {
-            return Err(WireError::Malformed(format!(
-                "report of {} bytes",
-                body.len()
-            )));
+            let reason = format!("report of {} bytes", body.len());
+            return Err(WireError::Malformed(reason));
         }
-        let report = serde_json::from_slice(&body[..])
-            .map_err(|error| WireError::Malformed(error.to_string()))?;
+
+        let report = serde_json::from_slice(body).map_err(WireError::malformed)?;
         Ok(Self { error_code, report })
     }
 }
@@ -67,6 +66,7 @@ pub fn decode_query(body: &[u8]) -> Option<Query> {
     if body.len() > QUERY_BYTES_MAX {
         return None;
     }
+
     let query: Query = serde_json::from_slice(body).ok()?;
     (query.series.len() <= Query::SERIES_MAX).then_some(query)
 }
@@ -75,11 +75,11 @@ pub fn decode_query(body: &[u8]) -> Option<Query> {
 pub fn encode_response(error: ErrorCode, mut report: Report) -> Result<Body, WireError> {
     loop {
         let mut body = error.code().to_be_bytes().to_vec();
-        serde_json::to_writer(&mut body, &report)
-            .map_err(|error| WireError::Unencodable(error.to_string()))?;
+        serde_json::to_writer(&mut body, &report).map_err(WireError::unencodable)?;
         if body.len() <= REPORT_BYTES_MAX {
             return Ok(Body::from(Bytes::from(body)));
         }
+
         report.halve();
     }
 }
@@ -89,6 +89,13 @@ mod tests {
     use ottla_activity::{Application, PartitionTraffic};
 
     use super::*;
+
+    fn round_trip(report: Report) -> Report {
+        let body = encode_response(ErrorCode::None, report).unwrap();
+        let mut bytes = body.into_bytes().unwrap();
+        let response = ActivityResponse::decode_response(KEY, VERSION, &mut bytes).unwrap();
+        response.report
+    }
 
     #[test]
     fn a_large_report_keeps_the_latest_applications() {
@@ -101,21 +108,12 @@ mod tests {
             applications: (0..100).map(application).collect(),
             ..Report::default()
         };
-        let mut body = encode_response(ErrorCode::None, report)
-            .unwrap()
-            .into_bytes()
-            .unwrap();
-        let report = ActivityResponse::decode_response(KEY, VERSION, &mut body)
-            .unwrap()
-            .report;
+
+        let report = round_trip(report);
+
         assert!(report.is_truncated);
-        assert_eq!(
-            (
-                report.applications.len(),
-                report.applications[0].last_seen_ms
-            ),
-            (50, 99)
-        );
+        assert_eq!(report.applications.len(), 50);
+        assert_eq!(report.applications[0].last_seen_ms, 99);
     }
 
     #[test]
@@ -129,13 +127,9 @@ mod tests {
             traffic: (0..100).map(row).collect(),
             ..Report::default()
         };
-        let mut body = encode_response(ErrorCode::None, report)
-            .unwrap()
-            .into_bytes()
-            .unwrap();
-        let report = ActivityResponse::decode_response(KEY, VERSION, &mut body)
-            .unwrap()
-            .report;
+
+        let report = round_trip(report);
+
         assert!(report.is_truncated && report.traffic.into_iter().eq((0..50).map(row)));
     }
 }

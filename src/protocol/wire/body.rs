@@ -17,6 +17,7 @@ pub enum Chunk {
 }
 
 impl Chunk {
+    /// Turns [`Self::New`] into [`Self::File`], which releases the buffer of the produce request.
     pub fn release_buffer(&mut self) {
         if let Self::New(_, range) = self {
             *self = Self::File(range.clone());
@@ -49,6 +50,7 @@ pub struct Body {
     /// Empty until the response is about to be sent.
     header: ResponseHeader,
     chunks: Vec<Chunk>,
+    /// Total size of the header and all chunks.
     len: usize,
     /// Position of `throttle_time_ms` in the first chunk, if it is neither at the start nor at a
     /// fixed position.
@@ -92,13 +94,16 @@ impl Body {
 
     /// Overwrites a part of the first chunk.
     pub(super) fn overwrite(&mut self, position: usize, bytes: &[u8]) {
-        if let Some(Chunk::Bytes(first)) = self.chunks.first_mut() {
-            let mut changed = BytesMut::from(std::mem::take(first));
-            if let Some(part) = changed.get_mut(position..position + bytes.len()) {
-                part.copy_from_slice(bytes);
-            }
-            *first = changed.freeze();
+        let Some(Chunk::Bytes(first)) = self.chunks.first_mut() else {
+            return;
+        };
+
+        // The conversion copies the bytes only if they are shared.
+        let mut changed = BytesMut::from(std::mem::take(first));
+        if let Some(part) = changed.get_mut(position..position + bytes.len()) {
+            part.copy_from_slice(bytes);
         }
+        *first = changed.freeze();
     }
 
     pub fn header(&self) -> &[u8] {

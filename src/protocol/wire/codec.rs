@@ -8,6 +8,10 @@ use super::messages::{request_encoded_as, response_encoded_as};
 use super::writer::ResponseWriter;
 use super::{Body, WireError, schema};
 
+/// Maximum size of an encoded response. A request can ask for the same large item many times, so
+/// the size is checked before memory is allocated.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+
 /// Type of a decoded request body. Implemented by all requests of kafka-protocol and by those in
 /// `wire::messages`.
 pub trait RequestBody: Sized {
@@ -20,14 +24,9 @@ pub trait RequestBody: Sized {
 
 impl<T: Decodable> RequestBody for T {
     fn decode_body(key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError> {
-        T::decode(body, request_encoded_as(key, version))
-            .map_err(|error| WireError::Malformed(error.to_string()))
+        T::decode(body, request_encoded_as(key, version)).map_err(WireError::malformed)
     }
 }
-
-/// Maximum size of an encoded response. A request can ask for the same large item many times, so
-/// the size is checked before memory is allocated.
-const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Type of a response body that can be encoded. Also implemented by [`Body`], which is already
 /// encoded.
@@ -39,17 +38,14 @@ impl<T: Encodable> ResponseBody for T {
     fn encode_body(self, key: i16, version: i16) -> Result<Body, WireError> {
         let version = response_encoded_as(key, version);
 
-        let size = self
-            .compute_size(version)
-            .map_err(|error| WireError::Unencodable(error.to_string()))?;
+        let size = self.compute_size(version).map_err(WireError::unencodable)?;
         if size > RESPONSE_BYTES_MAX {
-            return Err(WireError::Unencodable(format!(
-                "it would have {size} bytes"
-            )));
+            let reason = format!("it would have {size} bytes");
+            return Err(WireError::Unencodable(reason));
         }
+
         let mut bytes = BytesMut::with_capacity(size);
-        Encodable::encode(&self, &mut bytes, version)
-            .map_err(|error| WireError::Unencodable(error.to_string()))?;
+        Encodable::encode(&self, &mut bytes, version).map_err(WireError::unencodable)?;
         Ok(Body::from(bytes.freeze()))
     }
 }
@@ -92,22 +88,25 @@ pub fn encode_results(
     results: impl Iterator<Item: Encodable>,
 ) -> Result<Body, WireError> {
     let mut writer = ResponseWriter::new(is_flexible(key, version));
-    let (mut encoded, mut size) = (BytesMut::new(), 0);
-    writer.i32(0);
+    writer.i32(0); // throttle_time_ms
     writer.length(count);
+
+    let mut encoded = BytesMut::new();
+    let mut size = 0;
     for result in results {
         encoded.clear();
         result
             .encode(&mut encoded, response_encoded_as(key, version))
-            .map_err(|error| WireError::Unencodable(error.to_string()))?;
+            .map_err(WireError::unencodable)?;
+
         size += encoded.len();
         if size > RESPONSE_BYTES_MAX {
-            return Err(WireError::Unencodable(format!(
-                "it would have at least {size} bytes"
-            )));
+            let reason = format!("it would have at least {size} bytes");
+            return Err(WireError::Unencodable(reason));
         }
         writer.bytes(&encoded);
     }
+
     writer.tags(0);
     Ok(writer.finish())
 }
@@ -136,7 +135,9 @@ mod tests {
                 DescribeGroupsResponse::default().with_groups(vec![group.clone(); times]);
             allocated(|| encode(15, 5, response))
         };
+
         assert!(encode(2).0.is_ok_and(|body| body.len() > 2 << 20));
+
         let (refused, bytes) = encode(1000);
         assert!(refused.is_err() && bytes < 1 << 20, "{bytes} bytes");
     }
@@ -166,12 +167,14 @@ mod tests {
         for (count, is_valid) in [(1_000_000, true), (1_000_001, false)] {
             let length = i32::to_be_bytes(count);
             let elements = |size: usize| vec![0; size * count as usize];
+
             // One topic with an empty name and a list of partition indexes.
             let partitions = [&[0, 0, 0, 1, 0, 0][..], &length, &elements(4)];
             assert_eq!(
                 decodes::<DescribeLogDirsRequest>(35, 1, &partitions),
                 is_valid
             );
+
             // Topics with empty names and without partitions, after the fixed fields.
             let topics = elements(6);
             assert_eq!(
@@ -201,6 +204,7 @@ mod tests {
                 decodes::<FetchRequest>(1, 12, &[&[0; 25], &[1; 3], &tags]),
                 is_valid
             );
+
             let header = [&[0, 35, 0, 2, 0, 0, 0, 0, 0, 0][..], &tags].concat();
             assert_eq!(RequestHeader::read(&mut header.into()).is_ok(), is_valid);
         }

@@ -1,9 +1,12 @@
 //! Errors in received bytes, and in responses that cannot be encoded in the requested version.
 
+use std::fmt::Display;
+
 use thiserror::Error;
 
 use super::schema::Problem;
 
+/// Error in the decoding or encoding of a message.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum WireError {
     #[error("request is truncated")]
@@ -27,4 +30,16 @@ pub enum WireError {
     Malformed(String),
     #[error("failed to encode response: {0}")]
     Unencodable(String),
+}
+
+impl WireError {
+    /// Wraps the error of a decoder.
+    pub(crate) fn malformed(error: impl Display) -> Self {
+        Self::Malformed(error.to_string())
+    }
+
+    /// Wraps the error of an encoder.
+    pub(crate) fn unencodable(error: impl Display) -> Self {
+        Self::Unencodable(error.to_string())
+    }
 }

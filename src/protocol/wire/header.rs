@@ -13,6 +13,9 @@ use ottla_base::limits::TAGGED_FIELDS_MAX;
 
 use super::{WireError, schema};
 
+/// Size of the API key, the version and the correlation id, with which a request starts.
+const REQUEST_PREFIX_BYTES: usize = 8;
+
 /// Header of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
@@ -23,12 +26,12 @@ pub struct RequestHeader {
 }
 
 impl RequestHeader {
-    /// Reads the header and removes it from the frame. `flexible` returns whether the messages of a
-    /// key and version have tagged fields.
+    /// Reads the header and removes it from the frame.
     pub fn read(frame: &mut Bytes) -> Result<Self, WireError> {
-        if frame.remaining() < 8 {
+        if frame.remaining() < REQUEST_PREFIX_BYTES {
             return Err(WireError::Truncated);
         }
+
         let api_key = frame.get_i16();
         let api_version = frame.get_i16();
         let correlation_id = frame.get_i32();
@@ -36,6 +39,7 @@ impl RequestHeader {
         if is_flexible(api_key, api_version) {
             skip_tagged_fields(frame)?;
         }
+
         Ok(Self {
             api_key,
             api_version,
@@ -49,19 +53,10 @@ impl RequestHeader {
         frame.put_i16(self.api_key);
         frame.put_i16(self.api_version);
         frame.put_i32(self.correlation_id);
-        match self
-            .client_id
-            .as_deref()
-            .map(|id| (i16::try_from(id.len()), id))
-        {
-            Some((Ok(len), id)) => {
-                frame.put_i16(len);
-                frame.put_slice(id.as_bytes());
-            }
-            _ => frame.put_i16(-1),
-        }
+        write_nullable_string(self.client_id.as_deref(), frame);
+
         if is_flexible(self.api_key, self.api_version) {
-            frame.put_u8(0);
+            frame.put_u8(0); // No tagged fields.
         }
     }
 }
@@ -76,24 +71,24 @@ pub struct ResponseHeader {
 
 impl ResponseHeader {
     pub fn new(api_key: i16, api_version: i16, correlation_id: i32) -> Self {
+        // The correlation id, followed by the number of tagged fields in flexible versions.
         let [a, b, c, d] = correlation_id.to_be_bytes();
-        Self {
-            // The correlation id, followed by the number of tagged fields in flexible versions.
-            bytes: [a, b, c, d, 0],
-            len: if has_tagged_fields(api_key, api_version) {
-                5
-            } else {
-                4
-            },
-        }
+        let bytes = [a, b, c, d, 0];
+        let len = if has_tagged_fields(api_key, api_version) {
+            5
+        } else {
+            4
+        };
+        Self { bytes, len }
     }
 
     /// Reads the header of another node's response, removes it from the frame, and returns the
     /// correlation id.
     pub fn read(api_key: i16, api_version: i16, frame: &mut Bytes) -> Result<i32, WireError> {
-        if frame.remaining() < 4 {
+        if frame.remaining() < size_of::<i32>() {
             return Err(WireError::Truncated);
         }
+
         let correlation_id = frame.get_i32();
         if has_tagged_fields(api_key, api_version) {
             skip_tagged_fields(frame)?;
@@ -106,6 +101,7 @@ impl ResponseHeader {
     }
 }
 
+/// Returns whether the header of a response has tagged fields.
 fn has_tagged_fields(api_key: i16, api_version: i16) -> bool {
     api_key != ApiKey::ApiVersions as i16 && is_flexible(api_key, api_version)
 }
@@ -115,14 +111,30 @@ pub fn is_flexible(api_key: i16, api_version: i16) -> bool {
     schema::message(api_key).is_some_and(|message| api_version >= message.flexible_from)
 }
 
+/// Writes a client id, or null if it is too long for its 16-bit length.
+fn write_nullable_string(text: Option<&str>, frame: &mut BytesMut) {
+    if let Some(text) = text
+        && let Ok(len) = i16::try_from(text.len())
+    {
+        frame.put_i16(len);
+        frame.put_slice(text.as_bytes());
+    } else {
+        frame.put_i16(-1);
+    }
+}
+
+/// Reads a client id. Its length has 16 bits even in flexible versions.
 fn read_nullable_string(frame: &mut Bytes) -> Result<Option<StrBytes>, WireError> {
-    if frame.remaining() < 2 {
+    if frame.remaining() < size_of::<i16>() {
         return Err(WireError::Truncated);
     }
+
     let announced = frame.get_i16();
     if announced == -1 {
         return Ok(None);
     }
+
+    // Any other negative length is out of bounds.
     let len = usize::try_from(announced).unwrap_or(usize::MAX);
     if len > frame.remaining() {
         return Err(WireError::OutOfBounds {
@@ -130,6 +142,7 @@ fn read_nullable_string(frame: &mut Bytes) -> Result<Option<StrBytes>, WireError
             remaining: frame.remaining(),
         });
     }
+
     StrBytes::from_utf8(frame.split_to(len))
         .map(Some)
         .map_err(|_| WireError::NotUtf8)
@@ -143,8 +156,9 @@ fn skip_tagged_fields(frame: &mut Bytes) -> Result<(), WireError> {
             problem: schema::Problem::TooManyTags(count),
         });
     }
+
     for _ in 0..count {
-        read_uvarint(frame)?;
+        let _tag = read_uvarint(frame)?;
         let len = read_uvarint(frame)? as usize;
         if len > frame.remaining() {
             return Err(WireError::Truncated);
@@ -161,6 +175,8 @@ fn read_uvarint(frame: &mut Bytes) -> Result<u32, WireError> {
             return Err(WireError::Truncated);
         }
         let byte = frame.get_u8();
+
+        // The fifth byte can contribute only the upper 4 of the 32 bits.
         if shift == 28 && byte > 0x0f {
             return Err(WireError::OverlongVarint);
         }

@@ -22,14 +22,6 @@ mod throttle;
 mod topic;
 mod writer;
 
-/// The requests that only Ottla has: the tagged field of ApiVersions that announces each, its API
-/// key and its version.
-pub const PRIVATE_APIS: [(i32, i16, i16); 3] = [
-    (activity::TAG, activity::KEY, activity::VERSION),
-    (repair::TAG, repair::DESCRIBE_KEY, repair::VERSION),
-    (repair::TAG, repair::ALTER_KEY, repair::VERSION),
-];
-
 pub use body::{Body, Chunk};
 pub use codec::{EncodedResponse, RequestBody, ResponseBody, decode, encode, encode_results};
 pub use error::WireError;
@@ -39,3 +31,11 @@ pub use response::{IntoResponse, MaybeReady, Next, Response};
 pub use throttle::ThrottleField;
 pub use topic::{PartitionKey, TopicKey};
 pub use writer::ResponseWriter;
+
+/// The requests that only Ottla has: the tagged field of ApiVersions that announces each, its API
+/// key and its version.
+pub const PRIVATE_APIS: [(i32, i16, i16); 3] = [
+    (activity::TAG, activity::KEY, activity::VERSION),
+    (repair::TAG, repair::DESCRIBE_KEY, repair::VERSION),
+    (repair::TAG, repair::ALTER_KEY, repair::VERSION),
+];

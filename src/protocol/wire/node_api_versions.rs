@@ -13,20 +13,21 @@ impl NodeApiVersions {
         Self(apis)
     }
 
+    /// Returns the supported versions of an API, or `None` if the node does not have it.
     pub fn range(&self, key: i16) -> Option<RangeInclusive<i16>> {
-        let range = self.0.iter().find(|api| api.api_key == key)?;
-        Some(range.min_version..=range.max_version)
+        let api = self.0.iter().find(|api| api.api_key == key)?;
+        Some(api.min_version..=api.max_version)
     }
 }
 
 impl FromIterator<(i16, RangeInclusive<i16>)> for NodeApiVersions {
     fn from_iter<T: IntoIterator<Item = (i16, RangeInclusive<i16>)>>(ranges: T) -> Self {
-        let range = |(key, range): (i16, RangeInclusive<i16>)| {
+        let apis = ranges.into_iter().map(|(key, range)| {
             ApiVersion::default()
                 .with_api_key(key)
                 .with_min_version(*range.start())
                 .with_max_version(*range.end())
-        };
-        Self(ranges.into_iter().map(range).collect())
+        });
+        Self(apis.collect())
     }
 }

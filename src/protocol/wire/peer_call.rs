@@ -29,27 +29,27 @@ pub trait PeerResponseBody: Sized {
 
 impl<T: Decodable> PeerResponseBody for T {
     fn decode_response(key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError> {
-        T::decode(body, response_encoded_as(key, version))
-            .map_err(|error| WireError::Malformed(error.to_string()))
+        T::decode(body, response_encoded_as(key, version)).map_err(WireError::malformed)
     }
 }
 
 impl<Q: Request + Sync> PeerRequest for Q {
     const KEY: i16 = <Q as Request>::KEY;
-    const VERSION_MAX: i16 = newest(<Q as Request>::KEY, Q::VERSIONS.max);
+    const VERSION_MAX: i16 = latest_version(<Q as Request>::KEY, Q::VERSIONS.max);
     type Response = <Q as Request>::Response;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
-        self.encode(frame, request_encoded_as(<Q as Request>::KEY, version))
-            .map_err(|error| WireError::Unencodable(error.to_string()))
+        let version = request_encoded_as(<Q as Request>::KEY, version);
+        self.encode(frame, version).map_err(WireError::unencodable)
     }
 }
 
-/// Returns the latest version with the encoding of `known`, the latest version in kafka-protocol.
-const fn newest(key: i16, known: i16) -> i16 {
-    let mut version = known;
-    while request_encoded_as(key, version + 1) == known
-        && response_encoded_as(key, version + 1) == known
+/// Returns the latest version with the encoding of `library_max`, the latest version in
+/// kafka-protocol.
+const fn latest_version(key: i16, library_max: i16) -> i16 {
+    let mut version = library_max;
+    while request_encoded_as(key, version + 1) == library_max
+        && response_encoded_as(key, version + 1) == library_max
     {
         version += 1;
     }

@@ -15,6 +15,10 @@ use ottla_base::Uuid;
 
 pub use crate::activity::TAG;
 
+const NODE_ID_BYTES: usize = 4;
+const INCARNATION_ID_BYTES: usize = 16;
+
+/// Encodes the replicas that an AlterPartitionReassignments request expects a partition to have.
 pub fn encode_replicas(replicas: &[i32]) -> Bytes {
     replicas.iter().flat_map(|id| id.to_be_bytes()).collect()
 }
@@ -22,11 +26,12 @@ pub fn encode_replicas(replicas: &[i32]) -> Bytes {
 /// Returns `None` if the field is malformed.
 pub fn decode_replicas(field: &[u8]) -> Option<Vec<i32>> {
     field
-        .chunks(4)
+        .chunks(NODE_ID_BYTES)
         .map(|mut id| id.try_get_i32().ok())
         .collect()
 }
 
+/// Encodes the incarnation id of each node for a DescribeCluster response.
 pub fn encode_incarnations(nodes: &BTreeMap<i32, Uuid>) -> Bytes {
     let mut field = Vec::new();
     for (id, incarnation) in nodes {
@@ -38,13 +43,13 @@ pub fn encode_incarnations(nodes: &BTreeMap<i32, Uuid>) -> Bytes {
 
 /// Returns `None` if the field is malformed.
 pub fn decode_incarnations(field: &[u8]) -> Option<BTreeMap<i32, Uuid>> {
-    let node = |mut node: &[u8]| {
-        Some((
-            node.try_get_i32().ok()?,
-            Uuid::from_u128(node.try_get_u128().ok()?),
-        ))
-    };
-    field.chunks(20).map(node).collect()
+    let mut nodes = BTreeMap::new();
+    for mut entry in field.chunks(NODE_ID_BYTES + INCARNATION_ID_BYTES) {
+        let id = entry.try_get_i32().ok()?;
+        let incarnation = entry.try_get_u128().ok()?;
+        nodes.insert(id, Uuid::from_u128(incarnation));
+    }
+    Some(nodes)
 }
 
 #[cfg(test)]
@@ -56,6 +61,7 @@ mod tests {
         let replicas = encode_replicas(&[3, 1]);
         assert_eq!(decode_replicas(&replicas), Some(vec![3, 1]));
         assert_eq!(decode_replicas(&replicas[..7]), None);
+
         let nodes = BTreeMap::from([(1, Uuid::from_u128(7)), (2, Uuid::from_u128(u128::MAX))]);
         let field = encode_incarnations(&nodes);
         assert_eq!(decode_incarnations(&field), Some(nodes));

@@ -28,9 +28,10 @@ pub const STALLS_MAX: usize = 1000;
 const ACTION_BYTES_MAX: usize = 1 << 20;
 const STATUS_BYTES_MAX: usize = 8 << 20;
 
+/// DescribeRepairs, which requests the [`Status`] of a broker.
 pub struct DescribeRepairsRequest;
 
-/// AlterRepairs.
+/// AlterRepairs, which starts a scrub or accepts a loss of records.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
@@ -63,6 +64,7 @@ pub struct Status {
     pub omitted_quarantine: usize,
     pub repaired_segments: u64,
     pub dropped_offsets: u64,
+
     /// Time since the end of the last background pass in the log directory in which it is oldest,
     /// or since the start of the first pass. `None` if background passes are disabled.
     pub pass_age_ms: Option<i64>,
@@ -72,13 +74,16 @@ pub struct Status {
     pub is_pass_overdue: bool,
     /// The latest scrub that [`Action::Scrub`] has started.
     pub scrub: Option<Scrub>,
+
     pub remote_topics: Vec<RemoteTopic>,
+
     /// Log directories that reject writes, with the paths of DescribeLogDirs.
     pub full_dirs: Vec<String>,
     /// Log directories in which a write has not returned for several seconds.
     pub hanging_dirs: Vec<String>,
     /// Followers that do not catch up, at most [`STALLS_MAX`].
     pub stalls: Vec<Stall>,
+
     /// Number of replicas that the metadata assigns to the broker.
     pub replicas: usize,
     /// `ottla.broker.max.replicas`
@@ -133,22 +138,28 @@ impl RemoteTopic {
         let mut topics = BTreeMap::<String, Self>::new();
         for part in parts {
             let total = topics.entry(part.topic.clone()).or_default();
-            *total = Self {
-                topic: part.topic,
-                partitions: total.partitions.saturating_add(part.partitions),
-                local_bytes: total.local_bytes.saturating_add(part.local_bytes),
-                remote_bytes: total.remote_bytes.saturating_add(part.remote_bytes),
-                remote_segments: total.remote_segments.saturating_add(part.remote_segments),
-                copy_lag_bytes: total.copy_lag_bytes.saturating_add(part.copy_lag_bytes),
-                error: total.error.take().or(part.error),
-                is_closed: total.is_closed || part.is_closed,
-                waits: total.waits.drain(..).chain(part.waits).collect(),
-            };
+            total.add(part);
         }
         topics.into_values().collect()
     }
+
+    /// Adds the figures of the same topic on another broker. The first error is kept.
+    fn add(&mut self, part: Self) {
+        *self = Self {
+            topic: part.topic,
+            partitions: self.partitions.saturating_add(part.partitions),
+            local_bytes: self.local_bytes.saturating_add(part.local_bytes),
+            remote_bytes: self.remote_bytes.saturating_add(part.remote_bytes),
+            remote_segments: self.remote_segments.saturating_add(part.remote_segments),
+            copy_lag_bytes: self.copy_lag_bytes.saturating_add(part.copy_lag_bytes),
+            error: self.error.take().or(part.error),
+            is_closed: self.is_closed || part.is_closed,
+            waits: self.waits.drain(..).chain(part.waits).collect(),
+        };
+    }
 }
 
+/// A damaged range of a replica, and the state of its repair.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Damage {
     #[serde(flatten)]
@@ -179,6 +190,7 @@ pub struct QuarantinedFile {
     pub age_ms: i64,
 }
 
+/// Progress and findings of a scrub.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Scrub {
@@ -193,6 +205,7 @@ pub struct Scrub {
     pub offline_log_dirs: Vec<String>,
 }
 
+/// Damage that a scrub has found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     #[serde(flatten)]
@@ -201,6 +214,7 @@ pub struct Finding {
     pub kind: String,
 }
 
+/// The response to both requests.
 pub struct StatusResponse {
     pub error_code: i16,
     /// Empty after an error.
@@ -223,8 +237,7 @@ impl PeerRequest for Action {
     type Response = StatusResponse;
 
     fn write_body(&self, _version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
-        serde_json::to_writer(frame.writer(), self)
-            .map_err(|error| WireError::Unencodable(error.to_string()))
+        serde_json::to_writer(frame.writer(), self).map_err(WireError::unencodable)
     }
 }
 
@@ -234,26 +247,26 @@ impl PeerResponseBody for StatusResponse {
     fn decode_response(_key: i16, _version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         let error_code = body.try_get_i16().map_err(|_| WireError::Truncated)?;
         if body.len() > STATUS_BYTES_MAX {
-            return Err(WireError::Malformed(format!(
-                "status of {} bytes",
-                body.len()
-            )));
+            let reason = format!("status of {} bytes", body.len());
+            return Err(WireError::Malformed(reason));
         }
-        let status = serde_json::from_slice(body)
-            .map_err(|error| WireError::Malformed(error.to_string()))?;
+
+        let status = serde_json::from_slice(body).map_err(WireError::malformed)?;
         Ok(Self { error_code, status })
     }
 }
 
 /// Decodes the body of AlterRepairs. Returns `None` if it is invalid or too large.
 pub fn decode_action(body: &[u8]) -> Option<Action> {
-    (body.len() <= ACTION_BYTES_MAX).then(|| serde_json::from_slice(body).ok())?
+    if body.len() > ACTION_BYTES_MAX {
+        return None;
+    }
+    serde_json::from_slice(body).ok()
 }
 
 /// Encodes the body of a response.
 pub fn encode_response(error: ErrorCode, status: &Status) -> Result<Body, WireError> {
     let mut body = error.code().to_be_bytes().to_vec();
-    serde_json::to_writer(&mut body, status)
-        .map_err(|error| WireError::Unencodable(error.to_string()))?;
+    serde_json::to_writer(&mut body, status).map_err(WireError::unencodable)?;
     Ok(Body::from(Bytes::from(body)))
 }

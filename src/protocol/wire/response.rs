@@ -36,6 +36,7 @@ impl<T: Send + 'static> MaybeReady<T> {
         }
     }
 
+    /// Applies `f` to the result, now or when it is ready.
     pub fn map<S>(self, f: impl FnOnce(T) -> S + Send + 'static) -> MaybeReady<S> {
         match self {
             Self::Now(result) => MaybeReady::Now(f(result)),
@@ -78,6 +79,7 @@ pub enum Next {
 }
 
 impl<T> Response<T> {
+    /// Sends no response, and continues with the next request.
     pub fn none() -> Self {
         Self {
             body: None,
@@ -90,6 +92,7 @@ impl<T> Response<T> {
         Self::none().and_close(reason)
     }
 
+    /// Closes the connection after this response.
     pub fn and_close(mut self, reason: impl Into<String>) -> Self {
         self.then = Next::Close(reason.into());
         self

@@ -28,6 +28,7 @@ pub trait Service: Send + Sync + 'static {
     /// offset fetch after an offset commit must return the new offset.
     fn may_overlap(&self, frame: &[u8]) -> bool;
 
+    /// Starts to handle the request in `frame`.
     fn call(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> MaybeReady<Response>;
 
     /// Returns the maximum frame size for a client that still has to authenticate, otherwise
@@ -45,9 +46,11 @@ pub struct ConnectionInfo {
     pub listener: Arc<Listener>,
     pub local_addr: SocketAddr,
     pub peer_addr: SocketAddr,
+
     pub principal: Principal,
     /// Name and version of the client software, known after ApiVersions 3 or newer.
     pub client_software: OnceLock<(String, String)>,
+
     /// Whether another broker uses the connection for replica fetches. These have separate metrics.
     pub is_replica: AtomicBool,
     /// Whether the request arrived in an Envelope request. The other fields then describe the
@@ -56,6 +59,7 @@ pub struct ConnectionInfo {
     /// Set by the first request that shows that the connection belongs to a client, not to another
     /// node.
     pub counters: OnceLock<Arc<ConnectionCounters>>,
+
     pub next_request: NextRequest,
     pub state: ConnectionState,
 }
@@ -69,6 +73,7 @@ pub struct NextRequest {
 }
 
 impl NextRequest {
+    /// Records whether a request is blocked. If it is, wakes the callers of [`Self::waits`].
     pub fn set_waiting(&self, is_waiting: bool) {
         self.is_waiting.store(is_waiting, Ordering::Release);
         if is_waiting {
@@ -93,14 +98,16 @@ pub struct Principal(OnceLock<Arc<str>>);
 static ANONYMOUS: LazyLock<Arc<str>> = LazyLock::new(|| Arc::from("User:ANONYMOUS"));
 
 impl Principal {
+    /// With SASL, the principal stays unknown until [`Self::prove`]. Otherwise, it is anonymous.
     fn new(protocol: SecurityProtocol) -> Self {
-        Self(if protocol.has_sasl() {
-            OnceLock::new()
+        if protocol.has_sasl() {
+            Self(OnceLock::new())
         } else {
-            OnceLock::from(ANONYMOUS.clone())
-        })
+            Self(OnceLock::from(ANONYMOUS.clone()))
+        }
     }
 
+    /// Returns false while the client still has to authenticate.
     pub fn is_known(&self) -> bool {
         self.0.get().is_some()
     }
@@ -108,7 +115,8 @@ impl Principal {
     /// Sets the principal after a successful authentication. The principal of a connection cannot
     /// change: returns false if it already has a different one.
     pub fn prove(&self, principal: &str) -> bool {
-        **self.0.get_or_init(|| Arc::from(principal)) == *principal
+        let current = self.0.get_or_init(|| Arc::from(principal));
+        **current == *principal
     }
 }
 
@@ -130,12 +138,14 @@ impl ConnectionState {
     /// default value.
     pub fn with<T: Default + Send + 'static, R>(&self, f: impl FnOnce(&mut T) -> R) -> R {
         let mut states = self.0.lock();
-        if let Some(state) = states
+
+        let existing = states
             .iter_mut()
-            .find_map(|state| state.downcast_mut::<T>())
-        {
+            .find_map(|state| state.downcast_mut::<T>());
+        if let Some(state) = existing {
             return f(state);
         }
+
         let mut state = T::default();
         let result = f(&mut state);
         states.push(Box::new(state));
@@ -161,14 +171,14 @@ impl ConnectionInfo {
 
     /// Describes the client for the list of refusals, without a client id.
     pub fn refused_client(&self) -> RefusedClient {
+        let principal = self
+            .principal
+            .is_known()
+            .then(|| self.principal.to_string());
         RefusedClient {
             host: self.peer_addr.ip().to_canonical(),
             listener: self.listener.name.clone(),
-            principal: self
-                .principal
-                .0
-                .get()
-                .map(|principal| principal.to_string()),
+            principal,
             client_id: None,
         }
     }
@@ -198,6 +208,7 @@ mod tests {
     fn a_principal_is_proved_once() {
         let open = Principal::new(SecurityProtocol::Plaintext);
         assert!(open.is_known() && !open.prove("User:alice"));
+
         let closed = Principal::new(SecurityProtocol::SaslPlaintext);
         assert!(!closed.is_known() && closed.as_ref() == "User:ANONYMOUS");
         assert!(closed.prove("User:alice") && closed.prove("User:alice"));

@@ -3,6 +3,13 @@
 
 use super::Body;
 
+const ERROR_CODE_BYTES: usize = 2;
+const THROTTLE_TIME_BYTES: usize = 4;
+/// Size of an API in an ApiVersions response: its key, and its first and last version.
+const API_BYTES: usize = 6;
+/// Size of an empty list of tagged fields.
+const EMPTY_TAGS_BYTES: usize = 1;
+
 /// Position of `throttle_time_ms` in the responses of an API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThrottleField {
@@ -29,34 +36,46 @@ impl ThrottleField {
     /// Returns the throttle time, if this version of the response has the field.
     pub fn get(self, body: &Body, version: i16) -> Option<i32> {
         let position = self.position(body, version)?;
-        let bytes = body.chunks().first()?.memory()?.get(position..)?;
-        bytes.first_chunk().map(|bytes| i32::from_be_bytes(*bytes))
+        let chunk = body.chunks().first()?.memory()?;
+        let field = chunk.get(position..)?.first_chunk()?;
+        Some(i32::from_be_bytes(*field))
     }
 
     fn position(self, body: &Body, version: i16) -> Option<usize> {
         match self {
             Self::Missing => None,
             Self::Since(first) => (version >= first).then_some(body.throttle_time_at),
-            Self::Second => Some(2),
+            Self::Second => Some(ERROR_CODE_BYTES),
             Self::Third => after_apis(version, body.chunks().first()?.memory()?),
-            // Versions from 2 on end with an empty list of tagged fields.
             Self::Last => {
                 let bytes = body.chunks().last()?.memory()?;
-                bytes.len().checked_sub(if version >= 2 { 5 } else { 4 })
+                // Versions from 2 on end with an empty list of tagged fields.
+                let tags_bytes = if version >= 2 { EMPTY_TAGS_BYTES } else { 0 };
+                bytes.len().checked_sub(THROTTLE_TIME_BYTES + tags_bytes)
             }
         }
     }
 }
 
+/// Returns the position after the list of APIs in an ApiVersions response, or `None` if the version
+/// has no throttle time.
 fn after_apis(version: i16, body: &[u8]) -> Option<usize> {
-    let apis = body.get(2..)?;
-    match version {
-        0 => None,
-        1 | 2 => Some(2 + 4 + 6 * u32::from_be_bytes(*apis.first_chunk()?) as usize),
-        // The number of APIs plus 1 is a varint of one byte. Each API ends with an empty list of
-        // tagged fields.
-        _ => Some(2 + 1 + 7 * usize::from(apis.first()?.checked_sub(1)?)),
-    }
+    let apis = body.get(ERROR_CODE_BYTES..)?;
+
+    let apis_bytes = match version {
+        0 => return None,
+        1 | 2 => {
+            let count = u32::from_be_bytes(*apis.first_chunk()?) as usize;
+            size_of::<u32>() + count * API_BYTES
+        }
+        _ => {
+            // The number of APIs plus 1 is a varint of one byte.
+            let count = usize::from(apis.first()?.checked_sub(1)?);
+            1 + count * (API_BYTES + EMPTY_TAGS_BYTES)
+        }
+    };
+
+    Some(ERROR_CODE_BYTES + apis_bytes)
 }
 
 #[cfg(test)]
@@ -76,6 +95,7 @@ mod tests {
         for (field, version, position) in cases {
             let mut body = Body::from(Bytes::from_static(&[0; 20]));
             field.set(&mut body, version, 3000);
+
             let bytes = body.chunks()[0].memory().unwrap();
             assert_eq!(
                 bytes[position..position + 4],
@@ -84,6 +104,7 @@ mod tests {
             );
             assert_eq!(field.get(&body, version), Some(3000), "{field:?} {version}");
         }
+
         let body = Body::from(Bytes::from_static(&[0; 20]));
         assert_eq!(ThrottleField::Since(1).get(&body, 0), None);
         assert_eq!(ThrottleField::Missing.get(&body, 0), None);

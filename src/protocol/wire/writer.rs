@@ -14,6 +14,7 @@ pub struct ResponseWriter {
     /// Flexible version: lengths are compact and structures end with tagged fields.
     is_flexible: bool,
     body: Body,
+    /// The bytes since the last records. They become a chunk when records follow or the body ends.
     head: BytesMut,
 }
 
@@ -69,6 +70,7 @@ impl ResponseWriter {
         }
     }
 
+    /// Writes a nullable string.
     pub fn text(&mut self, text: Option<&str>) {
         match (text, self.is_flexible) {
             (None, true) => self.uvarint(0),
@@ -115,7 +117,7 @@ impl ResponseWriter {
         self.i32(0);
     }
 
-    /// Appends records.
+    /// Appends records as a chunk of their own, without copying them.
     pub fn records(&mut self, records: Chunk) {
         self.body.push_bytes(self.head.split().freeze());
         self.body.push(records);

@@ -11,6 +11,7 @@ use ottla_base::schema::SchemaError;
 use super::fields::Fields;
 use crate::{PartitionKey, RequestBody, WireError};
 
+// The first version with each field.
 const LOG_START_FROM: i16 = 5;
 const SESSIONS_FROM: i16 = 7;
 const LEADER_EPOCH_FROM: i16 = 9;
@@ -21,22 +22,36 @@ const TOPIC_IDS_FROM: i16 = 13;
 const REPLICA_STATE_FROM: i16 = 15;
 const DIRECTORY_ID_FROM: i16 = 17;
 const HIGH_WATERMARK_FROM: i16 = 18;
+
+// Tagged fields of the request.
+const CLUSTER_ID_TAG: u32 = 0;
+const REPLICA_STATE_TAG: u32 = 1;
+
+// Tagged fields of a partition.
+const DIRECTORY_ID_TAG: u32 = 0;
+const HIGH_WATERMARK_TAG: u32 = 1;
+
 /// Minimum size of a partition in a request: its index, offset and maximum size.
 const PARTITION_BYTES_MIN: usize = 16;
+/// Size of a forgotten partition, which consists of its index.
 const INDEX_BYTES: usize = 4;
 
+/// A Fetch request of any version. Fields that the version lacks have their defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
     pub cluster_id: Option<StrBytes>,
     /// −1 for consumers.
     pub replica_id: i32,
     pub replica_epoch: i64,
+
     pub max_wait_ms: i32,
     pub min_bytes: i32,
     pub max_bytes: i32,
     pub isolation_level: i8,
+
     pub session_id: i32,
     pub session_epoch: i32,
+
     /// Whether the version identifies topics by id.
     pub uses_topic_ids: bool,
     /// In request order, grouped by topic.
@@ -107,9 +122,7 @@ impl RequestBody for FetchRequest {
 
     fn decode_body(_key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         let mut fields = Fields::new(body, version, version >= FLEXIBLE_FROM);
-        fields
-            .fetch_request(version)
-            .map_err(|error| WireError::Malformed(error.to_string()))
+        fields.fetch_request(version).map_err(WireError::malformed)
     }
 }
 
@@ -119,6 +132,8 @@ impl Fields<'_> {
             uses_topic_ids: version >= TOPIC_IDS_FROM,
             ..FetchRequest::default()
         };
+
+        // Later versions have the replica id in a tagged field (KIP-903).
         if version < REPLICA_STATE_FROM {
             request.replica_id = self.reader.i32()?;
         }
@@ -130,6 +145,7 @@ impl Fields<'_> {
             request.session_id = self.reader.i32()?;
             request.session_epoch = self.reader.i32()?;
         }
+
         for _ in 0..self.count()? {
             self.fetched_topic(version, &mut request.partitions)?;
         }
@@ -141,10 +157,12 @@ impl Fields<'_> {
         if version >= RACK_FROM {
             request.rack_id = self.text()?;
         }
+
         self.request_tags(version, &mut request)?;
         Ok(request)
     }
 
+    /// Reads a topic, and appends its partitions to `partitions`.
     fn fetched_topic(
         &mut self,
         version: i16,
@@ -153,10 +171,12 @@ impl Fields<'_> {
         let topic = self.topic_key(TOPIC_IDS_FROM)?;
         let count = self.bounded_count(partitions.len(), PARTITION_BYTES_MIN)?;
         partitions.reserve(count);
+
         for _ in 0..count {
             let topic = topic.clone();
             let index = self.reader.i32()?;
             let mut partition = FetchPartition::new(PartitionKey { topic, index }, 0, 0);
+
             if version >= LEADER_EPOCH_FROM {
                 partition.current_leader_epoch = self.reader.i32()?;
             }
@@ -168,21 +188,26 @@ impl Fields<'_> {
                 partition.log_start_offset = self.reader.i64()?;
             }
             partition.max_bytes = self.reader.i32()?;
+
             self.partition_tags(version, &mut partition)?;
             partitions.push(partition);
         }
+
         self.skip_tags()
     }
 
+    /// Reads a topic of `forgotten_topics_data`, and appends its partitions to `forgotten`.
     fn forgotten_topic(&mut self, forgotten: &mut Vec<PartitionKey>) -> Result<(), SchemaError> {
         let topic = self.topic_key(TOPIC_IDS_FROM)?;
         let count = self.bounded_count(forgotten.len(), INDEX_BYTES)?;
         forgotten.reserve(count);
+
         for _ in 0..count {
             let topic = topic.clone();
             let index = self.reader.i32()?;
             forgotten.push(PartitionKey { topic, index });
         }
+
         self.skip_tags()
     }
 
@@ -194,12 +219,15 @@ impl Fields<'_> {
         if !self.layout.is_flexible() {
             return Ok(());
         }
+
         self.reader.tagged_fields(|tag, value| {
             match tag {
-                0 if version >= DIRECTORY_ID_FROM => {
-                    partition.replica_directory_id = value.uuid()?
+                DIRECTORY_ID_TAG if version >= DIRECTORY_ID_FROM => {
+                    partition.replica_directory_id = value.uuid()?;
                 }
-                1 if version >= HIGH_WATERMARK_FROM => partition.high_watermark = value.i64()?,
+                HIGH_WATERMARK_TAG if version >= HIGH_WATERMARK_FROM => {
+                    partition.high_watermark = value.i64()?;
+                }
                 _ => return Ok(()),
             }
             value.expect_end()
@@ -215,10 +243,13 @@ impl Fields<'_> {
         if !layout.is_flexible() {
             return Ok(());
         }
+
         self.reader.tagged_fields(|tag, value| {
             match tag {
-                0 => request.cluster_id = value.nullable_string(layout)?.map(StrBytes::from_string),
-                1 if version >= REPLICA_STATE_FROM => {
+                CLUSTER_ID_TAG => {
+                    request.cluster_id = value.nullable_string(layout)?.map(StrBytes::from_string);
+                }
+                REPLICA_STATE_TAG if version >= REPLICA_STATE_FROM => {
                     request.replica_id = value.i32()?;
                     request.replica_epoch = value.i64()?;
                     value.tagged_fields(|_, _| Ok(()))?;
@@ -260,6 +291,7 @@ mod tests {
             },
             index,
         };
+
         let partitions = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| FetchPartition {
                 key: key(&topic.topic.0, topic.topic_id, partition.partition),
@@ -276,12 +308,14 @@ mod tests {
             let indexes = topic.partitions.iter();
             indexes.map(|index| key(&topic.topic.0, topic.topic_id, *index))
         });
+
         let replica = &request.replica_state;
         let (replica_id, replica_epoch) = if version >= REPLICA_STATE_FROM {
             (replica.replica_id.0, replica.replica_epoch)
         } else {
             (request.replica_id.0, -1)
         };
+
         Some(FetchRequest {
             cluster_id: request.cluster_id.clone(),
             replica_id,
@@ -325,6 +359,7 @@ mod tests {
         for version in [message.first, 7, 12, message.last] {
             for depth in 0..3 {
                 let body = with_many_elements(message, version, depth, 15_000, false);
+
                 let (read, bytes) = allocated(|| read(version, &body));
                 let limit = memory_limit_bytes(body.len());
                 assert!(
@@ -342,6 +377,7 @@ mod tests {
             let body = with_many_elements(message, message.last, 1, count, false);
             read(message.last, &body)
         };
+
         assert!(
             read(PARTITIONS_MAX).is_ok_and(|request| request.partitions.len() == PARTITIONS_MAX)
         );
@@ -363,6 +399,7 @@ mod tests {
             if let Some(cut) = cut {
                 body.truncate(cut.index(body.len()));
             }
+
             let ours = read(version, &body);
             match schema::check(KEY, version, &body) {
                 Ok(_) => {
@@ -374,7 +411,10 @@ mod tests {
                 }
                 // Unlike the schema check, this decoder accepts overlong varints, as the JVM does,
                 // and does not limit the memory of unknown fields.
-                Err(WireError::Field { problem: Problem::OverlongVarint | Problem::TooExpensive, .. }) => {}
+                Err(WireError::Field {
+                    problem: Problem::OverlongVarint | Problem::TooExpensive,
+                    ..
+                }) => {}
                 Err(error) => prop_assert!(ours.is_err(), "{error}"),
             }
         }

@@ -41,6 +41,7 @@ impl<'a> Fields<'a> {
         self.nullable_text()?.ok_or(SchemaError::UnexpectedNull)
     }
 
+    /// Reads the element count of an array that cannot be null.
     pub fn count(&mut self) -> Result<usize, SchemaError> {
         match self.reader.count(self.layout)? {
             Some(count @ ..=ARRAY_ELEMENTS_MAX) => Ok(count),
@@ -49,20 +50,23 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Reads the element count of an array. Fails if the remaining bytes cannot contain as many
-    /// elements, or if there are too many together with the `known` ones.
+    /// Reads the element count of an array of partitions. Fails if the remaining bytes cannot
+    /// contain as many elements, or if there are too many together with the partitions of earlier
+    /// topics.
     pub fn bounded_count(
         &mut self,
-        known: usize,
+        earlier_count: usize,
         element_bytes_min: usize,
     ) -> Result<usize, SchemaError> {
         let count = self.count()?;
+
         if count > self.reader.rest().len() / element_bytes_min {
             return Err(SchemaError::Truncated);
         }
-        if known + count > PARTITIONS_MAX {
+        if earlier_count + count > PARTITIONS_MAX {
             return Err(SchemaError::BadLength(count as i64));
         }
+
         Ok(count)
     }
 
@@ -70,17 +74,20 @@ impl<'a> Fields<'a> {
         let Some(len) = self.reader.length(self.layout, false)? else {
             return Ok(None);
         };
+
         let text = self.body.slice_ref(self.reader.take(len)?);
         StrBytes::from_utf8(text)
             .map(Some)
             .map_err(|_| SchemaError::NotUtf8)
     }
 
+    /// Reads a byte field or records. Null is returned as empty.
     pub fn nullable_bytes(&mut self) -> Result<Bytes, SchemaError> {
         let len = self.reader.length(self.layout, true)?.unwrap_or(0);
         Ok(self.body.slice_ref(self.reader.take(len)?))
     }
 
+    /// Skips the tagged fields at the end of a structure, if the version has them.
     pub fn skip_tags(&mut self) -> Result<(), SchemaError> {
         if self.layout.is_flexible() {
             self.reader.tagged_fields(|_, _| Ok(()))

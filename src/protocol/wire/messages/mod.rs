@@ -9,7 +9,7 @@
 //! are the most frequent requests.
 
 use bytes::{Buf, Bytes};
-use ottla_base::schema::{Reader, Schema, SchemaError, Writer};
+use ottla_base::schema::{Reader, Schema, Writer};
 
 use super::WireError;
 
@@ -19,7 +19,11 @@ macro_rules! generated_requests {
     ($($key:literal $module:ident $request:ident => $response:ty;)*) => {
         $(
             impl $crate::RequestBody for $module::$request {
-                fn decode_body(_key: i16, version: i16, body: &mut bytes::Bytes) -> Result<Self, $crate::WireError> {
+                fn decode_body(
+                    _key: i16,
+                    version: i16,
+                    body: &mut bytes::Bytes,
+                ) -> Result<Self, $crate::WireError> {
                     super::decode_schema(version, body)
                 }
             }
@@ -29,7 +33,11 @@ macro_rules! generated_requests {
                 const VERSION_MAX: i16 = <Self as ottla_base::schema::Schema>::VERSION_MAX;
                 type Response = $response;
 
-                fn write_body(&self, version: i16, frame: &mut bytes::BytesMut) -> Result<(), $crate::WireError> {
+                fn write_body(
+                    &self,
+                    version: i16,
+                    frame: &mut bytes::BytesMut,
+                ) -> Result<(), $crate::WireError> {
                     frame.extend_from_slice(&super::encode_schema(self, version)?);
                     Ok(())
                 }
@@ -38,7 +46,11 @@ macro_rules! generated_requests {
 
         /// Decodes a request and encodes it again. Returns `None` if the request is not generated.
         #[cfg(any(test, feature = "test-util"))]
-        pub fn repeat_request(key: i16, version: i16, body: &[u8]) -> Option<Result<Vec<u8>, $crate::WireError>> {
+        pub fn repeat_request(
+            key: i16,
+            version: i16,
+            body: &[u8],
+        ) -> Option<Result<Vec<u8>, $crate::WireError>> {
             match key {
                 $($key => Some(super::repeat::<$module::$request>(version, body)),)*
                 _ => None,
@@ -52,13 +64,21 @@ macro_rules! generated_responses {
     ($($key:literal $module:ident $response:ident;)*) => {
         $(
             impl $crate::ResponseBody for $module::$response {
-                fn encode_body(self, _key: i16, version: i16) -> Result<$crate::Body, $crate::WireError> {
+                fn encode_body(
+                    self,
+                    _key: i16,
+                    version: i16,
+                ) -> Result<$crate::Body, $crate::WireError> {
                     super::encode_schema(&self, version).map($crate::Body::from)
                 }
             }
 
             impl $crate::peer_call::PeerResponseBody for $module::$response {
-                fn decode_response(_key: i16, version: i16, body: &mut bytes::Bytes) -> Result<Self, $crate::WireError> {
+                fn decode_response(
+                    _key: i16,
+                    version: i16,
+                    body: &mut bytes::Bytes,
+                ) -> Result<Self, $crate::WireError> {
                     super::decode_schema(version, body)
                 }
             }
@@ -67,7 +87,11 @@ macro_rules! generated_responses {
         /// Decodes a response and encodes it again. Returns `None` if the response is not
         /// generated.
         #[cfg(any(test, feature = "test-util"))]
-        pub fn repeat_response(key: i16, version: i16, body: &[u8]) -> Option<Result<Vec<u8>, $crate::WireError>> {
+        pub fn repeat_response(
+            key: i16,
+            version: i16,
+            body: &[u8],
+        ) -> Option<Result<Vec<u8>, $crate::WireError>> {
             match key {
                 $($key => Some(super::repeat::<$module::$response>(version, body)),)*
                 _ => None,
@@ -86,12 +110,13 @@ pub use fetch::{FetchPartition, FetchRequest};
 pub use generated::*;
 pub use produce::ProduceRequest;
 
+/// Decodes a generated message, and removes its bytes from `body`.
 fn decode_schema<S: Schema>(version: i16, body: &mut Bytes) -> Result<S, WireError> {
     let mut reader = Reader::new(body);
-    let message = S::decode(&mut reader, version)
-        .map_err(|error: SchemaError| WireError::Malformed(error.to_string()))?;
-    let used = body.len() - reader.rest().len();
-    body.advance(used);
+    let message = S::decode(&mut reader, version).map_err(WireError::malformed)?;
+
+    let read_bytes = body.len() - reader.rest().len();
+    body.advance(read_bytes);
     Ok(message)
 }
 
@@ -99,10 +124,11 @@ fn encode_schema<S: Schema>(message: &S, version: i16) -> Result<Bytes, WireErro
     let mut writer = Writer::new();
     message
         .encode(&mut writer, version)
-        .map_err(|error| WireError::Unencodable(error.to_string()))?;
+        .map_err(WireError::unencodable)?;
     Ok(writer.into_bytes())
 }
 
+/// Decodes a message that fills `body`, and encodes it again.
 #[cfg(any(test, feature = "test-util"))]
 fn repeat<S: Schema>(version: i16, body: &[u8]) -> Result<Vec<u8>, WireError> {
     let mut body = Bytes::copy_from_slice(body);
@@ -110,6 +136,7 @@ fn repeat<S: Schema>(version: i16, body: &[u8]) -> Result<Vec<u8>, WireError> {
     if !body.is_empty() {
         return Err(WireError::Malformed(format!("{} bytes left", body.len())));
     }
+
     encode_schema(&message, version).map(|bytes| bytes.to_vec())
 }
 

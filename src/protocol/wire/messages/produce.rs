@@ -18,6 +18,7 @@ const TOPIC_IDS_FROM: i16 = 13;
 /// versions one byte for tagged fields.
 const PARTITION_BYTES_MIN: usize = 6;
 
+/// A Produce request of any version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProduceRequest {
     pub transactional_id: Option<StrBytes>,
@@ -41,9 +42,7 @@ impl RequestBody for ProduceRequest {
 
     fn decode_body(_key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         let mut fields = Fields::new(body, version, version >= FLEXIBLE_FROM);
-        fields
-            .produce_request()
-            .map_err(|error| WireError::Malformed(error.to_string()))
+        fields.produce_request().map_err(WireError::malformed)
     }
 }
 
@@ -55,13 +54,16 @@ impl Fields<'_> {
             timeout_ms: self.reader.i32()?,
             partitions: SmallVec::new(),
         };
+
         for _ in 0..self.count()? {
             self.produced_topic(&mut request.partitions)?;
         }
+
         self.skip_tags()?;
         Ok(request)
     }
 
+    /// Reads a topic, and appends its partitions to `partitions`.
     fn produced_topic(
         &mut self,
         partitions: &mut SmallVec<[PartitionRecords; 1]>,
@@ -69,6 +71,7 @@ impl Fields<'_> {
         let topic = self.topic_key(TOPIC_IDS_FROM)?;
         let count = self.bounded_count(partitions.len(), PARTITION_BYTES_MIN)?;
         partitions.reserve(count);
+
         for _ in 0..count {
             partitions.push(PartitionRecords {
                 topic: topic.clone(),
@@ -77,6 +80,7 @@ impl Fields<'_> {
             });
             self.skip_tags()?;
         }
+
         self.skip_tags()
     }
 }
@@ -116,6 +120,7 @@ mod tests {
                     records: partition.records.clone().unwrap_or_default(),
                 })
         });
+
         Some(ProduceRequest {
             transactional_id: request.transactional_id.clone().map(|id| id.0),
             acks: request.acks,
@@ -150,6 +155,7 @@ mod tests {
         for version in [message.first, message.last] {
             for depth in 0..3 {
                 let body = with_many_elements(message, version, depth, 15_000, false);
+
                 let (read, bytes) = allocated(|| read(version, &body));
                 let limit = memory_limit_bytes(body.len());
                 assert!(
@@ -165,11 +171,10 @@ mod tests {
         let message = schema::message(KEY).unwrap();
         // Generates a request with `count` partitions in one topic.
         let read = |count| {
-            read(
-                message.last,
-                &with_many_elements(message, message.last, 1, count, false),
-            )
+            let body = with_many_elements(message, message.last, 1, count, false);
+            read(message.last, &body)
         };
+
         assert!(
             read(PARTITIONS_MAX).is_ok_and(|request| request.partitions.len() == PARTITIONS_MAX)
         );
@@ -191,12 +196,16 @@ mod tests {
             if let Some(cut) = cut {
                 body.truncate(cut.index(body.len()));
             }
+
             let ours = read(version, &body);
             match schema::check(KEY, version, &body) {
                 Ok(_) => prop_assert_eq!(ours.ok(), generated(version, &body)),
                 // Unlike the schema check, this decoder accepts overlong varints, as the JVM does,
                 // and does not limit the memory of unknown fields.
-                Err(WireError::Field { problem: Problem::OverlongVarint | Problem::TooExpensive, .. }) => {}
+                Err(WireError::Field {
+                    problem: Problem::OverlongVarint | Problem::TooExpensive,
+                    ..
+                }) => {}
                 Err(error) => prop_assert!(ours.is_err(), "{error}"),
             }
         }

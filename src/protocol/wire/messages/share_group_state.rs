@@ -12,6 +12,7 @@ pub trait StateCall: PeerRequest {
     type RequestPartition;
     type ResponsePartition;
 
+    /// Creates a request for partitions of a group, each with the id of its topic.
     fn about(group_id: String, partitions: Vec<(Uuid, Self::RequestPartition)>) -> Self;
 
     /// Returns the partitions of a response, each with its error code and result.
@@ -50,16 +51,17 @@ macro_rules! state_api {
                 }
 
                 fn results(response: Response) -> Vec<(TopicIdPartition, i16, PartitionResult)> {
-                    let topics = response.results.into_iter();
-                    let results = topics.flat_map(|topic| {
-                        let id = move |partition| TopicIdPartition {
-                            topic_id: topic.topic_id,
-                            partition,
-                        };
-                        let results = topic.partitions.into_iter();
-                        results.map(move |result| (id(result.partition), result.error_code, result))
-                    });
-                    results.collect()
+                    let mut results = Vec::new();
+                    for topic in response.results {
+                        for result in topic.partitions {
+                            let id = TopicIdPartition {
+                                topic_id: topic.topic_id,
+                                partition: result.partition,
+                            };
+                            results.push((id, result.error_code, result));
+                        }
+                    }
+                    results
                 }
             }
         }
@@ -67,17 +69,22 @@ macro_rules! state_api {
 }
 
 state_api!(initialize: initialize_share_group_state::{
-    InitializeShareGroupStateRequest, InitializeStateData, InitializeShareGroupStateResponse, InitializeStateResult
+    InitializeShareGroupStateRequest, InitializeStateData,
+    InitializeShareGroupStateResponse, InitializeStateResult
 });
 state_api!(read: read_share_group_state::{
-    ReadShareGroupStateRequest, ReadStateData, ReadShareGroupStateResponse, ReadStateResult
+    ReadShareGroupStateRequest, ReadStateData,
+    ReadShareGroupStateResponse, ReadStateResult
 });
 state_api!(write: write_share_group_state::{
-    WriteShareGroupStateRequest, WriteStateData, WriteShareGroupStateResponse, WriteStateResult
+    WriteShareGroupStateRequest, WriteStateData,
+    WriteShareGroupStateResponse, WriteStateResult
 });
 state_api!(delete: delete_share_group_state::{
-    DeleteShareGroupStateRequest, DeleteStateData, DeleteShareGroupStateResponse, DeleteStateResult
+    DeleteShareGroupStateRequest, DeleteStateData,
+    DeleteShareGroupStateResponse, DeleteStateResult
 });
 state_api!(summary: read_share_group_state_summary::{
-    ReadShareGroupStateSummaryRequest, ReadStateSummaryData, ReadShareGroupStateSummaryResponse, ReadStateSummaryResult
+    ReadShareGroupStateSummaryRequest, ReadStateSummaryData,
+    ReadShareGroupStateSummaryResponse, ReadStateSummaryResult
 });

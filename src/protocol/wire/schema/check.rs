@@ -1,4 +1,7 @@
 //! Validates the structure of a message body.
+//!
+//! A [`Walk`] follows the table of the message through the body without decoding it. It checks each
+//! length against the remaining bytes, and charges each array to a memory budget.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -44,10 +47,22 @@ const ELEMENTS_BYTES_MAX: usize = 64 << 20;
 /// contain partition indexes, and the response has an entry for each.
 const LISTED_BYTES_MIN: usize = 32;
 
+// Upper bounds for the memory of the parts of a decoded message.
+/// A string or byte field, which refers to the bytes of the body.
+const SLICE_BYTES: usize = 40;
+const VEC_BYTES: usize = 24;
+/// The empty map of unknown tagged fields in a structure, and alignment padding.
+const STRUCT_OVERHEAD_BYTES: usize = 32;
+/// kafka-protocol stores unknown tagged fields in a B-tree map. The first one allocates a tree
+/// node.
+const UNKNOWN_TAGS_NODE_BYTES: usize = 512;
+const UNKNOWN_TAG_BYTES: usize = 96;
+
 /// Returns the maximum memory that a body of this size may occupy when decoded. The size of
 /// elements is overestimated, so the actual allocations are smaller.
 pub fn memory_limit_bytes(body_bytes: usize) -> usize {
-    (16 * body_bytes + (1 << 20)).min(body_bytes + ELEMENTS_BYTES_MAX)
+    let proportional = 16 * body_bytes + (1 << 20);
+    proportional.min(body_bytes + ELEMENTS_BYTES_MAX)
 }
 
 /// Checks that `body` starts with a complete request of this key and version, and returns the
@@ -75,12 +90,16 @@ pub fn error_codes(key: i16, version: i16, body: &[u8]) -> Vec<i16> {
     let Some(response) = response_message(key) else {
         return Vec::new();
     };
+
     let mut walk = Walk::new(response, version, body);
     walk.errors = Some(Vec::new());
-    let is_valid = walk.structure(response.fields).is_ok();
-    walk.errors.filter(|_| is_valid).unwrap_or_default()
+    match walk.structure(response.fields) {
+        Ok(()) => walk.errors.unwrap_or_default(),
+        Err(_) => Vec::new(),
+    }
 }
 
+/// Validates a body, and returns the number of bytes after the message.
 fn check_shape(
     message: Option<&Message>,
     key: i16,
@@ -92,22 +111,26 @@ fn check_shape(
     if !(message.first..=message.last).contains(&version) {
         return Err(WireError::UnsupportedVersion { key, version });
     }
+
     let mut walk = Walk::new(message, version, body);
     walk.listed_bytes_min = listed_bytes_min;
-    walk.structure(message.fields)
-        .map_err(|problem| WireError::Field {
+    match walk.structure(message.fields) {
+        Ok(()) => Ok(walk.rest.len()),
+        Err(problem) => Err(WireError::Field {
             field: walk.field,
             problem,
-        })?;
-    Ok(walk.rest.len())
+        }),
+    }
 }
 
+/// One pass over a message body. Each method validates a part of the message and advances past it.
 pub(super) struct Walk<'a> {
     pub rest: &'a [u8],
     pub version: i16,
     pub flexible: bool,
     /// Remaining memory for the decoded message.
     budget_bytes: usize,
+    /// [`LISTED_BYTES_MIN`] when a request is validated, otherwise 0.
     listed_bytes_min: usize,
     /// Current field, for error messages.
     pub field: &'static str,
@@ -134,6 +157,7 @@ impl<'a> Walk<'a> {
                 self.value(field)?;
             }
         }
+
         if self.flexible {
             self.tagged_fields(fields)
         } else {
@@ -144,6 +168,7 @@ impl<'a> Walk<'a> {
     fn value(&mut self, field: &Field) -> Result<(), Problem> {
         self.field = field.name;
         let nullable = self.version >= field.null_from;
+
         match field.kind {
             Kind::Struct(fields) => {
                 if nullable && !self.presence()? {
@@ -153,7 +178,8 @@ impl<'a> Walk<'a> {
             }
             Kind::List(element) => {
                 let count = self.elements(nullable)?;
-                self.spend(count.saturating_mul(memory_of(element).max(self.listed_bytes_min)))?;
+                let element_bytes = memory_of(element).max(self.listed_bytes_min);
+                self.spend(count.saturating_mul(element_bytes))?;
                 (0..count).try_for_each(|_| self.scalar(*element, false))
             }
             Kind::Rows(fields) => {
@@ -165,64 +191,75 @@ impl<'a> Walk<'a> {
         }
     }
 
+    /// Reads a value that is neither an array nor a structure.
     pub fn scalar(&mut self, kind: Kind, nullable: bool) -> Result<(), Problem> {
         match kind {
             Kind::Fixed(len) => self.skip(len),
             Kind::Code => {
                 let code = i16::from_be_bytes(self.array()?);
-                if let Some(errors) = self.errors.as_mut().filter(|_| code != 0) {
+                if let Some(errors) = &mut self.errors
+                    && code != 0
+                {
                     errors.push(code);
                 }
                 Ok(())
             }
             Kind::Text if !self.flexible => {
                 let announced = i16::from_be_bytes(self.array()?);
-                self.bounded(announced.into(), nullable)
-                    .and_then(|len| self.skip(len))
+                let len = self.bounded(announced.into(), nullable)?;
+                self.skip(len)
             }
             Kind::Text => match self.count(nullable)? {
                 len @ ..=TEXT_BYTES_MAX => self.skip(len),
                 len => Err(Problem::LongText(len)),
             },
-            _ => self.count(nullable).and_then(|len| self.skip(len)),
+            _ => {
+                let len = self.count(nullable)?;
+                self.skip(len)
+            }
         }
     }
 
+    /// Reads the tagged fields at the end of a structure that has these `fields`.
     pub fn tagged_fields(&mut self, fields: &[Field]) -> Result<(), Problem> {
         let count = self.uvarint()?;
         if count > TAGGED_FIELDS_MAX {
             return Err(Problem::TooManyTags(count));
         }
-        let mut unknown = 0;
+
+        let mut unknown_count = 0;
         for _ in 0..count {
             let tag = self.uvarint()?;
             let announced = self.uvarint()?;
             let len = self.bounded(announced.into(), false)?;
-            let (content, behind) = self.rest.split_at_checked(len).ok_or(Problem::Truncated)?;
+            let (content, after) = self.rest.split_at_checked(len).ok_or(Problem::Truncated)?;
+
+            // The value must fill the announced size exactly, so the walk sees only these bytes.
             self.rest = content;
-            match fields
+            let declared = fields
                 .iter()
-                .find(|f| f.tag == Some(tag) && f.is_in(self.version))
-            {
-                Some(field) => {
-                    self.value(field)?;
-                    if !self.rest.is_empty() {
-                        return Err(Problem::TagSize);
-                    }
+                .find(|field| field.tag == Some(tag) && field.is_in(self.version));
+            if let Some(field) = declared {
+                self.value(field)?;
+                if !self.rest.is_empty() {
+                    return Err(Problem::TagSize);
                 }
-                None => unknown += 1,
+            } else {
+                unknown_count += 1;
             }
-            self.rest = behind;
+            self.rest = after;
         }
-        // kafka-protocol stores unknown tagged fields in a B-tree map. The first field needs more
-        // memory, because it allocates a tree node.
-        self.spend(if unknown > 0 { 512 + 96 * unknown } else { 0 })
+
+        if unknown_count > 0 {
+            self.spend(UNKNOWN_TAGS_NODE_BYTES + unknown_count * UNKNOWN_TAG_BYTES)?;
+        }
+        Ok(())
     }
 
     /// Reads the byte before a nullable structure, and returns whether the structure is present.
     pub fn presence(&mut self) -> Result<bool, Problem> {
-        let [byte] = self.array()?;
-        Ok(i8::from_be_bytes([byte]) >= 0)
+        let marker = i8::from_be_bytes(self.array()?);
+        Ok(marker >= 0)
     }
 
     /// Reads the length of an array.
@@ -261,9 +298,11 @@ impl<'a> Walk<'a> {
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.array()?;
+            // The fifth byte can contribute only the upper 4 of the 32 bits.
             if shift == 28 && byte > 0x0f {
                 return Err(Problem::OverlongVarint);
             }
+
             value |= u32::from(byte & 0x7f) << shift;
             if byte < 0x80 {
                 break;
@@ -283,6 +322,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
+    /// Charges memory of the decoded message to the budget.
     fn spend(&mut self, bytes: usize) -> Result<(), Problem> {
         self.budget_bytes = self
             .budget_bytes
@@ -298,18 +338,19 @@ fn memory_of(kind: &Kind) -> usize {
     match kind {
         Kind::Fixed(len) => *len,
         Kind::Code => 2,
-        Kind::Text | Kind::Blob => 40,
-        Kind::List(_) => 24,
+        Kind::Text | Kind::Blob => SLICE_BYTES,
+        Kind::List(_) => VEC_BYTES,
         Kind::Rows(fields) | Kind::Struct(fields) => {
-            // The constant covers the map of unknown fields and alignment padding.
-            32 + fields.iter().map(memory_of_field).sum::<usize>()
+            STRUCT_OVERHEAD_BYTES + fields.iter().map(memory_of_field).sum::<usize>()
         }
     }
 }
 
+/// Returns the memory of a field within its structure. The elements of an array are charged when
+/// the walk reaches them.
 fn memory_of_field(field: &Field) -> usize {
     match field.kind {
-        Kind::Rows(_) => 24,
+        Kind::Rows(_) => VEC_BYTES,
         kind => memory_of(&kind).next_multiple_of(8),
     }
 }

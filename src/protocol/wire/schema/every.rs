@@ -1,7 +1,7 @@
 //! Decodes all requests and responses of kafka-protocol by key, for tests and the fuzzer, which do
 //! not use request handlers.
 
-use std::fmt::{Debug, Display};
+use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::*;
@@ -10,6 +10,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, Message, Request};
 use crate::WireError;
 use crate::messages::{request_encoded_as, response_encoded_as};
 
+/// The operation that [`by_key`] applies to a message type.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Task {
     ReadRequest,
@@ -67,41 +68,47 @@ pub fn print_response(key: i16, version: i16, body: &[u8]) -> Option<Result<Stri
     Some(printed.map(|text| String::from_utf8_lossy(&text).into_owned()))
 }
 
+/// Runs a task with the message type `T`. Returns `None` if `T` lacks the version.
 fn run<T: Message + Decodable + Encodable + Default + Debug>(
     task: Task,
     version: i16,
     body: &[u8],
 ) -> Option<Result<Vec<u8>, WireError>> {
-    let is_supported = (T::VERSIONS.min..=T::VERSIONS.max).contains(&version);
-    is_supported.then(|| {
-        let mut out = BytesMut::new();
-        if task == Task::DefaultResponse {
-            T::default()
-                .encode(&mut out, version)
-                .map_err(unencodable)?;
-            return Ok(out.to_vec());
+    if !(T::VERSIONS.min..=T::VERSIONS.max).contains(&version) {
+        return None;
+    }
+
+    let decode = || decode_exactly::<T>(version, body);
+    let output = match task {
+        Task::ReadRequest | Task::ReadResponse => decode().map(|_| Vec::new()),
+        Task::RepeatRequest | Task::RepeatResponse => {
+            decode().and_then(|message| encode(&message, version))
         }
-        let mut body = Bytes::copy_from_slice(body);
-        let message = T::decode(&mut body, version)
-            .map_err(|error| WireError::Malformed(error.to_string()))?;
-        if !body.is_empty() {
-            return Err(WireError::Malformed(format!("{} bytes left", body.len())));
-        }
-        match task {
-            Task::RepeatRequest | Task::RepeatResponse => {
-                message.encode(&mut out, version).map_err(unencodable)?
-            }
-            Task::PrintResponse => return Ok(format!("{message:?}").into_bytes()),
-            Task::ReadRequest | Task::ReadResponse | Task::DefaultResponse => {}
-        }
-        Ok(out.to_vec())
-    })
+        Task::DefaultResponse => encode(&T::default(), version),
+        Task::PrintResponse => decode().map(|message| format!("{message:?}").into_bytes()),
+    };
+    Some(output)
 }
 
-fn unencodable(error: impl Display) -> WireError {
-    WireError::Unencodable(error.to_string())
+/// Decodes a message, and fails if bytes follow it.
+fn decode_exactly<T: Decodable>(version: i16, body: &[u8]) -> Result<T, WireError> {
+    let mut body = Bytes::copy_from_slice(body);
+    let message = T::decode(&mut body, version).map_err(WireError::malformed)?;
+    if !body.is_empty() {
+        return Err(WireError::Malformed(format!("{} bytes left", body.len())));
+    }
+    Ok(message)
 }
 
+fn encode(message: &impl Encodable, version: i16) -> Result<Vec<u8>, WireError> {
+    let mut out = BytesMut::new();
+    message
+        .encode(&mut out, version)
+        .map_err(WireError::unencodable)?;
+    Ok(out.to_vec())
+}
+
+/// Runs a task with the request or response type of an API key.
 fn by_key(task: Task, key: i16, version: i16, body: &[u8]) -> Option<Result<Vec<u8>, WireError>> {
     macro_rules! by_key {
         ($($request:ident)*) => {
@@ -110,35 +117,44 @@ fn by_key(task: Task, key: i16, version: i16, body: &[u8]) -> Option<Result<Vec<
                     Task::ReadRequest | Task::RepeatRequest => {
                         run::<$request>(task, request_encoded_as(key, version), body)
                     }
-                    _ => run::<<$request as Request>::Response>(task, response_encoded_as(key, version), body),
+                    _ => {
+                        let version = response_encoded_as(key, version);
+                        run::<<$request as Request>::Response>(task, version, body)
+                    }
                 };
             })*
         };
     }
+
     by_key! {
-        ProduceRequest FetchRequest ListOffsetsRequest MetadataRequest OffsetCommitRequest OffsetFetchRequest
-        FindCoordinatorRequest JoinGroupRequest HeartbeatRequest LeaveGroupRequest SyncGroupRequest
-        DescribeGroupsRequest ListGroupsRequest SaslHandshakeRequest ApiVersionsRequest CreateTopicsRequest
-        DeleteTopicsRequest DeleteRecordsRequest InitProducerIdRequest OffsetForLeaderEpochRequest
+        ProduceRequest FetchRequest ListOffsetsRequest MetadataRequest OffsetCommitRequest
+        OffsetFetchRequest FindCoordinatorRequest JoinGroupRequest HeartbeatRequest
+        LeaveGroupRequest SyncGroupRequest DescribeGroupsRequest ListGroupsRequest
+        SaslHandshakeRequest ApiVersionsRequest CreateTopicsRequest DeleteTopicsRequest
+        DeleteRecordsRequest InitProducerIdRequest OffsetForLeaderEpochRequest
         AddPartitionsToTxnRequest AddOffsetsToTxnRequest EndTxnRequest WriteTxnMarkersRequest
-        TxnOffsetCommitRequest DescribeAclsRequest CreateAclsRequest DeleteAclsRequest DescribeConfigsRequest
-        AlterConfigsRequest AlterReplicaLogDirsRequest DescribeLogDirsRequest SaslAuthenticateRequest
-        CreatePartitionsRequest CreateDelegationTokenRequest RenewDelegationTokenRequest
-        ExpireDelegationTokenRequest DescribeDelegationTokenRequest DeleteGroupsRequest ElectLeadersRequest
-        IncrementalAlterConfigsRequest AlterPartitionReassignmentsRequest ListPartitionReassignmentsRequest
-        OffsetDeleteRequest DescribeClientQuotasRequest AlterClientQuotasRequest
-        DescribeUserScramCredentialsRequest AlterUserScramCredentialsRequest VoteRequest BeginQuorumEpochRequest
-        EndQuorumEpochRequest DescribeQuorumRequest AlterPartitionRequest UpdateFeaturesRequest EnvelopeRequest
-        FetchSnapshotRequest DescribeClusterRequest DescribeProducersRequest BrokerRegistrationRequest
-        BrokerHeartbeatRequest UnregisterBrokerRequest DescribeTransactionsRequest ListTransactionsRequest
-        AllocateProducerIdsRequest ConsumerGroupHeartbeatRequest ConsumerGroupDescribeRequest
-        ControllerRegistrationRequest GetTelemetrySubscriptionsRequest PushTelemetryRequest
-        AssignReplicasToDirsRequest ListConfigResourcesRequest DescribeTopicPartitionsRequest
-        ShareGroupHeartbeatRequest ShareGroupDescribeRequest ShareFetchRequest ShareAcknowledgeRequest
-        AddRaftVoterRequest RemoveRaftVoterRequest UpdateRaftVoterRequest InitializeShareGroupStateRequest
+        TxnOffsetCommitRequest DescribeAclsRequest CreateAclsRequest DeleteAclsRequest
+        DescribeConfigsRequest AlterConfigsRequest AlterReplicaLogDirsRequest
+        DescribeLogDirsRequest SaslAuthenticateRequest CreatePartitionsRequest
+        CreateDelegationTokenRequest RenewDelegationTokenRequest ExpireDelegationTokenRequest
+        DescribeDelegationTokenRequest DeleteGroupsRequest ElectLeadersRequest
+        IncrementalAlterConfigsRequest AlterPartitionReassignmentsRequest
+        ListPartitionReassignmentsRequest OffsetDeleteRequest DescribeClientQuotasRequest
+        AlterClientQuotasRequest DescribeUserScramCredentialsRequest
+        AlterUserScramCredentialsRequest VoteRequest BeginQuorumEpochRequest EndQuorumEpochRequest
+        DescribeQuorumRequest AlterPartitionRequest UpdateFeaturesRequest EnvelopeRequest
+        FetchSnapshotRequest DescribeClusterRequest DescribeProducersRequest
+        BrokerRegistrationRequest BrokerHeartbeatRequest UnregisterBrokerRequest
+        DescribeTransactionsRequest ListTransactionsRequest AllocateProducerIdsRequest
+        ConsumerGroupHeartbeatRequest ConsumerGroupDescribeRequest ControllerRegistrationRequest
+        GetTelemetrySubscriptionsRequest PushTelemetryRequest AssignReplicasToDirsRequest
+        ListConfigResourcesRequest DescribeTopicPartitionsRequest ShareGroupHeartbeatRequest
+        ShareGroupDescribeRequest ShareFetchRequest ShareAcknowledgeRequest AddRaftVoterRequest
+        RemoveRaftVoterRequest UpdateRaftVoterRequest InitializeShareGroupStateRequest
         ReadShareGroupStateRequest WriteShareGroupStateRequest DeleteShareGroupStateRequest
-        ReadShareGroupStateSummaryRequest DescribeShareGroupOffsetsRequest AlterShareGroupOffsetsRequest
-        DeleteShareGroupOffsetsRequest
+        ReadShareGroupStateSummaryRequest DescribeShareGroupOffsetsRequest
+        AlterShareGroupOffsetsRequest DeleteShareGroupOffsetsRequest
     }
+
     None
 }

@@ -39,6 +39,7 @@ struct Writer<'a> {
     out: Vec<u8>,
     version: i16,
     is_flexible: bool,
+    /// The current [`Place`].
     path: Vec<&'static str>,
     indexes: Vec<usize>,
     values: &'a mut dyn Values,
@@ -48,8 +49,10 @@ impl Writer<'_> {
     fn structure(&mut self, fields: &[Field]) {
         let mut tagged = Vec::new();
         for field in fields {
+            if !field.is_in(self.version) {
+                continue;
+            }
             match (field.tag, field.kind) {
-                _ if !field.is_in(self.version) => {}
                 (None, _) => self.field(field),
                 (Some(tag), Kind::List(_) | Kind::Rows(_)) => tagged.push((tag, field)),
                 (Some(_), _) => {}
@@ -60,9 +63,11 @@ impl Writer<'_> {
             self.uvarint(tagged.len());
         }
         for (tag, field) in tagged {
+            // The size precedes the value, so the value is written first and then moved.
             let start = self.out.len();
             self.field(field);
             let content = self.out.split_off(start);
+
             self.uvarint(tag as usize);
             self.uvarint(content.len());
             self.out.extend(content);
@@ -81,24 +86,28 @@ impl Writer<'_> {
             indexes: &self.indexes,
             is_nullable,
         };
+
         match kind {
             Kind::Code => self.out.extend([0, 0]),
-            Kind::Fixed(len) => self
-                .out
-                .extend(&self.values.number(&place).to_be_bytes()[16 - len..]),
+            Kind::Fixed(len) => {
+                let bytes = self.values.number(&place).to_be_bytes();
+                self.out.extend(&bytes[bytes.len() - len..]);
+            }
             Kind::Text => {
                 let text = self.values.text(&place);
-                self.length(text.as_ref().map(String::len), 2);
+                self.length(text.as_ref().map(String::len), size_of::<i16>());
                 self.out
                     .extend_from_slice(text.unwrap_or_default().as_bytes());
             }
             Kind::Blob => {
                 let bytes = self.values.bytes(&place);
-                self.length(Some(bytes.len()), 4);
+                self.length(Some(bytes.len()), size_of::<i32>());
                 self.out.extend(bytes);
             }
             Kind::Struct(fields) => {
-                self.out.extend(is_nullable.then_some(1));
+                if is_nullable {
+                    self.out.push(1); // The structure is present.
+                }
                 self.structure(fields);
             }
             Kind::List(element) => {
@@ -113,7 +122,7 @@ impl Writer<'_> {
     }
 
     fn array(&mut self, count: Option<usize>, element: Kind) {
-        self.length(count, 4);
+        self.length(count, size_of::<i32>());
         for index in 0..count.unwrap_or(0) {
             self.indexes.push(index);
             self.value(element, false);
@@ -121,13 +130,14 @@ impl Writer<'_> {
         }
     }
 
-    /// `fixed_bytes` is the size of the length in versions that are not flexible.
+    /// Writes a length, or null for `None`. `fixed_bytes` is its size in versions that are not
+    /// flexible.
     fn length(&mut self, len: Option<usize>, fixed_bytes: usize) {
         if self.is_flexible {
             self.uvarint(len.map_or(0, |len| len + 1));
         } else {
-            let len = len.map_or(-1, |len| len as i64);
-            self.out.extend(&len.to_be_bytes()[8 - fixed_bytes..]);
+            let bytes = len.map_or(-1, |len| len as i64).to_be_bytes();
+            self.out.extend(&bytes[bytes.len() - fixed_bytes..]);
         }
     }
 

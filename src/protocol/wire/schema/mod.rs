@@ -32,6 +32,7 @@ const MAX: i16 = i16::MAX;
 pub struct Message {
     pub key: i16,
     pub name: &'static str,
+    /// First and last version of the message.
     pub first: i16,
     pub last: i16,
     /// First flexible version: strings and arrays are compact, and structures end with tagged
@@ -40,16 +41,21 @@ pub struct Message {
     fields: &'static [Field],
 }
 
+/// A field of a message or of a nested structure.
 #[derive(Debug)]
 struct Field {
     name: &'static str,
+    /// First and last version that have the field.
     first: i16,
     last: i16,
     kind: Kind,
+    /// First version in which the field can be null.
     null_from: i16,
+    /// `None` unless it is a tagged field.
     tag: Option<u32>,
 }
 
+/// The type of a field, as far as it determines the encoding.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     /// A field of fixed size, in bytes.
@@ -77,6 +83,7 @@ pub fn response_message(key: i16) -> Option<&'static Message> {
     find(tables::RESPONSES, key)
 }
 
+/// Searches tables that are sorted by key, both within each table and across them.
 fn find(tables: &[&'static [Message]], key: i16) -> Option<&'static Message> {
     let table = tables
         .iter()
@@ -88,6 +95,7 @@ fn find(tables: &[&'static [Message]], key: i16) -> Option<&'static Message> {
 }
 
 impl Field {
+    /// Sets the fields of a structure, or of the elements of an array of structures.
     const fn of(mut self, fields: &'static [Field]) -> Self {
         self.kind = match self.kind {
             Kind::Rows(_) => Kind::Rows(fields),
@@ -118,6 +126,8 @@ impl Message {
     }
 }
 
+// Constructors for the generated tables.
+
 const fn new_message(
     key: i16,
     name: &'static str,
@@ -146,10 +156,12 @@ const fn field(name: &'static str, first: i16, last: i16, kind: Kind) -> Field {
     }
 }
 
+/// Declares an array of structures. [`Field::of`] adds their fields.
 const fn rows(name: &'static str, first: i16, last: i16) -> Field {
     field(name, first, last, Kind::Rows(&[]))
 }
 
+/// Declares a nested structure. [`Field::of`] adds its fields.
 const fn record(name: &'static str, first: i16, last: i16) -> Field {
     field(name, first, last, Kind::Struct(&[]))
 }

@@ -7,7 +7,8 @@ use super::check::{Problem, Walk};
 use super::{Field, Kind, Message, message, response_message};
 use crate::WireError;
 
-/// Receives the name of a field and one value, without its length. A null string is empty.
+/// Receives the name of a field and one value, without its length. A null string is empty. Returns
+/// whether the array element with this field is kept.
 type Visitor<'a> = &'a mut dyn FnMut(&'static str, &[u8]) -> bool;
 
 /// Calls `visit` for each string and each value of fixed size in a request, in their order. Tagged
@@ -45,6 +46,7 @@ pub fn retain_rows(
     Ok(copy)
 }
 
+/// Passes the values of a message to `keep`. If there is a `copy`, it receives the kept parts.
 fn walk(
     message: Option<&Message>,
     key: i16,
@@ -59,6 +61,7 @@ fn walk(
         copy,
         keep,
     };
+
     match rows.structure(message.fields) {
         Ok(_) => Ok(()),
         Err(problem) => Err(WireError::Field {
@@ -68,6 +71,8 @@ fn walk(
     }
 }
 
+/// A [`Walk`] that visits the values and can copy the bytes that it reads. Each array element is
+/// copied first, and removed from the copy again if `keep` rejects one of its values.
 struct Rows<'a, 'b, 'c> {
     walk: Walk<'a>,
     copy: Option<&'b mut Vec<u8>>,
@@ -82,6 +87,7 @@ impl<'a> Rows<'a, '_, '_> {
     ) -> Result<T, Problem> {
         let before = self.walk.rest;
         let result = step(&mut self.walk)?;
+
         if let Some(copy) = &mut self.copy {
             let read = before.get(..before.len() - self.walk.rest.len());
             copy.extend_from_slice(read.unwrap_or_default());
@@ -89,49 +95,72 @@ impl<'a> Rows<'a, '_, '_> {
         Ok(result)
     }
 
+    /// Returns the length of the copy.
     fn position(&self) -> usize {
         self.copy.as_ref().map_or(0, |copy| copy.len())
     }
 
-    /// Returns whether the structure is kept.
+    /// Reads a structure, and returns whether it is kept.
     fn structure(&mut self, fields: &[Field]) -> Result<bool, Problem> {
-        let (version, mut is_kept) = (self.walk.version, true);
-        for field in fields
-            .iter()
-            .filter(|field| field.tag.is_none() && field.is_in(version))
-        {
-            self.walk.field = field.name;
-            is_kept &= self.value(field.name, field.kind, version >= field.null_from)?;
+        let version = self.walk.version;
+
+        let mut is_kept = true;
+        for field in fields {
+            if field.tag.is_none() && field.is_in(version) {
+                self.walk.field = field.name;
+                is_kept &= self.value(field.name, field.kind, version >= field.null_from)?;
+            }
         }
+
         if self.walk.flexible {
             self.copied(|walk| walk.tagged_fields(fields))?;
         }
         Ok(is_kept)
     }
 
+    /// Reads a value, and returns whether the structure or array element that contains it is kept.
     fn value(&mut self, name: &'static str, kind: Kind, nullable: bool) -> Result<bool, Problem> {
-        let len = match kind {
-            Kind::Struct(_) if nullable && !self.copied(Walk::presence)? => return Ok(true),
-            Kind::Struct(fields) => return self.structure(fields),
-            Kind::Rows(fields) => return self.array(name, Kind::Struct(fields), nullable),
-            Kind::List(element) => return self.array(name, *element, nullable),
-            Kind::Code | Kind::Blob => {
-                return self
-                    .copied(|walk| walk.scalar(kind, nullable))
-                    .map(|()| true);
+        match kind {
+            Kind::Fixed(len) => self.visit(name, len),
+            Kind::Text => {
+                let len = self.text_length(nullable)?;
+                self.visit(name, len)
             }
-            Kind::Fixed(len) => len,
-            Kind::Text if self.walk.flexible => self.copied(|walk| walk.count(nullable))?,
-            Kind::Text => self.copied(|walk| {
+            Kind::Code | Kind::Blob => {
+                self.copied(|walk| walk.scalar(kind, nullable))?;
+                Ok(true)
+            }
+            Kind::Struct(fields) => {
+                if nullable && !self.copied(Walk::presence)? {
+                    return Ok(true);
+                }
+                self.structure(fields)
+            }
+            Kind::Rows(fields) => self.array(name, Kind::Struct(fields), nullable),
+            Kind::List(element) => self.array(name, *element, nullable),
+        }
+    }
+
+    fn text_length(&mut self, nullable: bool) -> Result<usize, Problem> {
+        self.copied(|walk| {
+            if walk.flexible {
+                walk.count(nullable)
+            } else {
                 let announced = i16::from_be_bytes(walk.array()?);
                 walk.bounded(announced.into(), nullable)
-            })?,
-        };
+            }
+        })
+    }
+
+    /// Passes the next `len` bytes to the visitor, and returns its result.
+    fn visit(&mut self, name: &'static str, len: usize) -> Result<bool, Problem> {
         let value = self.walk.rest.get(..len).ok_or(Problem::Truncated)?;
         self.copied(|walk| walk.skip(len))?;
         Ok((self.keep)(name, value))
     }
 
+    /// Reads an array, and removes the rejected elements. The structure that contains the array is
+    /// kept.
     fn array(
         &mut self,
         name: &'static str,
@@ -140,21 +169,26 @@ impl<'a> Rows<'a, '_, '_> {
     ) -> Result<bool, Problem> {
         let count_start = self.position();
         let count = self.copied(|walk| walk.count(nullable))?;
-        let (count_end, mut kept) = (self.position(), 0_u32);
+        let count_end = self.position();
+
+        let mut kept_count = 0_u32;
         for _ in 0..count {
-            let start = self.position();
+            let element_start = self.position();
             if self.value(name, element, false)? {
-                kept += 1;
+                kept_count += 1;
             } else if let Some(copy) = &mut self.copy {
-                copy.truncate(start);
+                copy.truncate(element_start);
             }
         }
-        if let Some(copy) = self.copy.as_mut().filter(|_| kept as usize != count) {
-            copy.splice(
-                count_start..count_end,
-                encode_count(kept, self.walk.flexible),
-            );
+
+        // A compact count can become shorter, so it is not overwritten in place.
+        if let Some(copy) = &mut self.copy
+            && kept_count as usize != count
+        {
+            let new_count = encode_count(kept_count, self.walk.flexible);
+            copy.splice(count_start..count_end, new_count);
         }
+
         Ok(true)
     }
 }
@@ -163,7 +197,9 @@ fn encode_count(count: u32, is_flexible: bool) -> Vec<u8> {
     if !is_flexible {
         return count.to_be_bytes().into();
     }
-    let (mut rest, mut bytes) = (count + 1, Vec::new());
+
+    let mut rest = count + 1;
+    let mut bytes = Vec::new();
     while rest >= 0x80 {
         bytes.push(rest as u8 | 0x80);
         rest >>= 7;
@@ -201,6 +237,7 @@ mod tests {
                 version,
             )
         };
+
         for version in 0..=5 {
             for (digits_max, count) in [(0, 0), (2, 100), (3, 1000), (4, 2000)] {
                 let mut keep =
@@ -221,6 +258,7 @@ mod tests {
             let mut groups = Vec::new();
             let mut visit =
                 |field, value: &[u8]| groups.extend((field == "Groups").then(|| value.to_vec()));
+
             visit_request(15, version, &encode(&request, version), &mut visit).unwrap();
             assert_eq!(groups, [&b"1"[..], b"22"]);
         }

@@ -9,20 +9,27 @@ use std::cmp::Ordering;
 
 use super::{Field, Kind, Message};
 
+/// A tag that no message defines.
+const UNKNOWN_TAG: u8 = 100;
+
 /// A body and the positions of its lengths and counts.
+#[derive(Default)]
 pub struct Sample {
     pub body: Vec<u8>,
     pub lengths: Vec<Length>,
 }
 
+/// A length or count in a body.
 #[derive(Clone, Copy, Debug)]
 pub struct Length {
+    /// Position in the body.
     pub at: usize,
     pub form: Form,
     /// Whether null is valid here.
     pub nullable: bool,
 }
 
+/// The encoding of a length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     Int16,
@@ -36,7 +43,7 @@ pub enum Form {
 
 /// Returns a request with two elements in every array. With `nulls`, all nullable fields are null.
 pub fn sample(message: &Message, version: i16, nulls: bool) -> Sample {
-    write(message, version, Contents::Some { nulls })
+    write(message, version, Contents::Typical { nulls })
 }
 
 /// Returns a request whose arrays at this depth have `count` elements of minimum size. With
@@ -48,24 +55,21 @@ pub fn with_many_elements(
     count: usize,
     unknown: bool,
 ) -> Vec<u8> {
-    write(
-        message,
-        version,
-        Contents::Crowd {
-            depth,
-            count,
-            unknown,
-        },
-    )
-    .body
+    let contents = Contents::ManyElements {
+        depth,
+        count,
+        unknown,
+    };
+    write(message, version, contents).body
 }
 
+/// The kind of request to generate.
 #[derive(Clone, Copy)]
 enum Contents {
-    Some {
-        nulls: bool,
-    },
-    Crowd {
+    /// See [`sample`].
+    Typical { nulls: bool },
+    /// See [`with_many_elements`].
+    ManyElements {
         depth: usize,
         count: usize,
         unknown: bool,
@@ -74,13 +78,14 @@ enum Contents {
 
 impl Contents {
     fn nulls(self) -> bool {
-        matches!(self, Self::Some { nulls: true })
+        matches!(self, Self::Typical { nulls: true })
     }
 
+    /// Returns the number of elements of the arrays at this depth.
     fn elements(self, at_depth: usize) -> usize {
         match self {
-            Self::Some { .. } => 2,
-            Self::Crowd { depth, count, .. } => match at_depth.cmp(&depth) {
+            Self::Typical { .. } => 2,
+            Self::ManyElements { depth, count, .. } => match at_depth.cmp(&depth) {
                 Ordering::Less => 1,
                 Ordering::Equal => count,
                 Ordering::Greater => 0,
@@ -90,18 +95,15 @@ impl Contents {
 
     fn text(self) -> &'static [u8] {
         match self {
-            Self::Some { .. } => b"abc",
-            Self::Crowd { .. } => b"",
+            Self::Typical { .. } => b"abc",
+            Self::ManyElements { .. } => b"",
         }
     }
 }
 
 fn write(message: &Message, version: i16, contents: Contents) -> Sample {
     let mut writer = Writer {
-        out: Sample {
-            body: Vec::new(),
-            lengths: Vec::new(),
-        },
+        out: Sample::default(),
         version,
         flexible: version >= message.flexible_from,
         contents,
@@ -125,50 +127,59 @@ impl Writer {
         let version = self.version;
         let (tagged, plain): (Vec<&Field>, Vec<&Field>) = fields
             .iter()
-            .filter(|f| f.is_in(version))
-            .partition(|f| f.tag.is_some());
-        plain.iter().for_each(|field| self.value(field));
+            .filter(|field| field.is_in(version))
+            .partition(|field| field.tag.is_some());
+
+        for field in plain {
+            self.value(field);
+        }
         if self.flexible {
             self.tagged_fields(tagged);
         }
     }
 
     fn tagged_fields(&mut self, mut tagged: Vec<&Field>) {
-        if let Contents::Crowd { unknown, .. } = self.contents {
-            let field: &[u8] = if unknown { &[1, 100, 0] } else { &[0] };
-            return self.out.body.extend_from_slice(field);
+        if let Contents::ManyElements { unknown, .. } = self.contents {
+            // Either one field of size 0, or no field.
+            let fields: &[u8] = if unknown { &[1, UNKNOWN_TAG, 0] } else { &[0] };
+            self.out.body.extend_from_slice(fields);
+            return;
         }
+
         tagged.sort_by_key(|field| field.tag);
         self.length(tagged.len(), Form::Plain, false);
         for field in tagged {
-            self.out
-                .body
-                .push(u8::try_from(field.tag.unwrap()).unwrap());
-            let mut inner = Writer {
-                out: Sample {
-                    body: Vec::new(),
-                    lengths: Vec::new(),
-                },
-                // A null tagged field is omitted, so it is never encoded as null.
-                contents: Contents::Some { nulls: false },
-                ..*self
-            };
-            inner.value(field);
-            self.length(inner.out.body.len(), Form::Plain, false);
-            let start = self.out.body.len();
-            self.out.body.extend(inner.out.body);
-            self.out
-                .lengths
-                .extend(inner.out.lengths.into_iter().map(|length| Length {
-                    at: length.at + start,
-                    ..length
-                }));
+            self.tagged_field(field);
+        }
+    }
+
+    fn tagged_field(&mut self, field: &Field) {
+        // The size precedes the value, so the value is written separately first.
+        let mut inner = Writer {
+            out: Sample::default(),
+            // A null tagged field is omitted, so it is never encoded as null.
+            contents: Contents::Typical { nulls: false },
+            ..*self
+        };
+        inner.value(field);
+        let value = inner.out;
+
+        let tag = u8::try_from(field.tag.unwrap()).unwrap();
+        self.out.body.push(tag);
+        self.length(value.body.len(), Form::Plain, false);
+
+        let start = self.out.body.len();
+        self.out.body.extend(value.body);
+        for length in value.lengths {
+            let at = start + length.at;
+            self.out.lengths.push(Length { at, ..length });
         }
     }
 
     fn value(&mut self, field: &Field) {
         let nullable = self.version >= field.null_from;
         let null = nullable && self.contents.nulls();
+
         match field.kind {
             Kind::Struct(_) if null => self.out.body.push(0xff),
             Kind::Struct(fields) => {
@@ -186,6 +197,7 @@ impl Writer {
     fn array(&mut self, kind: Kind, nullable: bool) {
         let count = self.contents.elements(self.depth);
         self.length(count, self.count_form(), nullable);
+
         self.depth += 1;
         for _ in 0..count {
             match kind {
@@ -236,18 +248,20 @@ impl Writer {
         }
     }
 
+    /// Writes a length, and records its position.
     fn length(&mut self, len: usize, form: Form, nullable: bool) {
         let at = self.out.body.len();
         self.out.lengths.push(Length { at, form, nullable });
+
         match form {
-            Form::Int16 => self
-                .out
-                .body
-                .extend(u16::try_from(len).unwrap().to_be_bytes()),
-            Form::Int32 => self
-                .out
-                .body
-                .extend(u32::try_from(len).unwrap().to_be_bytes()),
+            Form::Int16 => {
+                let len = u16::try_from(len).unwrap();
+                self.out.body.extend(len.to_be_bytes());
+            }
+            Form::Int32 => {
+                let len = u32::try_from(len).unwrap();
+                self.out.body.extend(len.to_be_bytes());
+            }
             Form::Uvarint => self.uvarint(len + 1),
             Form::Plain => self.uvarint(len),
         }
