@@ -20,7 +20,11 @@ mod changes;
 const NOW_MS: i64 = 1_500_000;
 const HEADER: &[u8] = br#"{"alg":"EdDSA","kid":"k"}"#;
 const UNSIGNED_HEADER: &[u8] = br#"{"alg":"none"}"#;
-const CLAIMS: &[u8] = br#"{"sub":"alice","iss":"i","aud":["a"],"iat":1000,"nbf":1000.5,"exp":2000,"scope":["s"],"typ":"Bearer"}"#;
+const CLAIMS: &[u8] = concat!(
+    r#"{"sub":"alice","iss":"i","aud":["a"],"iat":1000,"nbf":1000.5,"#,
+    r#""exp":2000,"scope":["s"],"typ":"Bearer"}"#,
+)
+.as_bytes();
 
 static SIGNER: LazyLock<Ed25519KeyPair> =
     LazyLock::new(|| Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap());

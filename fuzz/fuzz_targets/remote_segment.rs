@@ -37,7 +37,8 @@ fuzz_target!(|data: &[u8]| {
             final_transformed_chunk_size: 0,
         },
     };
-    let (decoder, mut catalog) = (ChunkDecoder::new(&index, transform), Catalog::default());
+    let decoder = ChunkDecoder::new(&index, transform);
+    let mut catalog = Catalog::default();
     for bytes in objects {
         catalog.apply(bytes);
         let _ = ObjectName {

@@ -35,7 +35,8 @@ fuzz_target!(|data: &[u8]| {
     let [key, version, form, rest @ ..] = data else {
         return;
     };
-    let (key, version) = (i16::from(*key), i16::from(*version));
+    let key = i16::from(*key);
+    let version = i16::from(*version);
     let body = match form % 4 {
         0 => rest.to_vec(),
         form => match message(key).filter(|m| (m.first..=m.last).contains(&version)) {
@@ -71,7 +72,9 @@ fuzz_target!(|data: &[u8]| {
 /// position, the kind and the value of each change.
 fn changed(mut body: Vec<u8>, changes: &[u8]) -> Vec<u8> {
     for change in changes.chunks_exact(3) {
-        let (at, how, what) = (usize::from(change[0]), change[1], change[2]);
+        let at = usize::from(change[0]);
+        let how = change[1];
+        let what = change[2];
         let at = at % (body.len() + 1);
         match how % 4 {
             0 => body.insert(at, what),

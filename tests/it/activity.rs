@@ -211,10 +211,8 @@ fn reports_name_only_topics_that_the_client_may_describe() {
     let mut alice = sasl::connect(&node);
     sasl::handshake(&mut alice, 1, "PLAIN");
     sasl::authenticate(&mut alice, 2, "\0alice\0secret");
-    let (public, hidden) = (
-        create_topic(&mut alice, "public"),
-        create_topic(&mut alice, "hidden"),
-    );
+    let public = create_topic(&mut alice, "public");
+    let hidden = create_topic(&mut alice, "hidden");
     assert_eq!(
         (
             produce(&mut alice, &public, &["a"]),
@@ -335,7 +333,8 @@ fn hostile_client_ids_and_queries_are_bounded() {
     let mut instances = applications.iter().flat_map(|one| &one.instances);
     assert!(instances.all(|instance| instance.client_id.len() <= 256));
 
-    let (mut client, invalid) = (node.client(), Err(ErrorCode::InvalidRequest.code()));
+    let mut client = node.client();
+    let invalid = Err(ErrorCode::InvalidRequest.code());
     let nested = format!("{{\"topic\":{}", "[".repeat(100_000));
     for body in ["", "{", nested.as_str()] {
         assert_eq!(send(&mut client, body.as_bytes()), invalid);

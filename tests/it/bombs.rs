@@ -150,7 +150,8 @@ fn get_responses_beside(node: &Node, bomb: &ProduceRequest) -> bool {
 
 /// Returns whether other requests are answered while the bomb is validated.
 fn get_responses_before(node: &Node, bomb: &ProduceRequest) -> bool {
-    let (mut bomber, mut other) = (node.client(), node.client());
+    let mut bomber = node.client();
+    let mut other = node.client();
     other.call(VERSION, &MetadataRequest::default());
     let is_over = AtomicBool::new(false);
     let sent = bomber.send(VERSION, bomb);

@@ -320,7 +320,8 @@ fn the_only_controller_serves_other_brokers_while_its_own_logs_are_recovered() {
 fn a_controller_alone_has_brokers_and_no_partitions() {
     let at = free_address();
     let mut alone = controller(&at, "controller");
-    let (second, third) = (join(&at, "2"), join(&at, "3"));
+    let second = join(&at, "2");
+    let third = join(&at, "3");
     let topic = create(&mut second.client(), "under-a-controller", &[2, 3]);
     wait_until_led(&[&second, &third], &topic, 2, &[2, 3]);
     write(&second, &topic, "one");

@@ -460,8 +460,9 @@ fn nodes_can_be_stopped_during_startup() {
     let controller = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = controller.local_addr().expect("an address");
     let file = format!(
-        "process.roles=broker\nnode.id=5\ncontroller.listener.names=CONTROLLER\nlisteners=PLAINTEXT://127.0.0.1:0\n\
-                controller.quorum.bootstrap.servers={address}\nlog.dirs=data\n"
+        "process.roles=broker\nnode.id=5\ncontroller.listener.names=CONTROLLER\n\
+         listeners=PLAINTEXT://127.0.0.1:0\n\
+         controller.quorum.bootstrap.servers={address}\nlog.dirs=data\n"
     );
     std::fs::write(folder.path().join("server.properties"), file).expect("written");
     let format = [

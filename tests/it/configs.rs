@@ -279,7 +279,10 @@ fn refusals_are_kafkas() {
     for row in REFUSALS.lines() {
         let mut words = row.split_whitespace();
         let mut word = || words.next().unwrap();
-        let (kind, name, key, code) = (word(), word(), word(), word());
+        let kind = word();
+        let name = word();
+        let key = word();
+        let code = word();
         let response = alter(
             &mut client,
             kind.parse().unwrap(),
@@ -631,10 +634,8 @@ fn replace_defaults(client: &mut Client, values: &[(&str, &str)]) -> i16 {
 fn keys_of_the_balancer_need_alter_on_the_cluster() {
     const ALL: i8 = 2;
     const ALTER: i8 = 7;
-    let (at, settings) = (
-        free_address(),
-        [AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")],
-    );
+    let at = free_address();
+    let settings = [AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")];
     let first = controller_with(&at, "broker,controller", &settings);
     let second = join_with(&at, "2", &settings);
     assert_eq!(

@@ -77,7 +77,8 @@ impl Story {
             faults: Some(disks.clone()),
             ..Environment::default()
         });
-        let (mut kept, mut lost) = (None, None);
+        let mut kept = None;
+        let mut lost = None;
         for number in 0.. {
             let name = format!("topic-{number}");
             let topic = create_with(&mut second.client(), &name, &[2, 1], 1);
@@ -112,7 +113,8 @@ fn lies_in(node: &Node, dir: usize, topic: &Topic) -> bool {
 #[test]
 fn partitions_of_a_failed_directory_get_new_leaders() {
     let mut story = Story::begin();
-    let (first, second) = (&story.first, &story.second);
+    let first = &story.first;
+    let second = &story.second;
     *story.disks.0.lock() = Some(second.log_dirs()[1].clone());
     let response = second.client().call(
         12,
@@ -128,7 +130,8 @@ fn partitions_of_a_failed_directory_get_new_leaders() {
 
     // With a working disk, the node becomes a follower and replicates the missing records.
     story.second.restart_in(Environment::default());
-    let (first, second) = (&story.first, &story.second);
+    let first = &story.first;
+    let second = &story.second;
     wait_until_led(&[first, second], &story.lost, 1, &[1, 2]);
     assert_eq!(read(first, &story.lost), ["before", "after"]);
 }
@@ -139,7 +142,8 @@ fn partitions_of_a_failed_directory_get_new_leaders() {
 fn a_dir_that_fails_after_an_upgrade_is_noticed_without_a_restart() {
     let calm = [CALM[0], ("broker.heartbeat.interval.ms", "200")];
     let story = Story::begin_with(&calm, &[("metadata.version", 16)]);
-    let (first, second) = (&story.first, &story.second);
+    let first = &story.first;
+    let second = &story.second;
     let update = FeatureUpdateKey::default()
         .with_feature(StrBytes::from_static_str("metadata.version"))
         .with_max_version_level(17)
@@ -166,7 +170,8 @@ fn a_broker_starts_without_a_dir_that_has_failed() {
         // it.
         std::fs::write(&dir, "").unwrap();
     });
-    let (first, second) = (&story.first, &story.second);
+    let first = &story.first;
+    let second = &story.second;
     wait_until_led(&[first, second], &story.lost, 1, &[1]);
     wait_until_led(&[first, second], &story.kept, 1, &[1, 2]);
     write(first, &story.lost, "after");
@@ -186,7 +191,8 @@ fn a_broker_starts_without_a_dir_that_has_failed() {
 #[test]
 fn a_broker_stops_when_the_dir_of_its_metadata_fails() {
     let mut story = Story::begin();
-    let (first, second) = (&story.first, &story.second);
+    let first = &story.first;
+    let second = &story.second;
     *story.disks.0.lock() = Some(second.log_dirs()[0].clone());
     let request = produce_request(&story.kept, 12, -1, batch(&["nowhere"]));
     second.client().call(12, &request);
@@ -278,7 +284,8 @@ fn a_broker_is_fenced_while_it_cannot_write_its_metadata_log() {
 fn an_eligible_replica_whose_log_is_missing_is_not_elected() {
     let at = free_address();
     let _controller = controller_with(&at, "controller", &[]);
-    let (mut first, mut second) = (join_with(&at, "2", &[]), join_with(&at, "3", &[]));
+    let mut first = join_with(&at, "2", &[]);
+    let mut second = join_with(&at, "3", &[]);
     let topic = create(&mut first.client(), "orders", &[2, 3]);
     wait_until_led(&[&first, &second], &topic, 2, &[2, 3]);
     write(&first, &topic, "acknowledged");

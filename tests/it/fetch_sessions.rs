@@ -71,7 +71,8 @@ fn pipelined_fetches_wait_one_after_the_other() {
 #[test]
 fn the_next_fetch_of_a_session_completes_the_waiting_one() {
     let node = Node::start();
-    let (mut first, mut second) = (node.client(), node.client());
+    let mut first = node.client();
+    let mut second = node.client();
     let session_id = open_session(&mut first);
     let waiting = first.send(VERSION, &poll(session_id, 1, FOREVER_MS));
     // The request with epoch 2 is rejected until the node has started the fetch with epoch 1.

@@ -120,7 +120,9 @@ fn a_deletion_that_waits_for_a_disk_blocks_no_other_topic() {
     let folder = tempfile::tempdir().unwrap();
     let (node, freezer) = start(folder.path(), &[]);
     let _thaw = Thaw(freezer.clone());
-    let (topics, mut client, mut admin) = (Topics::create(&node), node.client(), node.client());
+    let topics = Topics::create(&node);
+    let mut client = node.client();
+    let mut admin = node.client();
     let deleted = &topics.frozen[0];
     freezer.freeze(
         &node.log_dirs()[1].join(format!("{}-0", deleted.name.as_str())),
@@ -193,7 +195,8 @@ struct Topics {
 
 impl Topics {
     fn create(node: &Node) -> Self {
-        let (mut running, mut frozen) = (Vec::new(), Vec::new());
+        let mut running = Vec::new();
+        let mut frozen = Vec::new();
         let mut client = node.client();
         for number in 0.. {
             let name = format!("topic-{number}");

@@ -108,10 +108,8 @@ const FULL: Option<(DiskOp, Errno)> = Some((DiskOp::Write, Errno::ENOSPC));
 #[test]
 fn a_leader_with_a_full_disk_is_replaced_unless_it_is_the_last_replica() {
     let pair = Pair::start();
-    let (alone, topic) = (
-        pair.topic("orders-alone", &[2]),
-        pair.topic("orders", &[2, 1]),
-    );
+    let alone = pair.topic("orders-alone", &[2]);
+    let topic = pair.topic("orders", &[2, 1]);
     pair.fail(FULL);
     pair.assert_second_rejects(&alone);
     pair.assert_second_rejects(&topic);

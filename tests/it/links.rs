@@ -93,8 +93,10 @@ pub fn assert_refused(asked: Result<(), String>, part: &str) {
 
 #[test]
 fn tls_needs_trust_on_both_sides() {
-    let (authority, stranger) = (Authority::new(), Authority::new());
-    let (broker, trusted) = (authority.sign("broker").pem, authority.pem());
+    let authority = Authority::new();
+    let stranger = Authority::new();
+    let broker = authority.sign("broker").pem;
+    let trusted = authority.pem();
     let node = Node::start_with(&[
         (
             "listeners",

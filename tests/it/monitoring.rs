@@ -301,7 +301,8 @@ fn failed_authentications(address: &str, listener: &str) -> f64 {
 
 #[test]
 fn tls_listeners_report_failed_handshakes_and_the_expiry_of_certificates() {
-    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
+    let authority = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
     let keystore = folder.path().join("broker.pem");
     std::fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let address = free_address();
@@ -311,7 +312,8 @@ fn tls_listeners_report_failed_handshakes_and_the_expiry_of_certificates() {
     until("the handshake has failed", || {
         failed_authentications(&address, "SSL") == 1.0
     });
-    let expiry = metrics_at(address.parse().unwrap())[r#"ottla_certificate_expiry_time_seconds{listener="SSL",subject="CN=broker"}"#];
+    let series = r#"ottla_certificate_expiry_time_seconds{listener="SSL",subject="CN=broker"}"#;
+    let expiry = metrics_at(address.parse().unwrap())[series];
     // The default of rcgen is 1 January 4096.
     assert_eq!(expiry, 67_090_118_400.0);
 }
@@ -365,7 +367,8 @@ fn the_console_port_of_a_secured_cluster_serves_no_metrics() {
 
 #[test]
 fn a_rule_file_is_reloaded_and_rejected_if_it_requires_authentication() {
-    let (address, file) = (free_address(), tempfile::NamedTempFile::new().unwrap());
+    let address = free_address();
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "httpServer: {authentication: {basic: {}}}").unwrap();
     let _node = Node::start_with(&[
         ("ottla.metrics.listeners", &address),

@@ -112,7 +112,8 @@ fn the_source_responds_as_soon_as_the_rate_permits() {
             .error_code
             == 0
     });
-    let (mut client, started_at) = (source.client(), Instant::now());
+    let mut client = source.client();
+    let started_at = Instant::now();
     // The throttle permits a burst of two batches.
     for offset in 0..5 {
         let request = fetch_request(&topic, 12, offset, 600_000).with_replica_id(BrokerId(2));

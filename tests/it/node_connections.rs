@@ -27,10 +27,8 @@ fn free_port() -> String {
 #[test]
 fn an_unregistered_leader_without_a_listener_host_announces_its_address_as_a_voter() {
     let port = free_port();
-    let (listeners, voters) = (
-        format!("CONTROLLER://:{port}"),
-        format!("1@localhost:{port}"),
-    );
+    let listeners = format!("CONTROLLER://:{port}");
+    let voters = format!("1@localhost:{port}");
     let settings = [
         ("process.roles", "controller"),
         ("listeners", &listeners),
@@ -98,17 +96,16 @@ fn alter(node: &Node, id: &'static str, key: String, value: String) {
 
 #[test]
 fn nodes_move_to_another_certificate_authority_with_dynamic_settings() {
-    let (old, new, folder) = (
-        Authority::new(),
-        Authority::new(),
-        tempfile::tempdir().unwrap(),
-    );
+    let old = Authority::new();
+    let new = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, content: String| {
         let path = folder.path().join(name);
         fs::write(&path, content).unwrap();
         path.to_string_lossy().into_owned()
     };
-    let (keystore, truststore) = (file("old", old.sign("node").pem), file("old-ca", old.pem()));
+    let keystore = file("old", old.sign("node").pem);
+    let truststore = file("old-ca", old.pem());
     let at = format!("localhost:{}", free_port());
     let listeners = "PLAINTEXT://127.0.0.1:0,TLS://localhost:0";
     let settings = [
@@ -155,7 +152,8 @@ fn nodes_move_to_another_certificate_authority_with_dynamic_settings() {
 
 #[test]
 fn a_node_starts_with_the_stores_of_its_file_if_a_dynamic_one_is_missing() {
-    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
+    let authority = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
     let [of_file, dynamic] = ["file.pem", "dynamic.pem"].map(|name| {
         let path = folder.path().join(name);
         fs::write(&path, authority.sign("node").pem).unwrap();

@@ -36,7 +36,8 @@ pub struct Signer {
 
 impl Signer {
     pub fn new(key_id: &'static str) -> Self {
-        let (random, kind) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
+        let random = SystemRandom::new();
+        let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let key = EcdsaKeyPair::generate_pkcs8(kind, &random).unwrap();
         let pair = EcdsaKeyPair::from_pkcs8(kind, key.as_ref(), &random).unwrap();
         Self { pair, key_id }
@@ -45,7 +46,13 @@ impl Signer {
     pub fn keys(&self) -> String {
         let point = self.pair.public_key().as_ref();
         let part = |bytes: &[u8]| BASE64.encode(bytes);
-        let key = json!({"kty": "EC", "crv": "P-256", "kid": self.key_id, "x": part(&point[1..33]), "y": part(&point[33..])});
+        let key = json!({
+            "kty": "EC",
+            "crv": "P-256",
+            "kid": self.key_id,
+            "x": part(&point[1..33]),
+            "y": part(&point[33..]),
+        });
         json!({ "keys": [key] }).to_string()
     }
 
@@ -91,7 +98,8 @@ impl Provider {
             signer: Arc::new(Mutex::new(Signer::new("first"))),
             tokens_given: Arc::default(),
         };
-        let (signer, tokens_given) = (provider.signer.clone(), provider.tokens_given.clone());
+        let signer = provider.signer.clone();
+        let tokens_given = provider.tokens_given.clone();
         thread::spawn(move || {
             for stream in listener.incoming() {
                 respond(stream.unwrap(), &signer.lock(), &tokens_given);
@@ -117,7 +125,8 @@ impl Provider {
 
     /// Starts a node that accepts tokens of this provider.
     fn node(&self, more: &[(&str, &str)]) -> Node {
-        let (url, java) = (self.url("keys"), self.java());
+        let url = self.url("keys");
+        let java = self.java();
         let own = [
             (SERVER, SIGNED),
             ("sasl.oauthbearer.jwks.endpoint.url", url.as_str()),
@@ -130,7 +139,8 @@ impl Provider {
 
 fn respond(stream: TcpStream, signer: &Signer, tokens_given: &AtomicUsize) {
     let mut reader = BufReader::new(stream);
-    let (mut head, mut size) = (String::new(), 0);
+    let mut head = String::new();
+    let mut size = 0;
     while reader.read_line(&mut head).unwrap() > 2 {
         let line = head.lines().last().unwrap().to_lowercase();
         if let Some(length) = line.strip_prefix("content-length: ") {
@@ -299,7 +309,8 @@ fn keys_that_a_token_names_are_looked_for() {
 
 #[test]
 fn verification_keys_can_be_in_a_file() {
-    let (signer, folder) = (Signer::new("first"), tempfile::tempdir().unwrap());
+    let signer = Signer::new("first");
+    let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("keys.json");
     fs::write(&path, signer.keys()).unwrap();
     let url = format!("file:{}", path.display());

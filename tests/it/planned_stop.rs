@@ -31,7 +31,8 @@ fn producers_get_metadata_with_a_broker_that_has_just_stopped() {
         clock: clock.clone(),
         ..Environment::default()
     });
-    let (mut second, third) = (join_with(&at, "2", &[]), join_with(&at, "3", &[]));
+    let mut second = join_with(&at, "2", &[]);
+    let third = join_with(&at, "3", &[]);
     let topic = create(&mut first.client(), "moved", &[2, 3]);
     wait_until_led(&[&first, &second, &third], &topic, 2, &[2, 3]);
     second.close();

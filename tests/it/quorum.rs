@@ -27,10 +27,8 @@ use crate::records::Topic;
 const IDS: [i32; 3] = [1, 2, 3];
 
 fn start(id: i32, at: &str, voters: &str, settings: &[(&str, &str)]) -> Node {
-    let (id, listeners) = (
-        id.to_string(),
-        format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{at}"),
-    );
+    let id = id.to_string();
+    let listeners = format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{at}");
     let own = [
         ("process.roles", "broker,controller"),
         ("node.id", id.as_str()),
@@ -190,7 +188,8 @@ fn registrations(node: &Node) -> usize {
             .join("__cluster_metadata-0/00000000000000000000.log"),
     )
     .unwrap();
-    let (mut rest, mut count) = (&log[..], 0);
+    let mut rest = &log[..];
+    let mut count = 0;
     while let Ok(Some((header, entries))) = decode_first(rest) {
         let is_registration =
             |entry: &&Entry| matches!(entry, Entry::Record(Record::RegisterController(_)));
@@ -323,7 +322,8 @@ fn brokers_keep_their_data_if_the_controller_has_a_new_disk() {
         "controller",
         &[("metadata.max.idle.interval.ms", "20")],
     );
-    let (mut stopped, running) = (join_with(&at, "2", &[]), join_with(&at, "3", &[]));
+    let mut stopped = join_with(&at, "2", &[]);
+    let running = join_with(&at, "3", &[]);
     let topic = create(&mut stopped.client(), "kept", &[2]);
     wait_until_led(&[&stopped], &topic, 2, &[2]);
     stopped.close();

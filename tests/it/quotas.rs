@@ -347,7 +347,8 @@ fn denied_requests_of_the_apis_between_nodes_are_throttled() {
         .client()
         .call(3, &CreateAclsRequest::default().with_creations(vec![acl]));
     assert_eq!(created.results[0].error_code, 0);
-    let (mut client, started) = (node.client(), Instant::now());
+    let mut client = node.client();
+    let started = Instant::now();
     for _ in 0..2 {
         client.call(1, &WriteTxnMarkersRequest::default());
     }

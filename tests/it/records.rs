@@ -175,7 +175,8 @@ fn every_version_of_produce_and_fetch_handles_the_same_records() {
     let mut expected = Vec::new();
     for version in 3..=13 {
         let base_offset = expected.len() as i64;
-        let (first, second) = (format!("{version}-a"), format!("{version}-b"));
+        let first = format!("{version}-a");
+        let second = format!("{version}-b");
         let response = produce(&mut client, &topic, version, &[&first, &second]);
         assert_eq!(
             (response.error_code, response.base_offset),

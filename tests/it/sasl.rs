@@ -290,10 +290,8 @@ pub fn scram_extended(
     }
     let challenge = String::from_utf8(first.auth_bytes.to_vec()).unwrap();
     let mut parts = challenge.split(',').map(|part| &part[2..]);
-    let (nonce, salt) = (
-        parts.next().unwrap(),
-        BASE64.decode(parts.next().unwrap()).unwrap(),
-    );
+    let nonce = parts.next().unwrap();
+    let salt = BASE64.decode(parts.next().unwrap()).unwrap();
     let salted = mechanism.salted_password(
         password.as_bytes(),
         &salt,
@@ -458,7 +456,8 @@ fn acls_apply_to_the_authenticated_user() {
         assert_eq!(authenticate(&mut client, 2, token).error_code, 0);
         client
     };
-    let (mut alice, mut bob) = (log_in("\0alice\0secret"), log_in("\0bob\0b"));
+    let mut alice = log_in("\0alice\0secret");
+    let mut bob = log_in("\0bob\0b");
     let denied = ErrorCode::ClusterAuthorizationFailed.code();
     let describe = DescribeUserScramCredentialsRequest::default();
     for client in [&mut bob, &mut node.client()] {

@@ -29,10 +29,8 @@ impl Proxy {
             has_heartbeat: Arc::default(),
             forwards_heartbeats: Arc::default(),
         };
-        let (has_heartbeat, forwards) = (
-            proxy.has_heartbeat.clone(),
-            proxy.forwards_heartbeats.clone(),
-        );
+        let has_heartbeat = proxy.has_heartbeat.clone();
+        let forwards = proxy.forwards_heartbeats.clone();
         thread::spawn(move || {
             for client in listener.incoming() {
                 // The controller is not listening yet, or the client has closed the connection. In
@@ -44,7 +42,8 @@ impl Proxy {
                 };
                 let responses = (server.try_clone().unwrap(), client.try_clone().unwrap());
                 thread::spawn(move || copy_responses(responses.0, responses.1));
-                let (has_heartbeat, forwards) = (has_heartbeat.clone(), forwards.clone());
+                let has_heartbeat = has_heartbeat.clone();
+                let forwards = forwards.clone();
                 thread::spawn(move || forward(client, server, &has_heartbeat, &forwards));
             }
         });

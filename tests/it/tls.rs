@@ -143,7 +143,8 @@ fn connect(node: &Node, listener: &str, config: Arc<ClientConfig>) -> Client {
 
 #[test]
 fn requests_get_responses_on_every_listener_with_tls() {
-    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
+    let authority = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
     let keystore = folder.path().join("broker.pem");
     fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let node = authority.node(&keystore, &[]);
@@ -182,7 +183,8 @@ fn requests_get_responses_on_every_listener_with_tls() {
 
 #[test]
 fn a_client_certificate_makes_the_principal() {
-    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
+    let authority = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
     let keystore = folder.path().join("broker.pem");
     fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let rules = [
@@ -215,7 +217,8 @@ fn a_client_certificate_makes_the_principal() {
 
 #[test]
 fn a_key_store_is_exchanged_while_clients_are_served() {
-    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
+    let authority = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
     let keystore = folder.path().join("broker.pem");
     fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let node = authority.node(&keystore, &[]);
@@ -382,11 +385,10 @@ pub fn is_believed(address: SocketAddr, authority: &Authority) -> bool {
 
 #[test]
 fn without_a_trust_store_the_authorities_of_the_system_are_trusted() {
-    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
-    let (keystore, roots) = (
-        folder.path().join("key.pem"),
-        folder.path().join("roots.pem"),
-    );
+    let authority = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
+    let keystore = folder.path().join("key.pem");
+    let roots = folder.path().join("roots.pem");
     std::fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let node = authority.node(&keystore, &[("ssl.client.auth", "none")]);
     let brokers = format!("localhost:{}", node.address_of("SSL").port());

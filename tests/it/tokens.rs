@@ -149,11 +149,10 @@ fn tokens_are_visible_to_owners_and_renewers() {
         ),
         ("super.users", "User:carol"),
     ]);
-    let (alice, bob) = (
-        &mut log_in(&node, "\0alice\0secret"),
-        &mut log_in(&node, "\0bob\0b"),
-    );
-    let (token, own) = (create(alice, 3, -1), create(bob, 3, -1));
+    let alice = &mut log_in(&node, "\0alice\0secret");
+    let bob = &mut log_in(&node, "\0bob\0b");
+    let token = create(alice, 3, -1);
+    let own = create(bob, 3, -1);
     let of = |token: &CreateDelegationTokenResponse| (token.token_id.clone(), token.hmac.clone());
     assert_eq!(describe(alice, None), (0, vec![of(&token)]));
     assert_eq!(describe(bob, None).1.len(), 2);

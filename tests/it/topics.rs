@@ -109,7 +109,8 @@ fn more_auto_creations_than_the_limit_succeed_after_retries() {
     let at = free_address();
     let mut controller = controller_with(&at, "controller", &[]);
     let broker = join_with(&at, "2", &[]);
-    let (client, mut missing) = (&mut broker.client(), Vec::from_iter(0..260));
+    let client = &mut broker.client();
+    let mut missing = Vec::from_iter(0..260);
     let mut count_missing = || {
         missing.retain(|number| describe(client, &format!("t{number}"), true).error_code != 0);
         missing.len()

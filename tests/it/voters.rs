@@ -40,7 +40,8 @@ fn listeners(at: &str) -> String {
 
 /// Starts a node that is not a voter and follows the controller at `known`.
 fn join(id: i32, at: &str, known: &str, joins_by_itself: &str) -> Node {
-    let (id, listeners) = (id.to_string(), listeners(at));
+    let id = id.to_string();
+    let listeners = listeners(at);
     let known = ("controller.quorum.bootstrap.servers", known);
     let mut settings = settings(&id, &listeners, known);
     settings.push(("controller.quorum.auto.join.enable", joins_by_itself));
@@ -169,10 +170,8 @@ fn one_node_grows_to_three_and_shrinks_to_another_one() {
 #[test]
 fn a_voter_that_gives_up_the_records_of_the_other_voters_does_not_elect_itself() {
     let at = [1, 2].map(|_| free_address());
-    let (own, known) = (
-        listeners(&at[0]),
-        ("controller.quorum.bootstrap.servers", &*at[0]),
-    );
+    let own = listeners(&at[0]);
+    let known = ("controller.quorum.bootstrap.servers", &*at[0]);
     let first = Node::start_with(&settings("1", &own, known));
     let topic = create(&mut first.client(), "before-the-second-voter", &[1]);
     write(&first, &topic, "kept");
@@ -203,7 +202,8 @@ fn a_voter_that_gives_up_the_records_of_the_other_voters_does_not_elect_itself()
 #[test]
 fn a_quorum_of_settings_is_upgraded_and_joined() {
     let at = [1, 2].map(|_| free_address());
-    let (own, voters) = (listeners(&at[0]), format!("1@{}", at[0]));
+    let own = listeners(&at[0]);
+    let voters = format!("1@{}", at[0]);
     let mut first_settings = settings("1", &own, ("controller.quorum.voters", &voters));
     first_settings.push(NO_CONTROLLED_SHUTDOWN);
     let mut first = Node::start_with(&first_settings);

@@ -62,7 +62,8 @@ fn every_version_of_every_api_gets_a_response() {
 /// samples without one.
 fn submit_all(address: SocketAddr, rows: &[&Row]) -> (usize, Vec<String>) {
     let mut peer = connect(address);
-    let (mut responded, mut without_response) = (0, Vec::new());
+    let mut responded = 0;
+    let mut without_response = Vec::new();
     for row in rows {
         for (version, nulls) in samples(row) {
             let body = sample(message(row.key).unwrap(), version, nulls).body;
@@ -164,7 +165,8 @@ fn samples(row: &Row) -> impl Iterator<Item = (i16, bool)> {
 /// Returns the body of the response, or `None` if the connection was closed instead.
 fn exchange(peer: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Option<Vec<u8>> {
     const CORRELATION_ID: [u8; 4] = [1, 2, 3, 4];
-    let (key_bytes, version_bytes) = (key.to_be_bytes(), version.to_be_bytes());
+    let key_bytes = key.to_be_bytes();
+    let version_bytes = version.to_be_bytes();
     let header = [
         &key_bytes[..],
         &version_bytes,

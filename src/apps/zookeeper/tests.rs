@@ -108,7 +108,10 @@ fn all_obstacles_are_listed_at_once() {
         ),
         (
             "/kafka-acl/Group/a/b",
-            r#"{"acls":[{"principal":"User:u","permissionType":"Deny","operation":"Fly","host":"*"}]}"#,
+            concat!(
+                r#"{"acls":[{"principal":"User:u","permissionType":"Deny","#,
+                r#""operation":"Fly","host":"*"}]}"#,
+            ),
         ),
         ("/kafka-acl/Topic/t", "{"),
         ("/latest_producer_id_block", r#"{"block_end":"x"}"#),
@@ -148,7 +151,10 @@ fn znodes_are_parsed_as_leniently_as_by_apache_kafka() {
 
 #[test]
 fn an_acl_with_an_invalid_escape_is_an_obstacle_with_its_correction() {
-    let acls = r#"{"acls":[{"principal":"User:O=A\, B","permissionType":"Allow","operation":"Read","host":"*"}]}"#;
+    let acls = concat!(
+        r#"{"acls":[{"principal":"User:O=A\, B","permissionType":"Allow","#,
+        r#""operation":"Read","host":"*"}]}"#,
+    );
     let problems = convert(&[("/kafka-acl/Topic/t", acls)]).1.problems;
     let (_, corrected) = problems[0].split_once("setting it to ").unwrap();
 

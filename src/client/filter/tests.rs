@@ -4,8 +4,12 @@ use ottla_storage::batch::{BatchBuilder, BatchOptions, records};
 
 use super::*;
 
-const ORDER: &str = r#" {"id": 9007199254740993, "big": 123456789012345678901234567890, "price": 1.10, "paid": true,
-    "note": null, "long": "17", "customer": {"name": "M\u00fcller", "a-b": -5}, "tags": ["new", 2, [3]]} "#;
+const ORDER: &str = concat!(
+    r#" {"id": 9007199254740993, "big": 123456789012345678901234567890, "#,
+    r#""price": 1.10, "paid": true,
+    "note": null, "long": "17", "customer": {"name": "M\u00fcller", "a-b": -5}, "#,
+    r#""tags": ["new", 2, [3]]} "#,
+);
 
 fn record(key: Option<&[u8]>, value: &[u8]) -> Record {
     let mut builder = BatchBuilder::new(BatchOptions {
@@ -34,7 +38,8 @@ fn evaluate(source: &str, record: &Record) -> Option<bool> {
             .expect(source)
             .matches(2, record)
     };
-    let (is_true, is_false) = (matches(source), matches(&format!("!({source})")));
+    let is_true = matches(source);
+    let is_false = matches(&format!("!({source})"));
     (is_true != is_false).then_some(is_true)
 }
 
@@ -61,7 +66,10 @@ fn true_expressions_match() {
          headers",
         "partition == 2 && offset == 40 && timestamp == 1000",
         "has(value.note) && !has(value.none) && !has(value.none.deeper)",
-        r"value.contains('price') && value.customer.name.startsWith('M\u00fc') && key.endsWith('7')",
+        concat!(
+            r"value.contains('price') && value.customer.name.startsWith('M\u00fc') ",
+            "&& key.endsWith('7')",
+        ),
         r"value.customer.name.matches(r'(?i)^m\w+R$')",
         "value.none == 1 || true",
         "true || false && false",

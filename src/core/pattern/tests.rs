@@ -120,8 +120,11 @@ fn deep_nesting_does_not_overflow_the_stack() {
 
 proptest! {
     #[test]
-    fn arbitrary_expressions_never_panic(expression in r"[ab1é\\\\QEpwxuk\[\]^$&(){}<>=!?*+|.,:i-]{0,12}") {
-        let _ = JavaPattern::anywhere(&expression, Limits::NAMES).map(|pattern| pattern.find_all("abé1", 9));
+    fn arbitrary_expressions_never_panic(
+        expression in r"[ab1é\\\\QEpwxuk\[\]^$&(){}<>=!?*+|.,:i-]{0,12}",
+    ) {
+        let _ = JavaPattern::anywhere(&expression, Limits::NAMES)
+            .map(|pattern| pattern.find_all("abé1", 9));
         let _ = Re2Pattern::for_topics(&expression).map(|pattern| pattern.matches("ab1"));
     }
 }

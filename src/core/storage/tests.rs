@@ -30,14 +30,16 @@ pub struct Bench {
 
 impl Bench {
     pub fn new(config: LogConfig) -> Self {
-        let (dir, config) = (tempfile::tempdir().unwrap(), Arc::new(config));
+        let dir = tempfile::tempdir().unwrap();
+        let config = Arc::new(config);
         let log = open(dir.path(), &config, Checkpointed::NOTHING);
         Self { dir, config, log }
     }
 
     /// Injects faults until the next restart.
     pub fn with_faults(config: LogConfig, faults: Arc<dyn Faults>) -> Self {
-        let (dir, config) = (tempfile::tempdir().unwrap(), Arc::new(config));
+        let dir = tempfile::tempdir().unwrap();
+        let config = Arc::new(config);
         let log = try_open(
             Disk::with_faults(dir.path(), faults),
             &config,

@@ -15,8 +15,10 @@ use crate::cluster::until;
 use crate::history::extract;
 
 const FILE: &str = "server.properties";
-const NODE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\nlog.dirs=a,b\n\
-                    listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0\ncontroller.quorum.bootstrap.servers=127.0.0.1:1";
+const NODE: &str = "process.roles=broker,controller\nnode.id=1\n\
+                    controller.listener.names=CONTROLLER\nlog.dirs=a,b\n\
+                    listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0\n\
+                    controller.quorum.bootstrap.servers=127.0.0.1:1";
 const THREE_VOTERS: &str = "controller.quorum.voters=1@127.0.0.1:1,2@127.0.0.1:2,3@127.0.0.1:3";
 const METADATA_LOG: &str = "a/__cluster_metadata-0";
 const MODULES: &str = "org.apache.kafka.common.security";
@@ -170,15 +172,18 @@ fn listener(protocol: &str) -> String {
 fn oauth(options: &str) -> String {
     format!(
         "{}\nsasl.enabled.mechanisms=OAUTHBEARER\n\
-         listener.name.safe.oauthbearer.sasl.jaas.config={MODULES}.oauthbearer.OAuthBearerLoginModule required {options};",
+         listener.name.safe.oauthbearer.sasl.jaas.config=\
+         {MODULES}.oauthbearer.OAuthBearerLoginModule required {options};",
         listener("SASL_PLAINTEXT")
     )
 }
 
 #[test]
 fn refused_settings_are_reported() {
-    let (tls, taken) = (listener("SSL"), TcpListener::bind("127.0.0.1:0").unwrap());
-    let kerberos = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
+    let tls = listener("SSL");
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let kerberos = "com.sun.security.auth.module.Krb5LoginModule required \
+                    useKeyTab=true storeKey=true \
                     keyTab=\"missing.keytab\" principal=\"kafka/localhost@EXAMPLE.ORG\";";
     for (settings, reason) in [
         ("num.partitions=many".to_owned(), "Invalid value many"),
@@ -215,7 +220,8 @@ fn refused_settings_are_reported() {
         ),
         (
             format!(
-                "{}\nsasl.kerberos.service.name=kafka\nlistener.name.safe.gssapi.sasl.jaas.config={kerberos}",
+                "{}\nsasl.kerberos.service.name=kafka\n\
+                 listener.name.safe.gssapi.sasl.jaas.config={kerberos}",
                 listener("SASL_PLAINTEXT")
             ),
             "missing.keytab",
@@ -304,7 +310,8 @@ fn refused_directories_are_reported() {
 #[test]
 fn controllers_that_cannot_log_in_to_each_other_are_reported() {
     let folder = Folder::new(&format!(
-        "{THREE_VOTERS}\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
+        "{THREE_VOTERS}\n\
+         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
          sasl.enabled.mechanisms=SCRAM-SHA-512\nsasl.mechanism.controller.protocol=PLAIN"
     ));
     folder.format(&[]);
@@ -342,7 +349,8 @@ fn refused_logs_are_reported() {
 
 #[test]
 fn partitions_without_their_metadata_are_reported() {
-    let (folder, used) = (Folder::formatted(), Folder::used());
+    let folder = Folder::formatted();
+    let used = Folder::used();
     folder.write(
         "a/t-0/partition.metadata",
         fs::read(used.path("a/t-0/partition.metadata")).unwrap(),
@@ -524,14 +532,22 @@ fn unsigned_tokens_are_a_warning() {
 /// Returns the settings of a node in a cluster with TLS, SASL and ACLs.
 fn secured() -> String {
     format!(
-        "{THREE_VOTERS}\nlisteners=SAFE://localhost:0,CONTROLLER://localhost:0\ninter.broker.listener.name=SAFE\n\
+        "{THREE_VOTERS}\nlisteners=SAFE://localhost:0,CONTROLLER://localhost:0\n\
+         inter.broker.listener.name=SAFE\n\
          listener.security.protocol.map=SAFE:SASL_SSL,CONTROLLER:SASL_SSL\n\
-         ssl.keystore.location={}\nssl.keystore.password=secret\nssl.truststore.type=PEM\nssl.truststore.location={}\n\
-         sasl.enabled.mechanisms=SCRAM-SHA-512\nsasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\n\
-         sasl.mechanism.controller.protocol=PLAIN\nlistener.name.controller.sasl.enabled.mechanisms=PLAIN\n\
-         listener.name.safe.scram-sha-512.sasl.jaas.config={MODULES}.scram.ScramLoginModule required username=broker password=hush;\n\
-         listener.name.controller.plain.sasl.jaas.config={MODULES}.plain.PlainLoginModule required username=broker password=hush user_broker=hush;\n\
-         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:broker",
+         ssl.keystore.location={}\nssl.keystore.password=secret\n\
+         ssl.truststore.type=PEM\nssl.truststore.location={}\n\
+         sasl.enabled.mechanisms=SCRAM-SHA-512\n\
+         sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\n\
+         sasl.mechanism.controller.protocol=PLAIN\n\
+         listener.name.controller.sasl.enabled.mechanisms=PLAIN\n\
+         listener.name.safe.scram-sha-512.sasl.jaas.config=\
+         {MODULES}.scram.ScramLoginModule required username=broker password=hush;\n\
+         listener.name.controller.plain.sasl.jaas.config=\
+         {MODULES}.plain.PlainLoginModule required \
+         username=broker password=hush user_broker=hush;\n\
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+         super.users=User:broker",
         golden("tls/kafka.p12"),
         golden("tls/ca.pem")
     )

@@ -29,10 +29,8 @@ struct Cluster {
 
 impl Cluster {
     fn start(brokers: usize, settings: &[(&'static str, &'static str)]) -> Self {
-        let (at, settings) = (
-            free_address(),
-            [&SETTINGS[..], &[NO_RETENTION], settings].concat(),
-        );
+        let at = free_address();
+        let settings = [&SETTINGS[..], &[NO_RETENTION], settings].concat();
         let mut nodes = vec![controller_with(&at, "controller", &settings)];
         nodes.extend((2..2 + brokers).map(|id| join_with(&at, &id.to_string(), &settings)));
         let ottla = Commands(nodes[brokers].address());

@@ -93,7 +93,8 @@ fn a_log_with_a_reset_is_recovered_and_copied_unchanged() {
 
 #[test]
 fn a_replica_that_cannot_copy_a_later_epoch_is_a_health_problem() {
-    let (at, epochs) = (free_address(), [0, 0, 51]);
+    let at = free_address();
+    let epochs = [0, 0, 51];
     let (leader, ottla) = start_leader(&at, 0, &epochs, "0 3");
     let _follower = add_replica(&at, &ottla, &[]);
 

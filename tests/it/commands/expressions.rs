@@ -13,7 +13,8 @@ use super::start;
 fn expressions_select_records() {
     let (_node, ottla) = start();
     ottla.create("");
-    let (first, second) = (r#"{"id":9007199254740992}"#, r#"{"id":9007199254740993}"#);
+    let first = r#"{"id":9007199254740992}"#;
+    let second = r#"{"id":9007199254740993}"#;
     ottla.ok(&format!("produce t {first} {second} text"));
     let selected = |options: &str| ottla.ok(&format!("consume t {options}"));
     assert_eq!(

@@ -134,7 +134,8 @@ fn the_controller_notices_a_voter_that_has_just_stopped() {
 #[test]
 fn a_roll_restarts_the_active_controller_last_and_returns_the_leaders() {
     let (mut nodes, topic) = start();
-    let (commands, dir) = (Commands(nodes[0].address()), TempDir::new().unwrap());
+    let commands = Commands(nodes[0].address());
+    let dir = TempDir::new().unwrap();
     let running = roll(&commands, &dir, "");
     let mut order = Vec::new();
     for _ in 0..3 {
@@ -162,7 +163,8 @@ fn a_roll_restarts_the_active_controller_last_and_returns_the_leaders() {
 #[test]
 fn a_roll_stops_at_a_failure_and_another_one_continues() {
     let (mut nodes, _topic) = start();
-    let (commands, dir) = (Commands(nodes[0].address()), TempDir::new().unwrap());
+    let commands = Commands(nodes[0].address());
+    let dir = TempDir::new().unwrap();
     commands.fails("cluster roll --exec true --yes", 2, "the same command");
     commands.fails("cluster roll --exec {id}", 2, "--yes");
     assert_eq!(
@@ -227,7 +229,8 @@ fn a_roll_by_rack_includes_a_dedicated_controller_and_skips_a_removed_broker() {
     let spread = create_with(&mut nodes[1].client(), "spread", &[2, 3], 1);
     let in_one_rack = create(&mut nodes[1].client(), "in-one-rack", &[3, 5]);
     wait_for_all(&nodes[1..], &in_one_rack, 3, &[3, 5]);
-    let (commands, dir) = (Commands(nodes[1].address()), TempDir::new().unwrap());
+    let commands = Commands(nodes[1].address());
+    let dir = TempDir::new().unwrap();
     let error = commands.fails("cluster roll --exec {id} --yes", 1, "--allow-unavailable");
     assert!(error.contains("in-one-rack-0"), "{error}");
     commands.fails(

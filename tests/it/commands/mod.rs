@@ -131,7 +131,8 @@ impl Running {
     fn finish(mut self) -> (Option<i32>, String, String) {
         self.0.stdin = None;
         wait_until(|| self.has_ended());
-        let (mut out, mut error) = (String::new(), String::new());
+        let mut out = String::new();
+        let mut error = String::new();
         self.0
             .stdout
             .take()

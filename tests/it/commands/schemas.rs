@@ -7,8 +7,11 @@ use serde_json::json;
 
 use super::start;
 
-const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
-    {"name":"prices","type":{"type":"array","items":{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}}}]}"#;
+const ORDER: &str = concat!(
+    r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
+    {"name":"prices","type":{"type":"array","items":"#,
+    r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}}}]}"#,
+);
 
 /// Starts a stand-in for a schema registry with the subjects `t-value` and `name`. Returns its
 /// address.

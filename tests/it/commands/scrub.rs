@@ -138,7 +138,10 @@ fn a_comparison_reports_a_replica_that_has_not_caught_up() {
     (1..=3).for_each(|broker| flip_bit(&segment(&cluster, broker), 2 * BATCH_BYTES - 2));
     ottla.fails("scrub t", 1, "3 problems");
     let path = cluster.data_dir().join("plan.json");
-    let plan = json!({"version": 1, "partitions": [{"topic": "t", "partition": 0, "replicas": [1, 2, 3, 4]}]});
+    let plan = json!({
+        "version": 1,
+        "partitions": [{"topic": "t", "partition": 0, "replicas": [1, 2, 3, 4]}],
+    });
     fs::write(&path, plan.to_string()).unwrap();
     ottla.ok(&format!("reassign apply {} --yes", path.display()));
     wait_until(|| {

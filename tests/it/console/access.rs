@@ -75,10 +75,8 @@ fn grant(user: &str, permission: &str, resource_type: &str, name: &str, operatio
 #[test]
 fn a_denial_is_explained_and_allowed() {
     let node = sasl::start(&[HERE, AUTHORIZER, SUPER_USERS]);
-    let (mut page, mut bob) = (
-        Browser::logged_in(&node, "alice", "secret"),
-        log_in_bob(&node),
-    );
+    let mut page = Browser::logged_in(&node, "alice", "secret");
+    let mut bob = log_in_bob(&node);
     let topic = MetadataRequestTopic::default()
         .with_name(Some(TopicName(StrBytes::from_static_str("orders"))));
     let request = MetadataRequest::default()
@@ -210,7 +208,10 @@ fn previews_warn_of_lost_access() {
 
 #[test]
 fn a_change_that_locks_out_the_brokers_needs_a_confirmation() {
-    let login = r#"org.apache.kafka.common.security.scram.ScramLoginModule required username="node" password="n";"#;
+    let login = concat!(
+        "org.apache.kafka.common.security.scram.ScramLoginModule required ",
+        r#"username="node" password="n";"#,
+    );
     let node = sasl::start(&[
         HERE,
         AUTHORIZER,

@@ -25,7 +25,10 @@ const SMALL_BUDGET: (&str, &str) = ("ottla.console.memory.bytes", "67108864");
 /// The share of one user in the small budget, and a margin for the connections and the
 /// administrator.
 const SMALL_GROWTH_BYTES_MAX: usize = (32 + 16) << 20;
-const USERS: &str = r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="a" user_mallory="m";"#;
+const USERS: &str = concat!(
+    "org.apache.kafka.common.security.plain.PlainLoginModule required ",
+    r#"user_admin="a" user_mallory="m";"#,
+);
 
 struct Target {
     process: Running,
@@ -39,10 +42,8 @@ struct Target {
 
 impl Target {
     fn start(growth_bytes_max: usize, more: &[(&str, &str)]) -> Self {
-        let (folder, addresses) = (
-            tempfile::tempdir().unwrap(),
-            [(); 3].map(|()| free_address()),
-        );
+        let folder = tempfile::tempdir().unwrap();
+        let addresses = [(); 3].map(|()| free_address());
         let settings = [
             (
                 "listeners",
@@ -355,7 +356,12 @@ impl HangingProvider {
         let issuer = std::sync::Arc::new(std::sync::OnceLock::<String>::new());
         let named = issuer.clone();
         let discovery = StandIn::start(move |_, _| {
-            let document = json!({"issuer": named.get(), "authorization_endpoint": url, "token_endpoint": url, "jwks_uri": url});
+            let document = json!({
+                "issuer": named.get(),
+                "authorization_endpoint": url,
+                "token_endpoint": url,
+                "jwks_uri": url,
+            });
             (200, document)
         });
         issuer.get_or_init(|| discovery.url.clone());
@@ -436,7 +442,8 @@ fn the_port_of_an_open_console_serves_metrics_and_other_addresses() {
         ("ottla.console.trusted.proxies", "127.0.0.1"),
     ]);
     create_topic(&mut node.client(), "t");
-    let (mut attacker, mut other) = (Browser::open(&node), Browser::open(&node));
+    let mut attacker = Browser::open(&node);
+    let mut other = Browser::open(&node);
     attacker.set("x-forwarded-for", "127.0.0.2");
     let tail = || Stream::open(&attacker, "records/tail", &json!({"topic": "t"}));
     let streams: Vec<Stream> = std::iter::repeat_with(tail)

@@ -9,7 +9,8 @@ use crate::records::{batch, create_topic};
 
 #[test]
 fn each_attempt_is_one_line_that_a_name_cannot_break() {
-    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let folder = tempfile::tempdir().unwrap();
+    let address = free_address();
     let console = format!("--override=ottla.console.listeners={address}");
     let node = Running::start(
         folder.path(),
@@ -50,7 +51,8 @@ fn each_attempt_is_one_line_that_a_name_cannot_break() {
 
 #[test]
 fn changes_and_exports_are_logged_at_every_log_level() {
-    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let folder = tempfile::tempdir().unwrap();
+    let address = free_address();
     let console = format!("--override=ottla.console.listeners={address}");
     let node = Running::start(
         folder.path(),
@@ -79,7 +81,10 @@ fn changes_and_exports_are_logged_at_every_log_level() {
     assert_eq!(log.matches(r#"change="delete-topic""#).count(), 15, "{log}");
     for line in [
         r#"change="create-topic""#,
-        r#"principal="User:ANONYMOUS" address=127.0.0.1 resource="topic/t" filter="a\nb" result="started""#,
+        concat!(
+            r#"principal="User:ANONYMOUS" address=127.0.0.1 resource="topic/t" "#,
+            r#"filter="a\nb" result="started""#,
+        ),
     ] {
         assert!(log.contains(line), "{line}: {log}");
     }
@@ -87,7 +92,8 @@ fn changes_and_exports_are_logged_at_every_log_level() {
 
 #[test]
 fn an_export_logs_the_offsets_of_its_cursor_and_its_whole_filter() {
-    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let folder = tempfile::tempdir().unwrap();
+    let address = free_address();
     let console = format!("--override=ottla.console.listeners={address}");
     let node = Running::start(
         folder.path(),
@@ -99,7 +105,13 @@ fn an_export_logs_the_offsets_of_its_cursor_and_its_whole_filter() {
     let (_, progress) = super::records::search(&page, &json!({"topic": "t", "limit": 1}));
     let filter = format!("{}secret", "x".repeat(4000));
     // The cursor overrides `until`.
-    let search = json!({"topic": "t", "partitions": vec![0; 2000], "until": {"offset": "0"}, "cursor": progress["cursor"], "filter": filter});
+    let search = json!({
+        "topic": "t",
+        "partitions": vec![0; 2000],
+        "until": {"offset": "0"},
+        "cursor": progress["cursor"],
+        "filter": filter,
+    });
     let export = json!({"search": search, "format": "csv"});
     assert_eq!(page.post("records/export", &export).status, 200);
 
@@ -110,7 +122,8 @@ fn an_export_logs_the_offsets_of_its_cursor_and_its_whole_filter() {
 
 #[test]
 fn refused_attempts_have_a_few_short_lines_and_then_a_count() {
-    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let folder = tempfile::tempdir().unwrap();
+    let address = free_address();
     let settings = [
         ("ottla.console.listeners", address.as_str()),
         ("ottla.console.principal", "User:guest"),
@@ -150,7 +163,8 @@ fn refused_attempts_have_a_few_short_lines_and_then_a_count() {
 
 #[test]
 fn passwords_are_not_logged() {
-    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let folder = tempfile::tempdir().unwrap();
+    let address = free_address();
     let console = format!("--override=ottla.console.listeners={address}");
     let node = Running::start(
         folder.path(),
@@ -175,7 +189,8 @@ fn passwords_are_not_logged() {
 
 #[test]
 fn a_group_id_cannot_break_the_line_of_an_attempt() {
-    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let folder = tempfile::tempdir().unwrap();
+    let address = free_address();
     let console = format!("--override=ottla.console.listeners={address}");
     let node = Running::start(
         folder.path(),

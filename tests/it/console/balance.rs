@@ -160,7 +160,11 @@ fn a_broker_is_filled_and_another_one_is_removed() {
     let drained = cluster.wait_for("broker 4 is empty", |status| status["drained"] != json!([]));
     assert_eq!(
         drained["drained"],
-        json!([{"broker": 4, "log_dir": null, "steps": ["Stop the broker. The cluster then unregisters it."]}])
+        json!([{
+            "broker": 4,
+            "log_dir": null,
+            "steps": ["Stop the broker. The cluster then unregisters it."],
+        }])
     );
     assert_eq!(
         cluster.page.get("cluster").json()["brokers"][2]["directives"]["is_draining"],
@@ -176,10 +180,8 @@ fn a_broker_is_filled_and_another_one_is_removed() {
 fn impossible_requests_change_nothing() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[2, 3, 4], 3);
-    let (invalid, fill) = (
-        "400 invalid_request",
-        |ids: &[i32]| json!({"scope": {"fill": ids}}),
-    );
+    let invalid = "400 invalid_request";
+    let fill = |ids: &[i32]| json!({"scope": {"fill": ids}});
     for (name, change, error, part) in [
         (
             "decommission",
@@ -357,7 +359,8 @@ fn a_log_directory_is_emptied_and_used_again() {
 fn a_hidden_topic_denies_the_status() {
     let console = ("ottla.console.principal", "User:console");
     let node = Node::start_with(&[HERE, AUTHORIZER, ("super.users", "User:ANONYMOUS"), console]);
-    let (mut admin, mut page) = (node.client(), Browser::open(&node));
+    let mut admin = node.client();
+    let mut page = Browser::open(&node);
     let mut add = |resource, name, operation, permission| {
         let acl = acls::acl(resource, name, LITERAL, operation, permission);
         let acl = acl.with_principal(StrBytes::from_static_str("User:console"));
@@ -421,7 +424,8 @@ fn a_failure_of_the_driver_is_shown() {
 
 #[test]
 fn invalid_controls_and_unsafe_maintenance_are_refused() {
-    let (mut cluster, invalid) = (Cluster::start(&[]), "400 invalid_request");
+    let mut cluster = Cluster::start(&[]);
+    let invalid = "400 invalid_request";
     cluster.create("t", &[2, 3, 4], 3);
     for (name, change, error, part) in [
         (

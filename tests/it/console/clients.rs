@@ -108,7 +108,8 @@ fn send_traffic(console: &Node, leader: &Node) {
 #[test]
 fn clients_of_other_brokers_are_listed_without_hidden_topics() {
     let nodes = start_cluster();
-    let (console, mut admin) = (&nodes[0], nodes[0].client());
+    let console = &nodes[0];
+    let mut admin = nodes[0].client();
     send_traffic(console, &nodes[1]);
     let mut page = Browser::logged_in(console, "guest", "p");
     let mut get = |route: &str| {
@@ -182,10 +183,8 @@ fn check_deletion(console: &Node) {
         DELETE,
         ALLOW,
     );
-    let (mut page, change) = (
-        Browser::logged_in(console, "guest", "p"),
-        json!({"topic": "orders"}),
-    );
+    let mut page = Browser::logged_in(console, "guest", "p");
+    let change = json!({"topic": "orders"});
     until("the ACL applies", || {
         page.change("delete-topic/preview", &change).status == 200
     });
@@ -292,10 +291,8 @@ fn a_topic_is_not_unused_because_the_table_of_clients_is_full() {
     }
     produce(&mut connect(&node, "shop"), &topic, batch(&["a"]));
     let mut page = Browser::open(&node);
-    let (unused, topics) = (
-        page.get("lineage/topics?without=writers").json(),
-        page.get("topics").json(),
-    );
+    let unused = page.get("lineage/topics?without=writers").json();
+    let topics = page.get("topics").json();
     assert_eq!(
         json!([
             unused["total"],

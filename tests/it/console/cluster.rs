@@ -32,10 +32,8 @@ pub fn create_transaction_log(admin: &mut Client, broker: i32) {
 /// Starts a transaction that contains partition 0 of a topic, but no records. Returns the producer
 /// id and epoch.
 pub fn begin_transaction(coordinator: &Node, id: &str, topic: &str) -> (i64, i16) {
-    let (mut client, id) = (
-        coordinator.client(),
-        TransactionalId(StrBytes::from_string(id.to_owned())),
-    );
+    let mut client = coordinator.client();
+    let id = TransactionalId(StrBytes::from_string(id.to_owned()));
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(id.clone()))
         .with_transaction_timeout_ms(600_000);
@@ -95,7 +93,8 @@ fn a_stopped_broker_is_explained_emptied_and_unregistered() {
     let at = free_address();
     let _controller = controller_with(&at, "controller", &[]);
     let own = join_with(&at, "2", &[HERE]);
-    let (mut third, mut fourth) = (join_with(&at, "3", &[]), join_with(&at, "4", &[]));
+    let mut third = join_with(&at, "3", &[]);
+    let mut fourth = join_with(&at, "4", &[]);
     let topic = create_with(&mut own.client(), "t", &[3, 4], 1);
     wait_until_led(&[&own, &third], &topic, 3, &[3, 4]);
     write(&third, &topic, "a");
@@ -149,7 +148,8 @@ fn factor(factor: u16) -> Value {
 
 fn check_fenced_broker_is_explained(page: &mut Browser) {
     let health = page.get("cluster/health").json();
-    let (behind, fenced) = (&health["problems"][0]["effects"][0], &health["problems"][0]);
+    let behind = &health["problems"][0]["effects"][0];
+    let fenced = &health["problems"][0];
     assert!(health["problems"][1].is_null(), "{health}");
     assert_eq!(
         json!([
@@ -254,10 +254,8 @@ fn a_throttled_move_is_listed_and_cancelled() {
 fn settings_and_transactions_of_another_broker_are_changed() {
     let at = free_address();
     let _controller = controller_with(&at, "controller", &[]);
-    let (own, mut other) = (
-        join_with(&at, "2", &[HERE]),
-        join_with(&at, "3", &[UNVERIFIED]),
-    );
+    let own = join_with(&at, "2", &[HERE]);
+    let mut other = join_with(&at, "3", &[UNVERIFIED]);
     let topic = create_with(&mut own.client(), "t", &[3], 1);
     wait_until_led(&[&own, &other], &topic, 3, &[3]);
     let mut page = Browser::open(&own);
@@ -280,7 +278,11 @@ fn check_settings_are_changed(mut page: Browser) {
         "ottla config set broker/3 log.retention.ms=7200000 && ottla config unset broker/3 \
          log.cleaner.threads"
     );
-    let values = json!({"log.retention.ms": "7200000", "plugin.token": "MARKER", "log.cleaner.threads": null});
+    let values = json!({
+        "log.retention.ms": "7200000",
+        "plugin.token": "MARKER",
+        "log.cleaner.threads": null,
+    });
     let applied = apply(
         &mut page,
         "edit-broker-settings",
@@ -295,7 +297,13 @@ fn check_settings_are_changed(mut page: Browser) {
             .body
             .contains("plugin.token")
     });
-    let jaas = json!({"broker": 3, "settings": {"listener.name.plaintext.ssl.keystore.key": "MARKER", "log.cleaner.threads": "MARKER"}});
+    let jaas = json!({
+        "broker": 3,
+        "settings": {
+            "listener.name.plaintext.ssl.keystore.key": "MARKER",
+            "log.cleaner.threads": "MARKER",
+        },
+    });
     let refused = page.change("edit-broker-settings/preview", &jaas);
     assert_eq!(refused.error(), "400 invalid_request");
     for body in [
@@ -405,7 +413,8 @@ fn hanging_transactions_need_read_on_their_topic() {
 
 #[test]
 fn reports_contain_the_certificates() {
-    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
+    let authority = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
     let keystore = folder.path().join("broker.pem");
     std::fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let node = authority.node(

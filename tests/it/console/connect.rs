@@ -116,11 +116,10 @@ fn the_lag_of_a_sink_is_that_of_its_group() {
 #[test]
 fn the_status_topic_shows_states_without_messages() {
     let node = Node::start_with(&[HERE, ("ottla.console.memory.bytes", "67108864")]);
-    let (mut client, mut page) = (node.client(), Browser::open(&node));
-    let (status, other) = (
-        create_topic(&mut client, "status"),
-        create_topic(&mut client, "other"),
-    );
+    let mut client = node.client();
+    let mut page = Browser::open(&node);
+    let status = create_topic(&mut client, "status");
+    let other = create_topic(&mut client, "other");
     for (key, state) in [
         ("status-connector-db", "RUNNING"),
         ("status-task-db-0", "FAILED"),
@@ -327,7 +326,8 @@ fn start_process(folder: &std::path::Path, log: &File, url: &str) -> (Process, B
 
 #[test]
 fn secrets_appear_in_no_response_or_log_and_survive_an_edit() {
-    let (worker, folder) = (stand_in(), tempfile::tempdir().unwrap());
+    let worker = stand_in();
+    let folder = tempfile::tempdir().unwrap();
     let log = tempfile::NamedTempFile::new().unwrap();
     let (_process, mut page) = start_process(folder.path(), log.as_file(), &worker.url);
     let mut texts = vec![connectors(&mut page).to_string()];

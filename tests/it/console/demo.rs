@@ -144,10 +144,8 @@ fn a_visitor_fixes_the_problems_of_the_demo() {
 
 #[test]
 fn the_demo_fails_if_a_requested_port_is_in_use() {
-    let (dir, other) = (
-        tempfile::tempdir().unwrap(),
-        TcpListener::bind("127.0.0.1:0").unwrap(),
-    );
+    let dir = tempfile::tempdir().unwrap();
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = other.local_addr().unwrap();
     let output = demo_command(dir.path(), address.port()).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();

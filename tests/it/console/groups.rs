@@ -93,7 +93,8 @@ fn groups_are_listed_with_their_lag_and_counted_for_their_topics() {
         shown["group"]["expires_in_ms"].is_string()
             && columns(page, "groups", &["time_lag_ms"])[0][0].is_string()
     });
-    let (group, partition) = (&shown["group"], &shown["partitions"][0]);
+    let group = &shown["group"];
+    let partition = &shown["partitions"][0];
     assert_eq!(
         json!([
             group["diagnosis"]["verdict"],

@@ -110,13 +110,15 @@ fn an_error_quotes_only_the_start_of_a_request() {
 
 #[test]
 fn a_long_name_is_refused_and_not_logged() {
-    let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+    let folder = tempfile::tempdir().unwrap();
+    let address = free_address();
     let console = format!("--override=ottla.console.listeners={address}");
     let node = Running::start(
         folder.path(),
         &[&FREE_PORTS[..], &[console.as_str()]].concat(),
     );
-    let (mut page, name) = (Browser::at(address.parse().unwrap()), "x".repeat(100_000));
+    let mut page = Browser::at(address.parse().unwrap());
+    let name = "x".repeat(100_000);
     let searched = page.post("records/search", &json!({"topic": name}));
     assert_eq!(searched.error(), "400 invalid_request");
     assert_ne!(
@@ -221,10 +223,8 @@ fn another_name_does_not_reveal_a_hidden_subject() {
 #[test]
 fn metrics_and_produce_are_served_beside_20_searches_and_20_tails() {
     let node = Node::start_with(&[HERE]);
-    let (searched, followed) = (
-        create_topic(&mut node.client(), "searched"),
-        create_topic(&mut node.client(), "followed"),
-    );
+    let searched = create_topic(&mut node.client(), "searched");
+    let followed = create_topic(&mut node.client(), "followed");
     // The results exceed the buffers of a connection, so the searches stay open.
     let large = "x".repeat(32_000);
     for _ in 0..20 {
@@ -257,10 +257,8 @@ fn metrics_and_produce_are_served_beside_20_searches_and_20_tails() {
 
 #[test]
 fn a_broker_without_the_controller_reads_no_records_of_other_brokers() {
-    let (at, secured) = (
-        free_address(),
-        [AUTHORIZER, ("super.users", "User:ANONYMOUS")],
-    );
+    let at = free_address();
+    let secured = [AUTHORIZER, ("super.users", "User:ANONYMOUS")];
     let mut controller = controller_with(&at, "controller", &secured);
     let leader = join_with(&at, "2", &secured);
     let console = [HERE, ("ottla.console.principal", "User:ANONYMOUS")];

@@ -149,7 +149,8 @@ fn only_a_trusted_proxy_can_pass_a_host_acl_with_a_header() {
 
 #[test]
 fn a_client_certificate_logs_the_user_in() {
-    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
+    let authority = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
     let keystore = folder.path().join("broker.pem");
     fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let node = authority.node(&keystore, &[HERE, ("ottla.console.tls.listener", "ssl")]);
@@ -168,11 +169,9 @@ fn a_client_certificate_logs_the_user_in() {
 
 #[test]
 fn the_console_follows_a_reload_of_the_key_store() {
-    let (first, second, folder) = (
-        Authority::new(),
-        Authority::new(),
-        tempfile::tempdir().unwrap(),
-    );
+    let first = Authority::new();
+    let second = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
     let keystore = folder.path().join("broker.pem");
     fs::write(&keystore, first.sign("broker").pem).unwrap();
     let node = first.node(&keystore, &[HERE, ("ottla.console.tls.listener", "ssl")]);

@@ -156,7 +156,8 @@ fn tokens_for_other_logins_and_unsigned_ones_are_refused() {
 #[test]
 fn a_login_ends_only_in_its_own_browser_and_on_the_page() {
     let (provider, node) = Provider::start();
-    let (mut victim, mut attacker) = (Browser::open(&node), Browser::open(&node));
+    let mut victim = Browser::open(&node);
+    let mut attacker = Browser::open(&node);
     provider.authorize(&mut victim, |claims| provider.sign(&claims));
     let callback = provider.authorize(&mut attacker, |claims| provider.sign(&claims));
     let response = victim.get(&callback);

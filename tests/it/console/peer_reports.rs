@@ -131,10 +131,8 @@ fn the_offsets_of_one_topic_are_deleted() {
         create_topic(&mut nodes[0].client(), topic);
         commit(&nodes, "g", topic, 0);
     }
-    let (mut page, change) = (
-        Browser::open(&nodes[0]),
-        json!({"group": "g", "topic": "old"}),
-    );
+    let mut page = Browser::open(&nodes[0]);
+    let change = json!({"group": "g", "topic": "old"});
     let applied = page.change("delete-offsets/apply", &change).json();
     assert_eq!(applied["command"], "ottla group delete g --topic=old");
     assert_eq!(

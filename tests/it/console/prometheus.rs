@@ -47,18 +47,18 @@ kafka_server_socket_server_metrics_connection_count{listener="PLAINTEXT"} 1"#;
 fn metrics_count_requests() {
     let node = Node::start_with(&[HERE, ("offsets.topic.num.partitions", "1")]);
     let mut client = node.client();
-    let (kept, gone) = (
-        create_topic(&mut client, "kept"),
-        create_topic(&mut client, "gone"),
-    );
-    let (first, second) = (batch(&["a", "b", "c"]), batch(&["d"]));
+    let kept = create_topic(&mut client, "kept");
+    let gone = create_topic(&mut client, "gone");
+    let first = batch(&["a", "b", "c"]);
+    let second = batch(&["d"]);
     produce(&mut client, &kept, first.clone());
     produce(&mut client, &kept, second.clone());
     produce(&mut client, &gone, second.clone());
     client.call(12, &fetch_request(&kept, 12, 0, 0));
     commit(&mut client, "kept", 1);
 
-    let (found, bytes) = (metrics(&node), first.len() + second.len());
+    let found = metrics(&node);
+    let bytes = first.len() + second.len();
     for sample in DONE.lines() {
         let (name, value) = sample.rsplit_once(' ').unwrap();
         let value = value.replace("BYTES", &bytes.to_string()).parse().unwrap();

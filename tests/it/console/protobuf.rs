@@ -8,8 +8,8 @@ use crate::node::Node;
 use crate::records::{batch, create_topic};
 
 /// Descriptor set of `syntax = "proto3"; package p; message M { int32 id = 1; }`.
-const SET: &[u8] =
-    b"\x0a\x1f\x0a\x01a\x12\x01p\x22\x0f\x0a\x01M\x12\x0a\x0a\x02id\x18\x01\x20\x01\x28\x05\x62\x06proto3";
+const SET: &[u8] = b"\x0a\x1f\x0a\x01a\x12\x01p\x22\x0f\x0a\x01M\
+                     \x12\x0a\x0a\x02id\x18\x01\x20\x01\x28\x05\x62\x06proto3";
 
 #[test]
 fn configured_topics_are_decoded_and_encoded_with_the_descriptor_set() {
@@ -44,7 +44,13 @@ fn configured_topics_are_decoded_and_encoded_with_the_descriptor_set() {
         assert_eq!(search(&page, &json!({"topic": topic})).0, ["text", "CAc="]);
     }
 
-    let record = |topic: &str, text: &str| json!({"topic": topic, "key": {"text": "k"}, "value": {"text": text}});
+    let record = |topic: &str, text: &str| {
+        json!({
+            "topic": topic,
+            "key": {"text": "k"},
+            "value": {"text": text},
+        })
+    };
     apply_twice(
         &node,
         &mut page,

@@ -22,10 +22,8 @@ fn start(record_bytes: usize) -> [Node; 3] {
         ("ottla.console.memory.bytes", "67108864"),
         HERE,
     ];
-    let (console, other) = (
-        join_with(&at, "2", &settings),
-        join_with(&at, "3", &settings[..1]),
-    );
+    let console = join_with(&at, "2", &settings);
+    let other = join_with(&at, "3", &settings[..1]);
     for (name, id, leader) in [("local", 2, &console), ("remote", 3, &other)] {
         let topic = create_with(&mut console.client(), name, &[id], 1);
         wait_until_led(&[&console, &other], &topic, id, &[id]);

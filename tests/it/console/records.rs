@@ -28,7 +28,8 @@ impl Stream {
         let mut stream = connect(page.address);
         let request = page.request("POST", route, &body.to_string());
         stream.write_all(request.as_bytes()).unwrap();
-        let (mut reader, mut status_line) = (BufReader::new(stream), String::new());
+        let mut reader = BufReader::new(stream);
+        let mut status_line = String::new();
         reader.read_line(&mut status_line).unwrap();
         let status = status_line.split(' ').nth(1).unwrap().parse().unwrap();
         Self { status, reader }
@@ -50,7 +51,8 @@ impl Stream {
 #[track_caller]
 fn read(page: &Browser, route: &str, body: &Value) -> (Vec<Value>, Value) {
     let mut stream = Stream::open(page, route, body);
-    let (mut records, mut progress) = (Vec::new(), Value::Null);
+    let mut records = Vec::new();
+    let mut progress = Value::Null;
     loop {
         let mut line = stream.next_line();
         if line["type"] == "end" {
@@ -93,7 +95,8 @@ fn contents(page: &Browser, topic: &str) -> Vec<Value> {
 }
 
 fn shell(node: &Node, script: &str) {
-    let (program, address) = (env!("CARGO_BIN_EXE_ottla"), node.address());
+    let program = env!("CARGO_BIN_EXE_ottla");
+    let address = node.address();
     let script = format!("set -e; ottla() {{ '{program}' \"$@\" -b {address}; }}\n{script}");
     let output = Command::new("sh").args(["-c", &script]).output().unwrap();
     assert!(output.status.success(), "{script}: {output:?}");
@@ -181,7 +184,9 @@ fn a_cancelled_search_continues_without_duplicates() {
     let large = "x".repeat(40_000);
     produce(&mut node.client(), &topic, batch(&[large.as_str(); 20]));
     let page = Browser::open(&node);
-    let (mut offsets, mut cursor, mut requests) = (Vec::new(), Value::Null, 0);
+    let mut offsets = Vec::new();
+    let mut cursor = Value::Null;
+    let mut requests = 0;
     while offsets.len() < 20 {
         let query = json!({"topic": "t", "order": "oldest_first", "cursor": cursor});
         let mut stream = Stream::open(&page, "records/search", &query);
@@ -212,8 +217,12 @@ fn records_are_encoded_decoded_and_searched_with_their_schema() {
     let topic = create_topic(&mut node.client(), "t");
     let mut page = Browser::open(&node);
     let order = r#"{"id":9007199254740993,"prices":[]}"#;
-    let change = json!({"topic": "t", "key": {"text": "it's"}, "value": {"text": order.replace(',', ",\n")},
-        "headers": [{"name": "h", "value": "/w==", "is_base64": true}]});
+    let change = json!({
+        "topic": "t",
+        "key": {"text": "it's"},
+        "value": {"text": order.replace(',', ",\n")},
+        "headers": [{"name": "h", "value": "/w==", "is_base64": true}],
+    });
     let registry = format!("-X schema.registry.url={address}");
     apply_twice(&node, &mut page, "produce-record", &change, &registry);
     let written = contents(&page, "t");
@@ -358,7 +367,10 @@ fn check_exports(node: &Node, page: &Browser) {
         &format!("ottla produce import --json <<'END'\n{lines}\nEND"),
     );
     assert_eq!(contents(page, "import"), contents(page, "queue"));
-    let expected = r#"0,0,2023-11-14T22:13:20.000Z,"'=cmd()","a\nb","__dlq.errors.topic=orders, __dlq.errors.partition=3, h=base64:/w==""#;
+    let expected = concat!(
+        r#"0,0,2023-11-14T22:13:20.000Z,"'=cmd()","a\nb","#,
+        r#""__dlq.errors.topic=orders, __dlq.errors.partition=3, h=base64:/w==""#,
+    );
     assert_eq!(export(page, "queue", "csv")[0], expected);
 }
 

@@ -65,7 +65,8 @@ fn only_the_nodes_own_names_get_responses() {
 #[test]
 fn other_sites_cannot_make_changes_without_a_login_either() {
     let node = Node::start_with(&[HERE]);
-    let (mut page, change) = (Browser::open(&node), json!({"topic": "t"}));
+    let mut page = Browser::open(&node);
+    let change = json!({"topic": "t"});
     for (header, value) in [
         ("origin", Some("http://evil.example.com")),
         ("origin", Some("http://localhost:9645")),

@@ -32,7 +32,8 @@ impl StandIn {
                 };
                 let (status, body) = respond(&request, &json);
                 received.lock().push((request, json));
-                let (location, body) = (body.as_str().unwrap_or("/"), body.to_string());
+                let location = body.as_str().unwrap_or("/");
+                let body = body.to_string();
                 let head = format!(
                     "HTTP/1.1 {status} \r\nLocation: {location}\r\nContent-Length: {}",
                     body.len()
@@ -107,7 +108,12 @@ fn worker(topics: &[String], request: &str, body: &Value) -> Option<Value> {
         "connector": {"state": "STOPPED", "worker_id": "w:8083"},
         "tasks": [{"id": 0, "state": "FAILED", "worker_id": "w:8083", "trace": trace}],
     });
-    let offset = |topic: &String| json!({"partition": {"kafka_topic": topic, "kafka_partition": 0}, "offset": {"kafka_offset": 9_007_199_254_740_993_i64}});
+    let offset = |topic: &String| {
+        json!({
+            "partition": {"kafka_topic": topic, "kafka_partition": 0},
+            "offset": {"kafka_offset": 9_007_199_254_740_993_i64},
+        })
+    };
     Some(match request {
         "GET /connectors?expand=status&expand=info" => {
             json!({"db": {"info": info, "status": status}})
@@ -126,7 +132,13 @@ fn worker(topics: &[String], request: &str, body: &Value) -> Option<Value> {
             let errors = Vec::from_iter(
                 (body["table"] == "invalid").then(|| format!("{} is refused", body["login"])),
             );
-            let value = json!({"name": "login", "value": body["login"], "errors": errors, "recommended_values": [], "visible": true});
+            let value = json!({
+                "name": "login",
+                "value": body["login"],
+                "errors": errors,
+                "recommended_values": [],
+                "visible": true,
+            });
             json!({"configs": [{"value": value}]})
         }
         _ if request.contains(" /connectors") && !request.starts_with("GET ") => Value::Null,

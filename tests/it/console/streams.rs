@@ -31,7 +31,8 @@ impl Watch {
         let mut stream = connect(page.address);
         let request = page.request("GET", "topic/watch?topic=t", "");
         stream.write_all(request.as_bytes()).unwrap();
-        let (mut reader, mut status_line) = (BufReader::new(stream), String::new());
+        let mut reader = BufReader::new(stream);
+        let mut status_line = String::new();
         reader.read_line(&mut status_line).unwrap();
         Self {
             status_line,

@@ -212,7 +212,8 @@ fn the_acls_of_the_broker_apply_to_a_queue_on_the_same_broker() {
         until("the record is archived", || {
             member.archiving(&node).is_empty()
         });
-        let dropped = metrics_at(address.parse().unwrap())[r#"ottla_deadletterqueue_dropped_records_total{group="g"}"#];
+        let series = r#"ottla_deadletterqueue_dropped_records_total{group="g"}"#;
+        let dropped = metrics_at(address.parse().unwrap())[series];
         assert_eq!(dropped, f64::from(denied.is_some()), "{denied:?}");
         if denied.is_none() {
             assert_eq!(

@@ -152,7 +152,8 @@ fn a_member_joins_syncs_beats_and_leaves_in_all_versions() {
 #[test]
 fn a_second_member_makes_the_first_one_join_again() {
     let node = start();
-    let (mut first, mut second) = (node.client(), node.client());
+    let mut first = node.client();
+    let mut second = node.client();
     find_coordinator(&mut first);
     let alone = join(&mut first, 9, "g");
     sync(&mut first, 5, &alone, b"all");

@@ -15,7 +15,8 @@ use super::{
 #[test]
 fn a_topic_is_created_extended_and_deleted() {
     let cluster = cluster_with_topic(1, 2);
-    let (admin, options) = (admin(&cluster), admin_options());
+    let admin = admin(&cluster);
+    let options = admin_options();
     let failed = |code| [Err((TOPIC.to_owned(), code))];
     assert_eq!(leaders(&admin), [1, 1]);
     let duplicate = NewTopic::new(TOPIC, 1, TopicReplication::Fixed(1));
@@ -51,7 +52,8 @@ fn deleted_records_are_not_read() {
     let producer = producer(&cluster, &[("enable.idempotence", "true")]);
     send(&producer, 0, 0..5);
     flush(&producer);
-    let (admin, before) = (admin(&cluster), first_partition_at(Offset::Offset(3)));
+    let admin = admin(&cluster);
+    let before = first_partition_at(Offset::Offset(3));
     let start_offsets = block_on(admin.delete_records(&before, &admin_options()));
     assert_eq!(start_offsets.unwrap().to_topic_map(), before.to_topic_map());
     assert_eq!(read_numbers(&cluster, &[]), [3, 4]);
@@ -61,7 +63,8 @@ fn deleted_records_are_not_read() {
 fn the_configuration_of_a_topic_is_validated_and_changed() {
     const KEY: &str = "retention.ms";
     let cluster = cluster_with_topic(1, 1);
-    let (admin, options) = (admin(&cluster), admin_options());
+    let admin = admin(&cluster);
+    let options = admin_options();
     let describe = || {
         let described =
             block_on(admin.describe_configs([&ResourceSpecifier::Topic(TOPIC)], &options));

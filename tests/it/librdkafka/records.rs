@@ -55,7 +55,8 @@ fn round_trip(codec: &str, codec_id: u8) {
         value: Some("test"),
     };
     for offset in 0..RECORDS {
-        let (key, value) = (key(offset), value(offset));
+        let key = key(offset);
+        let value = value(offset);
         let record = BaseRecord::to(TOPIC)
             .key(&key)
             .payload(&value)
@@ -84,7 +85,8 @@ fn stored_codecs(cluster: &Cluster) -> BTreeSet<u8> {
     let mut rest = segment.as_slice();
     let mut codecs = BTreeSet::new();
     while rest.has_remaining() {
-        let (_base_offset, length) = (rest.get_i64(), rest.get_u32());
+        let _base_offset = rest.get_i64();
+        let length = rest.get_u32();
         // The leader epoch, the magic byte and the checksum precede the two bytes of the
         // attributes.
         codecs.insert(rest[10] & 0b111);

@@ -214,11 +214,23 @@ async fn errors_contain_no_secrets() {
 
 #[tokio::test]
 async fn validation_uses_stored_secrets_and_masks_resolved_references() {
-    let field = |name: &str, value: Option<&str>, error: &str| json!({"value": {"name": name, "value": value, "errors": [error], "recommended_values": [value], "visible": true}});
+    let field = |name: &str, value: Option<&str>, error: &str| {
+        json!({"value": {
+            "name": name,
+            "value": value,
+            "errors": [error],
+            "recommended_values": [value],
+            "visible": true,
+        }})
+    };
     let response = json!({"configs": [
         field("login", Some("[hidden]"), "typed-MARKER is wrong"),
         field("db.password", Some("resolved-MARKER"), "resolved-MARKER is wrong"),
-        field("batch.size", None, "Invalid value env-MARKER for configuration batch.size: Not a number"),
+        field(
+            "batch.size",
+            None,
+            "Invalid value env-MARKER for configuration batch.size: Not a number",
+        ),
     ]});
     let worker = Worker::start(move |request| match request {
         "PUT /connector-plugins/Jdbc/config/validate" => (200, response.clone()),
@@ -240,7 +252,10 @@ async fn update_sends_only_changed_keys() {
     assert_eq!(worker.connect.update("db", &form).await.unwrap(), []);
     form.insert("batch.size".to_owned(), None);
     form.insert("login".to_owned(), Some("new-MARKER".to_owned()));
-    let changes = json!([{"key": "batch.size", "old": "10", "new": null}, {"key": "login", "old": MASK, "new": MASK}]);
+    let changes = json!([
+        {"key": "batch.size", "old": "10", "new": null},
+        {"key": "login", "old": MASK, "new": MASK},
+    ]);
     assert_eq!(
         json!(worker.connect.update("db", &form).await.unwrap()),
         changes

@@ -65,7 +65,8 @@ fn invalid_and_excessive_records_are_skipped() {
     assert_eq!(result, Err(StatusRecordError::InvalidValue));
 
     let large = vec![b' '; 20 << 20];
-    let (first, second) = (b"status-topic-1:connector-a", b"status-topic-2:connector-a");
+    let first = b"status-topic-1:connector-a";
+    let second = b"status-topic-2:connector-a";
     topic.apply(first, Some(&large)).unwrap();
     topic.apply(first, Some(&large)).unwrap();
     assert_eq!(

@@ -16,7 +16,8 @@ fn consumer() -> Consumer {
 
 #[tokio::test]
 async fn a_recreated_topic_is_read_from_its_start() {
-    let (mut consumer, partition) = (consumer(), TopicPartition::new("orders", 0));
+    let mut consumer = consumer();
+    let partition = TopicPartition::new("orders", 0);
     let mut seek_after = |ids: [u128; 2], stop| {
         consumer.assign(partition.clone(), Position::Offset(5), stop);
         let assigned = consumer.partitions.get_mut(&partition).expect("assigned");
@@ -48,7 +49,8 @@ async fn partitions_are_not_fetched_before_their_offset_is_known() {
 
 #[tokio::test]
 async fn the_position_returns_to_the_offset_at_which_the_logs_diverge() {
-    let (mut consumer, partition) = (consumer(), TopicPartition::new("orders", 0));
+    let mut consumer = consumer();
+    let partition = TopicPartition::new("orders", 0);
     consumer.assign(partition.clone(), Position::Offset(9), None);
     consumer
         .partitions

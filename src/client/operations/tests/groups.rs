@@ -102,10 +102,8 @@ async fn pause_before_retry(deadline: Instant) {
 
 /// Waits for the transaction markers, which the coordinator writes after its response.
 async fn wait_for_stable_offset(client: &Client, offset: i64) {
-    let (latest, deadline) = (
-        BTreeMap::from([(partition(0), Position::Latest)]),
-        Instant::now() + LIMIT,
-    );
+    let latest = BTreeMap::from([(partition(0), Position::Latest)]);
+    let deadline = Instant::now() + LIMIT;
     while client
         .find_positions(&latest, Isolation::ReadCommitted)
         .await

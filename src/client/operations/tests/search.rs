@@ -111,10 +111,8 @@ async fn write(
 ) {
     let writer = producer.topic("t").await.unwrap();
     for number in numbers {
-        let (key, value) = (
-            number.to_string(),
-            format!(r#"{{"n":{number}}}{}"#, " ".repeat(padding_bytes)),
-        );
+        let key = number.to_string();
+        let value = format!(r#"{{"n":{number}}}{}"#, " ".repeat(padding_bytes));
         let record = Record {
             partition: Some(number as i32 % partitions),
             timestamp: Some(number),
@@ -186,7 +184,9 @@ async fn pages_have_each_match_once_in_both_orders() {
         if order == Order::NewestFirst {
             expected.reverse();
         }
-        let (mut request, mut found, mut undecodable) = (request(order, 7), Vec::new(), 0);
+        let mut request = request(order, 7);
+        let mut found = Vec::new();
+        let mut undecodable = 0;
         let expected_undecodable = end as u64 / 10;
         loop {
             let (records, coverage) = fixture.page(&request, "17").await;
@@ -377,9 +377,10 @@ async fn a_tail_returns_or_counts_each_new_match() {
     let mut tail = Tail::start(fixture.client.clone(), "t", &[], options)
         .await
         .unwrap();
-    while !matches!(tail.next(&mut matcher).await.unwrap(), TailEvent::Status(status) if status.is_ready)
-    {
-    }
+    while !matches!(
+        tail.next(&mut matcher).await.unwrap(),
+        TailEvent::Status(status) if status.is_ready
+    ) {}
 
     // Half of these records are in the partitions 1 and 2.
     fixture.fill(8..20_008).await;

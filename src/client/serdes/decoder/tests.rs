@@ -189,7 +189,8 @@ async fn binary_keys_are_not_silently_taken_for_avro() {
 async fn an_unavailable_registry_is_reported_and_not_cached() {
     let registry = Registry::open(Some("127.0.0.1:1"), &ClientConfig::default()).unwrap();
     let decoder = Arc::new(Decoder::new(Some(Arc::new(registry))));
-    let (shared, payload) = (decoder.clone(), key(b"\0\0\0\0\x01\x04hi"));
+    let shared = decoder.clone();
+    let payload = key(b"\0\0\0\0\x01\x04hi");
     let copy = payload.clone();
     let decoded = tokio::spawn(async move { shared.decode(&copy, DETECT).await });
     let problem = decoded.await.unwrap().problem.expect("a reason");

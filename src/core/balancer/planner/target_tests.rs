@@ -113,10 +113,8 @@ pub(crate) fn unevenness(cluster: &Cluster) -> f64 {
 pub(crate) fn check_targets(results: &[(f64, f64)], misses_max: usize) {
     let ratio = results.iter().map(|result| result.0).fold(0.0, f64::max);
     let worst = results.iter().map(|result| result.1).fold(0.0, f64::max);
-    let (runs, uneven) = (
-        results.len(),
-        results.iter().filter(|result| result.1 > 1.0).count(),
-    );
+    let runs = results.len();
+    let uneven = results.iter().filter(|result| result.1 > 1.0).count();
     println!(
         "at most {ratio:.3} times the lower bound; {uneven} of {runs} miss the deviation, by a \
          factor of {worst:.2} at most"
@@ -145,7 +143,8 @@ fn new_brokers_are_filled_with_few_bytes() {
         let before = unevenness(&cluster);
         grow(&mut cluster, added);
         cluster.directives.insert(Directive::Balance);
-        let (plan, bound) = (plan(&cluster), lower_bound_bytes(&cluster));
+        let plan = plan(&cluster);
+        let bound = lower_bound_bytes(&cluster);
         assert!(
             (plan.lower_bound_bytes as f64 / bound.min(plan.copied_bytes as f64) - 1.0).abs()
                 < 1e-6
@@ -201,10 +200,8 @@ fn cost_of_a_large_cluster() {
     cluster.directives.insert(Directive::Balance);
     let start_s = cpu_s();
     let plan = plan(&cluster);
-    let (time_s, ratio) = (
-        cpu_s() - start_s,
-        plan.copied_bytes as f64 / lower_bound_bytes(&cluster),
-    );
+    let time_s = cpu_s() - start_s;
+    let ratio = plan.copied_bytes as f64 / lower_bound_bytes(&cluster);
     println!(
         "180 to 200 brokers: {} moves, {ratio:.3} times the lower bound, {time_s:.2} s",
         plan.moves.len()

@@ -184,7 +184,8 @@ impl Checks {
             return;
         }
         let context = format!("{change:?} of {partition:?}");
-        let (target, replicas) = (change.target.as_ref(), partition.replicas.iter());
+        let target = change.target.as_ref();
+        let replicas = partition.replicas.iter();
         let stays = |replica: &&Replica| {
             target.map_or(!replica.is_adding, |to| to.contains(&replica.broker))
         };
@@ -198,10 +199,8 @@ impl Checks {
         let is_safe =
             partition.leader.is_some() && in_sync(replicas.filter(stays)) + added >= least;
         assert!(is_safe, "invariant 2: {context}");
-        let (is_running, is_own) = (
-            partition.is_reassigning(),
-            world.own.contains(&change.partition),
-        );
+        let is_running = partition.is_reassigning();
+        let is_own = world.own.contains(&change.partition);
         assert!(
             if target.is_some() {
                 !is_running
@@ -321,10 +320,8 @@ impl Checks {
 }
 
 fn is_throttled(world: &World, change: &Reassignment, added: i32) -> bool {
-    let (topic, partition) = (
-        world.topic(&change.partition.topic).unwrap(),
-        world.partition(&change.partition).unwrap(),
-    );
+    let topic = world.topic(&change.partition.topic).unwrap();
+    let partition = world.partition(&change.partition).unwrap();
     let source = (
         &topic.throttled_leaders,
         partition.leader.unwrap(),
@@ -460,8 +457,11 @@ fn check_full_destinations(world: &World, round: &Round) {
                 let dir = &world.cluster.brokers[&replica.broker].dirs[replica.log.unwrap().dir];
                 dir.usable_bytes * 20 < dir.total_bytes
             });
-        let is_cancelled = round.actions.iter().any(|action| {
-            matches!(action, Action::Reassign(changes) if changes.iter().any(|it| it.partition == *name && it.target.is_none()))
+        let is_cancelled = round.actions.iter().any(|action| match action {
+            Action::Reassign(changes) => changes
+                .iter()
+                .any(|change| change.partition == *name && change.target.is_none()),
+            _ => false,
         });
         // Invariant 2 comes first.
         let mut blocked = round.status.plan.blocked.iter();
@@ -532,7 +532,13 @@ fn check_required_work(cluster: &Cluster, round: &Round, moving: &BTreeSet<(&Str
                         && replica.is_offline
                         && !has(Directive::Maintenance(replica.broker)))
             };
-            let is_resized = |directive: &Directive| matches!(directive, Directive::Replicas(of, n) if *of == topic.id && *n != partition.target_replicas().len());
+            let is_resized = |directive: &Directive| {
+                matches!(
+                    directive,
+                    Directive::Replicas(of, n)
+                        if *of == topic.id && *n != partition.target_replicas().len()
+                )
+            };
             let mut remaining = partition
                 .replicas
                 .iter()

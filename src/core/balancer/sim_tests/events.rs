@@ -43,10 +43,8 @@ fn add_topic(cluster: &mut Cluster, random: &mut Rng) {
         .filter(|(_, broker)| !broker.dirs[0].is_cordoned && !broker.is_fenced);
     let mut brokers: Vec<i32> = usable.map(|(id, _)| *id).collect();
     let factor = [1, 2, 3, 3, 3][random.usize(..5)].min(brokers.len());
-    let (size_bytes, written) = (
-        random.u64(..8 * GIB) >> random.u8(..6),
-        random.u64(..2 * MIB) >> random.u8(..6),
-    );
+    let size_bytes = random.u64(..8 * GIB) >> random.u8(..6);
+    let written = random.u64(..2 * MIB) >> random.u8(..6);
     let partitions = (0..random.usize(1..=12))
         .filter(|_| factor > 0)
         .map(|index| {
@@ -189,7 +187,12 @@ pub fn operator(simulation: &mut Simulation, random: &mut Rng) {
         6 => {
             let topic = random.choice(&mut world.cluster.topics).unwrap();
             // If both add the same entry, the balancer takes it for its own.
-            let is_marked = |directive: &Directive| matches!(directive, Directive::Move(it) if it.partition.topic_id == topic.id);
+            let is_marked = |directive: &Directive| {
+                matches!(
+                    directive,
+                    Directive::Move(it) if it.partition.topic_id == topic.id
+                )
+            };
             if !world.cluster.directives.iter().any(is_marked) {
                 let list = if random.bool() {
                     "*".to_owned()
@@ -226,7 +229,12 @@ pub fn competing_reassignment(world: &mut World, round: &Round, random: &mut Rng
 fn reassign(world: &mut World, partition: TopicPartition, broker: i32) {
     let expected = world.partition(&partition).unwrap().brokers();
     let target = [&expected[..expected.len() - 1], &[broker]].concat();
-    let is_marked = |directive: &Directive| matches!(directive, Directive::Move(directive) if directive.target == target);
+    let is_marked = |directive: &Directive| {
+        matches!(
+            directive,
+            Directive::Move(directive) if directive.target == target
+        )
+    };
     if !expected.contains(&broker) && !world.cluster.directives.iter().any(is_marked) {
         let target = Some(target);
         world.reassign(&Reassignment {

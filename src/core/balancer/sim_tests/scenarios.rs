@@ -194,7 +194,8 @@ fn other_moves_do_not_delay_a_repair() {
         let mut cluster = Cluster::with_racks("---", 10 * TIB);
         cluster.add_assignment(&[&[1, 3]], GIB);
         let topic = cluster.add_assignment(&[&[2, 1][..]].repeat(count), GIB);
-        let (topic_id, mut directives) = (topic.id, vec![Directive::Drain(3)]);
+        let topic_id = topic.id;
+        let mut directives = vec![Directive::Drain(3)];
         for moving in &mut topic.partitions {
             moving.leader = Some(1);
             (moving.replicas[0].is_adding, moving.replicas[0].is_in_sync) = (true, false);
@@ -335,8 +336,8 @@ fn a_move_to_a_hanging_disk_gets_another_destination_after_a_minute() {
     let mut simulation = small_cluster("-----");
     simulation.request(&Directive::Drain(3));
     let first = simulation.step(1, false).started.remove(0);
-    let (mut cluster, mut balancer) =
-        (simulation.world.cluster.clone(), crate::Balancer::default());
+    let mut cluster = simulation.world.cluster.clone();
+    let mut balancer = crate::Balancer::default();
     let destination = first.added().next().unwrap();
     cluster
         .brokers
@@ -346,7 +347,10 @@ fn a_move_to_a_hanging_disk_gets_another_destination_after_a_minute() {
     let mut cancels = |now_ms| {
         let actions = balancer.round(&cluster, now_ms).actions;
         actions.iter().any(|action| {
-            matches!(action, crate::Action::Reassign(changes) if changes.iter().any(|one| one.target.is_none()))
+            matches!(
+                action,
+                crate::Action::Reassign(changes) if changes.iter().any(|one| one.target.is_none())
+            )
         })
     };
     assert_eq!([0, 59_999, 60_000].map(&mut cancels), [false, false, true]);

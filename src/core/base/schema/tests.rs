@@ -133,12 +133,24 @@ proptest! {
         first in proptest::option::of(proptest::collection::vec(any::<i32>(), 0..10)),
         maybe in proptest::option::of(part()),
     ) {
-        let value = Everything { name, rack, secret: secret.into(), parts, second, first, maybe, ..Everything::default() };
+        let value = Everything {
+            name,
+            rack,
+            secret: secret.into(),
+            parts,
+            second,
+            first,
+            maybe,
+            ..Everything::default()
+        };
         prop_assert_eq!(decode(&encode(&value, version), version), Ok(value));
     }
 
     #[test]
-    fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300), version in 0i16..=3) {
+    fn arbitrary_bytes_never_panic(
+        bytes in proptest::collection::vec(any::<u8>(), 0..300),
+        version in 0i16..=3,
+    ) {
         let _ = decode(&bytes, version);
     }
 }

@@ -13,7 +13,8 @@ fn bytes(hex: &str) -> Vec<u8> {
 
 /// Decodes a record and checks that encoding it produces the same bytes.
 fn golden(key: &str, value: &str) -> Record {
-    let (key, value) = (bytes(key), bytes(value));
+    let key = bytes(key);
+    let value = bytes(value);
     let record = Record::decode(&key, Some(&value)).unwrap();
     let encoded = record.encode().unwrap();
     assert_eq!(encoded.key, key);
@@ -176,7 +177,8 @@ proptest! {
         value in prop::option::of(prop::collection::vec(any::<u8>(), 0..80)),
     ) {
         let key: Vec<u8> = key_type.to_be_bytes().into_iter().chain(key).collect();
-        let value = value.map(|bytes| version.to_be_bytes().into_iter().chain(bytes).collect::<Vec<u8>>());
+        let value =
+            value.map(|bytes| version.to_be_bytes().into_iter().chain(bytes).collect::<Vec<u8>>());
         if let Ok(record) = Record::decode(&key, value.as_deref()) {
             let encoded = record.encode().unwrap();
             let again = Record::decode(&encoded.key, encoded.value.as_deref()).unwrap();

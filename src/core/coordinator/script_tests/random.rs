@@ -27,17 +27,22 @@ fn line() -> impl Strategy<Value = String> {
             format!("join {instance}{member} instance={instance}")
         });
     prop_oneof![
-        6 => (member.clone(), protocols, versions)
-            .prop_map(|(member, protocols, v)| format!("join {member} protocols={protocols} v={v}")),
+        6 => (member.clone(), protocols, versions).prop_map(|(member, protocols, v)| {
+            format!("join {member} protocols={protocols} v={v}")
+        }),
         3 => static_member,
-        6 => member.clone().prop_map(|member| format!("sync {member} assign=a:1,b:2,c:3,d:4,i:5,j:6")),
-        2 => prop::sample::select(vec!["i", "j"])
-            .prop_map(|member| format!("sync {member} instance={member} assign=a:1,b:2,c:3,d:4,i:5,j:6")),
+        6 => member.clone()
+            .prop_map(|member| format!("sync {member} assign=a:1,b:2,c:3,d:4,i:5,j:6")),
+        2 => prop::sample::select(vec!["i", "j"]).prop_map(|member| {
+            format!("sync {member} instance={member} assign=a:1,b:2,c:3,d:4,i:5,j:6")
+        }),
         3 => member.clone().prop_map(|member| format!("heartbeat {member}")),
         2 => member.clone().prop_map(|member| format!("leave {member}")),
-        2 => (member, 0..100).prop_map(|(member, offset)| format!("commit {member} offset={offset}")),
+        2 => (member, 0..100)
+            .prop_map(|(member, offset)| format!("commit {member} offset={offset}")),
         1 => (0..100).prop_map(|offset| format!("commit offset={offset}")),
-        5 => prop::sample::select(vec![0, 100, 3_000, 9_999, 30_000]).prop_map(|ms| format!("wait {ms}")),
+        5 => prop::sample::select(vec![0, 100, 3_000, 9_999, 30_000])
+            .prop_map(|ms| format!("wait {ms}")),
         1 => Just("append fails".to_owned()),
         1 => Just("append holds".to_owned()),
         3 => Just("release".to_owned()),
@@ -69,7 +74,13 @@ proptest! {
         // must be the same as before.
         world.run(&format!("wait {FOR_EVER_MS}"));
         let restarted = print::state(world.shard(), "g");
-        prop_assert_eq!(restarted.contains("[]"), state.contains("[]"), "{} and {}", restarted, state);
+        prop_assert_eq!(
+            restarted.contains("[]"),
+            state.contains("[]"),
+            "{} and {}",
+            restarted,
+            state
+        );
     }
 }
 
@@ -90,12 +101,15 @@ fn streams_line() -> impl Strategy<Value = String> {
         4 => static_id.clone().prop_map(|id| format!("honest {id}")),
         3 => (static_id, prop::sample::select(vec![-1, -2, -2]))
             .prop_map(|(id, epoch)| format!("stream-beat {id} epoch={epoch} instance=i")),
-        1 => (id.clone(), 0..5, 0..9).prop_map(|(id, task, offset)| format!("stream-beat {id} offsets=0:{task}@{offset}")),
+        1 => (id.clone(), 0..5, 0..9)
+            .prop_map(|(id, task, offset)| format!("stream-beat {id} offsets=0:{task}@{offset}")),
         9 => id.clone().prop_map(|id| format!("honest {id}")),
         2 => id.clone().prop_map(|id| format!("stream-beat {id}")),
         2 => id.prop_map(|id| format!("stream-beat {id} epoch=-1")),
-        1 => prop::sample::select(vec![0, 1]).prop_map(|standbys| format!("config standbys={standbys}")),
-        2 => prop::sample::select(vec!["topics t:3 c:3", "topics t:3", "topics t:5 c:5"]).prop_map(str::to_owned),
+        1 => prop::sample::select(vec![0, 1])
+            .prop_map(|standbys| format!("config standbys={standbys}")),
+        2 => prop::sample::select(vec!["topics t:3 c:3", "topics t:3", "topics t:5 c:5"])
+            .prop_map(str::to_owned),
         2 => prop::sample::select(vec![100, 3_000, 30_000]).prop_map(|ms| format!("wait {ms}")),
         1 => Just("append fails".to_owned()),
         1 => Just("append holds".to_owned()),
@@ -138,14 +152,16 @@ fn run_streams_line(world: &mut ScriptedCoordinator, line: &str) {
 /// Checks that no task is active on two members or assigned twice within a process, and that no two
 /// members have the same instance id.
 fn check_tasks(group: &StreamsGroup) {
-    let (mut active, mut in_process, mut instances) =
-        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut active = BTreeSet::new();
+    let mut in_process = BTreeSet::new();
+    let mut instances = BTreeSet::new();
     for member in group.members() {
         assert!(
             member.instance_id.iter().all(|id| instances.insert(id)),
             "two members of one instance"
         );
-        let (assigned, revoked) = (member.assigned.sets(), member.pending_revocation.sets());
+        let assigned = member.assigned.sets();
+        let revoked = member.pending_revocation.sets();
         for task in assigned.active.iter().chain(&revoked.active) {
             assert!(active.insert(task.clone()), "{task:?} is active twice");
         }
@@ -169,7 +185,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(campaign_size(64, 256)))]
 
     #[test]
-    fn streams_tasks_are_assigned_once_and_the_group_becomes_stable(lines in prop::collection::vec(streams_line(), 1..60)) {
+    fn streams_tasks_are_assigned_once_and_the_group_becomes_stable(
+        lines in prop::collection::vec(streams_line(), 1..60),
+    ) {
         let mut world = ScriptedCoordinator::new();
         world.run("config streams_delay=0 streams_interval=0");
         world.run("topics t:3 c:3");

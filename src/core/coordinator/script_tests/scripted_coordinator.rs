@@ -111,7 +111,8 @@ impl Stage for ScriptedCoordinator {
                 self.append_record(-1, record);
             }
             "marker" => {
-                let (producer, committed) = (args.number("pid", 1), args.name() == "commit");
+                let producer = args.number("pid", 1);
+                let committed = args.name() == "commit";
                 self.log.push(Logged::Marker(producer, committed));
                 self.shard.end_transaction(producer, committed);
             }

@@ -139,7 +139,8 @@ impl TestController {
             previous_broker_epoch,
             ..RegisterBroker::default()
         };
-        let (image, now) = (self.image(), self.now_ms);
+        let image = self.image();
+        let now = self.now_ms;
         let outcome = self.controller.register_broker(&image, &request, now)?;
         Ok(self.done(outcome))
     }

@@ -15,7 +15,8 @@ fn unhex(text: &str) -> Vec<u8> {
 
 #[track_caller]
 fn check(hex: &str, record: impl Into<Record>) {
-    let (bytes, record) = (unhex(hex), record.into());
+    let bytes = unhex(hex);
+    let record = record.into();
     assert_eq!(Record::decode(&bytes), Ok(record.clone()));
     assert_eq!(
         record.encode(MetadataVersion::LATEST).unwrap()[..],
@@ -105,14 +106,30 @@ fn ids() -> impl Strategy<Value = Vec<i32>> {
 }
 
 prop_compose! {
-    fn change()(isr in option::of(ids()), leader in -2i32..5, replicas in option::of(ids()), removing in option::of(ids()),
-        state in -1i8..=1, directories in option::of(vec(any::<u128>(), 0..3)), elr in option::of(ids()), last in option::of(ids()),
-        partition_id: i32, topic: u128) -> PartitionChangeRecord {
+    fn change()(
+        isr in option::of(ids()),
+        leader in -2i32..5,
+        replicas in option::of(ids()),
+        removing in option::of(ids()),
+        state in -1i8..=1,
+        directories in option::of(vec(any::<u128>(), 0..3)),
+        elr in option::of(ids()),
+        last in option::of(ids()),
+        partition_id: i32,
+        topic: u128
+    ) -> PartitionChangeRecord {
         PartitionChangeRecord {
-            partition_id, topic_id: Uuid::from_u128(topic), isr, leader, replicas, removing_replicas: removing.clone(),
-            adding_replicas: removing, leader_recovery_state: state,
+            partition_id,
+            topic_id: Uuid::from_u128(topic),
+            isr,
+            leader,
+            replicas,
+            removing_replicas: removing.clone(),
+            adding_replicas: removing,
+            leader_recovery_state: state,
             directories: directories.map(|d| d.into_iter().map(Uuid::from_u128).collect()),
-            eligible_leader_replicas: elr, last_known_elr: last,
+            eligible_leader_replicas: elr,
+            last_known_elr: last,
         }
     }
 }
@@ -121,25 +138,45 @@ proptest! {
     #[test]
     fn partition_changes_round_trip(record in change()) {
         let record = Record::from(record);
-        prop_assert_eq!(Record::decode(&record.encode(MetadataVersion::LATEST).unwrap()), Ok(record));
+        let encoded = record.encode(MetadataVersion::LATEST).unwrap();
+        prop_assert_eq!(Record::decode(&encoded), Ok(record));
     }
 
     #[test]
-    fn settings_round_trip(kind: i8, name in ".{0,20}", value in option::of(".{0,50}"), number: i64) {
+    fn settings_round_trip(
+        kind: i8,
+        name in ".{0,20}",
+        value in option::of(".{0,50}"),
+        number: i64
+    ) {
         for record in [
-            Record::from(ConfigRecord { resource_type: kind, resource_name: name.clone(), name: name.clone(), value: value.clone() }),
-            Record::from(ProducerIdsRecord { broker_id: 1, broker_epoch: number, next_producer_id: number }),
+            Record::from(ConfigRecord {
+                resource_type: kind,
+                resource_name: name.clone(),
+                name: name.clone(),
+                value: value.clone(),
+            }),
+            Record::from(ProducerIdsRecord {
+                broker_id: 1,
+                broker_epoch: number,
+                next_producer_id: number,
+            }),
             Record::from(ClientQuotaRecord {
                 entity: vec![QuotaEntityRecord { entity_type: name, entity_name: value }],
                 key: "k".into(), value: number as f64, remove: number < 0,
             }),
         ] {
-            prop_assert_eq!(Record::decode(&record.encode(MetadataVersion::LATEST).unwrap()), Ok(record));
+            let encoded = record.encode(MetadataVersion::LATEST).unwrap();
+            prop_assert_eq!(Record::decode(&encoded), Ok(record));
         }
     }
 
     #[test]
-    fn arbitrary_bytes_never_panic(kind in 0u8..30, version in 0u8..6, rest in vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_never_panic(
+        kind in 0u8..30,
+        version in 0u8..6,
+        rest in vec(any::<u8>(), 0..200),
+    ) {
         let _ = Record::decode(&[&[1, kind, version], rest.as_slice()].concat());
         let _ = Record::decode(&rest);
     }

@@ -118,12 +118,17 @@ READ orders: AllowedByAcl: ALLOW User:a 10.0.0.0/31 READ TOPIC LITERAL orders
 READ orders: NotAllowed: ALLOW User:a 10.0.0.2/31 READ TOPIC LITERAL orders
 READ orders: NotAllowed: ALLOW User:a ::/0 READ TOPIC LITERAL orders
 READ orders: NotAllowed: ALLOW User:a 10.0.0.1/33 READ TOPIC LITERAL orders
-READ orders: DeniedByAcl: ALLOW User:a 10.0.0.1 READ TOPIC LITERAL orders; DENY User:a 10.9.9.9/8 READ TOPIC LITERAL orders
-READ orders: AllowedByAcl: ALLOW User:a 10.0.0.0/8 READ TOPIC LITERAL orders; DENY User:a 10.0.0.0/32 READ TOPIC LITERAL orders
+READ orders: DeniedByAcl: ALLOW User:a 10.0.0.1 READ TOPIC LITERAL orders; \
+    DENY User:a 10.9.9.9/8 READ TOPIC LITERAL orders
+READ orders: AllowedByAcl: ALLOW User:a 10.0.0.0/8 READ TOPIC LITERAL orders; \
+    DENY User:a 10.0.0.0/32 READ TOPIC LITERAL orders
 READ orders: AllowedByAcl: ALLOW User:a * ALL TOPIC LITERAL orders
-READ orders: DeniedByAcl: ALLOW User:a * ALL TOPIC LITERAL orders; DENY User:* * READ TOPIC PREFIXED o
-DESCRIBE orders: AllowedByAcl: ALLOW User:a * ALL TOPIC LITERAL orders; DENY User:* * READ TOPIC PREFIXED o
-DELETE orders: DeniedByAcl: DENY User:a * ALL TOPIC LITERAL orders; ALLOW User:a * ALL TOPIC LITERAL *
+READ orders: DeniedByAcl: ALLOW User:a * ALL TOPIC LITERAL orders; \
+    DENY User:* * READ TOPIC PREFIXED o
+DESCRIBE orders: AllowedByAcl: ALLOW User:a * ALL TOPIC LITERAL orders; \
+    DENY User:* * READ TOPIC PREFIXED o
+DELETE orders: DeniedByAcl: DENY User:a * ALL TOPIC LITERAL orders; \
+    ALLOW User:a * ALL TOPIC LITERAL *
 DESCRIBE orders: AllowedByAcl: ALLOW User:a * WRITE TOPIC LITERAL orders
 DESCRIBE orders: AllowedByAcl: ALLOW User:a * DELETE TOPIC LITERAL orders
 DESCRIBE orders: NotAllowed: ALLOW User:a * CREATE TOPIC LITERAL orders
@@ -211,7 +216,8 @@ fn incremental_updates_equal_a_full_load() {
         vec![of_others],
         vec![],
     ];
-    let (mut before, mut changed) = (Vec::new(), acls(&settings, &[]));
+    let mut before = Vec::new();
+    let mut changed = acls(&settings, &[]);
     for stage in stages {
         let bindings: Vec<Owned> = stage.iter().map(|text| acl(text)).collect();
         let gone = before.iter().filter(|acl| !bindings.contains(acl));
@@ -345,7 +351,8 @@ impl Naive<'_> {
             acls.map(|acl| acl.name.as_str())
                 .collect::<BTreeSet<&str>>()
         };
-        let (literal, prefixed) = ((of(3, 3), of(2, 3)), (of(3, 4), of(2, 4)));
+        let literal = (of(3, 3), of(2, 3));
+        let prefixed = (of(3, 4), of(2, 4));
         if self.allows(client, write, Resource::Topic, "hardcode") {
             return true;
         }
@@ -373,14 +380,16 @@ fn random_acls_against_a_naive_authorizer() {
             super_users: BTreeSet::new(),
             allows_without_acls: round % 3 == 0,
         };
-        let (acls, naive) = (acls(&settings, &bindings), Naive(&settings, &bindings));
+        let acls = acls(&settings, &bindings);
+        let naive = Naive(&settings, &bindings);
         for _ in 0..20 {
             let who = client(
                 ["User:a", "User:b", "User:c"][dice.below(3)],
                 ["10.0.0.1", "10.0.0.2", "10.0.0.3"][dice.below(3)],
             );
             let resource = [Resource::Topic, Resource::Group][dice.below(2)];
-            let (operation, name) = (REQUESTED[dice.below(REQUESTED.len())], dice.one(NAMES));
+            let operation = REQUESTED[dice.below(REQUESTED.len())];
+            let name = dice.one(NAMES);
             let found = acls.decide(who, operation, resource, name).is_allowed();
             let expected = naive.allows(who, operation as i8, resource, name);
             assert_eq!(

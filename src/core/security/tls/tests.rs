@@ -217,11 +217,14 @@ fn truncated_stores_are_rejected() {
 /// Names encoded by Java, and the text that `X500Principal.getName()` of Java 25 returns.
 const NAMES: &[(&str, &str)] = &[
     (
-        "305f310b3009060355040613024652310c300a06035504081303496c65310e300c06035504071305506172697331133011060355040a130a41636d652c20496e632e310d300b060355040b130444617461310e300c06035504031305616c696365",
+        "305f310b3009060355040613024652310c300a06035504081303496c65310e300c06035504071305\
+         506172697331133011060355040a130a41636d652c20496e632e310d300b060355040b1304446174\
+         61310e300c06035504031305616c696365",
         "CN=alice,OU=Data,O=Acme\\, Inc.,L=Paris,ST=Ile,C=FR",
     ),
     (
-        "303131163014060355040a0c0d613d622b633c643e653b662367311730150603550403130e6c65616420616e6420747261696c",
+        "303131163014060355040a0c0d613d622b633c643e653b662367311730150603550403130e6c6561\
+         6420616e6420747261696c",
         "CN=lead and trail,O=a\\=b\\+c\\<d\\>e\\;f\\#g",
     ),
     (
@@ -229,7 +232,9 @@ const NAMES: &[(&str, &str)] = &[
         "O=back\\\\slash\\\"quote,CN=z",
     ),
     (
-        "305c310d300b060355040913044d61696e31133011060a0992268993f22c64011916036f726731173015060a0992268993f22c64011916076578616d706c65311d300a06035504031303626f62300f060a0992268993f22c640101130137",
+        "305c310d300b060355040913044d61696e31133011060a0992268993f22c64011916036f72673117\
+         3015060a0992268993f22c64011916076578616d706c65311d300a06035504031303626f62300f06\
+         0a0992268993f22c640101130137",
         "CN=bob+UID=7,DC=example,DC=org,STREET=Main",
     ),
     (
@@ -419,7 +424,8 @@ fn the_common_name_is_used_without_alternative_names() {
     let fits = |certificate: &CertificateDer<'_>, host: &str| {
         common_name_matches(certificate, &ServerName::try_from(host).expect("a name"))
     };
-    let (plain, wildcard) = (of("Kafka-1", &[]), of("*.example.org", &[]));
+    let plain = of("Kafka-1", &[]);
+    let wildcard = of("*.example.org", &[]);
     assert!(fits(&plain, "kafka-1") && !fits(&plain, "kafka-2"));
     assert!(fits(&wildcard, "a.example.org"));
     for other in [

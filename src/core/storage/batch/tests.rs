@@ -120,7 +120,11 @@ fn kafkas_cleaned_marker_has_its_horizon() {
 
 proptest! {
     #[test]
-    fn arbitrary_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 61..400), codec in 0u8..6, count in 0u8..9) {
+    fn arbitrary_bytes_never_panic(
+        mut bytes in proptest::collection::vec(any::<u8>(), 61..400),
+        codec in 0u8..6,
+        count in 0u8..9,
+    ) {
         // Correct the batch length, so that validation does not fail before it reaches the records.
         let length = bytes.len() as i32 - 12;
         bytes[8..12].copy_from_slice(&length.to_be_bytes());

@@ -152,7 +152,8 @@ fn a_failed_append_is_reverted_without_opening_files() {
 #[test]
 fn deletions_are_repeated() {
     let fixture = Fixture::new();
-    let (dirs, log) = (&fixture.dirs, &fixture.log);
+    let dirs = &fixture.dirs;
+    let log = &fixture.log;
     let deleted = fixture.while_failing(DiskOp::SyncDir, Errno::EMFILE, || {
         dirs.delete_logs(std::slice::from_ref(log), 0)
     });
@@ -188,7 +189,8 @@ fn a_failed_creation_leaves_no_directory() {
 #[test]
 fn new_directories_share_one_round_and_a_failed_sync_is_repeated() {
     let fixture = Fixture::new();
-    let (deferred_io, rounds) = (fixture.dirs.deferred_io(), Arc::new(Mutex::new(0)));
+    let deferred_io = fixture.dirs.deferred_io();
+    let rounds = Arc::new(Mutex::new(0));
     let counted = rounds.clone();
     deferred_io.set_wake(Arc::new(move || *counted.lock() += 1));
     let logs = [1, 2].map(|n| super::tests::create(&fixture.dirs, n));

@@ -144,8 +144,8 @@ fn at(topic: &str, partition: i32, offset: i64) -> (String, i32, Result<i64, Err
 fn every_record_is_understood_and_written_back_byte_for_byte() {
     let mut types = std::collections::BTreeMap::new();
     for batch in GoldenLog::open().0 {
-        if matches!(AnyBatch::parse(&batch).unwrap(), AnyBatch::Current(header) if header.is_control())
-        {
+        let parsed = AnyBatch::parse(&batch).unwrap();
+        if matches!(parsed, AnyBatch::Current(header) if header.is_control()) {
             continue;
         }
         for record in records_shared(&batch, 1 << 20).unwrap() {

@@ -199,7 +199,8 @@ async fn only_temporary_errors_are_retried() {
         (ErrorCode::NotLeaderOrFollower, &[0, 1, 3, 7, 15][..]),
         (ErrorCode::TopicAuthorizationFailed, &[0]),
     ] {
-        let (start, mut seconds) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut seconds = Vec::new();
         let result: Result<(), _> = with_retries(|| {
             seconds.push(start.elapsed().as_secs());
             std::future::ready(Err(WriteError::Produce(error)))

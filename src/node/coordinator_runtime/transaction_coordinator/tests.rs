@@ -32,7 +32,8 @@ fn kafkas_records_would_be_written_again_byte_for_byte() {
     let records = golden_records();
     assert!(records.len() > 50, "{}", records.len());
     for record in records {
-        let (key, value) = (record.key.unwrap(), record.value.unwrap());
+        let key = record.key.unwrap();
+        let value = record.value.unwrap();
         let read = TransactionShard::decode(&key, Some(&value)).unwrap();
         let value_version = records::value_version(&value).unwrap();
         let written = TransactionShard::encode(&StateRecord {

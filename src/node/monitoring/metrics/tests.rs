@@ -58,7 +58,11 @@ fn the_version_of_the_exporter_decides_suffixes_and_duplicates() {
 
 #[test]
 fn rules_that_read_the_value_are_not_cached() {
-    let rules = r"rules: [{pattern: 'Value: 3', name: running}, {pattern: 'Value..(\d\d)', name: large, value: $1, valueFactor: 2}, {pattern: Value, name: other}]";
+    let rules = concat!(
+        "rules: [{pattern: 'Value: 3', name: running}, ",
+        r"{pattern: 'Value..(\d\d)', name: large, value: $1, valueFactor: 2}, ",
+        "{pattern: Value, name: other}]",
+    );
     let mut exporter = Exporter::parse(rules, Dialect::Version1).unwrap();
     for (value, expected) in [
         (6, "other 6"),
@@ -127,18 +131,25 @@ fn rates_do_not_depend_on_the_scrape_interval() {
 
 #[test]
 fn queries_without_series_are_reported() {
-    let alerts = r#"
+    let alerts = concat!(
+        r#"
 data:
   alerts.yml: |
     - alert: Works
-      expr: sum by (kafka_cluster_id) (rate(kafka_log_Log_Value{name=~"Size|X", topic="t", job="${job}"}[$__interval] offset 5m)) > 1e3
+      expr: sum by (kafka_cluster_id) "#,
+        r#"(rate(kafka_log_Log_Value{name=~"Size|X", topic="t", job="${job}"}"#,
+        r#"[$__interval] offset 5m)) > 1e3
     - {alert: Name, expr: 'up and on (job) jvm_threads / {__name__="kafka_server_x"}'}
     - {alert: Label, expr: 'kafka_server_ReplicaManager_Value{job="}", name="Unknown"}'}
-"#;
+"#,
+    );
     let report = catalog(Exporter::parse("", Dialect::Version1).unwrap())
         .check(alerts)
         .unwrap();
-    let expected = r#"[("alert Name", {"jvm_threads", "kafka_server_x"}), ("alert Label", {"kafka_server_ReplicaManager_Value{name=\"Unknown\"}"})]"#;
+    let expected = concat!(
+        r#"[("alert Name", {"jvm_threads", "kafka_server_x"}), "#,
+        r#"("alert Label", {"kafka_server_ReplicaManager_Value{name=\"Unknown\"}"})]"#,
+    );
     assert_eq!(format!("{:?}", report.without_data), expected);
     assert_eq!(
         (report.checked, report.other_metrics),
@@ -194,10 +205,8 @@ fn our_alerts_and_our_dashboard_have_data() {
 fn metrics_page_matches_the_table() {
     const BEGIN: &str = "<!-- metrics: begin -->\n";
     const END: &str = "<!-- metrics: end -->";
-    let (mut exporter, mut all_names) = (
-        Exporter::built_in(Names::JmxExporter).unwrap(),
-        BTreeSet::new(),
-    );
+    let mut exporter = Exporter::built_in(Names::JmxExporter).unwrap();
+    let mut all_names = BTreeSet::new();
     let mut table = "| default name and type | labels | MBean | meaning |\n|-|-|-|-|\n".to_owned();
     for family in ALL {
         let page = example_page(&mut exporter, &[family], &MetricsAllowlist::default());

@@ -40,10 +40,8 @@ async fn a_bound_port_refuses_connections_until_it_is_served() {
 #[tokio::test]
 async fn an_unusable_bound_port_is_an_error() {
     let service: Arc<dyn Service> = Arc::new(Words::default());
-    let (mut first, mut second) = (
-        Server::new(NetLimits::default()),
-        Server::new(NetLimits::default()),
-    );
+    let mut first = Server::new(NetLimits::default());
+    let mut second = Server::new(NetLimits::default());
     // No other process can use a port that the system has chosen, even before it is served.
     let chosen = first.bind(listener(0)).await.unwrap()[0];
     assert!(second.bind(listener(chosen.port())).await.is_err());

@@ -11,7 +11,8 @@ async fn shutdown_completes_requests_in_flight() {
     assert_eq!(receive(&mut idle).await, b"word");
     send(&mut busy, &[b"hold"]).await;
     node.until_started(2).await;
-    let (words, address) = (node.words.clone(), node.address);
+    let words = node.words.clone();
+    let address = node.address;
     let stop = tokio::spawn(node.server.shutdown());
     assert!(is_closed(&mut idle).await);
     send(&mut busy, &[b"late"]).await;

@@ -135,7 +135,8 @@ impl Fixture {
         let mut changed = original.clone();
         change(&mut changed);
         fs::write(&path, changed).unwrap();
-        let (extent, transactions) = (self.log.extent_at(base), &mut Transactions::default());
+        let extent = self.log.extent_at(base);
+        let transactions = &mut Transactions::default();
         let found = segment::verify(&self.log, &extent, transactions, &|_| true, || {
             extent.offsets.end
         });
@@ -144,7 +145,8 @@ impl Fixture {
     }
 
     fn scrub(&self) -> Vec<(FindingKind, Range<i64>)> {
-        let (mut scrub, mut findings) = (LogScrub::new(self.log.clone(), 0), Vec::new());
+        let mut scrub = LogScrub::new(self.log.clone(), 0);
+        let mut findings = Vec::new();
         while scrub.next_offset().is_some() {
             findings.extend(scrub.scrub_segment(&|_| true).unwrap());
         }
@@ -319,10 +321,8 @@ fn the_first_fetch_after_a_start_verifies_the_transaction_index() {
         position.iter().for_each(|position| entry[*position] ^= 2);
         fs::write(path, entry).unwrap();
         log.raise_high_watermark(i64::MAX);
-        let (verified, options) = (
-            VerifiedAborts::default(),
-            ReadOptions::new(0, 1, ReadBound::LastStable),
-        );
+        let verified = VerifiedAborts::default();
+        let options = ReadOptions::new(0, 1, ReadBound::LastStable);
         assert_eq!(
             verified.read(&log, &options).unwrap().slice.is_some(),
             position.is_none(),
@@ -402,7 +402,8 @@ fn a_truncation_does_not_hide_the_damage_of_an_earlier_segment() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[BATCH_BYTES - 1] ^= 1;
     fs::write(path, bytes).unwrap();
-    let (mut scrub, mut kinds) = (LogScrub::new(fixture.log.clone(), 0), Vec::new());
+    let mut scrub = LogScrub::new(fixture.log.clone(), 0);
+    let mut kinds = Vec::new();
     while scrub.next_offset().is_some() {
         let findings = scrub.scrub_segment(&|_| fixture.log.truncate_to(14).is_ok());
         kinds.extend(findings.unwrap().iter().map(|found| found.kind));
@@ -414,7 +415,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(campaign_size(5, 20)))]
 
     #[test]
-    fn intact_logs_have_no_findings(steps in prop::collection::vec((0..12, 0..3_i64, 0..1000_i64), 1..80), is_compacted: bool) {
+    fn intact_logs_have_no_findings(
+        steps in prop::collection::vec((0..12, 0..3_i64, 0..1000_i64), 1..80),
+        is_compacted: bool
+    ) {
         let fixture = Fixture::new(LogConfig {
             segment_bytes: 1000,
             index_interval_bytes: 200,
@@ -424,14 +428,19 @@ proptest! {
             ..LogConfig::default()
         });
         for (now_ms, (step, producer_id, number)) in (1..).zip(steps) {
-            let (start, end) = (fixture.log.log_start_offset(), fixture.log.log_end_offset());
+            let start = fixture.log.log_start_offset();
+            let end = fixture.log.log_end_offset();
             match step {
                 0..2 => fixture.append(-1, number, 50),
                 2..5 => fixture.append(producer_id, number, 50),
                 5 => fixture.end(producer_id, EndTxn::Commit),
                 6..8 => fixture.end(producer_id, EndTxn::Abort),
-                8 if !is_compacted => fixture.log.truncate_to((end - number % 9).max(start)).unwrap(),
-                9 if !is_compacted => drop(fixture.log.delete_records_before((start + number % 9).min(end))),
+                8 if !is_compacted => {
+                    fixture.log.truncate_to((end - number % 9).max(start)).unwrap()
+                }
+                9 if !is_compacted => {
+                    drop(fixture.log.delete_records_before((start + number % 9).min(end)))
+                }
                 _ => fixture.compact(now_ms),
             }
             prop_assert_eq!(fixture.scrub(), []);
@@ -440,7 +449,8 @@ proptest! {
         let log = test_dirs::open(fixture.dir.path()).logs().remove(0);
         log.raise_high_watermark(i64::MAX);
         for offset in log.log_start_offset()..log.log_end_offset() {
-            VerifiedAborts::default().read(&log, &ReadOptions::new(offset, 300, ReadBound::LastStable)).unwrap();
+            let options = ReadOptions::new(offset, 300, ReadBound::LastStable);
+            VerifiedAborts::default().read(&log, &options).unwrap();
         }
         prop_assert_eq!(log.segments_to_repair(), []);
     }

@@ -164,7 +164,8 @@ fn batches(log: &Log) -> Vec<(u64, i64, i32)> {
         .file
         .read_exact_at(&mut bytes, slice.position)
         .unwrap();
-    let (mut at, mut batches) = (0, Vec::new());
+    let mut at = 0;
+    let mut batches = Vec::new();
     while let Ok(batch) = AnyBatch::parse(&bytes[at..]) {
         batches.push((
             slice.position + at as u64,
@@ -304,7 +305,8 @@ fn a_leader_corrects_the_epoch_of_one_of_its_last_batches() {
             .into_iter()
             .take(2 - usize::from(is_clean))
         {
-            let (index, mut bytes) = (original.len() - from_end, stopped.original(&segment));
+            let index = original.len() - from_end;
+            let mut bytes = stopped.original(&segment);
             bytes[original[index].0 as usize + 13] ^= 1;
             stopped.damage(&segment, Some(&bytes));
             let log = stopped.start().log();
@@ -322,7 +324,8 @@ fn a_batch_with_the_epoch_of_its_successor_is_fetched_from_another_replica() {
     let original = batches(&stopped.start().log());
     let (position, last_offset, _) = *original.iter().rfind(|batch| batch.2 == 7).unwrap();
     let segment = format!("{:020}.log", 0);
-    let (intact, mut bytes) = (stopped.original(&segment), stopped.original(&segment));
+    let intact = stopped.original(&segment);
+    let mut bytes = stopped.original(&segment);
     bytes[position as usize + 15] = 9;
     stopped.damage(&segment, Some(&bytes));
     let led = stopped.start();
@@ -511,12 +514,11 @@ fn a_lagging_follower_keeps_its_copy_of_a_batch_whose_epoch_is_unknown() {
         let mut stopped = Stopped::new(true);
         let original = batches(&stopped.start().log());
         let (at, last_offset, _) = *original.iter().rfind(|batch| batch.2 == 7).unwrap();
-        let (at, end) = (
-            at as usize,
-            original.iter().find(|batch| batch.2 == 9).unwrap().0 as usize,
-        );
+        let at = at as usize;
+        let end = original.iter().find(|batch| batch.2 == 9).unwrap().0 as usize;
         let segment = format!("{:020}.log", 0);
-        let (intact, mut damaged) = (stopped.original(&segment), stopped.original(&segment));
+        let intact = stopped.original(&segment);
+        let mut damaged = stopped.original(&segment);
         damaged[if has_header { end - 5 } else { at }..end].fill(0xff);
         stopped.damage(&segment, Some(&damaged));
         std::fs::write(stopped.dir.join("t-0/leader-epoch-checkpoint"), [0; 20]).unwrap();
@@ -556,12 +558,14 @@ fn a_lagging_follower_keeps_its_copy_of_a_batch_whose_epoch_is_unknown() {
 fn a_damaged_batch_keeps_its_leader_epoch() {
     let mut stopped = Stopped::new(true);
     let led = stopped.start();
-    let (expected, segment) = (led.log().epoch_entries(), format!("{:020}.log", 0));
+    let expected = led.log().epoch_entries();
+    let segment = format!("{:020}.log", 0);
     let first_of_epoch = batches(&led.log())
         .into_iter()
         .find(|batch| batch.2 == 9)
         .unwrap();
-    let (at, mut bytes) = (first_of_epoch.0 as usize, stopped.original(&segment));
+    let at = first_of_epoch.0 as usize;
+    let mut bytes = stopped.original(&segment);
     bytes[at + 15] = 0;
     bytes[at + 70] ^= 1;
     stopped.damage(&segment, Some(&bytes));

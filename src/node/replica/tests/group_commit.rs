@@ -113,7 +113,8 @@ fn node(in_first: usize) -> (TestNode, Opened) {
         placed.directories = vec![dir];
         placed
     };
-    let (first, second) = (node.dirs[0], node.dirs[1]);
+    let first = node.dirs[0];
+    let second = node.dirs[1];
     let mut partitions = vec![placed(first); in_first];
     partitions.push(placed(second));
     node.create_topic("t", TOPIC_ID, partitions);

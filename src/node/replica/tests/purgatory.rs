@@ -30,7 +30,8 @@ fn committed(high_watermark: i64) -> Change<'static> {
 
 #[test]
 fn watchers_of_abandoned_sessions_do_not_slow_down_later_appends() {
-    let (waiters, watcher) = (Arc::new(Purgatory::default()), Arc::default());
+    let waiters = Arc::new(Purgatory::default());
+    let watcher = Arc::default();
     let partition = TopicIdPartition {
         topic_id: TOPIC_ID,
         partition: 0,
@@ -67,7 +68,8 @@ fn waiters_are_woken_only_by_the_changes_that_they_depend_on() {
 
 #[tokio::test(start_paused = true)]
 async fn a_change_between_the_look_and_the_wait_is_not_lost() {
-    let (waiters, waiter) = (Arc::new(Purgatory::default()), Arc::new(Notify::new()));
+    let waiters = Arc::new(Purgatory::default());
+    let waiter = Arc::new(Notify::new());
     let _registration = waiters.register(&waiter);
     waiters.wake();
     assert!(tokio::time::timeout(SOON, waiter.notified()).await.is_ok());
@@ -76,11 +78,10 @@ async fn a_change_between_the_look_and_the_wait_is_not_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn waiters_are_notified_of_all_their_partitions() {
-    let (a, b) = (
-        Arc::new(Purgatory::default()),
-        Arc::new(Purgatory::default()),
-    );
-    let (one, two) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let a = Arc::new(Purgatory::default());
+    let b = Arc::new(Purgatory::default());
+    let one = Arc::new(Notify::new());
+    let two = Arc::new(Notify::new());
     let _registrations = [a.register(&one), b.register(&one), b.register(&two)];
     a.wake();
     assert!(tokio::time::timeout(SOON, one.notified()).await.is_ok());
@@ -92,10 +93,8 @@ async fn waiters_are_notified_of_all_their_partitions() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reader_is_handed_the_last_batch_once() {
-    let (waiters, reader) = (
-        Arc::new(Purgatory::default()),
-        WaitingReader::new(ReadBound::LogEnd),
-    );
+    let waiters = Arc::new(Purgatory::default());
+    let reader = WaitingReader::new(ReadBound::LogEnd);
     assert!(!waiters.has_readers());
     let registration = waiters.register_reader(&reader);
     assert!(waiters.has_readers());
@@ -167,7 +166,8 @@ fn a_fetch_that_reads_from_disk_delays_no_other_follower() {
 
 #[test]
 fn dropped_registrations_are_removed() {
-    let (waiters, waiter) = (Arc::new(Purgatory::default()), Arc::new(Notify::new()));
+    let waiters = Arc::new(Purgatory::default());
+    let waiter = Arc::new(Notify::new());
     let first = waiters.register(&waiter);
     let second = waiters.register(&waiter);
     drop(first);

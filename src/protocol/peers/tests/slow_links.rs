@@ -47,7 +47,8 @@ async fn frames_that_make_progress_do_not_time_out() {
 
 #[tokio::test(start_paused = true)]
 async fn a_response_that_stops_times_out_after_its_last_part() {
-    let ((connection, mut far), start) = (connection(), Instant::now());
+    let (connection, mut far) = connection();
+    let start = Instant::now();
     let call = connection.call(0, Bytes::from_static(b"x"), Deadline::after(LIMIT));
     assert_eq!(tokio::join!(trickle(&mut far, 4), call).1, None);
     assert_eq!(start.elapsed(), LIMIT * 3);
@@ -55,7 +56,8 @@ async fn a_response_that_stops_times_out_after_its_last_part() {
 
 #[tokio::test(start_paused = true)]
 async fn later_requests_do_not_extend_the_wait_for_a_silent_node() {
-    let ((connection, _far), start) = (connection(), Instant::now());
+    let (connection, _far) = connection();
+    let start = Instant::now();
     let call = async |id| {
         connection
             .call(id, Bytes::from_static(b"x"), Deadline::after(LIMIT))
@@ -71,7 +73,8 @@ async fn later_requests_do_not_extend_the_wait_for_a_silent_node() {
 
 #[tokio::test]
 async fn the_parts_of_a_response_are_reported_before_its_end() {
-    let ((fake, peer), reported) = (FakeNode::new().await, tokio::sync::Notify::new());
+    let (fake, peer) = FakeNode::new().await;
+    let reported = tokio::sync::Notify::new();
     let node = async {
         let mut stream = fake.accept().await;
         request(&mut stream).await;

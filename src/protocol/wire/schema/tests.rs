@@ -184,7 +184,8 @@ fn wrong_lengths(body: &[u8], length: Length) -> Vec<Vec<u8>> {
         Form::Int32 => 4,
         Form::Uvarint | Form::Plain => 1,
     };
-    let (before, behind) = (&body[..length.at], &body[length.at + width..]);
+    let before = &body[..length.at];
+    let behind = &body[length.at + width..];
     let with = |bytes: &[u8]| [before, bytes, behind].concat();
     let left = behind.len();
     let mut bodies = match length.form {

@@ -35,16 +35,15 @@ fn compare_reads(user: &mut User) {
     );
     let found = user.page.get("search?q=u1").json();
     user.compare("search", found["items"][0]["kind"] == "user", describe);
-    let (name, topic) = (
-        user.prefix.replace('t', "u").replace('-', ""),
-        user.topic.clone(),
-    );
+    let name = user.prefix.replace('t', "u").replace('-', "");
+    let topic = user.topic.clone();
     let check = format!(
         "acls/check?principal={name}&operation=describe&resource_type=topic&resource={topic}"
     );
     user.compare_get(&check, describe);
     let mut admin = Browser::logged_in(&user.nodes[1], "admin", "p");
-    let (answer, by_kafka) = (admin.get(&check).json(), user.may_describe_topic());
+    let answer = admin.get(&check).json();
+    let by_kafka = user.may_describe_topic();
     user.compare(&check, answer["is_allowed"] == true, by_kafka);
 }
 
@@ -55,7 +54,8 @@ fn compare_users_and_acls(user: &mut User) {
     let login = json!({"user": name, "password": "p"});
     let rule = json!({"principal": format!("User:{name}"), "permission": "allow", "host": "*"});
     let resource = json!({"resource_type": "topic", "name": name, "pattern_type": "literal"});
-    let (mut created, mut deleted) = (rule.clone(), rule);
+    let mut created = rule.clone();
+    let mut deleted = rule;
     created["grants"] = json!([{"resource": resource, "operations": ["read"]}]);
     (deleted["resource"], deleted["operations"]) = (resource, json!(["read"]));
     for (name, change) in [

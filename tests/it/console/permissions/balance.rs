@@ -103,10 +103,8 @@ fn may_write_directives(user: &mut User) -> bool {
 }
 
 fn controls(user: &mut User) {
-    let (write, read) = (
-        may_write_directives(user),
-        may_describe_configs(user, BROKER, ""),
-    );
+    let write = may_write_directives(user);
+    let read = may_describe_configs(user, BROKER, "");
     user.compare_change("pause-balancer", &json!({"is_paused": false}), write);
     user.compare_change("end-maintenance", &json!({"broker": 3}), write);
     // The preview shows the previous value.

@@ -11,7 +11,8 @@ use crate::cluster::until;
 const CLIENT_METRICS: i8 = 16;
 
 pub(super) fn compare(user: &mut User) {
-    let (on_cluster, on_topic) = (user.may_describe_cluster(), user.may_describe_topic());
+    let on_cluster = user.may_describe_cluster();
+    let on_topic = user.may_describe_topic();
     let topic = user.topic.clone();
     user.compare_get("clients", on_cluster);
     user.compare_get("refusals", on_cluster);

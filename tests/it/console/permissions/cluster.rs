@@ -47,7 +47,8 @@ fn may_alter_cluster(user: &mut User) -> bool {
 }
 
 fn reads(user: &mut User) {
-    let (cluster, topic) = (user.may_describe_cluster(), user.may_describe_topic());
+    let cluster = user.may_describe_cluster();
+    let topic = user.may_describe_topic();
     for route in [
         "cluster",
         "cluster/quorum",

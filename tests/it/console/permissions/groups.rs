@@ -17,10 +17,8 @@ pub(super) fn compare(user: &mut User) {
     if user.prefix == "t0-" {
         create_with(&mut user.admin(), HIDDEN, &[3], 1);
     }
-    let (group, name) = (
-        format!("{}readers", user.prefix),
-        format!("{}input", user.prefix),
-    );
+    let group = format!("{}readers", user.prefix);
+    let name = format!("{}input", user.prefix);
     let topic = create_with(&mut user.admin(), &name, &[3], 1);
     wait_until_led(&Vec::from_iter(&user.nodes[1..]), &topic, 3, &[3]);
     write(&user.nodes[2], &topic, "unread");

@@ -46,7 +46,8 @@ fn own_item(user: &mut User, route: &str) -> Value {
 
 fn compare_reads(user: &mut User) {
     let topic = user.topic.clone();
-    let (describe, cluster) = (user.may_describe_topic(), user.may_describe_cluster());
+    let describe = user.may_describe_topic();
+    let cluster = user.may_describe_cluster();
     let resource = DescribeConfigsResource::default()
         .with_resource_type(TOPIC)
         .with_resource_name(text(&topic));
@@ -78,7 +79,8 @@ fn compare_reads(user: &mut User) {
 
 /// The requests to the Kafka API have no effect.
 fn compare_changes(user: &mut User) {
-    let (old, new) = (user.topic.clone(), format!("{}new", user.prefix));
+    let old = user.topic.clone();
+    let new = format!("{}new", user.prefix);
     let topic = CreatableTopic::default()
         .with_name(TopicName(text(&new)))
         .with_num_partitions(1)

@@ -157,7 +157,8 @@ fn crash_everywhere(level: i16, every: usize) {
             .zip([Clients::AreGone, Clients::ComeBack].into_iter().cycle())
             .collect(),
     };
-    let (next, deaths) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let next = AtomicUsize::new(0);
+    let deaths = AtomicUsize::new(0);
     thread::scope(|scope| {
         for _ in 0..THREADS {
             scope.spawn(|| {

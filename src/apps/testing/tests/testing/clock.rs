@@ -38,7 +38,8 @@ fn retention_deletes_records_and_the_cluster_stays_intact() {
 #[test]
 fn sessions_of_group_members_expire() {
     let broker = Broker::start().unwrap();
-    let (mut client, group) = (connect(&broker), GroupId("readers".into()));
+    let mut client = connect(&broker);
+    let group = GroupId("readers".into());
     client.find_coordinator(0, &group);
     let join = JoinGroupRequest::default()
         .with_group_id(group.clone())
@@ -76,7 +77,8 @@ fn sessions_of_group_members_expire() {
 #[test]
 fn transactions_time_out() {
     let broker = Broker::start().unwrap();
-    let (mut client, id) = (connect(&broker), TransactionalId("writer".into()));
+    let mut client = connect(&broker);
+    let id = TransactionalId("writer".into());
     client.create_topic();
     client.find_coordinator(1, &id);
     let init = InitProducerIdRequest::default()

@@ -47,10 +47,8 @@ impl Endpoint {
 async fn web_pages_cannot_send_commands() {
     let endpoint = Endpoint::start().await;
     assert!(endpoint.address.starts_with("127.0.0.1:"));
-    let (path, command) = (
-        &endpoint.path,
-        r#"{"command": "inject", "api": "Fetch", "drop": "request"}"#,
-    );
+    let path = &endpoint.path;
+    let command = r#"{"command": "inject", "api": "Fetch", "drop": "request"}"#;
     for (head, status) in [
         (format!("POST {path} HTTP/1.1\r\nOrigin: null"), 403),
         (format!("GET {path} HTTP/1.1"), 405),

@@ -115,7 +115,8 @@ fn errors_are_returned_once_in_every_version() {
 #[test]
 fn faults_apply_in_order_and_failed_requests_are_not_executed() {
     let (broker, mut client) = broker_with_topic();
-    let (first, second) = (ErrorCode::NotEnoughReplicas, ErrorCode::RequestTimedOut);
+    let first = ErrorCode::NotEnoughReplicas;
+    let second = ErrorCode::RequestTimedOut;
     broker
         .inject(Fault::error("Produce", first).times(2))
         .unwrap();
@@ -171,7 +172,8 @@ fn only_requests_whose_response_is_dropped_are_executed() {
 #[test]
 fn a_delayed_request_is_not_overtaken() {
     let (broker, mut client) = broker_with_topic();
-    let (delay, started) = (Duration::from_millis(100), Instant::now());
+    let delay = Duration::from_millis(100);
+    let started = Instant::now();
     broker.inject(Fault::delay("Produce", delay)).unwrap();
     let sent = ["first", "second"].map(|value| client.send(12, &produce_request(value)));
     for correlation_id in sent {

@@ -16,7 +16,8 @@ const ENDLESS_SESSIONS: [(&str, &str); 1] = [("broker.session.timeout.ms", "3600
 fn brokers_are_independent_and_use_their_settings() {
     let first = Broker::start().unwrap();
     let second = Broker::start_with(&[("message.max.bytes", "100")]).unwrap();
-    let (mut first, mut second) = (connect(&first), connect(&second));
+    let mut first = connect(&first);
+    let mut second = connect(&second);
     first.create_topic();
     assert_eq!(second.leader(), None);
     second.create_topic();

@@ -93,14 +93,17 @@ proptest! {
                     }
                 }
             }
-            let subscribed: BTreeSet<Uuid> = members.values().flat_map(|m| m.subscribed.iter().copied()).collect();
+            let subscribed: BTreeSet<Uuid> =
+                members.values().flat_map(|m| m.subscribed.iter().copied()).collect();
             let count: i32 = subscribed.iter().map(|topic| topics.partition_count(*topic)).sum();
             prop_assert_eq!(seen.len() as i32, count);
         }
     }
 
     #[test]
-    fn uniform_is_even_and_keeps_still((count, partitions) in (1usize..7, prop::collection::vec(0usize..9, 3))) {
+    fn uniform_is_even_and_keeps_still(
+        (count, partitions) in (1usize..7, prop::collection::vec(0usize..9, 3)),
+    ) {
         let topics = topics(&partitions);
         let alike = vec![7u8; count];
         let assignment = Assignor::Uniform.assign(&members_of(&alike, &Assignment::new()), &topics);

@@ -32,7 +32,8 @@ pub fn response(response: &Result<Box<StreamsHeartbeatResponse>, HeartbeatError>
         .as_ref()
         .map_or_else(String::new, |endpoints| {
             let endpoint = |one: &EndpointPartitions| {
-                let (active, standby) = (by_topic(&one.active), by_topic(&one.standby));
+                let active = by_topic(&one.active);
+                let standby = by_topic(&one.standby);
                 format!("{} {active}/{standby}", one.endpoint.port)
             };
             if endpoints.is_empty() {

@@ -41,7 +41,11 @@ fn step() -> impl Strategy<Value = &'static str> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, cases: 400, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None,
+        cases: 400,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn transactions_have_one_outcome_and_epochs_never_decrease(
@@ -66,9 +70,11 @@ proptest! {
             prop_assert!(!line.contains("Prepare") && !line.contains("writing"), "{line}");
         }
         prop_assert_eq!(world.waiting(), Vec::<&str>::new());
-        let before: Vec<String> = print::state(&world.shard).iter().map(|line| written_down(line)).collect();
+        let before: Vec<String> =
+            print::state(&world.shard).iter().map(|line| written_down(line)).collect();
         world.run("restart");
-        let after: Vec<String> = print::state(&world.shard).iter().map(|line| written_down(line)).collect();
+        let after: Vec<String> =
+            print::state(&world.shard).iter().map(|line| written_down(line)).collect();
         prop_assert_eq!(before, after);
     }
 }

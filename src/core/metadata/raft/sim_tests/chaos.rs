@@ -183,10 +183,8 @@ impl SimulatedQuorum {
         if self.nodes[index].first.0 == 0 {
             return;
         }
-        let (before, first) = (
-            self.nodes[index].directory_id,
-            self.nodes[index].first.clone(),
-        );
+        let before = self.nodes[index].directory_id;
+        let first = self.nodes[index].first.clone();
         self.nodes[index].directory_id = Default::default();
         let is_safe = self.can_elect();
         self.nodes[index].directory_id = before;
@@ -235,10 +233,8 @@ impl SimulatedQuorum {
         if history.kraft_version() == 0 {
             return self.upgrade(index);
         }
-        let (other, old) = (
-            self.pick(self.nodes.len()),
-            self.pick(history.voters().len()),
-        );
+        let other = self.pick(self.nodes.len());
+        let old = self.pick(history.voters().len());
         let voter_change = if self.chance(500) {
             Request::RemoveRaftVoter {
                 voter: ReplicaKey::of(&history.voters()[old]),

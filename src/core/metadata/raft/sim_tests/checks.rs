@@ -142,7 +142,8 @@ impl Checks {
     /// Checks that the voters of the state machine match those in the log.
     pub fn knows_voters(&self, node: &Node) {
         if let Some(quorum) = &node.quorum {
-            let (known, logged) = (quorum.voters(), node.history());
+            let known = quorum.voters();
+            let logged = node.history();
             assert_eq!(
                 known,
                 logged.voters(),

@@ -45,7 +45,8 @@ impl SimulatedQuorum {
         let number = self.random.next_u64();
         let node = &mut self.nodes[index];
         let Some(quorum) = &node.quorum else { return };
-        let (target, (epoch, _)) = (quorum.fetch_from(), quorum.leader());
+        let target = quorum.fetch_from();
+        let (epoch, _) = quorum.leader();
         let is_leader = matches!(target, FetchFrom::Leader { .. }) && !node.asks_anyone;
         let to = match target {
             FetchFrom::Nowhere => return,

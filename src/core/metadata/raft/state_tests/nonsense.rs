@@ -44,7 +44,8 @@ fn any_claim(random: &mut Random) -> LeaderAnnouncement {
 
 /// Sends a random request, or a response to an earlier one.
 fn disturb(node: &mut Node, random: &mut Random) {
-    let (now, id) = (node.now, any(random, &IDS));
+    let now = node.now;
+    let id = any(random, &IDS);
     let quorum = &mut node.quorum;
     let actions = match random.next_u64() % 11 {
         0 | 1 => {

@@ -73,7 +73,8 @@ impl Model {
             } => {
                 let value = (!is_tombstone).then(|| self.value());
                 let codec = batch::Codec::from_attributes(codec.into()).unwrap();
-                let (key, filler) = (format!("k{key}"), self.count.to_string());
+                let key = format!("k{key}");
+                let filler = self.count.to_string();
                 let options = BatchOptions {
                     codec,
                     ..BatchOptions::default()
@@ -109,7 +110,8 @@ impl Model {
     }
 
     fn send(&mut self, producer: usize, key: u8) {
-        let (key, value) = (format!("k{key}"), self.value());
+        let key = format!("k{key}");
+        let value = self.value();
         let p = &mut self.producers[producer];
         let options = transactional(producer as i64 + 40, p.epoch, p.sequence);
         let info = self.bench.write(options, &[(&key, Some(&value))]).unwrap();

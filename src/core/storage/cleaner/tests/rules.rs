@@ -9,7 +9,8 @@ fn the_last_value_of_a_key_stays_where_it_was() {
         bench.put(&format!("k{}", n % 5), Some(&format!("value {n}")));
     }
     let before = latest(&bench.log);
-    let (segments, bytes) = (bench.log.segments().len(), bench.log.size_bytes());
+    let segments = bench.log.segments().len();
+    let bytes = bench.log.size_bytes();
     let cleaned = bench.clean(1000).unwrap();
     let active = bench.log.segments().last().unwrap().base_offset();
     assert_eq!((cleaned.first_dirty, cleaned.cleaned_to), (0, active));

@@ -13,7 +13,8 @@ use crate::disk::{DiskOp, Faults};
 fn fill(bench: &Bench) {
     for n in 0..12 {
         for key in 0..3 {
-            let (key, value) = (format!("k{key}"), format!("value {n}"));
+            let key = format!("k{key}");
+            let value = format!("value {n}");
             bench
                 .write(BatchOptions::default(), &[(&key, Some(&value))])
                 .unwrap();
@@ -109,7 +110,8 @@ fn truncation_during_a_compaction_is_permanent() {
         let bench = Bench::new(compacted());
         fill(&bench);
         let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
-        let (left, after_cut) = (AtomicI64::new(moment), parking_lot::Mutex::new(None));
+        let left = AtomicI64::new(moment);
+        let after_cut = parking_lot::Mutex::new(None);
         let cut = || {
             if left.fetch_sub(1, Ordering::SeqCst) == 0 {
                 let middle = bench.log.log_end_offset() / 2;
@@ -144,7 +146,8 @@ fn a_failed_compaction_leaves_no_files() {
         let full = FailFrom::new(io::ErrorKind::StorageFull, false);
         let bench = Bench::with_faults(compacted(), full.clone().only_writes());
         fill(&bench);
-        let (before, cleanable) = (alive(&bench.log), Cleanable::of(&bench.log, 5000).unwrap());
+        let before = alive(&bench.log);
+        let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
         full.allow(n);
         bench
             .log
@@ -224,10 +227,8 @@ fn a_second_crash_does_not_complete_a_cancelled_replacement() {
         fill(&bench);
         bench.log.flush().unwrap();
         let file = |suffix| bench.file(&format!("{:020}.{suffix}", 0));
-        let (before, known) = (
-            std::fs::read(file("txnindex")).unwrap(),
-            synced_to(bench.log.recovery_point()),
-        );
+        let before = std::fs::read(file("txnindex")).unwrap();
+        let known = synced_to(bench.log.recovery_point());
         let leftovers = [
             "log.cleaned",
             "txnindex.swap",
@@ -295,10 +296,8 @@ fn a_replaced_segment_is_dropped_before_the_compaction_ends() {
         bench.put(&(key % 50).to_string(), Some("value"));
     }
     bench.roll();
-    let (first, was_dropped) = (
-        Arc::downgrade(&bench.log.segments()[0]),
-        std::cell::Cell::new(false),
-    );
+    let first = Arc::downgrade(&bench.log.segments()[0]);
+    let was_dropped = std::cell::Cell::new(false);
     let observe = |_| {
         was_dropped.set(first.strong_count() == 0);
         true

@@ -81,7 +81,8 @@ fn merged_segments_that_have_returned_hide_no_record() {
     ];
     for (segments, expected, covered) in cases {
         for crash_after in 0.. {
-            let (dir, faults) = (directory(segments), FailFrom::crash_after(crash_after));
+            let dir = directory(segments);
+            let faults = FailFrom::crash_after(crash_after);
             drop(try_open(
                 Disk::with_faults(dir.path(), faults.clone()),
                 &config(true),
@@ -247,7 +248,8 @@ fn a_segment_from_before_a_reconciliation_can_be_restored() {
 fn the_quarantine_is_limited_by_size_and_age_and_yields_on_a_full_disk() {
     let faults = Arc::new(Exhausted::default());
     let bench = Bench::with_faults(small(), faults.clone());
-    let (disk, size_bytes) = (bench.log.disk(), segment(&[0], 0).len() as u64);
+    let disk = bench.log.disk();
+    let size_bytes = segment(&[0], 0).len() as u64;
     let add = |count| {
         for base in 0..count {
             let path = bench.file(&format!("{base}.file"));
@@ -541,13 +543,11 @@ fn fill_quarantine(bench: &Bench, partitions: &[i32]) {
 fn the_partition_that_uses_the_most_space_is_evicted_first() {
     let bench = Bench::with_faults(small(), Arc::new(Exhausted::default()));
     fill_quarantine(&bench, &[0, 1, 1, 1]);
-    let (disk, limits) = (
-        bench.log.disk(),
-        QuarantineLimits {
-            retention_ms: 1,
-            retention_bytes: 20,
-        },
-    );
+    let disk = bench.log.disk();
+    let limits = QuarantineLimits {
+        retention_ms: 1,
+        retention_bytes: 20,
+    };
     let all = disk.quarantined_files();
     disk.limit_quarantine(limits, 0).unwrap();
     assert_eq!(**disk.quarantined_files(), [all[0].clone(), all[3].clone()]);

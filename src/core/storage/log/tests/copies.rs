@@ -286,7 +286,8 @@ fn a_damaged_marker_does_not_reopen_its_transaction_after_a_clean_shutdown() {
     }
     data(&bench, 1, 0, 0, &["aborted"], true).unwrap();
     end(&bench, 1, 1, EndTxn::Abort);
-    let (segment, marker) = (Arc::clone(&bench.log.segments()[1]), 11);
+    let segment = Arc::clone(&bench.log.segments()[1]);
+    let marker = 11;
     let marker_end = usize::try_from(segment.size_bytes()).unwrap();
     bench.append(10, &["later"]);
     restart_with_damage(&mut bench, segment.base_offset(), "log", |bytes| {

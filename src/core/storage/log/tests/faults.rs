@@ -54,7 +54,8 @@ fn run(kind: io::ErrorKind, only_once: bool) {
         let dir = tempfile::tempdir().unwrap();
         let faults = FailFrom::new(kind, only_once);
         faults.allow(n);
-        let (mut acked, mut tried) = (vec![], vec![]);
+        let mut acked = vec![];
+        let mut tried = vec![];
         let disk = Disk::with_faults(dir.path(), faults.clone());
         if let Ok(log) = try_open(disk, &Arc::new(small()), Checkpointed::NOTHING) {
             live(&log, &mut acked, &mut tried);

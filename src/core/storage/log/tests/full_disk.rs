@@ -33,7 +33,8 @@ fn retention_frees_space_on_a_full_disk() {
     // them do.
     for (now_ms, kept_from) in [(20 + retention_ms, 20), (1000 + retention_ms, 80)] {
         log.apply_retention(now_ms).unwrap();
-        let (start, segments) = (log.log_start_offset(), log.segments());
+        let start = log.log_start_offset();
+        let segments = log.segments();
         assert!((kept_from..kept_from + 25).contains(&start), "{start}");
         assert_eq!(segments[0].base_offset(), start);
     }

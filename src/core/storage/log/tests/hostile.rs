@@ -114,7 +114,8 @@ proptest! {
             let batch = batch_of(0, &["goes on"]);
             if let Ok(info) = produce(&log, batch, 1) {
                 log.raise_high_watermark(info.last_offset + 1);
-                let read = log.read(&ReadOptions::new(info.first_offset, 1 << 20, ReadBound::LogEnd)).unwrap();
+                let options = ReadOptions::new(info.first_offset, 1 << 20, ReadBound::LogEnd);
+                let read = log.read(&options).unwrap();
                 prop_assert_eq!(read.first_offset, info.first_offset);
             }
             let _ = log.apply_retention(i64::MAX / 2);

@@ -60,7 +60,8 @@ fn indexed(log: &Log) -> Indexed {
 
 /// Returns a closed log with aborted transactions, as files that are all synced.
 fn closed_log() -> (Arc<Twin>, tempfile::TempDir, Checkpointed, Indexed) {
-    let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(Twin::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Arc::new(Twin::default());
     let log = open_with(dir.path(), disk.clone(), Checkpointed::NOTHING).unwrap();
     live(&log).unwrap();
     log.close().unwrap();
@@ -118,7 +119,8 @@ fn a_power_failure_after_a_rebuild_loses_no_index_entry() {
 /// place.
 #[test]
 fn a_truncated_abort_does_not_return_after_a_power_failure() {
-    let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(Twin::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Arc::new(Twin::default());
     let log = open_with(dir.path(), disk.clone(), Checkpointed::NOTHING).unwrap();
     data(&log, 1, 0, 0).unwrap();
     end(&log, 1, 1, EndTxn::Abort).unwrap();
@@ -141,7 +143,8 @@ fn a_truncated_abort_does_not_return_after_a_power_failure() {
 /// nothing to sync.
 #[test]
 fn a_rebuild_of_a_synced_last_segment_survives_a_power_failure_after_a_clean_shutdown() {
-    let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(Twin::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Arc::new(Twin::default());
     let log = open_with(dir.path(), disk.clone(), Checkpointed::NOTHING).unwrap();
     data(&log, 1, 0, 0).unwrap();
     end(&log, 1, 1, EndTxn::Abort).unwrap();

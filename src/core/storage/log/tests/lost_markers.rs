@@ -249,7 +249,8 @@ proptest! {
         history.finish();
 
         let count = history.batches.len();
-        let holes: Vec<_> = holes.iter().filter_map(|(at, len)| history.punch(at % count, *len)).collect();
+        let holes: Vec<_> =
+            holes.iter().filter_map(|(at, len)| history.punch(at % count, *len)).collect();
         history.repair(were_synced);
 
         history.check(&holes);

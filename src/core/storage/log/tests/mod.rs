@@ -328,7 +328,8 @@ fn deleted_records_are_invisible_immediately() {
 
 #[test]
 fn followers_append_the_leaders_batches() {
-    let (leader, follower) = (Bench::new(small()), Bench::new(small()));
+    let leader = Bench::new(small());
+    let follower = Bench::new(small());
     for i in 0..40 {
         leader.append(i, &["0123456789", "x"]);
     }
@@ -413,7 +414,8 @@ fn leader_epochs_follow_the_batches() {
 /// epoch 4.
 #[test]
 fn an_epoch_that_startup_has_removed_does_not_return() {
-    let (dir, config) = (tempfile::tempdir().unwrap(), Arc::new(small()));
+    let dir = tempfile::tempdir().unwrap();
+    let config = Arc::new(small());
     let reopen = || open(dir.path(), &config, Checkpointed::NOTHING);
     let log = reopen();
     log.append_as_follower(&replicated(0, 4, &["a"]), 4, 0)

@@ -113,7 +113,8 @@ fn apply(bench: &mut Bench, model: &mut Model, n: i64, step: Step) {
 }
 
 fn part_of(log: &Log, part: u8) -> i64 {
-    let (start, end) = (log.log_start_offset(), log.log_end_offset());
+    let start = log.log_start_offset();
+    let end = log.log_end_offset();
     start + (end - start) * i64::from(part) / 255
 }
 

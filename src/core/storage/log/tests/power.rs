@@ -108,11 +108,18 @@ proptest! {
         let remains = twin.remains(dir.path(), kept);
         let known = synced_to(if knows_recovery_point { promised } else { 0 });
         let after = open(remains.path(), &Arc::new(small()), known);
-        prop_assert!(after.log_end_offset() >= promised, "{} of {promised}", after.log_end_offset());
+        prop_assert!(
+            after.log_end_offset() >= promised,
+            "{} of {promised}",
+            after.log_end_offset()
+        );
         // The end of a completed segment may be lost although the next segment exists, because only
         // a flush makes records durable. No flushed record may be lost.
         prop_assert!(after.damaged_ranges().iter().all(|range| range.first_offset >= promised));
-        let until = after.damaged_ranges().first().map_or(after.log_end_offset(), |range| range.first_offset);
+        let until = after
+            .damaged_ranges()
+            .first()
+            .map_or(after.log_end_offset(), |range| range.first_offset);
         let expected = read_from(&log, 0, 400, ReadBound::LogEnd);
         after.raise_high_watermark(until);
         let found = read_from(&after, 0, 400, ReadBound::HighWatermark);

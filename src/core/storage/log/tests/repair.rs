@@ -17,7 +17,8 @@ use crate::names::FileKind;
 /// Rewrites the segments with these offsets, and drops their damaged records.
 pub(super) fn drop_damage(log: &Log, offsets: std::ops::Range<i64>) -> Result<usize, CleanError> {
     let mut rewrite = log.rewrite(offsets, 0)?;
-    let (mut offset, end) = (rewrite.offsets().start, rewrite.offsets().end);
+    let mut offset = rewrite.offsets().start;
+    let end = rewrite.offsets().end;
     let damaged_ranges = rewrite
         .damaged_ranges()
         .iter()

@@ -44,7 +44,8 @@ fn readers_and_a_writer_do_not_disturb_each_other() {
         retention_bytes: 20_000,
         ..small()
     });
-    let (log, stop) = (&bench.log, &AtomicBool::new(false));
+    let log = &bench.log;
+    let stop = &AtomicBool::new(false);
     let rounds = std::thread::scope(|scope| {
         let readers: Vec<_> = [
             ReadBound::HighWatermark,
@@ -100,7 +101,8 @@ fn flushes_that_wait_share_one_sync() {
 
 #[test]
 fn the_last_stable_offset_is_never_inside_an_open_transaction() {
-    let (bench, stop) = (Bench::new(LogConfig::default()), AtomicBool::new(false));
+    let bench = Bench::new(LogConfig::default());
+    let stop = AtomicBool::new(false);
     // Each transaction has a record at an even offset, and then its marker.
     let observe = || {
         while !stop.load(Ordering::Relaxed) {

@@ -85,7 +85,8 @@ fn local_retention_deletes_only_copied_segments() {
 
 #[test]
 fn epochs_and_producers_of_remote_records_survive_a_power_failure() {
-    let (dir, twin) = (tempfile::tempdir().unwrap(), Arc::new(Twin::default()));
+    let dir = tempfile::tempdir().unwrap();
+    let twin = Arc::new(Twin::default());
     delete_all_local_records(&filled(Disk::with_faults(dir.path(), twin.clone())));
     let remains = twin.remains(dir.path(), 0);
     assert_has_prefix(&open(remains.path(), &tiered(), Checkpointed::NOTHING));
@@ -164,10 +165,8 @@ fn a_restart_after_remote_records_is_atomic() {
     delete_all_local_records(&source);
     let prefix = source.prefix_before(END).unwrap();
     for allowed in 0.. {
-        let (dir, faults) = (
-            tempfile::tempdir().unwrap(),
-            FailFrom::new(io::ErrorKind::Other, false),
-        );
+        let dir = tempfile::tempdir().unwrap();
+        let faults = FailFrom::new(io::ErrorKind::Other, false);
         faults.allow(i64::MAX);
         let log = try_open(
             Disk::with_faults(dir.path(), faults.clone()),

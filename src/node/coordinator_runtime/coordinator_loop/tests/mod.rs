@@ -383,9 +383,10 @@ async fn timers_fire_without_anybody_asking() {
     let joined = tokio::time::timeout(Duration::from_millis(101), shard.submit(join("")))
         .await
         .unwrap();
-    assert!(
-        matches!(joined, Response::Joined(joined) if joined.generation_id == 1 && joined.members.len() == 1)
-    );
+    assert!(matches!(
+        joined,
+        Response::Joined(joined) if joined.generation_id == 1 && joined.members.len() == 1
+    ));
 }
 
 #[tokio::test(start_paused = true)]

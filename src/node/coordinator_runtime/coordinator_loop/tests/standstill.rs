@@ -43,7 +43,11 @@ fn joined(response: Response) -> Joined {
 }
 
 fn is_assigned(response: &Response) -> bool {
-    matches!(response, Response::Synced(synced) if synced.error == ErrorCode::None && &synced.assignment[..] == b"a")
+    matches!(
+        response,
+        Response::Synced(synced)
+            if synced.error == ErrorCode::None && &synced.assignment[..] == b"a"
+    )
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,7 +113,8 @@ async fn groups_continue_after_a_slow_first_record() {
         ..join_group("g", "")
     };
     let (first, second) = tokio::join!(shard.submit(join("")), shard.submit(Command::Join(second)));
-    let (first, second) = (joined(first).member_id, joined(second).member_id);
+    let first = joined(first).member_id;
+    let second = joined(second).member_id;
     let waits = shard.submit(sync(&second, &[]));
     tokio::time::sleep(Duration::from_secs(6)).await;
     log.set(|inner| inner.is_lagging = false);

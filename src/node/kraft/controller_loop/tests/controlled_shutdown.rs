@@ -22,7 +22,8 @@ async fn other_brokers_report_new_leaders_without_waiting_for_the_next_heartbeat
         unfence(&lifecycle).await;
         lifecycle
     };
-    let (staying, leaving) = (register(2).await, register(3).await);
+    let staying = register(2).await;
+    let leaving = register(3).await;
     let topic = CreateTopic {
         name: "t".into(),
         partitions: -1,
@@ -46,9 +47,11 @@ async fn other_brokers_report_new_leaders_without_waiting_for_the_next_heartbeat
         // The first heartbeats are sent now, the second one of `staying` in an hour.
         let first = tokio::time::timeout(Duration::from_millis(100), &mut heartbeats);
         assert!(first.await.is_err());
+
+        let limit = Duration::from_secs(60);
         tokio::select! {
             _ = heartbeats => unreachable!("the brokers keep running"),
-            stopped = tokio::time::timeout(Duration::from_secs(60), leaving.controlled_shutdown()) => stopped,
+            stopped = tokio::time::timeout(limit, leaving.controlled_shutdown()) => stopped,
         }
     };
     assert_eq!(stopped, Ok(Ok(())));

@@ -44,10 +44,8 @@ async fn a_broker_has_ended_only_if_it_accepted_connections_and_sends_no_heartbe
     while node.handle.broker_connections.reached.lock().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let (mut old, mut new) = (
-        HeartbeatConnection::default(),
-        HeartbeatConnection::default(),
-    );
+    let mut old = HeartbeatConnection::default();
+    let mut new = HeartbeatConnection::default();
     old.record(&node.handle, 2, epoch);
     new.record(&node.handle, 2, epoch);
     drop((port, old));

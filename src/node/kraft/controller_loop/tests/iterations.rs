@@ -110,7 +110,8 @@ async fn heartbeats_are_processed_before_brokers_are_fenced() {
 
 #[tokio::test]
 async fn slow_commands_end_a_round_and_do_not_expire_queued_heartbeats() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(0)));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::at(0));
     let mut member = member_with_clock(dir.path(), &[], clock.clone());
     let (sender, mut commands) = mpsc::channel(QUEUED_MAX);
     let submit = |job: Job, age_s| {
@@ -194,12 +195,14 @@ async fn controllers_of_another_cluster_only_stop_new_nodes() {
 
 #[tokio::test]
 async fn commands_of_brokers_overtake_those_of_clients() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(0)));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::at(0));
     let mut member = member_with_clock(dir.path(), &[], clock.clone());
-    let ((sender, mut commands), (ran, order)) =
-        (mpsc::channel(QUEUED_MAX), std::sync::mpsc::channel());
+    let (sender, mut commands) = mpsc::channel(QUEUED_MAX);
+    let (ran, order) = std::sync::mpsc::channel();
     let slow_job = |name: &'static str| -> Job {
-        let (clock, ran) = (clock.clone(), ran.clone());
+        let clock = clock.clone();
+        let ran = ran.clone();
         Box::new(move |_, _, _| {
             clock.advance(100);
             ran.send(name).unwrap();

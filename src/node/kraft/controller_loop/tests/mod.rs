@@ -160,7 +160,8 @@ impl Node {
         test_dirs::load(&dirs);
         let image = Arc::new(Mutex::new(controller.image()));
         let published = Arc::new(AtomicUsize::new(0));
-        let (seen, count) = (Arc::clone(&image), Arc::clone(&published));
+        let seen = Arc::clone(&image);
+        let count = Arc::clone(&published);
         let publisher = Publisher::default().then(move |image: &Arc<Image>, _: &Delta| {
             *seen.lock() = Arc::clone(image);
             count.fetch_add(1, Ordering::SeqCst);

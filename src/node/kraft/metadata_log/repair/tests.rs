@@ -32,7 +32,9 @@ fn golden(name: &str) -> Vec<u8> {
 
 /// Returns the batches of the log with their positions.
 fn batches() -> Vec<(BatchHeader, Range<usize>)> {
-    let (log, mut position, mut batches) = (golden(LOG), 0, Vec::new());
+    let log = golden(LOG);
+    let mut position = 0;
+    let mut batches = Vec::new();
     while let Ok(header) = BatchHeader::parse(&log[position..]) {
         batches.push((header, position..position + header.size_bytes()));
         position += header.size_bytes();
@@ -135,13 +137,15 @@ fn a_batch_with_a_zeroed_offset_does_not_become_the_first_one() {
 
 #[test]
 fn a_batch_may_overtake_the_leader_change_of_its_epoch() {
-    let (controller, batches) = (Controller::new(THREE_VOTERS), batches());
+    let controller = Controller::new(THREE_VOTERS);
+    let batches = batches();
     for epoch in [1, 2] {
         let index = batches
             .iter()
             .position(|(header, _)| header.leader_epoch == epoch)
             .unwrap();
-        let ((change, first), (next, second)) = (&batches[index], &batches[index + 1]);
+        let (change, first) = &batches[index];
+        let (next, second) = &batches[index + 1];
         let mut bytes = golden(LOG);
         bytes[first.start..][..8]
             .copy_from_slice(&(change.base_offset + i64::from(next.record_count)).to_be_bytes());
@@ -176,7 +180,8 @@ fn no_damage_remains_after_a_start() {
     for at in (0..original.len()).step_by(campaign_size(997, 97)) {
         for kind in 0..5 {
             let controller = Controller::new(THREE_VOTERS);
-            let (mut bytes, end) = (original.clone(), original.len().min(at + 512));
+            let mut bytes = original.clone();
+            let end = original.len().min(at + 512);
             match kind {
                 0 => bytes[at] ^= 1,
                 1 => bytes[at..end].fill(0),

@@ -75,7 +75,8 @@ fn writes_run_inline_if_the_disk_responds() {
 #[test]
 fn a_directory_hangs_only_while_the_same_write_is_running() {
     const LIMIT: Duration = Duration::from_secs(3600);
-    let (world, start) = (TestDirs::new(3), Instant::now());
+    let world = TestDirs::new(3);
+    let start = Instant::now();
     let is_hanging = |dir, limits| world.dir_io.is_hanging(dir, LIMIT, start + LIMIT * limits);
     for limits in [0, 2] {
         let write = world.dir_io.watch.enter(0).unwrap();
@@ -123,7 +124,8 @@ fn sockets_are_polled_while_the_polling_thread_hangs() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let client = || async { tokio::net::TcpStream::connect(address).await.unwrap() };
-        let (mut first, mut second) = (client().await, client().await);
+        let mut first = client().await;
+        let mut second = client().await;
         let (mut hangs, _) = listener.accept().await.unwrap();
         let (mut echoes, _) = listener.accept().await.unwrap();
         let hung = tokio::spawn(async move {
@@ -177,7 +179,8 @@ fn queued_jobs_run_in_order() {
     let done = Arc::new(Mutex::new(Vec::new()));
     let (gate, work) = hang();
     let hung = world.run(B, work);
-    let (dir_io, list) = (world.dir_io.clone(), done.clone());
+    let dir_io = world.dir_io.clone();
+    let list = done.clone();
     let queued = world.runtime.spawn(async move {
         let mut jobs = Vec::new();
         let mut gate = Some(gate);
@@ -207,7 +210,8 @@ fn queued_jobs_run_in_order() {
 fn runs_inline_beside_a_queued_job(queue_stuck_timeout: Duration) -> [bool; 2] {
     let mut world = TestDirs::new(3);
     Arc::get_mut(&mut world.dir_io).unwrap().queue_stuck_timeout = queue_stuck_timeout;
-    let (own, other) = (QueuedJobs::default(), QueuedJobs::default());
+    let own = QueuedJobs::default();
+    let other = QueuedJobs::default();
     let (_gate, work) = hang();
     let _hung = world.dir_io.queue(A, &own, work);
     [&own, &other].map(|queued_jobs| {
@@ -283,7 +287,8 @@ fn lookups_are_limited_in_each_directory() {
     let (gates, lookups): (Vec<_>, Vec<_>) = (0..3 * LOOKUPS_MAX)
         .map(|_| {
             let (gate, work) = hang();
-            let (dir_io, started) = (world.dir_io.clone(), started.clone());
+            let dir_io = world.dir_io.clone();
+            let started = started.clone();
             let lookup = async move {
                 dir_io
                     .cold_read(B, move || {

@@ -54,7 +54,8 @@ impl Leader for Unresponsive {
 
 #[tokio::test(start_paused = true)]
 async fn later_rounds_skip_a_broker_that_has_just_timed_out() {
-    let (mut node, endpoint) = (TestNode::new(1), Endpoint::default());
+    let mut node = TestNode::new(1);
+    let endpoint = Endpoint::default();
     node.apply(&[Record::RegisterBroker(RegisterBrokerRecord {
         broker_id: 2,
         end_points: vec![endpoint.clone()],
@@ -128,8 +129,9 @@ async fn the_log_start_offset_of_a_source_ends_the_search_outside_its_log() {
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
     for (offset, expected) in [(0, 100), (101, i64::MAX)] {
         let response = fetch(&OutOfRange, &node.partition(0), 0, offset).await;
-        assert!(
-            matches!(response, Ok(Response::Missing { next_offset }) if next_offset == Some(expected))
-        );
+        assert!(matches!(
+            response,
+            Ok(Response::Missing { next_offset }) if next_offset == Some(expected)
+        ));
     }
 }

@@ -129,7 +129,8 @@ impl Pair {
 
     /// Like [`Self::repair`], and passes each response through `relay`.
     fn repair_with(&self, mut relay: impl FnMut(Response) -> Response) -> usize {
-        let (mut state, mut requests) = (image::Partition::from(&partition(&[0, 1], &[0, 1])), 0);
+        let mut state = image::Partition::from(&partition(&[0, 1], &[0, 1]));
+        let mut requests = 0;
         state.leader = 0;
         self.0[0]
             .partition(0)
@@ -162,7 +163,8 @@ impl Pair {
 
     /// Returns the offsets of the records that broker 0 serves before any damage.
     fn offsets(&self) -> Vec<i64> {
-        let (log, mut found) = (self.log(0), Vec::new());
+        let log = self.log(0);
+        let mut found = Vec::new();
         let mut offset = log.log_start_offset();
         while let Ok((bytes, _)) = read(&log, &ReadOptions::new(offset, 1, ReadBound::LogEnd))
             && let Ok(batch) = ottla_storage::batch::AnyBatch::parse(&bytes)
@@ -356,10 +358,8 @@ fn the_quarantine_yields_if_the_disk_is_almost_full() {
     pair.repair();
     for (free_bytes, files) in [(4 << 30, 1), (3 << 30, 0)] {
         pair.restart(0, free_bytes);
-        let (log, limits) = (
-            pair.log(0),
-            crate::log_maintenance::log_manager::Intervals::default().quarantine,
-        );
+        let log = pair.log(0);
+        let limits = crate::log_maintenance::log_manager::Intervals::default().quarantine;
         log.disk().limit_quarantine(limits, 0).unwrap();
         assert_eq!(log.disk().quarantined_files().len(), files);
     }
@@ -409,7 +409,8 @@ fn an_offset_gap_before_a_compacted_batch_is_not_filled() {
 
 #[test]
 fn a_long_search_continues_in_the_next_round_and_reports_no_loss_before_its_end() {
-    let (pair, end) = (Pair::new("delete"), round::SEARCH_STEPS_MAX as i64 * 3 / 2);
+    let pair = Pair::new("delete");
+    let end = round::SEARCH_STEPS_MAX as i64 * 3 / 2;
     [keyed(0, 0..end), keyed(end, [0])]
         .iter()
         .for_each(|batch| pair.append_batch(0, batch));
@@ -503,14 +504,12 @@ fn a_follower_whose_log_ends_inside_a_dropped_range_continues() {
     };
     pair.0[0].apply(&[change.into()]);
     pair.append(0, 0..4);
-    let (follower, options) = (
-        pair.0[0].partition(0),
-        BatchOptions {
-            base_offset: 2,
-            leader_epoch: 0,
-            ..BatchOptions::default()
-        },
-    );
+    let follower = pair.0[0].partition(0);
+    let options = BatchOptions {
+        base_offset: 2,
+        leader_epoch: 0,
+        ..BatchOptions::default()
+    };
     let data = crate::LeaderData {
         high_watermark: 8,
         log_start_offset: 0,
@@ -526,7 +525,8 @@ fn a_follower_whose_log_ends_inside_a_dropped_range_continues() {
 
 #[test]
 fn a_lagging_replica_is_a_source_if_no_tombstone_can_have_expired() {
-    let (pair, size) = (Pair::new("compact"), keyed(0, [0]).len());
+    let pair = Pair::new("compact");
+    let size = keyed(0, [0]).len();
     pair.append(0, 0..15);
     // The other replica has compacted offset 2.
     pair.append(1, [0, 1, 3, 4]);

@@ -82,7 +82,8 @@ impl Leader for LeaderConnection {
                 return Err(PeerError::NoController);
             }
             if self.has_ended.load(Ordering::SeqCst) {
-                let (address, why) = ("localhost:9092".parse().unwrap(), String::new());
+                let address = "localhost:9092".parse().unwrap();
+                let why = String::new();
                 return Err(PeerError::Disconnected { address, why });
             }
             // Simulates a leader that waits for new records.
@@ -274,7 +275,8 @@ impl Pair {
 
     fn without_topics(is_cut: bool, settings: &[(&str, &str)]) -> Self {
         let node = |id| TestNode::with_settings(id, 1, |path| Disk::new(path), settings);
-        let (mut leader, mut follower) = (node(1), node(2));
+        let mut leader = node(1);
+        let mut follower = node(2);
         let connection = Arc::new(LeaderConnection {
             manager: leader.manager.clone(),
             is_cut: AtomicBool::new(is_cut),
@@ -318,7 +320,8 @@ impl Pair {
     /// Waits until the follower has all records of the leader, and both have the same high
     /// watermark.
     pub async fn wait_alike(&self, index: i32) {
-        let (led, follower) = (self.leader.partition(index), self.follower.partition(index));
+        let led = self.leader.partition(index);
+        let follower = self.follower.partition(index);
         let ends = |partition: &Partition| {
             let log = partition.log();
             (
@@ -418,7 +421,8 @@ async fn new_partitions_do_not_wait_for_the_request_in_flight() {
         node.create_topic("u", Uuid::from_u128(0x5678), vec![partition(&[1, 2], &[1])]);
     }
     let new = |node: &TestNode| node.manager.by_name("u", 0).unwrap();
-    let (led, followed) = (new(&pair.leader), new(&pair.follower));
+    let led = new(&pair.leader);
+    let followed = new(&pair.follower);
     led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
         .unwrap();
     until(|| followed.log().log_end_offset() == led.log().log_end_offset()).await;
@@ -622,8 +626,9 @@ fn a_throttled_replica_waits_unless_it_is_in_sync() {
     let throttled_until = Some(now + TIMEOUT);
     assert_eq!(changes(schedule.next(1, now, throttled_until)).0, [1, 2]);
     let step = schedule.next(1, now, throttled_until);
-    assert!(
-        matches!(step, Step::Fetch(changes) if changes.updated.is_empty() && changes.until == throttled_until)
-    );
+    assert!(matches!(
+        step,
+        Step::Fetch(changes) if changes.updated.is_empty() && changes.until == throttled_until
+    ));
     assert_eq!(changes(schedule.next(1, now, None)).0, [0]);
 }

@@ -76,7 +76,8 @@ impl Pair {
     }
 
     fn write_batch(&self, batch: &bytes::Bytes, origin: AppendOrigin) {
-        let (led, now_ms) = (self.leader.partition(0), self.leader.clock.now_ms());
+        let led = self.leader.partition(0);
+        let now_ms = self.leader.clock.now_ms();
         led.append_blocking(
             ValidBatch::trusted(batch).unwrap(),
             origin,
@@ -88,10 +89,8 @@ impl Pair {
 
     /// Gives the follower all records of the leader, as if it had been in sync.
     fn replicate(&self) {
-        let (from, to) = (
-            self.leader.partition(0).log(),
-            self.follower.partition(0).log(),
-        );
+        let from = self.leader.partition(0).log();
+        let to = self.follower.partition(0).log();
         for batch in batches(&from) {
             to.append_as_follower(&batch, 5, self.follower.clock.now_ms())
                 .unwrap();
@@ -108,7 +107,8 @@ impl Pair {
         for pause_ms in pauses_ms {
             self.advance(*pause_ms);
             self.write(&[("filler", Some("f"))]);
-            let (log, now_ms) = (self.leader.partition(0).log(), self.leader.clock.now_ms());
+            let log = self.leader.partition(0).log();
+            let now_ms = self.leader.clock.now_ms();
             let cleanable = Cleanable::of(&log, now_ms).unwrap();
             log.clean(&cleanable, &memory, &|_| true, now_ms).unwrap();
         }

@@ -96,7 +96,8 @@ async fn a_deletion_stops_waiting_for_a_follower_that_is_fenced() {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(3600);
     let mut deleted = Box::pin(led.wait_deleted(3, deadline));
     assert!(deleted.as_mut().now_or_never().is_none());
-    let (id, epoch) = (2, 200);
+    let id = 2;
+    let epoch = 200;
     pair.leader.apply(&[FenceBrokerRecord { id, epoch }.into()]);
     assert!(matches!(deleted.now_or_never(), Some(Ok(3))));
 }

@@ -6,7 +6,8 @@ use super::*;
 
 /// Returns the offsets of all data records, including aborted ones.
 fn stored_offsets(log: &Log) -> BTreeSet<i64> {
-    let (mut offset, mut stored) = (0, BTreeSet::new());
+    let mut offset = 0;
+    let mut stored = BTreeSet::new();
     while let (bytes, _) = read(log, &ReadOptions::new(offset, 1, ReadBound::LogEnd)).unwrap()
         && let Ok(header) = BatchHeader::parse(&bytes)
     {
@@ -42,7 +43,8 @@ fn a_compacted_log_with_transactions_survives_a_copy_in_two_passes() {
             fs::write(path, bytes).unwrap();
         }
         world.restart(0);
-        let (log, committed) = (world.log(0), world.committed());
+        let log = world.log(0);
+        let committed = world.committed();
         assert_eq!(
             (&**log.damaged_ranges(), log.last_stable_offset()),
             (&[][..], world.end_offset())

@@ -164,7 +164,8 @@ impl World {
     fn append_some(&mut self, count_max: usize) {
         for _ in 0..self.random.usize(1..count_max) {
             self.leader_epoch += i32::from(self.random.u8(..15) == 0);
-            let (producer, ends_txn) = (self.random.usize(..5), self.random.u8(..3) == 0);
+            let producer = self.random.usize(..5);
+            let ends_txn = self.random.u8(..3) == 0;
             self.append(Some(producer).filter(|producer| *producer < 3), ends_txn);
         }
     }
@@ -196,7 +197,8 @@ impl World {
         let base = segments[self.random.usize(..segments.len())].base_offset();
         let path = log.path().join(format!("{base:020}.log"));
         let mut bytes = std::fs::read(&path).unwrap_or_default();
-        let (mut batches, mut position) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut position = 0;
         let is_damaged = |offset: &i64| {
             self.damaged[node]
                 .range(offset - 40..offset + 40)
@@ -218,7 +220,8 @@ impl World {
         {
             return;
         }
-        let (first, kind) = (self.random.usize(..batches.len()), self.random.u8(..5));
+        let first = self.random.usize(..batches.len());
+        let kind = self.random.u8(..5);
         let hit = &batches[first..batches.len().min(first + if kind < 3 { 1 } else { 3 })];
         let others = |offset: &i64| {
             self.damaged
@@ -230,7 +233,8 @@ impl World {
         if hit.iter().any(|(offset, _)| others(offset) < copies) {
             return;
         }
-        let (start, end) = (hit[0].1.start, hit[hit.len() - 1].1.end);
+        let start = hit[0].1.start;
+        let end = hit[hit.len() - 1].1.end;
         match kind {
             0 | 1 => bytes[self.random.usize(start + 16..end)] ^= 1 << self.random.u8(..8),
             // The offset has no checksum, so compaction can hide a change of it.
@@ -314,7 +318,9 @@ impl World {
     /// Reads as a consumer with `read_committed`, up to the first damage. Returns the records, and
     /// the offset at which it stops.
     fn consume(&self, node: usize) -> (Vec<(i64, u8, Option<Bytes>)>, i64) {
-        let (log, mut offset, mut found) = (self.log(node), 0, Vec::new());
+        let log = self.log(node);
+        let mut offset = 0;
+        let mut found = Vec::new();
         let options = |offset| ReadOptions {
             verify: true,
             ..ReadOptions::new(offset, 1, ReadBound::LastStable)
@@ -346,7 +352,8 @@ impl World {
     }
 
     fn check_reads(&self, node: usize) {
-        let ((found, end), mut committed) = (self.consume(node), self.committed());
+        let (found, end) = self.consume(node);
+        let mut committed = self.committed();
         assert!(
             found.iter().all(|record| committed.contains(record)),
             "replica {node} has a wrong record"

@@ -485,14 +485,16 @@ impl SimulatedCluster {
         let Ok(registered) = registered else { return };
         self.write(registered.records);
         self.counts.restarts += u32::from(self.broker(id).epoch >= 0);
-        let (image, applied_records) = (self.image.clone(), self.records.len());
+        let image = self.image.clone();
+        let applied_records = self.records.len();
         if self.has_crashes {
             self.lose_end_of_log(id);
         } else if is_dispensable(&image, id)
             && !self.brokers.iter().any(Broker::is_damaged)
             && self.below(4) > 0
         {
-            let (kind, at) = (self.random.next_u64(), self.random.next_u64());
+            let kind = self.random.next_u64();
+            let at = self.random.next_u64();
             let is_damaged = self.broker(id).node.damage_log(kind, at);
             self.counts.damaged += u32::from(is_damaged);
         }
@@ -527,7 +529,8 @@ impl SimulatedCluster {
 
     /// Verifies that acknowledged records and records that were visible to readers never change.
     pub fn check(&mut self) {
-        let (brokers, counts) = (&self.brokers, &mut self.counts);
+        let brokers = &self.brokers;
+        let counts = &mut self.counts;
         let mut acknowledged = Vec::new();
         self.produced.retain(|produced| {
             let leader = &brokers[produced.leader.0 as usize - 1];
