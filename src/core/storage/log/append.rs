@@ -43,7 +43,7 @@ pub struct AppendInfo {
     pub flush_due: bool,
 }
 
-/// Reason for a failed append. The log is unchanged.
+/// Reason for a failed append. The records of the log are unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
     #[error("{0}")]
@@ -390,6 +390,15 @@ impl Log {
         if let Err(error) = segment.undo_append(start_position, first_offset, &self.damage.ranges())
         {
             self.disk().go_offline(&error);
+        }
+
+        // A follower may have rolled to the offset after a compaction gap. The log end must not
+        // stay below the active segment, because appends and rolls start there. The leader has no
+        // records in the gap, so none are skipped.
+        let base_offset = segment.base_offset();
+        if base_offset > self.log_end_offset() {
+            self.offsets
+                .set_end(End::of(&self.segments.load(), base_offset));
         }
     }
 

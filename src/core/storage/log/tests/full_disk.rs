@@ -115,3 +115,27 @@ fn a_follower_reports_the_batches_that_it_appended_before_the_disk_was_full() {
     assert!(log.append_as_follower(&batches[1], 1, 0).is_err());
     assert_eq!(log.log_end_offset(), 1);
 }
+
+/// The follower rolls to the offset after a compaction gap, and cannot write the first batch there.
+#[test]
+fn a_failed_write_after_a_compaction_gap_keeps_the_segments_in_order() {
+    let disk = faults(|op, path| {
+        if op == DiskOp::Write && path.ends_with("00000000000000000010.log") {
+            return Err(Errno::ENOSPC.into());
+        }
+        Ok(())
+    });
+    let Bench { log, dir: _dir, .. } = Bench::with_faults(small(), disk);
+    // Two batches with this value do not fit into one segment.
+    let value = "x".repeat(400);
+    let append = |offset| log.append_as_follower(&replicated(offset, 0, &[&value]), 0, 0);
+
+    append(0).unwrap();
+    assert!(matches!(append(10), Err(AppendError::Storage(_))));
+    log.roll_now(0).unwrap();
+
+    let base_offsets: Vec<i64> = log.segments().iter().map(|s| s.base_offset()).collect();
+    assert_eq!(base_offsets, [0, 10]);
+    assert_eq!(log.log_end_offset(), 10);
+    assert_eq!(read_from(&log, 0, 999, ReadBound::LogEnd), [(0, value)]);
+}
