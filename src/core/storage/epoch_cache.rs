@@ -209,6 +209,8 @@ impl EpochCache {
         }
 
         self.entries = Arc::new(entries);
+        // If the write fails, the next flush repeats it.
+        self.persisted = 0;
         self.write()
     }
 
@@ -315,8 +317,11 @@ pub(crate) fn epoch_of(entries: &[EpochStart], offset: i64) -> Option<i32> {
 
 #[cfg(test)]
 mod tests {
+    use nix::errno::Errno;
+
     use super::*;
-    use crate::disk::Disk;
+    use crate::disk::{Disk, DiskOp};
+    use crate::tests::Exhausted;
 
     fn cache(dir: &std::path::Path) -> EpochCache {
         EpochCache::load(PartitionDir::new(Arc::new(Disk::new(dir)), dir)).unwrap()
@@ -405,6 +410,26 @@ mod tests {
         cache.truncate_from_end(20).unwrap();
         assert_eq!(pairs(&cache), [(2, 15)]);
         assert_eq!(text_of_file(dir.path()), "0\n1\n2 15\n");
+    }
+
+    #[test]
+    fn a_correction_that_could_not_be_written_is_persisted_later() {
+        let dir = tempfile::tempdir().unwrap();
+        cache_with(dir.path(), &[(0, 0), (2, 10)]);
+        let faults = Arc::new(Exhausted::default());
+        let disk = Arc::new(Disk::with_faults(dir.path(), faults.clone()));
+        let mut cache = EpochCache::load(PartitionDir::new(disk, dir.path())).unwrap();
+        let corrected = EpochStart {
+            epoch: 2,
+            start_offset: 5,
+        };
+
+        faults.set(DiskOp::Write, Errno::ENOSPC);
+        assert!(cache.correct(5..20, &[corrected]).is_err());
+        faults.clear();
+
+        cache.persist(20, Durability::Synced).unwrap();
+        assert_eq!(text_of_file(dir.path()), "0\n2\n0 0\n2 5\n");
     }
 
     fn text_of_file(dir: &std::path::Path) -> String {
