@@ -462,6 +462,7 @@ fn read_sources(
     }
     if uses_single_node_defaults {
         add_controller_listener(&mut originals);
+        remove_default_bootstrap_server(&mut originals);
         super::console::restrict_default_listener(&mut originals);
     }
 
@@ -539,6 +540,18 @@ fn add_controller_listener(originals: &mut Originals) {
         .any(|entry| entry.trim_start().starts_with("CONTROLLER://"));
     if !has_controller {
         listeners.value.push_str(",CONTROLLER://localhost:0");
+    }
+}
+
+/// Removes the built-in `controller.quorum.bootstrap.servers` if the user names the voters. The
+/// node would otherwise also contact that address, which may belong to another cluster.
+fn remove_default_bootstrap_server(originals: &mut Originals) {
+    let key = keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS.name();
+    let has_voters = originals
+        .get(keys::CONTROLLER_QUORUM_VOTERS.name())
+        .is_some_and(|voters| !voters.value.trim().is_empty());
+    if has_voters && is_built_in(originals, key) {
+        originals.remove(key);
     }
 }
 
@@ -786,6 +799,20 @@ mod tests {
         assert_eq!(config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR), 1);
         assert_eq!(config.get(keys::GROUP_INITIAL_REBALANCE_DELAY_MS), 0);
         assert!(config.notices().is_empty(), "{:?}", config.notices());
+    }
+
+    #[test]
+    fn overridden_voters_replace_the_built_in_bootstrap_server() {
+        let voters = ("controller.quorum.voters", "1@localhost:9093");
+        let config = load(None, &[voters]).expect("a valid configuration");
+        assert_eq!(config.bootstrap_controllers, []);
+
+        let servers = ("controller.quorum.bootstrap.servers", "a:9093");
+        let config = load(None, &[voters, servers]).expect("a valid configuration");
+        assert_eq!(config.bootstrap_controllers, [("a".to_owned(), 9093)]);
+
+        let config = load(None, &[("controller.quorum.voters", "")]).expect("the defaults start");
+        assert_eq!(config.bootstrap_controllers.len(), 1);
     }
 
     #[test]
