@@ -21,6 +21,7 @@ use kafka_protocol::messages::{
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_peers::PeerError;
 use ottla_wire::PeerRequest;
+use parking_lot::Mutex;
 
 use crate::{ApiError, Client, ClientError, CoordinatorKind, Node, check, text};
 pub use coordinator::{CoordinatedGroup, GroupOffsets};
@@ -264,18 +265,31 @@ impl Client {
 
     /// Deletes groups of any type with their offsets. Returns the result for each group.
     pub async fn delete_groups(&self, ids: &[&str]) -> Result<GroupResults<()>, ClientError> {
+        // A retry omits the groups that have a result, because a second deletion would fail with
+        // GROUP_ID_NOT_FOUND.
+        let results = Mutex::new(GroupResults::new());
+
         self.retry(|| async {
-            let mut results = BTreeMap::new();
-            for (node, ids) in self.coordinators(ids).await? {
+            let mut remaining = ids.to_vec();
+            remaining.retain(|id| !results.lock().contains_key(*id));
+
+            let mut attempt = Ok(());
+            for (node, ids) in self.coordinators(&remaining).await? {
                 let request = DeleteGroupsRequest::default().with_groups_names(group_ids(&ids));
                 for result in self.broker(node.id, &request).await?.results {
-                    let deleted = keep_permanent(check(result.error_code, None))?;
-                    results.insert(result.group_id.to_string(), deleted);
+                    match keep_permanent(check(result.error_code, None)) {
+                        Ok(deleted) => {
+                            results.lock().insert(result.group_id.to_string(), deleted);
+                        }
+                        Err(error) => attempt = Err(error),
+                    }
                 }
             }
-            Ok(results)
+            attempt
         })
-        .await
+        .await?;
+
+        Ok(results.into_inner())
     }
 
     /// Removes members from a classic group or a consumer group.

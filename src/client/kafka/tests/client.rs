@@ -214,3 +214,34 @@ async fn a_consumer_keeps_its_partitions_if_the_response_with_an_assignment_is_l
         matches!(consumer.next().await, Ok(ConsumerEvent::Assigned(added)) if added.len() == 1)
     );
 }
+
+#[tokio::test]
+async fn a_retry_does_not_delete_a_group_twice() {
+    let cluster = Cluster::start_with(2, &[("offsets.topic.num.partitions", "2")]).unwrap();
+    let config = ClientConfig::default();
+    let settings = ClientSettings::new(&cluster.bootstrap_servers(), &config).unwrap();
+    let client = Client::connect(settings).await.unwrap();
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        ..NewTopic::default()
+    };
+    client.create_topic(&topic, false).await.unwrap();
+
+    // Each broker coordinates one of the groups.
+    let groups = ["a", "b"];
+    let offsets = BTreeMap::from([(TopicPartition::new("t", 0), 0)]);
+    for group in groups {
+        client.commit_offsets(group, &offsets).await.unwrap();
+    }
+
+    // Broker 1 has deleted its group when the request to broker 2 fails.
+    cluster
+        .inject(Fault::drop_request("DeleteGroups").on_broker(2))
+        .unwrap();
+    let results = client.delete_groups(&groups).await.unwrap();
+
+    assert_eq!(cluster.pending_faults(), 0);
+    for group in groups {
+        assert!(results[group].is_ok(), "{results:?}");
+    }
+}
