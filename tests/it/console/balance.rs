@@ -208,7 +208,7 @@ fn impossible_requests_change_nothing() {
             "no decommission of broker 4",
         ),
         ("balance", fill(&[]), invalid, "at least one broker"),
-        ("balance", fill(&[2; 4]), invalid, "only once"),
+        ("balance", fill(&[2; 2]), invalid, "only once"),
         ("balance", fill(&[9]), invalid, "Running brokers: 2, 3, 4"),
         (
             "balance",

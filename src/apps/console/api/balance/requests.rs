@@ -1,6 +1,7 @@
 //! Requests that move replicas or leaders. The console stores them in the cluster, and the built-in
 //! driver executes them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_api::authorizer::Operation::Describe;
@@ -202,7 +203,8 @@ impl Change for BalanceCluster {
                 )
             }
             Scope::Fill(ids) => {
-                if ids.is_empty() || ids.len() > call.ctx.image().brokers.len() {
+                let is_too_long = ids.len() > call.ctx.image().brokers.len();
+                if ids.is_empty() || is_too_long || BTreeSet::from_iter(ids).len() < ids.len() {
                     return Err(Error::invalid(
                         "Name at least one broker, and each only once.",
                     ));
