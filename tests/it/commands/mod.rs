@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use ottla_testing::Cluster;
 
 use crate::node::Node;
 
@@ -174,6 +175,19 @@ fn the_last_records_are_found_before_markers_and_aborted_records() {
     assert_eq!(ottla.ok("consume t --last 1"), "4\n");
     assert_eq!(ottla.ok("consume t --last 3"), "2\n3\n4\n");
     assert_eq!(ottla.ok("consume t --last 9 --grep [13]"), "1\n3\n");
+}
+
+#[test]
+fn a_topic_with_an_offline_partition_is_not_described_as_empty() {
+    let cluster = Cluster::start(2).unwrap();
+    let ottla = Commands(cluster.address(1).unwrap());
+    ottla.create("--partitions 2 --replication-factor 1");
+    cluster.kill(2).unwrap();
+
+    assert_eq!(
+        ottla.ok("topic delete t --dry-run"),
+        "delete t: 2 partitions, an unknown number of records\n"
+    );
 }
 
 #[test]

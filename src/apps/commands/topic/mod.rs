@@ -165,8 +165,8 @@ struct Deleted {
     topic: String,
     partitions: usize,
     /// Upper bound for the number of records. It includes offsets whose records compaction has
-    /// removed.
-    records_max: i64,
+    /// removed. `None` if the offsets of a partition are unavailable.
+    records_max: Option<i64>,
 }
 
 impl Verb {
@@ -397,11 +397,12 @@ impl Deleted {
     fn describe(&self) -> String {
         let partitions = count(self.partitions, "partition");
         let records = match self.records_max {
-            0 => "no records".to_owned(),
+            Some(0) => "no records".to_owned(),
             _ if self.topic == REMOTE_LOG_METADATA_TOPIC => {
                 "without which the remote records of all tiered topics are lost".to_owned()
             }
-            records => format!("up to {records} records"),
+            Some(records) => format!("up to {records} records"),
+            None => "an unknown number of records".to_owned(),
         };
         format!("delete {}: {partitions}, {records}", self.topic)
     }
@@ -420,9 +421,12 @@ async fn delete(
 
     for topic in selected {
         let offsets = describe::offsets(client, &topic).await;
+        let records = offsets.values().map(|log| log.end - log.start).sum();
+        let is_complete = offsets.len() == topic.partitions.len();
+
         topics.push(Deleted {
             partitions: topic.partitions.len(),
-            records_max: offsets.values().map(|log| log.end - log.start).sum(),
+            records_max: is_complete.then_some(records),
             topic: topic.name,
         });
     }
