@@ -444,6 +444,7 @@ impl Consumer {
         tokio::select! {
             Some(fetched) = self.fetches.join_next(), if !is_idle => match fetched {
                 Ok(fetched) => self.accept(fetched),
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 Err(_) => Ok(()),
             },
             () = sleep_until(search_at), if is_search_needed => Ok(()),

@@ -65,3 +65,15 @@ async fn the_position_returns_to_the_offset_at_which_the_logs_diverge() {
     assert_eq!(consumer.positions()[&partition], OffsetAndEpoch::new(5, 2));
     assert_eq!(consumer.partitions[&partition].fetch_offset, 5);
 }
+
+/// The leader of the failed task stays busy, so the consumer would otherwise wait forever.
+#[tokio::test]
+#[should_panic(expected = "a bug in the fetch task")]
+async fn a_panic_of_a_fetch_task_reaches_the_caller() {
+    let mut consumer = consumer();
+    consumer
+        .fetches
+        .spawn(async { panic!("a bug in the fetch task") });
+
+    let _ = consumer.wait().await;
+}
