@@ -1,6 +1,6 @@
 //! Tests for ACLs. Without an authorizer, every ACL request fails with SECURITY_DISABLED, as in
 //! Apache Kafka 4.3.1. With one, ACLs are created, found, deleted, kept across restarts, and
-//! enforced. `compat/protocol/test_acls.py` compares every request with Apache Kafka.
+//! enforced. `compat/comparisons/protocol/test_acls.py` compares every request with Apache Kafka.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;

@@ -1,5 +1,6 @@
 //! Tests for quotas over real sockets: one client sets them, another is throttled, and they are
-//! kept across restarts. `compat/protocol/test_quotas.py` compares the responses with Apache Kafka.
+//! kept across restarts. `compat/comparisons/protocol/test_quotas.py` compares the responses with
+//! Apache Kafka.
 
 use std::time::{Duration, Instant};
 

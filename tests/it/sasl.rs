@@ -148,7 +148,7 @@ fn failed_logins_are_delayed_and_closed() {
     assert!(client.is_closed());
 }
 
-/// Logins with valid tickets are tested by `compat/clients/test_gssapi.py`.
+/// Logins with valid tickets are tested by `compat/comparisons/clients/test_gssapi.py`.
 #[test]
 fn gssapi_requires_a_ticket() {
     let dir = tempfile::tempdir().unwrap();

@@ -91,7 +91,7 @@ fn submit_all(address: SocketAddr, rows: &[&Row]) -> (usize, Vec<String>) {
 
 /// APIs whose responses to the samples do not show authorization errors: either the response omits
 /// unauthorized resources, or the sample is rejected because it contains duplicates.
-/// `compat/protocol/test_acls.py` tests these APIs with better requests.
+/// `compat/comparisons/protocol/test_acls.py` tests these APIs with better requests.
 const SILENT: &[&str] = &[
     "ListGroups",
     "ListTransactions",

@@ -1,4 +1,4 @@
-//! Tests without a server. `compat/migration` uses real brokers and ZooKeeper.
+//! Tests without a server. `compat/comparisons/migration` uses real brokers and ZooKeeper.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,5 @@
-//! The commands of the balancer, with its built-in driver. `compat/operations/test_balancing.py`
-//! has failures and Apache Kafka.
+//! The commands of the balancer, with its built-in driver.
+//! `compat/system/operations/test_balancing.py` has failures and Apache Kafka.
 
 use std::collections::BTreeMap;
 

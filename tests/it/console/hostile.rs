@@ -219,7 +219,7 @@ fn another_name_does_not_reveal_a_hidden_subject() {
     }
 }
 
-/// `benches/console` measures the latency of Produce under such a load.
+/// `benches/run console` measures the latency of Produce under such a load.
 #[test]
 fn metrics_and_produce_are_served_beside_20_searches_and_20_tails() {
     let node = Node::start_with(&[HERE]);

@@ -176,7 +176,7 @@ fn a_node_serves_the_documented_metrics() {
     };
     let catalog = Catalog::of(&BrokerConfig::load(&source).unwrap()).unwrap();
     // These need an event, TLS or another broker: see `groups::dead_letters`, `monitoring`,
-    // `compat/monitoring` and `compat/tiered`.
+    // `compat/comparisons/monitoring` and `compat/system/tiered`.
     let optional = "_errors_ _throttle _certificate_ ottla_client_ _balancer_blocked_ \
                     topicmetrics_remote topicmetrics_buildremote ottla_tiered_ _deadletterqueue \
                     produce_byte_rate fetch_byte_rate request_request_time _consumerlag";

@@ -1,6 +1,6 @@
 //! Tests with a `__transaction_state` partition that Apache Kafka 4.3.1 wrote, created by
-//! `compat/protocol/test_transaction_coordinator.py`: every record is decoded, and encoding it
-//! again must give identical bytes.
+//! `compat/comparisons/protocol/test_transaction_coordinator.py`: every record is decoded, and
+//! encoding it again must give identical bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

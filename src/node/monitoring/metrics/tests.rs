@@ -1,5 +1,5 @@
-//! Tests of the rules and of the check of queries. `compat/monitoring` compares the rules with the
-//! real exporter.
+//! Tests of the rules and of the check of queries. `compat/comparisons/monitoring` compares the
+//! rules with the real exporter.
 
 use std::collections::BTreeSet;
 use std::path::Path;
