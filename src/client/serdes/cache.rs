@@ -24,6 +24,7 @@ const REASON_LENGTH_MAX: usize = 1000;
 /// A schema, or `None` if the registry does not have its id.
 pub(crate) type Lookup = Result<Option<Arc<Schema>>, Invalid>;
 
+/// Caches the results of lookups by schema id, including those that found no usable schema.
 #[derive(Default)]
 pub(crate) struct SchemaCache {
     entries: RwLock<Entries>,
@@ -48,8 +49,12 @@ impl SchemaCache {
         if let Some(schema) = entries.schemas.get(id) {
             return Some(Ok(Some(schema.clone())));
         }
-        let (time, failure) = entries.failures.get(id)?;
-        (time.elapsed() < FAILURE_LIFETIME).then(|| failure.clone())
+
+        let (lookup_time, failure) = entries.failures.get(id)?;
+        if lookup_time.elapsed() >= FAILURE_LIFETIME {
+            return None;
+        }
+        Some(failure.clone())
     }
 
     /// Returns a schema from the cache, or else from the registry.
@@ -61,21 +66,23 @@ impl SchemaCache {
         if let Some(lookup) = self.get(id) {
             return Ok(lookup);
         }
+
+        // Another request may load the schema while this one waits for the lock.
         let _loading = self.loading.lock().await;
         if let Some(lookup) = self.get(id) {
             return Ok(lookup);
         }
+
         let (lookup, text_bytes) = match read(registry, id).await {
             Ok((schema, text_bytes)) => (Ok(Some(Arc::new(schema))), text_bytes),
             Err(RegistryError::NotFound(_)) => (Ok(None), 0),
             Err(RegistryError::Unavailable(error)) => return Err(error),
-            Err(error) => (
-                Err(Invalid(
-                    error.to_string().chars().take(REASON_LENGTH_MAX).collect(),
-                )),
-                0,
-            ),
+            Err(error) => {
+                let reason = error.to_string().chars().take(REASON_LENGTH_MAX).collect();
+                (Err(Invalid(reason)), 0)
+            }
         };
+
         self.insert(id.clone(), lookup.clone(), text_bytes);
         Ok(lookup)
     }
@@ -84,34 +91,43 @@ impl SchemaCache {
     /// account for long names.
     pub fn insert(&self, id: SchemaId, lookup: Lookup, text_bytes: usize) {
         let mut entries = self.entries.write();
-        let Ok(Some(schema)) = lookup else {
-            if entries.failures.len() >= FAILURES_MAX {
-                entries.failures.clear();
-            }
-            entries.failures.insert(id, (Instant::now(), lookup));
-            return;
-        };
-        let size_bytes = text_bytes + schema.memory_bytes();
-        if entries.schemas.len() >= SCHEMAS_MAX || entries.size_bytes + size_bytes > BYTES_MAX {
-            entries.schemas.clear();
-            entries.size_bytes = 0;
+        match lookup {
+            Ok(Some(schema)) => entries.insert_schema(id, schema, text_bytes),
+            failure => entries.insert_failure(id, failure),
         }
-        entries.size_bytes += size_bytes;
-        entries.schemas.insert(id, schema);
+    }
+}
+
+impl Entries {
+    fn insert_schema(&mut self, id: SchemaId, schema: Arc<Schema>, text_bytes: usize) {
+        let size_bytes = text_bytes + schema.memory_bytes();
+        if self.schemas.len() >= SCHEMAS_MAX || self.size_bytes + size_bytes > BYTES_MAX {
+            self.schemas.clear();
+            self.size_bytes = 0;
+        }
+
+        self.size_bytes += size_bytes;
+        self.schemas.insert(id, schema);
+    }
+
+    fn insert_failure(&mut self, id: SchemaId, failure: Lookup) {
+        if self.failures.len() >= FAILURES_MAX {
+            self.failures.clear();
+        }
+        self.failures.insert(id, (Instant::now(), failure));
     }
 }
 
 /// Reads and parses a schema. Also returns the size of its text.
 async fn read(registry: &Registry, id: &SchemaId) -> Result<(Schema, usize), RegistryError> {
     let stored = registry.schema(id).await?;
-    let text = registry.with_references(id, stored).await?;
-    let text_bytes = text.text.len() + text.references.iter().map(String::len).sum::<usize>();
-    match parse_in_background(move || Schema::parse(&text)).await {
-        Ok(schema) => Ok((schema, text_bytes)),
-        Err(reason) => Err(RegistryError::Schema(
-            format!("schema {id}: {reason}").into(),
-        )),
-    }
+    let schema_text = registry.with_references(id, stored).await?;
+    let reference_bytes: usize = schema_text.references.iter().map(String::len).sum();
+    let text_bytes = schema_text.text.len() + reference_bytes;
+
+    let parsed = parse_in_background(move || Schema::parse(&schema_text)).await;
+    let schema = parsed.map_err(|reason| Invalid(format!("schema {id}: {reason}")))?;
+    Ok((schema, text_bytes))
 }
 
 #[cfg(test)]
@@ -125,10 +141,12 @@ mod tests {
         let mut json = serde_json::json!({"type": "enum", "name": "E", "symbols": symbols});
         for level in 0..30 {
             let fields = serde_json::json!([{"name": "f", "type": json}]);
-            json = serde_json::json!({"type": "record", "name": format!("R{level}"), "fields": fields});
+            let name = format!("R{level}");
+            json = serde_json::json!({"type": "record", "name": name, "fields": fields});
         }
         let text = json.to_string();
         let schema = Arc::new(Schema::Avro(AvroSchema::parse(&text, &[]).expect("valid")));
+
         let cache = SchemaCache::default();
         for id in 0..100 {
             cache.insert(SchemaId::Number(id), Ok(Some(schema.clone())), text.len());
@@ -143,8 +161,10 @@ mod tests {
         for id in 1..=25_000 {
             cache.insert(SchemaId::Number(id), Ok(None), 0);
         }
+
         assert!(cache.entries.read().failures.len() <= FAILURES_MAX);
         assert!(matches!(cache.get(&SchemaId::Number(0)), Some(Ok(Some(_)))));
+
         let expired = (Instant::now() - FAILURE_LIFETIME, Ok(None));
         cache
             .entries

@@ -11,6 +11,7 @@ use crate::json::compact;
 use crate::json_input::EncodeError;
 use crate::protobuf::ProtobufSchema;
 use crate::registry::{Registry, RegistryError, SchemaId, SchemaText};
+use crate::{NUMBER_MAGIC, parse_in_background};
 
 /// Maximum size of the JSON text.
 const JSON_BYTES_MAX: usize = 8 << 20;
@@ -26,6 +27,7 @@ pub enum SchemaSelector {
     Id(u32),
 }
 
+/// The parsed schema of an [`Encoder`].
 enum Format {
     Avro(AvroSchema),
     Protobuf(ProtobufSchema, MessageDescriptor),
@@ -56,24 +58,23 @@ impl Encoder {
         let (id, schema) = match selector {
             SchemaSelector::Id(id) => (*id, registry.schema(&SchemaId::Number(*id)).await?),
             SchemaSelector::Subject { subject, version } => {
-                let found = registry.version(subject, *version).await?;
-                (found.id, found.schema)
+                let registered = registry.version(subject, *version).await?;
+                (registered.id, registered.schema)
             }
         };
         let text = registry
             .with_references(&SchemaId::Number(id), schema)
             .await?;
+
         let message = message.map(str::to_owned);
-        let encoder =
-            crate::parse_in_background(move || Self::new(id, &text, message.as_deref())).await;
-        encoder.map_err(|Invalid(reason)| {
-            RegistryError::Schema(format!("schema {id}: {reason}").into())
-        })
+        let encoder = parse_in_background(move || Self::new(id, &text, message.as_deref())).await;
+        encoder.map_err(|reason| RegistryError::Schema(format!("schema {id}: {reason}").into()))
     }
 
     fn new(schema_id: u32, schema: &SchemaText, message: Option<&str>) -> Result<Self, Invalid> {
-        let mut prefix = vec![0];
+        let mut prefix = vec![NUMBER_MAGIC];
         prefix.extend(schema_id.to_be_bytes());
+
         let format = match schema.kind.as_str() {
             "PROTOBUF" => {
                 let schema = ProtobufSchema::parse(&schema.text, &schema.references)?;
@@ -89,6 +90,7 @@ impl Encoder {
             "JSON" => Format::Json,
             kind => return Err(format!("unknown type {kind}").into()),
         };
+
         Ok(Self {
             schema_id,
             prefix,
@@ -107,40 +109,45 @@ impl Encoder {
     /// blocking thread.
     pub fn encode(&self, json: &str) -> Result<Vec<u8>, EncodeError> {
         if json.len() > JSON_BYTES_MAX {
-            return Err(EncodeError::new(format!(
-                "the JSON text has more than {JSON_BYTES_MAX} bytes"
-            )));
+            let reason = format!("the JSON text has more than {JSON_BYTES_MAX} bytes");
+            return Err(EncodeError::new(reason));
         }
+
         let payload = match &self.format {
-            Format::Avro(schema) => schema.encode(json),
-            Format::Protobuf(schema, message) => schema.encode(message, json),
+            Format::Avro(schema) => schema.encode(json)?,
+            Format::Protobuf(schema, message) => schema.encode(message, json)?,
             Format::Json => {
                 serde_json::from_str::<IgnoredAny>(json)?;
-                Ok(compact(json.as_bytes()))
+                compact(json.as_bytes())
             }
         };
-        Ok([self.prefix.as_slice(), payload?.as_slice()].concat())
+
+        Ok([self.prefix.as_slice(), payload.as_slice()].concat())
     }
 }
 
 /// Quotes text that does not look like JSON, so that the key `customer-7` works with a string
 /// schema.
 pub fn as_json(text: &str) -> Cow<'_, str> {
-    if text.trim_start().starts_with(['{', '[', '"'])
-        || serde_json::from_str::<IgnoredAny>(text).is_ok()
-    {
+    // Such text remains unquoted even if it is malformed, so that the syntax error is reported.
+    let begins_like_json = text.trim_start().starts_with(['{', '[', '"']);
+    if begins_like_json || serde_json::from_str::<IgnoredAny>(text).is_ok() {
         Cow::Borrowed(text)
     } else {
         Cow::Owned(serde_json::Value::from(text).to_string())
     }
 }
 
+/// Writes the indexes that select a Protobuf message in its schema, preceded by their number.
 fn write_message_indexes(message: &MessageDescriptor, out: &mut Vec<u8>) {
     // The path alternates between field numbers of the descriptor and positions in these fields.
     let mut indexes: Vec<i32> = message.path().iter().copied().skip(1).step_by(2).collect();
+
+    // The wire format abbreviates the first message of a schema to an empty list.
     if indexes == [0] {
         indexes.clear();
     }
+
     write_zigzag(indexes.len() as i64, out);
     for index in indexes {
         write_zigzag(index.into(), out);
@@ -167,9 +174,11 @@ mod tests {
             ("/subjects/t-value/versions/latest", &latest.to_string()),
         ]);
         let registry = server.client();
-        let (by_id, subject) = (SchemaSelector::Id(1), "t-value".to_owned());
+
+        let by_id = SchemaSelector::Id(1);
         let first = Encoder::load(&registry, &by_id, None).await.unwrap();
         assert_eq!(first.encode("{}"), Ok(vec![0, 0, 0, 0, 1, 0]));
+
         for name in ["p.B.C", "B.C"] {
             let nested = Encoder::load(&registry, &by_id, Some(name)).await.unwrap();
             assert_eq!(
@@ -177,13 +186,12 @@ mod tests {
                 Ok(vec![0, 0, 0, 0, 1, 4, 2, 0, 8, 1])
             );
         }
-        assert!(
-            Encoder::load(&registry, &by_id, Some("google.protobuf.Any"))
-                .await
-                .is_err()
-        );
+
+        let imported = Encoder::load(&registry, &by_id, Some("google.protobuf.Any")).await;
+        assert!(imported.is_err());
+
         let latest = SchemaSelector::Subject {
-            subject,
+            subject: "t-value".to_owned(),
             version: None,
         };
         let json = Encoder::load(&registry, &latest, None).await.unwrap();

@@ -3,7 +3,7 @@
 /// Maximum length of a full name. The limit bounds the memory, because each use of a name stores a
 /// copy.
 const NAME_LENGTH_MAX: usize = 500;
-/// Steps that a [`Budget`] allows.
+/// Maximum number of steps that a [`Budget`] allows.
 const STEPS_MAX: usize = 128 << 20;
 
 /// Reason why data or a schema cannot be decoded.
@@ -25,19 +25,29 @@ impl From<String> for Invalid {
 
 /// Bytes that have not been decoded yet.
 #[derive(Clone, Copy)]
-pub struct Input<'a>(pub &'a [u8]);
+pub struct Input<'a> {
+    remaining: &'a [u8],
+}
 
 impl<'a> Input<'a> {
+    pub fn new(data: &'a [u8]) -> Self {
+        Self { remaining: data }
+    }
+
+    pub fn remaining(self) -> &'a [u8] {
+        self.remaining
+    }
+
     pub fn is_empty(self) -> bool {
-        self.0.is_empty()
+        self.remaining.is_empty()
     }
 
     pub fn take(&mut self, length: usize) -> Result<&'a [u8], Invalid> {
         let (taken, rest) = self
-            .0
+            .remaining
             .split_at_checked(length)
             .ok_or("the data ends unexpectedly")?;
-        self.0 = rest;
+        self.remaining = rest;
         Ok(taken)
     }
 
@@ -48,13 +58,15 @@ impl<'a> Input<'a> {
 
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
         let (taken, rest) = self
-            .0
+            .remaining
             .split_first_chunk()
             .ok_or("the data ends unexpectedly")?;
-        self.0 = rest;
+        self.remaining = rest;
         Ok(*taken)
     }
 
+    /// Reads an integer with seven bits per byte, least significant first. The high bit of a byte
+    /// means that another byte follows.
     fn varint(&mut self) -> Result<u64, Invalid> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
@@ -67,11 +79,13 @@ impl<'a> Input<'a> {
         Err("a number has more than 64 bits".into())
     }
 
+    /// Reads a signed variable-length integer.
     pub fn zigzag(&mut self) -> Result<i64, Invalid> {
         self.varint().map(unzigzag)
     }
 }
 
+/// Reverses the zigzag encoding, which maps 0, -1, 1, -2, ... to 0, 1, 2, 3, ...
 fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
@@ -83,10 +97,10 @@ pub fn text(bytes: &[u8]) -> Result<&str, Invalid> {
 /// Returns the name of a type in a namespace, package or message.
 pub fn full_name(scope: &str, name: &str) -> Result<String, Invalid> {
     if scope.len() + name.len() > NAME_LENGTH_MAX {
-        return Err(
-            format!("the schema has a name with more than {NAME_LENGTH_MAX} characters").into(),
-        );
+        let reason = format!("the schema has a name with more than {NAME_LENGTH_MAX} characters");
+        return Err(reason.into());
     }
+
     let dot = if scope.is_empty() { "" } else { "." };
     Ok(format!("{scope}{dot}{name}"))
 }
@@ -109,6 +123,7 @@ impl Budget {
     }
 }
 
+/// Writes an unsigned variable-length integer.
 pub fn write_varint(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -117,6 +132,7 @@ pub fn write_varint(mut value: u64, out: &mut Vec<u8>) {
     out.push(value as u8);
 }
 
+/// Writes a signed variable-length integer. It is the inverse of [`Input::zigzag`].
 pub fn write_zigzag(value: i64, out: &mut Vec<u8>) {
     write_varint(((value << 1) ^ (value >> 63)) as u64, out);
 }

@@ -12,31 +12,37 @@ use serde::Serialize;
 use super::input::{Budget, Invalid, text};
 
 /// The size limit of the JSON text is `GROWTH_MAX` times the input size, clamped to
-/// `SIZE_MIN..=SIZE_MAX`.
-const SIZE_MIN: usize = 1 << 20;
+/// `TEXT_BYTES_MIN..=TEXT_BYTES_MAX`.
 const GROWTH_MAX: usize = 1000;
-const SIZE_MAX: usize = 64 << 20;
+const TEXT_BYTES_MIN: usize = 1 << 20;
+const TEXT_BYTES_MAX: usize = 64 << 20;
+
 /// Maximum nesting depth of a value. It exceeds Protobuf's default recursion limit of 100.
 pub const DEPTH_MAX: usize = 128;
+
 /// Maximum size of a decimal, because formatting it takes quadratic time.
 pub const DECIMAL_BYTES_MAX: usize = 1 << 10;
 pub const DECIMAL_SCALE_MAX: usize = 1 << 10;
+
 pub const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
+/// Builds the JSON text of one key or value. A write fails if it would exceed a limit.
 pub struct JsonWriter {
     text: Vec<u8>,
-    size_max: usize,
+    text_bytes_max: usize,
     depth: usize,
     /// Limits the work that produces no text.
     pub budget: Budget,
 }
 
 /// Applies the size limit while a string is escaped, which can make it six times as large.
-struct Limited<'a>(&'a mut JsonWriter);
+struct Limited<'a> {
+    writer: &'a mut JsonWriter,
+}
 
 impl io::Write for Limited<'_> {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        self.0.append(text).map_err(io::Error::other)?;
+        self.writer.append(text).map_err(io::Error::other)?;
         Ok(text.len())
     }
 
@@ -46,13 +52,12 @@ impl io::Write for Limited<'_> {
 }
 
 impl JsonWriter {
-    /// Creates a writer for a value whose encoding has `data_size` bytes.
-    pub fn new(data_size: usize) -> Self {
+    /// Creates a writer for a value whose encoding has `data_bytes` bytes.
+    pub fn new(data_bytes: usize) -> Self {
+        let grown_bytes = data_bytes.saturating_mul(GROWTH_MAX);
         Self {
             text: Vec::new(),
-            size_max: data_size
-                .saturating_mul(GROWTH_MAX)
-                .clamp(SIZE_MIN, SIZE_MAX),
+            text_bytes_max: grown_bytes.clamp(TEXT_BYTES_MIN, TEXT_BYTES_MAX),
             depth: 0,
             budget: Budget::default(),
         }
@@ -81,6 +86,7 @@ impl JsonWriter {
         if self.depth == DEPTH_MAX {
             return Err(format!("the value has more than {DEPTH_MAX} levels").into());
         }
+
         self.depth += 1;
         write(self)?;
         self.depth -= 1;
@@ -93,12 +99,11 @@ impl JsonWriter {
     }
 
     fn append(&mut self, text: &[u8]) -> Result<(), String> {
-        if self.text.len() + text.len() > self.size_max {
-            return Err(format!(
-                "the decoded value has more than {} bytes",
-                self.size_max
-            ));
+        let bytes_max = self.text_bytes_max;
+        if self.text.len() + text.len() > bytes_max {
+            return Err(format!("the decoded value has more than {bytes_max} bytes"));
         }
+
         self.text.extend_from_slice(text);
         Ok(())
     }
@@ -122,11 +127,14 @@ impl JsonWriter {
 
     /// Writes a string, a number or a boolean.
     pub fn value(&mut self, value: impl Serialize) -> Result<(), Invalid> {
-        serde_json::to_writer(Limited(self), &value).map_err(|error| error.to_string().into())
+        let out = Limited { writer: self };
+        serde_json::to_writer(out, &value).map_err(|error| error.to_string().into())
     }
 
     /// Writes a float. NaN and the infinities, which JSON lacks, are written as strings, as in
     /// Protobuf's JSON mapping.
+    ///
+    /// `number` is `value` in its original width. Widening an `f32` would add digits to its text.
     pub fn float(&mut self, value: f64, number: impl Serialize) -> Result<(), Invalid> {
         if value.is_finite() {
             self.value(number)
@@ -148,63 +156,101 @@ impl JsonWriter {
 /// 9999.
 pub fn date_time(units: i64, digits: u32) -> Option<DateTime> {
     let nanos = i128::from(units) * 10_i128.pow(9 - digits);
+    let since_epoch = SignedDuration::try_from_nanos_i128(nanos)?;
+
     // Avoid `jiff::Timestamp`: its range ends before 9999-12-31, which databases use for "never".
-    EPOCH
-        .checked_add(SignedDuration::try_from_nanos_i128(nanos)?)
-        .ok()
+    EPOCH.checked_add(since_epoch).ok()
 }
 
 /// Formats a big-endian number in two's complement with `scale` decimal places.
 pub fn decimal(bytes: &[u8], scale: usize) -> Result<String, Invalid> {
-    const LIMB: u64 = 1_000_000_000;
     if bytes.len() > DECIMAL_BYTES_MAX || scale > DECIMAL_SCALE_MAX {
         return Err("a decimal has too many digits".into());
     }
-    let is_negative = bytes.first().is_some_and(|byte| *byte >= 0x80);
-    // Least significant limb first.
-    let mut limbs = vec![0_u64];
-    let mut append = |factor: u64, summand: u64| {
-        let mut carry = summand;
-        for limb in &mut limbs {
-            let value = *limb * factor + carry;
-            (*limb, carry) = (value % LIMB, value / LIMB);
-        }
-        if carry > 0 {
-            limbs.push(carry);
-        }
-    };
-    for byte in bytes {
-        append(256, u64::from(if is_negative { !byte } else { *byte }));
+
+    // The magnitude of a negative number is its inverted bits plus one.
+    let is_negative = is_negative(bytes);
+    let mut magnitude = Magnitude::zero();
+    for &byte in bytes {
+        let byte = if is_negative { !byte } else { byte };
+        magnitude.multiply_and_add(256, byte.into());
     }
     if is_negative {
-        append(1, 1);
+        magnitude.multiply_and_add(1, 1);
     }
-    let digits: String = limbs
-        .iter()
-        .rev()
-        .map(|limb| format!("{limb:09}"))
-        .collect();
-    let digits = digits.trim_start_matches('0');
-    let digits = format!("{digits:0>width$}", width = scale + 1);
+
+    // The padding leaves at least one digit before the decimal point.
+    let digits = magnitude.padded_digits();
+    let significant = digits.trim_start_matches('0');
+    let digits = format!("{significant:0>width$}", width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
+
     let sign = if is_negative { "-" } else { "" };
     let point = if fraction.is_empty() { "" } else { "." };
     Ok(format!("{sign}{whole}{point}{fraction}"))
 }
 
+/// Returns whether a big-endian number in two's complement has its sign bit set.
+pub fn is_negative(bytes: &[u8]) -> bool {
+    bytes.first().is_some_and(|byte| *byte >= 0x80)
+}
+
+/// An unsigned integer of any size, in a form that is easy to print in decimal.
+struct Magnitude {
+    /// Groups of nine decimal digits, least significant first.
+    limbs: Vec<u64>,
+}
+
+impl Magnitude {
+    const BASE: u64 = 1_000_000_000;
+
+    fn zero() -> Self {
+        Self { limbs: vec![0] }
+    }
+
+    fn multiply_and_add(&mut self, factor: u64, summand: u64) {
+        let mut carry = summand;
+        for limb in &mut self.limbs {
+            let value = *limb * factor + carry;
+            *limb = value % Self::BASE;
+            carry = value / Self::BASE;
+        }
+
+        if carry > 0 {
+            self.limbs.push(carry);
+        }
+    }
+
+    /// Returns the decimal digits, with leading zeros up to a multiple of nine.
+    fn padded_digits(&self) -> String {
+        self.limbs
+            .iter()
+            .rev()
+            .map(|limb| format!("{limb:09}"))
+            .collect()
+    }
+}
+
 /// Removes the white space between the tokens of valid JSON.
 pub fn compact(json: &[u8]) -> Vec<u8> {
-    let (mut is_string, mut is_escaped) = (false, false);
-    let keep = |byte: &u8| {
-        if is_string {
-            is_string = *byte != b'"' || is_escaped;
-            is_escaped = *byte == b'\\' && !is_escaped;
-            return true;
+    let mut compacted = Vec::new();
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+
+    for &byte in json {
+        if is_in_string || !byte.is_ascii_whitespace() {
+            compacted.push(byte);
         }
-        is_string = *byte == b'"';
-        !byte.is_ascii_whitespace()
-    };
-    json.iter().copied().filter(keep).collect()
+
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' if is_in_string => is_escaped = true,
+            b'"' => is_in_string = !is_in_string,
+            _ => {}
+        }
+    }
+
+    compacted
 }
 
 #[cfg(test)]
@@ -233,6 +279,6 @@ mod tests {
 
     #[test]
     fn a_large_record_cannot_expand_to_a_gigabyte() {
-        assert_eq!(JsonWriter::new(1 << 20).size_max, 64 << 20);
+        assert_eq!(JsonWriter::new(1 << 20).text_bytes_max, 64 << 20);
     }
 }

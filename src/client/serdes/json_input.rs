@@ -1,4 +1,4 @@
-//! Reads the JSON text that is encoded, one level at a time.
+//! Parses the JSON input of the encoders, one nesting level at a time.
 //!
 //! `serde_json::Value` is not used, because it rounds decimals and sorts the entries of maps.
 
@@ -8,11 +8,14 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bigdecimal::BigDecimal;
+use jiff::Timestamp;
+use jiff::civil::DateTime;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::input::Invalid;
+use crate::json::EPOCH;
 
 /// Maximum length and exponent of a decimal, because converting it takes quadratic time.
 const DECIMAL_DIGITS_MAX: usize = 4096;
@@ -33,6 +36,11 @@ impl EncodeError {
             path: String::new(),
             reason: reason.to_string(),
         }
+    }
+
+    /// Returns the error for a value that is nested more deeply than `depth_max`.
+    pub(crate) fn too_deep(depth_max: usize) -> Self {
+        Self::new(format!("the value has more than {depth_max} levels"))
     }
 
     /// Puts the name of a field or the key of a map in front of the path.
@@ -77,26 +85,30 @@ pub type Member<'a> = (String, &'a str);
 impl<'a> Json<'a> {
     pub fn parse(text: &'a str) -> Result<Self, EncodeError> {
         let text = text.trim_ascii();
-        Ok(match text.as_bytes().first() {
-            Some(b'{') => Self::Object(serde_json::from_str::<Members<'a>>(text)?.0),
-            Some(b'[') => {
+        let json = match text {
+            "null" => Self::Null,
+            "true" => Self::Bool(true),
+            "false" => Self::Bool(false),
+            _ if text.starts_with('{') => {
+                let Members(members) = serde_json::from_str(text)?;
+                Self::Object(members)
+            }
+            _ if text.starts_with('[') => {
                 let elements: Vec<&'a RawValue> = serde_json::from_str(text)?;
                 Self::Array(elements.into_iter().map(RawValue::get).collect())
             }
-            Some(b'"') => Self::String(serde_json::from_str(text)?),
-            _ => match text {
-                "null" => Self::Null,
-                "true" => Self::Bool(true),
-                "false" => Self::Bool(false),
-                _ => {
-                    serde_json::from_str::<IgnoredAny>(text)?;
-                    Self::Number(text)
-                }
-            },
-        })
+            _ if text.starts_with('"') => Self::String(serde_json::from_str(text)?),
+            _ => {
+                // A number is the only valid JSON that remains, so checking the syntax is enough.
+                serde_json::from_str::<IgnoredAny>(text)?;
+                Self::Number(text)
+            }
+        };
+        Ok(json)
     }
 
-    /// Returns the error for a value that is not of the `expected` type.
+    /// Returns the error for a value that is not of the `expected` type. It quotes at most 50
+    /// characters of the value.
     pub fn mismatch(&self, expected: &str) -> EncodeError {
         let found = match self {
             Self::Null => "null".to_owned(),
@@ -138,8 +150,12 @@ impl<'a> Json<'a> {
     }
 
     pub fn base64(&self) -> Result<Vec<u8>, EncodeError> {
-        let bytes = self.string().ok().and_then(|text| BASE64.decode(text).ok());
-        bytes.ok_or_else(|| self.mismatch("bytes in base64"))
+        if let Self::String(text) = self
+            && let Ok(bytes) = BASE64.decode(text)
+        {
+            return Ok(bytes);
+        }
+        Err(self.mismatch("bytes in base64"))
     }
 
     /// Returns the text of a number. A number can also be given as a string, which JavaScript does
@@ -152,45 +168,66 @@ impl<'a> Json<'a> {
         }
     }
 
+    /// Reads an integer. A number with a fraction or beyond the range of the type is an error.
     pub fn integer<T: FromStr + TryFrom<i8>>(&self) -> Result<T, EncodeError> {
-        self.digits()
-            .and_then(|text| text.parse().ok())
-            .ok_or_else(|| {
-                let sign = if T::try_from(-1_i8).is_ok() {
-                    "a"
-                } else {
-                    "an unsigned"
-                };
-                self.mismatch(&format!("{sign} {}-bit integer", size_of::<T>() * 8))
-            })
+        if let Some(text) = self.digits()
+            && let Ok(number) = text.parse()
+        {
+            return Ok(number);
+        }
+
+        let is_signed = T::try_from(-1_i8).is_ok();
+        let prefix = if is_signed { "a" } else { "an unsigned" };
+        let bits = size_of::<T>() * 8;
+        Err(self.mismatch(&format!("{prefix} {bits}-bit integer")))
     }
 
     /// Reads a float, including `"NaN"` and `"Infinity"`. A number beyond the range of the type is
     /// an error.
     pub fn float<T: FromStr + Copy + Into<f64>>(&self) -> Result<T, EncodeError> {
-        let parse = |text: &str| {
-            let number = text.parse::<T>().ok()?;
+        if let Some(text) = self.digits()
+            && let Ok(number) = text.parse::<T>()
+        {
+            // Parsing rounds a number that is too large to infinity.
             let wide: f64 = number.into();
-            (wide.is_finite() || matches!(text, "NaN" | "Infinity" | "-Infinity")).then_some(number)
-        };
-        let number = self.digits().and_then(parse);
-        number.ok_or_else(|| {
-            self.mismatch(&format!(
-                "a {}-bit floating-point number",
-                size_of::<T>() * 8
-            ))
-        })
+            if wide.is_finite() || matches!(text, "NaN" | "Infinity" | "-Infinity") {
+                return Ok(number);
+            }
+        }
+
+        let bits = size_of::<T>() * 8;
+        Err(self.mismatch(&format!("a {bits}-bit floating-point number")))
     }
 
+    /// Reads a decimal exactly. Its length and its exponent are limited.
     pub fn decimal(&self) -> Result<BigDecimal, EncodeError> {
-        self.digits()
-            .filter(|text| text.len() <= DECIMAL_DIGITS_MAX)
-            .and_then(|text| text.parse::<BigDecimal>().ok())
-            .filter(|number| {
-                number.fractional_digit_count().unsigned_abs() <= DECIMAL_DIGITS_MAX as u64
-            })
-            .ok_or_else(|| self.mismatch("a decimal"))
+        if let Some(text) = self.digits()
+            && text.len() <= DECIMAL_DIGITS_MAX
+            && let Ok(number) = text.parse::<BigDecimal>()
+            && number.fractional_digit_count().unsigned_abs() <= DECIMAL_DIGITS_MAX as u64
+        {
+            return Ok(number);
+        }
+        Err(self.mismatch("a decimal"))
     }
+}
+
+/// Parses a timestamp that ends with `Z` or a UTC offset. Returns the nanoseconds since 1970.
+pub fn timestamp_nanos(text: &str) -> Option<i128> {
+    // `Timestamp` is only used for other offsets than `Z`, because its range ends before
+    // 9999-12-31.
+    if let Some(utc) = text.strip_suffix('Z') {
+        return local_timestamp_nanos(utc);
+    }
+
+    let timestamp: Timestamp = text.parse().ok()?;
+    Some(timestamp.as_nanosecond())
+}
+
+/// Parses a date or a timestamp without a time zone. Returns the nanoseconds since 1970.
+pub fn local_timestamp_nanos(text: &str) -> Option<i128> {
+    let date_time: DateTime = text.parse().ok()?;
+    Some(date_time.duration_since(EPOCH).as_nanos())
 }
 
 /// Members of an object in the order of the text.

@@ -33,12 +33,12 @@ struct KeyAndValue {
 }
 
 impl KeyAndValue {
-    fn new((key, key_base64): Part, (value, value_base64): Part) -> Self {
+    fn new(key: Part, value: Part) -> Self {
         Self {
-            key,
-            key_base64,
-            value,
-            value_base64,
+            key: key.json,
+            key_base64: key.base64,
+            value: value.json,
+            value_base64: value.base64,
         }
     }
 }
@@ -47,19 +47,23 @@ impl DecodedRecord {
     /// Returns the record as one line of JSON, without the line break.
     pub fn to_json(&self) -> String {
         let record = &self.record.record;
-        let headers = record.headers.iter();
+        let key = Part::decoded(record.key.as_deref(), &self.key);
+        let value = Part::decoded(record.value.as_deref(), &self.value);
+        let headers = record
+            .headers
+            .iter()
+            .map(|(key, value)| {
+                KeyAndValue::new(Part::plain(Some(&key)), Part::plain(value.as_deref()))
+            })
+            .collect();
+
         let json = JsonRecord {
             topic: &self.partition.topic,
             partition: self.partition.partition,
             offset: record.offset,
             timestamp: record.timestamp,
-            content: KeyAndValue::new(
-                decoded_part(record.key.as_deref(), &self.key),
-                decoded_part(record.value.as_deref(), &self.value),
-            ),
-            headers: headers
-                .map(|(key, value)| KeyAndValue::new(part(Some(&key)), part(value.as_deref())))
-                .collect(),
+            content: KeyAndValue::new(key, value),
+            headers,
         };
         serde_json::to_string(&json).unwrap_or_default()
     }
@@ -67,25 +71,43 @@ impl DecodedRecord {
 
 /// A key or value as JSON, or as base64 if it is not UTF-8. Base64 goes in a separate field,
 /// because it could not be distinguished from ordinary text.
-type Part = (Option<Box<RawValue>>, Option<String>);
-
-fn part(bytes: Option<&[u8]>) -> Part {
-    match bytes.map(std::str::from_utf8).transpose() {
-        Ok(text) => (to_raw_value(&text).ok(), None),
-        Err(_) => (None, bytes.map(|bytes| BASE64.encode(bytes))),
-    }
+struct Part {
+    json: Option<Box<RawValue>>,
+    base64: Option<String>,
 }
 
-/// Like [`part`], but decoded data is JSON already, and data that cannot be decoded is always
-/// base64.
-fn decoded_part(bytes: Option<&[u8]>, decoding: &Decoding) -> Part {
-    let json = match decoding {
-        Decoding::None => return part(bytes),
-        Decoding::Json => bytes.and_then(|json| serde_json::from_slice(json).ok()),
-        Decoding::Failed(_) => None,
-    };
-    let base64 = bytes
-        .filter(|_| json.is_none())
-        .map(|bytes| BASE64.encode(bytes));
-    (json, base64)
+impl Part {
+    /// Converts bytes that have no schema: UTF-8 becomes a JSON string, and null remains null.
+    fn plain(bytes: Option<&[u8]>) -> Self {
+        match bytes.map(std::str::from_utf8).transpose() {
+            Ok(text) => Self {
+                json: to_raw_value(&text).ok(),
+                base64: None,
+            },
+            Err(_) => Self::base64(bytes),
+        }
+    }
+
+    /// Like [`Self::plain`], but decoded data is JSON already, and data that cannot be decoded is
+    /// always base64.
+    fn decoded(bytes: Option<&[u8]>, decoding: &Decoding) -> Self {
+        match decoding {
+            Decoding::None => Self::plain(bytes),
+            Decoding::Json => match bytes.map(serde_json::from_slice) {
+                Some(Ok(json)) => Self {
+                    json: Some(json),
+                    base64: None,
+                },
+                _ => Self::base64(bytes),
+            },
+            Decoding::Failed(_) => Self::base64(bytes),
+        }
+    }
+
+    fn base64(bytes: Option<&[u8]>) -> Self {
+        Self {
+            json: None,
+            base64: bytes.map(|bytes| BASE64.encode(bytes)),
+        }
+    }
 }

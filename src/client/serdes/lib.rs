@@ -52,6 +52,10 @@ pub use registry::{
 pub use subject_changes::SubjectChange;
 pub use subjects::{Compatibility, SubjectVersion};
 
+/// First byte of a schema id that is a 32-bit number.
+const NUMBER_MAGIC: u8 = 0;
+/// First byte of a schema id that is a GUID. Such an id is only recognized in a record header.
+const GUID_MAGIC: u8 = 1;
 /// Maximum number of message indexes, which is the nesting depth of the Protobuf message
 /// definition.
 const INDEXES_MAX: i64 = 100;
@@ -113,7 +117,8 @@ impl DecodedRecord {
         let mut problems = Vec::new();
         for (name, decoding) in [("key", &self.key), ("value", &self.value)] {
             if let Decoding::Failed(Invalid(reason)) = decoding {
-                let (partition, offset) = (&self.partition, self.record.record.offset);
+                let partition = &self.partition;
+                let offset = self.record.record.offset;
                 problems.push(format!(
                     "the {name} of {partition} at offset {offset} is printed undecoded: {reason}"
                 ));
@@ -123,10 +128,11 @@ impl DecodedRecord {
     }
 }
 
+/// A parsed schema of the registry.
 enum Schema {
     Avro(AvroSchema),
     Protobuf(ProtobufSchema),
-    /// The data is JSON.
+    /// A JSON Schema. The data is JSON already, so decoding does not need the schema.
     Json,
 }
 
@@ -167,22 +173,27 @@ struct Encoded<'a> {
     id: SchemaId,
     /// Data after the id. For Protobuf, it begins with the indexes of the message.
     rest: Input<'a>,
-    /// Complete payload, if the id is in a header.
-    payload: Option<&'a [u8]>,
+    /// The whole key or value, if the id is in a header. `rest` is then the rest of the header.
+    separate_payload: Option<&'a [u8]>,
 }
 
 impl<'a> Encoded<'a> {
+    /// Reads the schema id from the header or, without a header, from the start of the data.
+    /// Returns `None` if there is no id.
     fn parse(data: &'a [u8], header: Option<&'a [u8]>) -> Option<Self> {
-        let mut rest = Input(header.unwrap_or(data));
-        let id = match (rest.array().ok()?, header) {
-            ([0], _) => SchemaId::Number(u32::from_be_bytes(rest.array().ok()?)),
-            ([1], Some(_)) => SchemaId::Guid(rest.array().ok()?),
+        let mut rest = Input::new(header.unwrap_or(data));
+        let [magic] = rest.array().ok()?;
+        let id = match magic {
+            NUMBER_MAGIC => SchemaId::Number(u32::from_be_bytes(rest.array().ok()?)),
+            GUID_MAGIC if header.is_some() => SchemaId::Guid(rest.array().ok()?),
             _ => return None,
         };
+
+        let separate_payload = if header.is_some() { Some(data) } else { None };
         Some(Self {
             id,
             rest,
-            payload: header.map(|_| data),
+            separate_payload,
         })
     }
 
@@ -192,7 +203,8 @@ impl<'a> Encoded<'a> {
             Schema::Protobuf(_) => message_indexes(&mut rest)?,
             _ => Vec::new(),
         };
-        let payload = self.payload.unwrap_or(rest.0);
+        let payload = self.separate_payload.unwrap_or(rest.remaining());
+
         match schema {
             Schema::Avro(schema) => schema.to_json(payload),
             Schema::Protobuf(schema) => schema.to_json(&indexes, payload),
@@ -202,6 +214,32 @@ impl<'a> Encoded<'a> {
             },
         }
     }
+
+    /// Converts the data with the schema that was looked up for its id. The error names the id.
+    fn decode(&self, lookup: Lookup) -> Result<Vec<u8>, Invalid> {
+        let id = &self.id;
+        let Some(schema) = lookup? else {
+            return Err(format!("the schema registry does not have schema {id}").into());
+        };
+
+        self.to_json(&schema)
+            .map_err(|reason| format!("schema {id}: {reason}").into())
+    }
+}
+
+/// Returns the value of the header that holds the schema id of the record's key or value.
+fn schema_id_header(record: &ConsumedRecord, is_key: bool) -> Option<Bytes> {
+    let name: &[u8] = if is_key {
+        b"__key_schema_id"
+    } else {
+        b"__value_schema_id"
+    };
+    let (_, value) = record
+        .record
+        .headers
+        .iter()
+        .find(|(key, _)| **key == *name)?;
+    value
 }
 
 /// Reads the message indexes that select a Protobuf message in its schema. An empty list is short
@@ -241,19 +279,16 @@ impl SchemaDecoder {
         if self.registry.is_none() {
             return Ok(decoded);
         }
+
+        let key_header = schema_id_header(&decoded.record, true);
+        let value_header = schema_id_header(&decoded.record, false);
+
         let record = &mut decoded.record.record;
-        let header = |name: &[u8]| {
-            let mut headers = record.headers.iter();
-            headers
-                .find(|(key, _)| **key == *name)
-                .and_then(|(_, value)| value)
-        };
-        let (key_id, value_id) = (header(b"__key_schema_id"), header(b"__value_schema_id"));
         decoded.key = self
-            .decode_part(self.parts.key, true, &mut record.key, key_id)
+            .decode_part(self.parts.key, true, &mut record.key, key_header)
             .await?;
         decoded.value = self
-            .decode_part(self.parts.value, false, &mut record.value, value_id)
+            .decode_part(self.parts.value, false, &mut record.value, value_header)
             .await?;
         Ok(decoded)
     }
@@ -266,41 +301,44 @@ impl SchemaDecoder {
         part: &mut Option<Bytes>,
         header: Option<Bytes>,
     ) -> Result<Decoding, RegistryUnavailable> {
-        let Some(data) = part.as_deref().filter(|_| mode != Mode::Never) else {
+        if mode == Mode::Never {
+            return Ok(Decoding::None);
+        }
+        let Some(data) = part.as_deref() else {
             return Ok(Decoding::None);
         };
+
         let Some(encoded) = Encoded::parse(data, header.as_deref()) else {
-            let reason = "it does not begin with the id of a schema";
-            return Ok(if mode == Mode::Always {
-                Decoding::Failed(reason.into())
-            } else {
-                Decoding::None
-            });
+            if mode == Mode::Always {
+                let reason = "it does not begin with the id of a schema";
+                return Ok(Decoding::Failed(reason.into()));
+            }
+            return Ok(Decoding::None);
         };
+
         // A big-endian integer, a common key type, can also begin with the magic byte 0. No schema
         // has the id 0, so such data is left undecoded.
         let may_be_number = mode == Mode::IfEncoded && header.is_none();
         if may_be_number && encoded.id == SchemaId::Number(0) {
             return Ok(Decoding::None);
         }
-        let schema = self.schema(&encoded.id).await?;
-        let is_number_key = may_be_number
-            && is_key
-            && (matches!(schema, Ok(None)) || data.len() == size_of::<i64>());
-        let json = schema.and_then(|schema| {
-            let missing = || format!("the schema registry does not have schema {}", encoded.id);
-            let schema = schema.ok_or_else(missing)?;
-            let json = encoded.to_json(&schema);
-            json.map_err(|Invalid(reason)| format!("schema {}: {reason}", encoded.id).into())
-        });
-        Ok(match json {
+
+        // A larger integer begins like an id other than 0. If the registry does not have that id,
+        // or the key has the size of a `long`, a failure to decode the key is therefore not
+        // reported.
+        let lookup = self.schema(&encoded.id).await?;
+        let is_unknown_id = matches!(lookup, Ok(None));
+        let has_size_of_long = data.len() == size_of::<i64>();
+        let is_number_key = may_be_number && is_key && (is_unknown_id || has_size_of_long);
+
+        match encoded.decode(lookup) {
             Ok(json) => {
                 *part = Some(json.into());
-                Decoding::Json
+                Ok(Decoding::Json)
             }
-            Err(_) if is_number_key => Decoding::None,
-            Err(reason) => Decoding::Failed(reason),
-        })
+            Err(_) if is_number_key => Ok(Decoding::None),
+            Err(reason) => Ok(Decoding::Failed(reason)),
+        }
     }
 
     async fn schema(&self, id: &SchemaId) -> Result<Lookup, RegistryUnavailable> {
@@ -318,17 +356,20 @@ mod tests {
     /// Changes bytes of valid schemas and data. The seed is fixed, so a failure can be repeated.
     #[test]
     fn damaged_schemas_and_data_do_not_panic() {
-        let avro = r#"{"type":"record","name":"R","fields":[{"name":"a","type":["null","R",{"type":"map","values":"int"}]},
-            {"name":"b","type":{"type":"array","items":{"type":"bytes","logicalType":"decimal","precision":9,"scale":3}}},
+        let avro = r#"{"type":"record","name":"R","fields":[
+            {"name":"a","type":["null","R",{"type":"map","values":"int"}]},
+            {"name":"b","type":{"type":"array","items":
+                {"type":"bytes","logicalType":"decimal","precision":9,"scale":3}}},
             {"name":"c","type":{"type":"long","logicalType":"timestamp-micros"}}]}"#;
-        let protobuf = "syntax = \"proto3\"; message M { M m = 1; map<int64, M> x = 2; repeated \
-                        sint32 n = 3 [packed = true];
-            google.protobuf.Any any = 4; google.protobuf.Timestamp t = 5; enum E { A = 0; } \
-                        optional E e = 6; }";
+        let protobuf = r#"syntax = "proto3"; message M {
+            M m = 1; map<int64, M> x = 2; repeated sint32 n = 3 [packed = true];
+            google.protobuf.Any any = 4; google.protobuf.Timestamp t = 5;
+            enum E { A = 0; } optional E e = 6; }"#;
         let data = [
             0, 0, 0, 0, 1, 0, 2, 4, 2, 2, 65, 2, 0, 2, 2, 5, 0, 8, 10, 4, 26, 2, 1, 2, 18, 2, 8, 1,
             42, 2, 8, 1,
         ];
+
         let mut seed = 1_u64;
         let mut random = |bound: usize| {
             seed ^= seed << 13;
@@ -336,20 +377,23 @@ mod tests {
             seed ^= seed << 17;
             (seed % bound as u64) as usize
         };
+
         for round in 0..3000 {
             let kind = ["AVRO", "PROTOBUF", "JSON"][round % 3];
-            let mut text = if kind == "AVRO" { avro } else { protobuf }
-                .as_bytes()
-                .to_vec();
-            let mut data = data.to_vec();
+            let valid_text = if kind == "AVRO" { avro } else { protobuf };
+            let mut text = valid_text.as_bytes().to_vec();
             for _ in 0..random(3) {
                 let at = random(text.len());
                 text[at] = text[random(text.len())];
             }
+
+            // The magic byte and the schema id remain intact.
+            let mut data = data.to_vec();
             for _ in 0..random(6) {
                 let at = 5 + random(data.len() - 5);
                 data[at] = random(256) as u8;
             }
+
             let schema = SchemaText {
                 kind: kind.to_owned(),
                 text: String::from_utf8_lossy(&text).into_owned(),
@@ -385,14 +429,13 @@ mod tests {
         decoder.schemas.insert(SchemaId::Number(0), Ok(None), 0);
         decoder.schemas.insert(SchemaId::Number(1), Ok(json), 0);
         decoder.schemas.insert(SchemaId::Number(2), Ok(None), 0);
+
         let mut is_plain = async |mode, is_key, data: &[u8]| {
             let mut part = Some(Bytes::copy_from_slice(data));
-            decoder
-                .decode_part(mode, is_key, &mut part, None)
-                .await
-                .expect("cached")
-                == Decoding::None
+            let decoding = decoder.decode_part(mode, is_key, &mut part, None).await;
+            decoding.expect("cached") == Decoding::None
         };
+
         for number in [7_i64, 1 << 24, 2 << 24] {
             assert!(is_plain(Mode::IfEncoded, true, &number.to_be_bytes()).await);
             assert!(!is_plain(Mode::Always, true, &number.to_be_bytes()).await);
@@ -401,6 +444,7 @@ mod tests {
                 number == 7
             );
         }
+
         assert!(is_plain(Mode::IfEncoded, true, b"\0\0\0\0\x02x").await);
         assert!(!is_plain(Mode::IfEncoded, true, b"\0\0\0\0\x01x").await);
     }

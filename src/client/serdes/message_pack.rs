@@ -10,30 +10,58 @@ use crate::json::JsonWriter;
 /// Maximum size of the data, which limits the time for one value.
 const DATA_BYTES_MAX: usize = 2 << 20;
 
+// Markers of maps and arrays. The low four bits of a `fixmap` or `fixarray` marker are the number
+// of entries. The other markers are followed by that number, in 16 or 32 bits.
+const FIXMAP: u8 = 0x80;
+const FIXMAP_LAST: u8 = 0x8f;
+const FIXARRAY: u8 = 0x90;
+const FIXARRAY_LAST: u8 = 0x9f;
+const ARRAY_16: u8 = 0xdc;
+const ARRAY_32: u8 = 0xdd;
+const MAP_16: u8 = 0xde;
+const MAP_32: u8 = 0xdf;
+
+/// Header of a map or an array.
+struct Collection {
+    is_map: bool,
+    /// Number of entries or elements.
+    count: usize,
+}
+
 /// Returns whether the data begins like a map or an array with elements. Most single bytes are
 /// valid MessagePack too.
 pub fn is_collection(data: &[u8]) -> bool {
-    matches!(data.first(), Some(0x81..=0x8f | 0x91..=0x9f | 0xdc..=0xdf))
+    match data.first().copied() {
+        // These markers have a count of zero.
+        Some(FIXMAP | FIXARRAY) => false,
+        Some(FIXMAP..=FIXMAP_LAST | FIXARRAY..=FIXARRAY_LAST) => true,
+        Some(ARRAY_16 | ARRAY_32 | MAP_16 | MAP_32) => true,
+        _ => false,
+    }
 }
 
+/// Converts data that consists of exactly one value.
 pub fn to_json(mut data: &[u8]) -> Result<Vec<u8>, Invalid> {
     if data.len() > DATA_BYTES_MAX {
         return Err(format!("the MessagePack value has more than {DATA_BYTES_MAX} bytes").into());
     }
+
     let mut out = JsonWriter::new(data.len());
     write(&mut data, &mut out)?;
     if !data.is_empty() {
         return Err(format!("{} bytes follow the value", data.len()).into());
     }
+
     Ok(out.into_text())
 }
 
 /// Converts the next value. The library reads only the scalars, because its arrays take up to 150
 /// times their encoded size.
 fn write(data: &mut &[u8], out: &mut JsonWriter) -> Result<(), Invalid> {
-    let Some((is_map, count)) = read_collection(data)? else {
+    let Some(Collection { is_map, count }) = read_collection(data)? else {
         return write_scalar(&read_scalar(data)?, out);
     };
+
     out.nested(|out| {
         out.raw(if is_map { "{" } else { "[" })?;
         for _ in 0..count {
@@ -48,32 +76,41 @@ fn write(data: &mut &[u8], out: &mut JsonWriter) -> Result<(), Invalid> {
     })
 }
 
-/// Reads the header of a map or an array, if one is next. Returns whether it is a map, and the
-/// number of its entries.
-fn read_collection(data: &mut &[u8]) -> Result<Option<(bool, usize)>, Invalid> {
-    let (is_map, count, count_bytes) = match data.first() {
-        Some(marker @ 0x80..=0x9f) => (*marker < 0x90, usize::from(marker & 0x0f), 0),
-        Some(marker @ (0xdc | 0xde)) => (*marker == 0xde, 0, 2),
-        Some(marker @ (0xdd | 0xdf)) => (*marker == 0xdf, 0, 4),
+/// Reads the header of a map or an array, if one is next.
+fn read_collection(data: &mut &[u8]) -> Result<Option<Collection>, Invalid> {
+    let Some(&marker) = data.first() else {
+        return Ok(None);
+    };
+    let is_map = matches!(marker, FIXMAP..=FIXMAP_LAST | MAP_16 | MAP_32);
+    let (mut count, count_bytes) = match marker {
+        FIXMAP..=FIXMAP_LAST | FIXARRAY..=FIXARRAY_LAST => (usize::from(marker & 0x0f), 0),
+        ARRAY_16 | MAP_16 => (0, 2),
+        ARRAY_32 | MAP_32 => (0, 4),
         _ => return Ok(None),
     };
-    let header = data.split_off(..1 + count_bytes);
-    let header = header.ok_or("the data is not MessagePack: it ends in a length")?;
-    let count = header[1..]
-        .iter()
-        .fold(count, |count, byte| (count << 8) | usize::from(*byte));
-    Ok(Some((is_map, count)))
+
+    let Some(header) = data.split_off(..1 + count_bytes) else {
+        return Err("the data is not MessagePack: it ends in a length".into());
+    };
+    for &byte in &header[1..] {
+        count = (count << 8) | usize::from(byte);
+    }
+
+    Ok(Some(Collection { is_map, count }))
 }
 
 fn read_scalar<'a>(data: &mut &'a [u8]) -> Result<ValueRef<'a>, Invalid> {
     read_value_ref(data).map_err(|error| format!("the data is not MessagePack: {error}").into())
 }
 
+/// Converts the key of a map entry to the name of a JSON member.
 fn write_name(data: &mut &[u8], out: &mut JsonWriter) -> Result<(), Invalid> {
     let key = match read_collection(data)? {
+        // A collection is rejected below, like nil.
         Some(_) => ValueRef::Nil,
         None => read_scalar(data)?,
     };
+
     match key {
         ValueRef::String(text) => out.name(text.as_str().ok_or("a string is not UTF-8")?),
         ValueRef::Integer(number) => out.name(&number.to_string()),

@@ -1,4 +1,7 @@
 //! Reads schemas from a registry with Confluent's HTTP API.
+//!
+//! This module configures a [`Registry`], sends its requests, and resolves the references of a
+//! schema. The requests about subjects are in `subjects` and `subject_changes`.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,8 +21,11 @@ use uuid::Uuid;
 
 use crate::input::Invalid;
 
-const URL: &str = "schema.registry.url";
-const PREFIX: &str = "schema.registry.";
+const URL_KEY: &str = "schema.registry.url";
+const KEY_PREFIX: &str = "schema.registry.";
+const BEARER_SOURCE_KEY: &str = "bearer.auth.credentials.source";
+const BASIC_SOURCE_KEY: &str = "basic.auth.credentials.source";
+
 /// Maximum total size of a schema and its references, and maximum number of references.
 const SCHEMA_BYTES_MAX: usize = 8 << 20;
 const REFERENCES_MAX: usize = 1000;
@@ -51,6 +57,7 @@ impl Serialize for SchemaId {
 
 /// A schema with the schemas that it refers to.
 pub struct SchemaText {
+    /// `AVRO`, `PROTOBUF` or `JSON`.
     pub kind: String,
     pub text: String,
     /// Referenced schemas in dependency order: each comes after the schemas that it references.
@@ -110,6 +117,19 @@ pub struct StoredSchema {
     pub references: Vec<Reference>,
 }
 
+impl StoredSchema {
+    /// Returns the size in memory of the text and the list of references.
+    fn size_bytes(&self) -> usize {
+        let name_bytes: usize = self
+            .references
+            .iter()
+            .map(|reference| reference.name.len() + reference.subject.len())
+            .sum();
+        self.text.len() + name_bytes + size_of_val(self.references.as_slice())
+    }
+}
+
+/// A schema in a response of the registry, which leaves out the type of an Avro schema.
 #[derive(Deserialize)]
 struct SchemaResponse {
     schema: String,
@@ -150,12 +170,26 @@ pub struct Registry {
     nodes: Vec<Node>,
 }
 
+/// One of the configured URLs of a registry.
 struct Node {
     /// Client for the URL of the node, with the credentials removed from the URL.
     client: HttpClient,
     authorization: Option<String>,
-    /// Time and reason of the last failed connection or timeout.
-    outage: Mutex<Option<(Instant, String)>>,
+    outage: Mutex<Option<Outage>>,
+}
+
+/// The last failed connection or timeout of a node.
+#[derive(Clone)]
+struct Outage {
+    since: Instant,
+    reason: String,
+}
+
+/// A schema on the current path of the depth-first search through references.
+struct PendingSchema {
+    text: String,
+    /// References that remain to be read.
+    unread: Vec<Reference>,
 }
 
 impl Registry {
@@ -163,9 +197,10 @@ impl Registry {
     /// `schema.registry.url`.
     pub fn open(url: Option<&str>, config: &ClientConfig) -> Result<Self, OpenError> {
         let urls = url
-            .or_else(|| config.get(URL))
+            .or_else(|| config.get(URL_KEY))
             .ok_or(OpenError::MissingUrl)?;
-        let tls = config.tls_with_prefix(PREFIX)?;
+        let tls = config.tls_with_prefix(KEY_PREFIX)?;
+
         let mut nodes = Vec::new();
         for url in urls.split(',').map(str::trim) {
             let (url, url_user) = split_credentials(url).ok_or(OpenError::InvalidUrl)?;
@@ -175,13 +210,16 @@ impl Registry {
                 connect_ms_max: None,
                 read_ms_max: None,
             };
-            let client = HttpClient::open(URL, location);
+            let client = HttpClient::open(URL_KEY, location)
+                .map_err(|error| StartError::from(config.locate(error)))?;
+
             nodes.push(Node {
-                client: client.map_err(|error| StartError::from(config.locate(error)))?,
+                client,
                 authorization: authorization(config, url_user)?,
                 outage: Mutex::default(),
             });
         }
+
         Ok(Self { nodes })
     }
 
@@ -189,11 +227,14 @@ impl Registry {
     /// contains the URL. Blocks on file I/O.
     pub fn of_service(key: &str, service: &WebService) -> Result<Self, SettingError> {
         let password = service.password.as_deref().unwrap_or_default();
-        let basic =
-            |user: &String| format!("Basic {}", BASE64.encode(format!("{user}:{password}")));
+        let authorization = service
+            .username
+            .as_ref()
+            .map(|user| basic_authorization(&format!("{user}:{password}")));
+
         let node = Node {
             client: HttpClient::open(key, service.location.clone())?,
-            authorization: service.username.as_ref().map(basic),
+            authorization,
             outage: Mutex::default(),
         };
         Ok(Self { nodes: vec![node] })
@@ -205,8 +246,8 @@ impl Registry {
             SchemaId::Number(_) => "ids",
             SchemaId::Guid(_) => "guids",
         };
-        self.get(&format!("schemas/{kind}/{id}"), &format!("schema {id}"))
-            .await
+        let path = format!("schemas/{kind}/{id}");
+        self.get(&path, &format!("schema {id}")).await
     }
 
     /// Reads all schemas that `schema` refers to, directly or indirectly. `id` names it in errors.
@@ -220,41 +261,49 @@ impl Registry {
         if schema.kind == "JSON" {
             schema.references.clear();
         }
-        let mut references = Vec::new();
-        let mut size = schema.text.len();
-        // Depth-first search: the schemas on the current path, each with the references that remain
-        // to be read.
-        let mut stack = vec![(schema.text, schema.references)];
-        let mut known = BTreeSet::new();
-        while let Some((text, mut remaining)) = stack.pop() {
-            let Some(reference) = remaining.pop() else {
-                references.push(text);
+
+        let mut size_bytes = schema.text.len();
+        let mut visited = BTreeSet::new();
+        let mut finished = Vec::new();
+        let mut stack = vec![PendingSchema {
+            text: schema.text,
+            unread: schema.references,
+        }];
+
+        while let Some(mut pending) = stack.pop() {
+            // A schema is finished after all of its references, which yields the dependency order.
+            let Some(reference) = pending.unread.pop() else {
+                finished.push(pending.text);
                 continue;
             };
-            stack.push((text, remaining));
-            let Reference {
-                subject, version, ..
-            } = reference;
-            if !known.insert((subject.clone(), version)) {
+            stack.push(pending);
+
+            let is_new = visited.insert((reference.subject.clone(), reference.version));
+            if !is_new {
                 continue;
             }
-            let found = self.referenced(id, &subject, version).await?;
-            let names = found
-                .references
-                .iter()
-                .map(|next| next.name.len() + next.subject.len());
-            size +=
-                found.text.len() + names.sum::<usize>() + size_of_val(found.references.as_slice());
-            if known.len() > REFERENCES_MAX || size > SCHEMA_BYTES_MAX {
+
+            let referenced = self
+                .referenced(id, &reference.subject, reference.version)
+                .await?;
+            size_bytes += referenced.size_bytes();
+            if visited.len() > REFERENCES_MAX || size_bytes > SCHEMA_BYTES_MAX {
                 let reason = format!("schema {id} is too large or has too many references");
                 return Err(RegistryError::Schema(reason.into()));
             }
-            stack.push((found.text, found.references));
+
+            stack.push(PendingSchema {
+                text: referenced.text,
+                unread: referenced.references,
+            });
         }
+
+        // The schema itself is the last to finish.
+        let text = finished.pop().unwrap_or_default();
         Ok(SchemaText {
             kind: schema.kind,
-            text: references.pop().unwrap_or_default(),
-            references,
+            text,
+            references: finished,
         })
     }
 
@@ -269,6 +318,7 @@ impl Registry {
             RegistryError::Unavailable(_) => error,
             _ => RegistryError::Schema(error.to_string().into()),
         };
+
         let segment = path_segment(subject).map_err(invalid)?;
         let path = format!("subjects/{segment}/versions/{version}?deleted=true");
         let what = format!("version {version} of {subject}, to which schema {id} refers");
@@ -292,13 +342,9 @@ impl Registry {
                 Ok(None) => return Err(RegistryError::NotFound(what.to_owned())),
                 Err(failure) => failure,
             };
-            let host = node
-                .client
-                .url()
-                .authority()
-                .map_or("", |authority| authority.as_str());
-            failures.push(format!("{host}: {failure}"));
+            failures.push(format!("{}: {failure}", node.address()));
         }
+
         let schema = what.to_owned();
         Err(RegistryUnavailable { schema, failures }.into())
     }
@@ -312,40 +358,45 @@ impl Registry {
         json: Bytes,
     ) -> Result<(StatusCode, Bytes), String> {
         let mut failures = Vec::new();
-        for Node {
-            client,
-            authorization,
-            ..
-        } in &self.nodes
-        {
-            let response = client.send_json(
+        for node in &self.nodes {
+            let response = node.client.send_json(
                 method.clone(),
                 path,
-                authorization.as_deref(),
+                node.authorization.as_deref(),
                 json.clone(),
                 SCHEMA_BYTES_MAX,
             );
             match response.await {
+                // Without a connection, the request cannot have reached this node.
                 Err(HttpError::Connect(error)) => failures.push(error.to_string()),
                 response => return response.map_err(|error| error.to_string()),
             }
         }
+
         Err(failures.join("; "))
     }
 }
 
 impl Node {
+    /// Returns the host and the port of the URL.
+    fn address(&self) -> &str {
+        match self.client.url().authority() {
+            Some(authority) => authority.as_str(),
+            None => "",
+        }
+    }
+
     /// Returns the body of the response, `None` for status 404, or a description of the failure.
     async fn get(&self, path: &str) -> Result<Option<Bytes>, String> {
         let outage = self.outage.lock().clone();
-        if let Some((_, failure)) = outage.filter(|(since, _)| since.elapsed() < RETRY_BACKOFF) {
-            return Err(failure);
-        }
-        match self
-            .client
-            .get_below(path, self.authorization.as_deref())
-            .await
+        if let Some(outage) = outage
+            && outage.since.elapsed() < RETRY_BACKOFF
         {
+            return Err(outage.reason);
+        }
+
+        let authorization = self.authorization.as_deref();
+        match self.client.get_below(path, authorization).await {
             Ok(response) => Ok(Some(response)),
             Err(HttpError::Status(status)) if status == 404 => Ok(None),
             Err(HttpError::Status(status)) if status == 401 || status == 403 => Err(format!(
@@ -356,7 +407,11 @@ impl Node {
                 // Other errors can be specific to the path, and must not let one request block all
                 // others.
                 if matches!(error, HttpError::Connect(_) | HttpError::TimedOut(_)) {
-                    *self.outage.lock() = Some((Instant::now(), error.to_string()));
+                    let outage = Outage {
+                        since: Instant::now(),
+                        reason: error.to_string(),
+                    };
+                    *self.outage.lock() = Some(outage);
                 }
                 Err(error.to_string())
             }
@@ -369,74 +424,95 @@ impl Node {
 fn split_credentials(url: &str) -> Option<(String, Option<String>)> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let scheme = scheme.to_lowercase();
+    if !matches!(scheme.as_str(), "http" | "https") {
+        return None;
+    }
+
     let (user, rest) = match rest.rsplit_once('@') {
-        Some((user, rest)) => (Some(decoded(user)), rest),
+        Some((user, rest)) => (Some(percent_decode(user)), rest),
         None => (None, rest),
     };
+
     // Look for the port after the closing bracket, because an IPv6 address also contains colons.
-    let port = rest.split('/').next()?.rsplit(']').next()?.split_once(':');
-    let is_valid = ["http", "https"].contains(&scheme.as_str())
-        && port.is_none_or(|(_, port)| port.parse::<u16>().is_ok());
-    is_valid.then(|| (format!("{scheme}://{rest}"), user))
+    let authority = rest.split('/').next()?;
+    let after_ipv6 = authority.rsplit(']').next()?;
+    if let Some((_, port)) = after_ipv6.split_once(':')
+        && port.parse::<u16>().is_err()
+    {
+        return None;
+    }
+
+    Some((format!("{scheme}://{rest}"), user))
 }
 
 /// Decodes the percent-encoding of a URL. A percent sign without two hexadecimal digits is kept.
-fn decoded(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = Vec::from(parts.next().unwrap_or_default());
+
     for part in parts {
-        let digits = part.get(..2).filter(|digits| !digits.starts_with('+'));
-        let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(byte.unwrap_or(b'%'));
-        bytes.extend(part.bytes().skip(if byte.is_some() { 2 } else { 0 }));
+        // `from_str_radix` would accept a sign.
+        if let Some((digits, rest)) = part.split_at_checked(2)
+            && !digits.starts_with('+')
+            && let Ok(byte) = u8::from_str_radix(digits, 16)
+        {
+            bytes.push(byte);
+            bytes.extend(rest.bytes());
+        } else {
+            bytes.push(b'%');
+            bytes.extend(part.bytes());
+        }
     }
+
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Returns the value of the `Authorization` header. `url_user` is the `USER:PASSWORD` part of the
-/// URL.
+/// URL. A bearer token takes precedence over a password.
 fn authorization(
     config: &ClientConfig,
     url_user: Option<String>,
 ) -> Result<Option<String>, StartError> {
     // Confluent's clients accept these keys with and without the prefix.
-    let get = |key: &str| {
+    let setting = |key: &str| {
         config
-            .get(&format!("{PREFIX}{key}"))
+            .get(&format!("{KEY_PREFIX}{key}"))
             .or_else(|| config.get(key))
     };
     let refuse = |key: &str, source: &str, supported: &str| {
         let problem = format!("{source} is not supported; supported are {supported}");
-        Err(StartError::from(
-            config.locate(SettingError::new(key, problem)),
-        ))
+        let error = config.locate(SettingError::new(key, problem));
+        Err(StartError::from(error))
     };
-    const BEARER_SOURCE: &str = "bearer.auth.credentials.source";
-    const BASIC_SOURCE: &str = "basic.auth.credentials.source";
-    match get(BEARER_SOURCE) {
+
+    match setting(BEARER_SOURCE_KEY) {
         None | Some("STATIC_TOKEN") => {}
-        Some(source) => return refuse(BEARER_SOURCE, source, "STATIC_TOKEN"),
+        Some(source) => return refuse(BEARER_SOURCE_KEY, source, "STATIC_TOKEN"),
     }
-    if let Some(token) = get("bearer.auth.token") {
+    if let Some(token) = setting("bearer.auth.token") {
         return Ok(Some(format!("Bearer {token}")));
     }
-    let user = match get(BASIC_SOURCE) {
-        Some("SASL_INHERIT") => match config.connection()?.login.map(|login| login.credentials) {
-            Some(Credentials::Password { user, password }) => Some(format!("{user}:{password}")),
-            _ => {
-                return refuse(
-                    BASIC_SOURCE,
-                    "SASL_INHERIT without a password",
-                    "USER_INFO and URL",
-                );
-            }
-        },
-        None | Some("USER_INFO" | "URL") => {
-            get("basic.auth.user.info").map(str::to_owned).or(url_user)
+
+    let user_info = match setting(BASIC_SOURCE_KEY) {
+        None | Some("USER_INFO" | "URL") => setting("basic.auth.user.info")
+            .map(str::to_owned)
+            .or(url_user),
+        Some("SASL_INHERIT") => {
+            let credentials = config.connection()?.login.map(|login| login.credentials);
+            let Some(Credentials::Password { user, password }) = credentials else {
+                let source = "SASL_INHERIT without a password";
+                return refuse(BASIC_SOURCE_KEY, source, "USER_INFO and URL");
+            };
+            Some(format!("{user}:{password}"))
         }
-        Some(source) => return refuse(BASIC_SOURCE, source, "USER_INFO, URL and SASL_INHERIT"),
+        Some(source) => return refuse(BASIC_SOURCE_KEY, source, "USER_INFO, URL and SASL_INHERIT"),
     };
-    Ok(user.map(|user| format!("Basic {}", BASE64.encode(user))))
+    Ok(user_info.as_deref().map(basic_authorization))
+}
+
+/// Returns the value of the `Authorization` header for `USER:PASSWORD`.
+fn basic_authorization(user_info: &str) -> String {
+    format!("Basic {}", BASE64.encode(user_info))
 }
 
 /// Encodes a subject as one segment of the path of a URL. Names such as `../x` are refused although
@@ -446,6 +522,7 @@ pub(crate) fn path_segment(subject: &str) -> Result<String, RegistryError> {
     if subject.is_empty() || subject.split(['/', '\\']).any(is_relative) {
         return Err(RegistryError::InvalidSubject(subject.to_owned()));
     }
+
     let mut path = String::new();
     for byte in subject.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
@@ -471,12 +548,16 @@ mod tests {
 
         let server = TestRegistry::start(&[("/subjects", "[]")]);
         let registry = server.client();
-        let fail_at =
-            |time| *registry.nodes[0].outage.lock() = Some((time, "response timed out".to_owned()));
+        let fail_at = |since| {
+            let reason = "response timed out".to_owned();
+            *registry.nodes[0].outage.lock() = Some(Outage { since, reason });
+        };
+
         fail_at(Instant::now() + Duration::from_secs(3600));
         let error = registry.subjects().await.expect_err("skipped").to_string();
         assert!(error.ends_with("response timed out"), "{error}");
         assert!(server.paths().is_empty());
+
         fail_at(Instant::now() - RETRY_BACKOFF);
         assert!(registry.subjects().await.is_ok());
     }
@@ -497,6 +578,7 @@ mod tests {
             ("http://three/".to_owned(), basic("v:SEC/RET")),
         ];
         assert_eq!(nodes.collect::<Vec<_>>(), expected);
+
         for url in ["ftp://u:SECRET@host", "http://u:SECRET,x@host"] {
             let error = open(url).err().expect(url).to_string();
             assert!(!error.contains("SECRET"), "{error}");

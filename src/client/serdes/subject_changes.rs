@@ -9,7 +9,10 @@ use serde_json::{Value, json};
 
 use crate::registry::{Registry, RegistryError, RegistryUnavailable, StoredSchema, path_segment};
 
+/// Schema types that a registry supports.
 const KINDS: [&str; 3] = ["AVRO", "PROTOBUF", "JSON"];
+/// Prefixes of the URLs of the standard JSON Schema dialects.
+const DIALECT_SITES: [&str; 2] = ["http://json-schema.org/", "https://json-schema.org/"];
 
 /// A request that changes a subject. The fields allow the caller to show it before
 /// [`Registry::apply`] sends it.
@@ -36,43 +39,51 @@ impl SubjectChange {
     /// Deletes one version, or all. Confluent's registry keeps their schemas by id; Apicurio
     /// Registry can remove them.
     pub fn delete(subject: &str, version: Option<i32>) -> Result<Self, RegistryError> {
-        let version = version.map(|version| format!("/versions/{version}"));
+        let subject = path_segment(subject)?;
+        let path = match version {
+            Some(version) => format!("subjects/{subject}/versions/{version}"),
+            None => format!("subjects/{subject}"),
+        };
+
         Ok(Self {
             method: Method::DELETE,
-            path: format!(
-                "subjects/{}{}",
-                path_segment(subject)?,
-                version.unwrap_or_default()
-            ),
+            path,
             json: None,
         })
     }
 
-    /// Sets the compatibility level of a subject, or without one the registry's default. Without a
-    /// level, the default applies again.
+    /// Sets the compatibility level of a subject, or the registry's default if `subject` is `None`.
+    /// If `level` is `None`, the setting is deleted, so that the default applies again.
     pub fn set_compatibility(
         subject: Option<&str>,
         level: Option<&str>,
     ) -> Result<Self, RegistryError> {
-        Ok(Self {
-            method: level.map_or(Method::DELETE, |_| Method::PUT),
-            path: match subject {
-                Some(subject) => format!("config/{}", path_segment(subject)?),
-                None => "config".to_owned(),
-            },
-            json: level.map(|level| json!({ "compatibility": level }).to_string()),
-        })
+        let path = match subject {
+            Some(subject) => format!("config/{}", path_segment(subject)?),
+            None => "config".to_owned(),
+        };
+        let method = if level.is_some() {
+            Method::PUT
+        } else {
+            Method::DELETE
+        };
+        let json = level.map(|level| json!({ "compatibility": level }).to_string());
+
+        Ok(Self { method, path, json })
     }
 }
 
+/// Checks a schema, and returns the JSON that sends it to the registry.
 fn request_body(schema: &StoredSchema) -> Result<String, RegistryError> {
-    let invalid = |why: String| RegistryError::Schema(why.into());
+    let invalid = |reason: String| RegistryError::Schema(reason.into());
+
     if !KINDS.contains(&schema.kind.as_str()) {
+        let kinds = KINDS.join(", ");
         return Err(invalid(format!(
-            "the type of a schema must be one of {}",
-            KINDS.join(", ")
+            "the type of a schema must be one of {kinds}"
         )));
     }
+
     if schema.kind != "PROTOBUF" {
         let document: Value = serde_json::from_str(&schema.text)
             .map_err(|error| invalid(format!("the schema is not valid JSON: {error}")))?;
@@ -82,41 +93,51 @@ fn request_body(schema: &StoredSchema) -> Result<String, RegistryError> {
             )));
         }
     }
+
     let body =
         json!({"schemaType": schema.kind, "schema": schema.text, "references": schema.references});
     Ok(body.to_string())
 }
 
-/// Finds a URL that is neither in the document, a reference, nor a standard dialect. The JSON
-/// parser has limited the depth.
+/// Finds a URL that a registry might download. The recursion is bounded, because the JSON parser
+/// has limited the depth.
 fn foreign_url<'a>(value: &'a Value, schema: &StoredSchema) -> Option<&'a str> {
-    let is_foreign = |key: &str, url: &str| match key {
-        "$schema" => !["http://json-schema.org/", "https://json-schema.org/"]
-            .iter()
-            .any(|site| url.starts_with(site)),
-        "$ref" | "$dynamicRef" | "$recursiveRef" => {
-            let document = url.split('#').next().unwrap_or_default();
-            !document.is_empty() && !schema.references.iter().any(|known| known.name == document)
-        }
-        _ => false,
-    };
     match value {
         Value::Array(values) => values.iter().find_map(|value| foreign_url(value, schema)),
-        Value::Object(members) => members
-            .iter()
-            .find_map(|(key, value)| match value.as_str() {
-                Some(url) => is_foreign(key, url).then_some(url),
-                None => foreign_url(value, schema),
-            }),
+        Value::Object(members) => members.iter().find_map(|(key, value)| match value {
+            Value::String(url) if is_foreign(key, url, schema) => Some(url.as_str()),
+            Value::String(_) => None,
+            _ => foreign_url(value, schema),
+        }),
         _ => None,
     }
 }
 
+/// Returns whether the member `key` of a JSON Schema links to anything other than the document
+/// itself, one of its references, or a standard dialect.
+fn is_foreign(key: &str, url: &str, schema: &StoredSchema) -> bool {
+    match key {
+        "$schema" => !DIALECT_SITES.iter().any(|site| url.starts_with(site)),
+        "$ref" | "$dynamicRef" | "$recursiveRef" => {
+            let document = url.split('#').next().unwrap_or_default();
+            let is_same_document = document.is_empty();
+            !is_same_document
+                && !schema
+                    .references
+                    .iter()
+                    .any(|reference| reference.name == document)
+        }
+        _ => false,
+    }
+}
+
+/// Response to the lookup of a schema in a subject.
 #[derive(Deserialize)]
 struct Registered {
     version: i32,
 }
 
+/// Response to a compatibility check.
 #[derive(Deserialize)]
 struct Verdict {
     is_compatible: bool,
@@ -133,15 +154,14 @@ struct ErrorBody {
 impl Registry {
     /// Sends a change.
     pub async fn apply(&self, change: &SubjectChange) -> Result<(), RegistryError> {
-        let response = self
-            .send(change.method.clone(), &change.path, change.json.clone())
-            .await?;
-        let missing = || {
-            RegistryError::NotFound(
-                "this subject or version, or does not support the request".to_owned(),
-            )
-        };
-        response.map(drop).ok_or_else(missing)
+        let method = change.method.clone();
+        let response = self.send(method, &change.path, change.json.clone()).await?;
+
+        if response.is_none() {
+            let what = "this subject or version, or does not support the request";
+            return Err(RegistryError::NotFound(what.to_owned()));
+        }
+        Ok(())
     }
 
     /// Returns the version under which a subject already has this schema.
@@ -151,8 +171,8 @@ impl Registry {
         schema: &StoredSchema,
     ) -> Result<Option<i32>, RegistryError> {
         let path = format!("subjects/{}", path_segment(subject)?);
-        let found: Option<Registered> = self.query(&path, schema).await?;
-        Ok(found.map(|found| found.version))
+        let registered: Option<Registered> = self.query(&path, schema).await?;
+        Ok(registered.map(|registered| registered.version))
     }
 
     /// Returns the reasons why the compatibility level of an existing subject forbids this schema.
@@ -164,21 +184,27 @@ impl Registry {
     ) -> Result<Vec<String>, RegistryError> {
         let versions = format!("compatibility/subjects/{}/versions", path_segment(subject)?);
         // Older registries can only compare with one version, which ignores transitive levels.
-        for path in [
+        let paths = [
             format!("{versions}?verbose=true"),
             format!("{versions}/latest?verbose=true"),
-        ] {
+        ];
+
+        for path in paths {
             let Some(verdict) = self.query::<Verdict>(&path, schema).await? else {
                 continue;
             };
+
             if verdict.is_compatible {
                 return Ok(Vec::new());
             }
-            let reasons = verdict.messages.filter(|reasons| !reasons.is_empty());
-            return Ok(
-                reasons.unwrap_or_else(|| vec!["The registry reports no details.".to_owned()])
-            );
+
+            let mut reasons = verdict.messages.unwrap_or_default();
+            if reasons.is_empty() {
+                reasons.push("The registry reports no details.".to_owned());
+            }
+            return Ok(reasons);
         }
+
         Err(RegistryError::NotFound(format!("subject {subject}")))
     }
 
@@ -188,11 +214,15 @@ impl Registry {
         path: &str,
         schema: &StoredSchema,
     ) -> Result<Option<T>, RegistryError> {
-        let body = self
-            .send(Method::POST, path, Some(request_body(schema)?))
-            .await?;
-        let parsed = body.map(|body| serde_json::from_slice(&body)).transpose();
-        parsed.map_err(|error| unavailable(format!("invalid response: {error}")))
+        let request = request_body(schema)?;
+        let Some(body) = self.send(Method::POST, path, Some(request)).await? else {
+            return Ok(None);
+        };
+
+        match serde_json::from_slice(&body) {
+            Ok(response) => Ok(Some(response)),
+            Err(error) => Err(unavailable(format!("invalid response: {error}"))),
+        }
     }
 
     /// Returns the body of the response, or `None` if the registry has nothing at this path.
@@ -202,10 +232,10 @@ impl Registry {
         path: &str,
         json: Option<String>,
     ) -> Result<Option<Bytes>, RegistryError> {
-        let response = self
-            .send_once(method, path, json.unwrap_or_default().into())
-            .await;
+        let request = Bytes::from(json.unwrap_or_default());
+        let response = self.send_once(method, path, request).await;
         let (status, body) = response.map_err(unavailable)?;
+
         let message = || match serde_json::from_slice::<ErrorBody>(&body) {
             Ok(refusal) => refusal.message,
             Err(_) => status.to_string(),

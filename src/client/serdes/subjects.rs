@@ -56,13 +56,15 @@ impl Registry {
         subject: &str,
         version: Option<i32>,
     ) -> Result<SubjectVersion, RegistryError> {
-        let (version, what) = match version {
-            Some(version) => (
-                version.to_string(),
-                format!("version {version} of {subject}"),
-            ),
-            None => ("latest".to_owned(), format!("subject {subject}")),
+        let what = match version {
+            Some(version) => format!("version {version} of {subject}"),
+            None => format!("subject {subject}"),
         };
+        let version = match version {
+            Some(version) => version.to_string(),
+            None => "latest".to_owned(),
+        };
+
         let path = format!("subjects/{}/versions/{version}", path_segment(subject)?);
         self.get(&path, &what).await
     }
@@ -70,15 +72,13 @@ impl Registry {
     /// Returns the compatibility level that applies to a subject. The subject does not have to
     /// exist.
     pub async fn compatibility(&self, subject: &str) -> Result<Compatibility, RegistryError> {
-        let own = self
-            .level(&format!("config/{}", path_segment(subject)?))
-            .await?;
-        let is_default = own.is_none();
-        let level = if is_default {
-            self.default_compatibility().await?
-        } else {
-            own
-        };
+        let path = format!("config/{}", path_segment(subject)?);
+        let mut level = self.level(&path).await?;
+
+        let is_default = level.is_none();
+        if is_default {
+            level = self.default_compatibility().await?;
+        }
         Ok(Compatibility { level, is_default })
     }
 
@@ -88,11 +88,10 @@ impl Registry {
         self.level("config").await
     }
 
+    /// Reads a compatibility level. Returns `None` if the registry has none at this path.
     async fn level(&self, path: &str) -> Result<Option<String>, RegistryError> {
-        match self
-            .get::<ConfigResponse>(path, "the compatibility level")
-            .await
-        {
+        let response: Result<ConfigResponse, _> = self.get(path, "the compatibility level").await;
+        match response {
             Ok(config) => Ok(config.level),
             Err(RegistryError::NotFound(_)) => Ok(None),
             Err(error) => Err(error),
@@ -118,13 +117,17 @@ mod tests {
             ("/config", r#"{"compatibilityLevel":"BACKWARD"}"#),
         ]);
         let registry = server.client();
+
         assert_eq!(registry.subjects().await.unwrap(), ["a", "b"]);
         assert_eq!(registry.versions("a").await.unwrap(), [1, 2]);
+
         let latest = registry.version("a", None).await.unwrap();
         assert_eq!((latest.id, latest.schema.kind.as_str()), (7, "AVRO"));
         assert_eq!(latest.schema.references[0].subject, "b");
+
         let missing = registry.version("a", Some(3)).await;
         assert!(matches!(missing, Err(RegistryError::NotFound(_))));
+
         for (subject, level, is_default) in [("a", "FULL", false), ("b", "BACKWARD", true)] {
             let found = registry.compatibility(subject).await.unwrap();
             assert_eq!(
@@ -139,6 +142,7 @@ mod tests {
         let hostile = r#"{"schema":"int","references":[{"name":"x","subject":"..","version":1}]}"#;
         let server = TestRegistry::start(&[("/schemas/ids/1", hostile)]);
         let registry = server.client();
+
         for name in ["", ".", "..", "../x", "a/../../config", "..\\x"] {
             let errors = [
                 registry.versions(name).await.err(),
@@ -152,10 +156,12 @@ mod tests {
                 );
             }
         }
+
         let id = SchemaId::Number(1);
         let schema = registry.schema(&id).await.unwrap();
         assert!(registry.with_references(&id, schema).await.is_err());
         assert_eq!(server.paths(), ["/schemas/ids/1"]);
+
         for (name, segment) in [
             ("%2e%2e", "%252e%252e"),
             ("a?b", "a%3Fb"),

@@ -1,8 +1,7 @@
 //! Converts JSON to Avro values. It is the inverse of the conversion in `value.rs`.
 
 use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, RecordSchema, Schema, UuidSchema};
-use jiff::Timestamp;
-use jiff::civil::{DateTime, Time};
+use jiff::civil::Time;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -10,8 +9,8 @@ use super::schema::AvroSchema;
 use super::union::branch_name;
 use super::value::is_bytes;
 use crate::input::{Budget, write_zigzag};
-use crate::json::{DECIMAL_BYTES_MAX, DECIMAL_SCALE_MAX, DEPTH_MAX, EPOCH};
-use crate::json_input::{EncodeError, Json, Member};
+use crate::json::{DECIMAL_BYTES_MAX, DECIMAL_SCALE_MAX, DEPTH_MAX, is_negative};
+use crate::json_input::{EncodeError, Json, Member, local_timestamp_nanos, timestamp_nanos};
 
 /// Attribute of a field that holds its default as JSON text. The library would reject an invalid
 /// `default`.
@@ -20,11 +19,13 @@ pub(super) const DEFAULT_ATTRIBUTE: &str = "defaultText";
 const VALUE_STEPS: usize = 32;
 
 impl AvroSchema {
+    /// Converts JSON text to the binary encoding, without a schema id.
     pub fn encode(&self, json: &str) -> Result<Vec<u8>, EncodeError> {
         if is_bytes(&self.root) {
             // Confluent's Java serializer writes plain bytes without their length.
-            return bytes(&self.root, &Json::parse(json)?);
+            return parse_binary(&self.root, &Json::parse(json)?);
         }
+
         let mut writer = Writer {
             schema: self,
             out: Vec::new(),
@@ -36,6 +37,7 @@ impl AvroSchema {
     }
 }
 
+/// Encodes one key or value.
 struct Writer<'a> {
     schema: &'a AvroSchema,
     out: Vec<u8>,
@@ -46,16 +48,16 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
+    /// Encodes the JSON `text` as a value of the type `schema`.
     fn write(&mut self, schema: &Schema, text: &str, depth: usize) -> Result<(), EncodeError> {
         if depth == DEPTH_MAX {
-            return Err(EncodeError::new(format!(
-                "the value has more than {DEPTH_MAX} levels"
-            )));
+            return Err(EncodeError::too_deep(DEPTH_MAX));
         }
+
         self.budget.spend(VALUE_STEPS + text.len())?;
         let json = Json::parse(text)?;
-        let types = self.schema;
-        match types.resolve(schema)? {
+
+        match self.schema.resolve(schema)? {
             Schema::Union(union) => self.union(union.variants(), &json, text, depth + 1),
             Schema::Record(record) => self.record(record, json.members()?, depth + 1),
             Schema::Array(array) => self.block(json.elements()?, |writer, index, element| {
@@ -75,16 +77,25 @@ impl Writer<'_> {
         let start = self.out.len();
         if self.is_in_default && is_binary(schema) {
             // Each character of the default is one byte.
-            let bytes: Result<Vec<u8>, _> = json.string()?.chars().map(u8::try_from).collect();
-            write_binary(schema, &bytes.map_err(EncodeError::new)?, &mut self.out)?;
+            let bytes: Vec<u8> = json
+                .string()?
+                .chars()
+                .map(u8::try_from)
+                .collect::<Result<_, _>>()
+                .map_err(EncodeError::new)?;
+            write_binary(schema, &bytes, &mut self.out)?;
         } else {
             write_scalar(schema, json, &mut self.out)?;
         }
+
+        // The symbol of an enum is found by a linear search, which counts as work too.
         let symbols = match schema {
             Schema::Enum(enumeration) => enumeration.symbols.len(),
             _ => 0,
         };
-        Ok(self.budget.spend(symbols + self.out.len() - start)?)
+        let written_bytes = self.out.len() - start;
+        self.budget.spend(symbols + written_bytes)?;
+        Ok(())
     }
 
     /// Writes the elements of an array or a map as one block.
@@ -99,10 +110,13 @@ impl Writer<'_> {
         for (index, element) in elements.iter().enumerate() {
             write(self, index, element)?;
         }
+
+        // An empty block ends the array or the map.
         self.out.push(0);
         Ok(())
     }
 
+    /// Writes the index of the branch that `json` selects, followed by the value.
     fn union(
         &mut self,
         branches: &[Schema],
@@ -113,54 +127,72 @@ impl Writer<'_> {
         let selected = self
             .schema
             .select_branch(branches, json, text.len(), &mut self.budget)?;
-        let (index, text) = match (branches.first(), selected) {
-            // A default belongs to the first branch. Registries also accept one for another branch
-            // if either is null.
-            (Some(first), _)
-                if self.is_in_default
-                    && !matches!(first, Schema::Null)
-                    && !matches!(json, Json::Null) =>
-            {
-                (0, text)
-            }
-            (_, Some(branch)) => (branch.index, branch.wrapped.unwrap_or(text)),
-            (_, None) => {
-                let names: Vec<_> = branches.iter().map(branch_name).collect();
-                return Err(json.mismatch(&names.join(" or ")));
-            }
+
+        // A default belongs to the first branch. Registries also accept one for another branch if
+        // the default or the first branch is null.
+        let is_default_of_first_branch = self.is_in_default
+            && !matches!(branches.first(), None | Some(Schema::Null))
+            && !matches!(json, Json::Null);
+        let (index, text) = if is_default_of_first_branch {
+            (0, text)
+        } else if let Some(branch) = selected {
+            (branch.index, branch.wrapped.unwrap_or(text))
+        } else {
+            let names: Vec<_> = branches.iter().map(branch_name).collect();
+            return Err(json.mismatch(&names.join(" or ")));
         };
+
         write_zigzag(index as i64, &mut self.out);
         self.write(&branches[index], text, depth)
     }
 
+    /// Writes the fields in the order of the schema. A missing field gets its default.
     fn record(
         &mut self,
         record: &RecordSchema,
         members: &[Member<'_>],
         depth: usize,
     ) -> Result<(), EncodeError> {
-        let mut values = vec![None; record.fields.len()];
-        for (name, value) in members {
-            let invalid = |reason: &str| EncodeError::new(reason).in_field(name);
-            let index = record.lookup.get(name);
-            let index = *index.ok_or_else(|| invalid("the schema has no such field"))?;
-            if values[index].replace(*value).is_some() {
-                return Err(invalid("the field occurs twice"));
-            }
-        }
+        let values = values_by_field(record, members)?;
+
         for (field, value) in record.fields.iter().zip(values) {
-            let default = field.custom_attributes.get(DEFAULT_ATTRIBUTE);
+            let default = field
+                .custom_attributes
+                .get(DEFAULT_ATTRIBUTE)
+                .and_then(Value::as_str);
+            let Some(text) = value.or(default) else {
+                let error = EncodeError::new("the field is missing and has no default");
+                return Err(error.in_field(&field.name));
+            };
+
             let was_in_default = self.is_in_default;
             self.is_in_default |= value.is_none();
-            let written = match value.or(default.and_then(Value::as_str)) {
-                Some(text) => self.write(&field.schema, text, depth),
-                None => Err(EncodeError::new("the field is missing and has no default")),
-            };
-            written.map_err(|error| error.in_field(&field.name))?;
+            self.write(&field.schema, text, depth)
+                .map_err(|error| error.in_field(&field.name))?;
             self.is_in_default = was_in_default;
         }
         Ok(())
     }
+}
+
+/// Returns the JSON text for each field of the record, or `None` if the object lacks the field.
+fn values_by_field<'a>(
+    record: &RecordSchema,
+    members: &[Member<'a>],
+) -> Result<Vec<Option<&'a str>>, EncodeError> {
+    let mut values = vec![None; record.fields.len()];
+    for (name, value) in members {
+        let invalid = |reason: &str| EncodeError::new(reason).in_field(name);
+        let Some(&index) = record.lookup.get(name) else {
+            return Err(invalid("the schema has no such field"));
+        };
+
+        if values[index].is_some() {
+            return Err(invalid("the field occurs twice"));
+        }
+        values[index] = Some(*value);
+    }
+    Ok(values)
 }
 
 /// Writes a value of a type that contains no other types. Fails for all other types.
@@ -181,17 +213,19 @@ pub(super) fn write_scalar(
         }
         Schema::Enum(enumeration) => {
             let symbol = json.string()?;
-            let index = enumeration.symbols.iter().position(|known| known == symbol);
-            let unknown = || json.mismatch(&format!("a symbol of {}", branch_name(schema)));
-            write_zigzag(index.ok_or_else(unknown)? as i64, out);
+            let Some(index) = enumeration.symbols.iter().position(|other| other == symbol) else {
+                return Err(json.mismatch(&format!("a symbol of {}", branch_name(schema))));
+            };
+            write_zigzag(index as i64, out);
         }
-        _ if is_binary(schema) => write_binary(schema, &bytes(schema, json)?, out)?,
+        _ if is_binary(schema) => write_binary(schema, &parse_binary(schema, json)?, out)?,
         _ if is_time(schema) => write_zigzag(parse_time(schema, json)?, out),
         _ => return Err(json.mismatch(branch_name(schema))),
     }
     Ok(())
 }
 
+/// Writes length-prefixed bytes.
 fn write_sized(bytes: &[u8], out: &mut Vec<u8>) {
     write_zigzag(bytes.len() as i64, out);
     out.extend_from_slice(bytes);
@@ -211,6 +245,7 @@ fn fixed_size(schema: &Schema) -> Option<usize> {
     }
 }
 
+/// Returns whether the type is `bytes` or `fixed`, with or without a logical type.
 fn is_binary(schema: &Schema) -> bool {
     is_bytes(schema) || fixed_size(schema).is_some()
 }
@@ -220,24 +255,24 @@ fn write_binary(schema: &Schema, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), 
         None => write_sized(bytes, out),
         Some(size) if size == bytes.len() => out.extend_from_slice(bytes),
         Some(size) => {
-            return Err(EncodeError::new(format!(
-                "expected {size} bytes, found {}",
-                bytes.len()
-            )));
+            let reason = format!("expected {size} bytes, found {}", bytes.len());
+            return Err(EncodeError::new(reason));
         }
     }
     Ok(())
 }
 
 /// Returns the content of a `bytes` or `fixed` value.
-fn bytes(schema: &Schema, json: &Json<'_>) -> Result<Vec<u8>, EncodeError> {
+fn parse_binary(schema: &Schema, json: &Json<'_>) -> Result<Vec<u8>, EncodeError> {
     match (schema, json) {
         (Schema::Decimal(decimal), _) if decimal.scale <= DECIMAL_SCALE_MAX => {
             let bytes = unscaled(decimal, json)?;
-            let size = fixed_size(schema).unwrap_or(0).min(DECIMAL_BYTES_MAX);
-            let is_negative = bytes.first().is_some_and(|byte| *byte >= 0x80);
-            let sign = if is_negative { 0xff } else { 0 };
-            Ok([vec![sign; size.saturating_sub(bytes.len())], bytes].concat())
+
+            // A decimal in a `fixed` type is sign-extended to the size of the type.
+            let size_bytes = fixed_size(schema).unwrap_or(0).min(DECIMAL_BYTES_MAX);
+            let sign = if is_negative(&bytes) { 0xff } else { 0 };
+            let padding = vec![sign; size_bytes.saturating_sub(bytes.len())];
+            Ok([padding, bytes].concat())
         }
         (Schema::Uuid(_), Json::String(text)) if text.len() == uuid::fmt::Hyphenated::LENGTH => {
             match Uuid::try_parse(text) {
@@ -252,31 +287,37 @@ fn bytes(schema: &Schema, json: &Json<'_>) -> Result<Vec<u8>, EncodeError> {
 /// Returns the digits of a decimal as a big-endian number in two's complement. Fails instead of
 /// rounding.
 fn unscaled(schema: &DecimalSchema, json: &Json<'_>) -> Result<Vec<u8>, EncodeError> {
-    let DecimalSchema {
-        precision, scale, ..
-    } = schema;
+    let precision = schema.precision;
+    let scale = schema.scale;
+
     let number = json.decimal()?;
-    let scaled = number.with_scale(*scale as i64);
+    let scaled = number.with_scale(scale as i64);
     if scaled != number || scaled.digits() > precision.get() as u64 {
-        return Err(json.mismatch(&format!(
-            "a decimal with precision {precision} and scale {scale}"
-        )));
+        let expected = format!("a decimal with precision {precision} and scale {scale}");
+        return Err(json.mismatch(&expected));
     }
-    Ok(scaled.into_bigint_and_exponent().0.to_signed_bytes_be())
+
+    let (digits, _) = scaled.into_bigint_and_exponent();
+    Ok(digits.to_signed_bytes_be())
 }
 
 /// Returns the unit of a date or time type in nanoseconds, and an example of its text.
 fn time_format(schema: &Schema) -> Option<(i128, &'static str)> {
+    const NANOSECOND: i128 = 1;
+    const MICROSECOND: i128 = 1000 * NANOSECOND;
+    const MILLISECOND: i128 = 1000 * MICROSECOND;
+    const DAY: i128 = 86_400_000 * MILLISECOND;
+
     Some(match schema {
-        Schema::Date => (86_400_000_000_000, "2026-12-01"),
-        Schema::TimeMillis => (1_000_000, "10:00:00.000"),
-        Schema::TimeMicros => (1000, "10:00:00.000000"),
-        Schema::TimestampMillis => (1_000_000, "2026-12-01T10:00:00.000Z"),
-        Schema::TimestampMicros => (1000, "2026-12-01T10:00:00.000000Z"),
-        Schema::TimestampNanos => (1, "2026-12-01T10:00:00.000000000Z"),
-        Schema::LocalTimestampMillis => (1_000_000, "2026-12-01T10:00:00.000"),
-        Schema::LocalTimestampMicros => (1000, "2026-12-01T10:00:00.000000"),
-        Schema::LocalTimestampNanos => (1, "2026-12-01T10:00:00.000000000"),
+        Schema::Date => (DAY, "2026-12-01"),
+        Schema::TimeMillis => (MILLISECOND, "10:00:00.000"),
+        Schema::TimeMicros => (MICROSECOND, "10:00:00.000000"),
+        Schema::TimestampMillis => (MILLISECOND, "2026-12-01T10:00:00.000Z"),
+        Schema::TimestampMicros => (MICROSECOND, "2026-12-01T10:00:00.000000Z"),
+        Schema::TimestampNanos => (NANOSECOND, "2026-12-01T10:00:00.000000000Z"),
+        Schema::LocalTimestampMillis => (MILLISECOND, "2026-12-01T10:00:00.000"),
+        Schema::LocalTimestampMicros => (MICROSECOND, "2026-12-01T10:00:00.000000"),
+        Schema::LocalTimestampNanos => (NANOSECOND, "2026-12-01T10:00:00.000000000"),
         _ => return None,
     })
 }
@@ -289,41 +330,32 @@ pub(super) fn is_time(schema: &Schema) -> bool {
 fn parse_time(schema: &Schema, json: &Json<'_>) -> Result<i64, EncodeError> {
     let (unit_nanos, example) = time_format(schema).unwrap_or((1, ""));
     let number = match json {
-        Json::String(text) => nanos(schema, text)
-            .filter(|nanos| nanos % unit_nanos == 0)
-            .and_then(|nanos| i64::try_from(nanos / unit_nanos).ok()),
+        Json::String(text) => match parse_nanos(schema, text) {
+            Some(nanos) if nanos % unit_nanos == 0 => i64::try_from(nanos / unit_nanos).ok(),
+            _ => None,
+        },
         _ => json.integer().ok(),
     };
-    number
-        .filter(|number| branch_name(schema) == "long" || i32::try_from(*number).is_ok())
-        .ok_or_else(|| json.mismatch(&format!("a value such as \"{example}\"")))
+
+    // `date` and `time-millis` are stored as an `int`.
+    let is_long = branch_name(schema) == "long";
+    match number {
+        Some(number) if is_long || i32::try_from(number).is_ok() => Ok(number),
+        _ => Err(json.mismatch(&format!("a value such as \"{example}\""))),
+    }
 }
 
 /// Returns the nanoseconds since 1970, or since midnight for a time of day.
-fn nanos(schema: &Schema, text: &str) -> Option<i128> {
-    let since_epoch = |text: &str| {
-        Some(
-            text.parse::<DateTime>()
-                .ok()?
-                .duration_since(EPOCH)
-                .as_nanos(),
-        )
-    };
+fn parse_nanos(schema: &Schema, text: &str) -> Option<i128> {
     match schema {
-        Schema::TimeMillis | Schema::TimeMicros => Some(
-            text.parse::<Time>()
-                .ok()?
-                .duration_since(Time::midnight())
-                .as_nanos(),
-        ),
-        Schema::TimestampMillis | Schema::TimestampMicros | Schema::TimestampNanos => {
-            match text.strip_suffix('Z') {
-                // The range of `Timestamp` ends before 9999-12-31.
-                Some(utc) => since_epoch(utc),
-                None => Some(text.parse::<Timestamp>().ok()?.as_nanosecond()),
-            }
+        Schema::TimeMillis | Schema::TimeMicros => {
+            let time: Time = text.parse().ok()?;
+            Some(time.duration_since(Time::midnight()).as_nanos())
         }
-        _ => since_epoch(text),
+        Schema::TimestampMillis | Schema::TimestampMicros | Schema::TimestampNanos => {
+            timestamp_nanos(text)
+        }
+        _ => local_timestamp_nanos(text),
     }
 }
 
@@ -361,14 +393,18 @@ mod tests {
             &[0x80, 0, 0, 0, 0, 0, 0, 0, 1],
             "-2361183241434822606.847",
         );
-        let fixed = r#"{"type":"fixed","name":"F","size":3,"logicalType":"decimal","precision":6,"scale":2}"#;
+
+        let fixed = r#"{"type":"fixed","name":"F","size":3,
+            "logicalType":"decimal","precision":6,"scale":2}"#;
         assert_round_trip(fixed, &[0xff, 0xfb, 0x2e], "-12.34");
+
         let uuid = r#"{"type":"fixed","name":"U","size":16,"logicalType":"uuid"}"#;
         assert_round_trip(
             uuid,
             &[0x11; 16],
             r#""11111111-1111-1111-1111-111111111111""#,
         );
+
         let map = r#"{"type":"map","values":{"type":"array","items":"bytes"}}"#;
         let data = [4, 2, b'z', 2, 2, 255, 0, 2, b'a', 0, 0];
         assert_round_trip(map, &data, r#"{"z":["/w=="],"a":[]}"#);
@@ -398,6 +434,7 @@ mod tests {
             let schema = format!(r#"{{"type":"{kind}","logicalType":"{logical_type}"}}"#);
             assert_round_trip(&schema, &long(number), json);
         }
+
         let millis = r#"{"type":"long","logicalType":"timestamp-millis"}"#;
         assert_eq!(
             encode(millis, r#""1970-01-01T01:00:00.001+01:00""#),
@@ -408,7 +445,8 @@ mod tests {
 
     #[test]
     fn unions_name_the_branch_only_if_the_value_is_ambiguous() {
-        let scalars = r#"["null","int","long","string","bytes",{"type":"enum","name":"a.E","symbols":["X"]}]"#;
+        let scalars = r#"["null","int","long","string","bytes",
+            {"type":"enum","name":"a.E","symbols":["X"]}]"#;
         assert_round_trip(scalars, &[0], "null");
         assert_round_trip(scalars, &[2, 2], "1");
         assert_round_trip(scalars, &[4, 2], r#"{"long":1}"#);
@@ -417,6 +455,7 @@ mod tests {
         assert_round_trip(scalars, &[8, 4, 0, 255], r#"{"bytes":"AP8="}"#);
         assert_round_trip(scalars, &[10, 0], r#""X""#);
         assert_round_trip(scalars, b"\x06\x02X", r#"{"string":"X"}"#);
+
         let objects = r#"[{"type":"map","values":"int"},
             {"type":"record","name":"A","fields":[{"name":"x","type":"int"}]},
             {"type":"record","name":"B","fields":[{"name":"x","type":"int"}]}]"#;
@@ -424,6 +463,7 @@ mod tests {
         assert_round_trip(objects, &[4, 2], r#"{"B":{"x":1}}"#);
         assert_round_trip(objects, &[0, 2, 2, b'y', 2, 0], r#"{"y":1}"#);
         assert_round_trip(objects, &[0, 2, 2, b'A', 2, 0], r#"{"map":{"A":1}}"#);
+
         let optional = r#"["null",{"type":"map","values":"int"}]"#;
         assert_round_trip(optional, b"\x02\x02\x06map\x02\x00", r#"{"map":1}"#);
         assert_eq!(encode(r#"["null","int"]"#, r#"{"int":1}"#), Ok(vec![2, 2]));
@@ -444,9 +484,12 @@ mod tests {
     #[test]
     fn errors_name_the_field() {
         let schema = format!(
-            r#"{{"type":"record","name":"Order","fields":[{{"name":"lines","type":{{"type":"array","items":
-            ["null",{{"type":"record","name":"Line","fields":[{{"name":"price","type":{PRICE}}}]}}]}}}}]}}"#
+            r#"{{"type":"record","name":"Order","fields":[
+            {{"name":"lines","type":{{"type":"array","items":["null",
+                {{"type":"record","name":"Line","fields":[{{"name":"price","type":{PRICE}}}]}}
+            ]}}}}]}}"#
         );
+
         for (line, path, reason) in [
             (r#"{"price":0.0001}"#, "lines[1].price", "scale 3"),
             (r#"{"price":1e19}"#, "lines[1].price", "precision 22"),
@@ -467,6 +510,7 @@ mod tests {
                 "{error}"
             );
         }
+
         assert!(encode("int", "2147483648").is_err() && encode("float", "1e39").is_err());
     }
 
@@ -475,30 +519,24 @@ mod tests {
         let endless =
             r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R","default":{}}]}"#;
         assert!(encode(endless, "{}").is_err());
-        assert!(
-            encode(
-                endless,
-                &(r#"{"r":"#.repeat(10_000) + "{}" + &"}".repeat(10_000))
-            )
-            .is_err()
-        );
+        let deep = r#"{"r":"#.repeat(10_000) + "{}" + &"}".repeat(10_000);
+        assert!(encode(endless, &deep).is_err());
+
         // Each level doubles the number of defaults.
         let mut schema = format!(
-            r#"{{"type":"record","name":"R0","fields":[{{"name":"s","type":"string","default":"{}"}}]}}"#,
+            r#"{{"type":"record","name":"R0","fields":[
+            {{"name":"s","type":"string","default":"{}"}}]}}"#,
             "x".repeat(10_000)
         );
         for level in 0..30 {
             schema = format!(
-                r#"{{"type":"record","name":"R{}","fields":[{{"name":"a","type":{schema},"default":{{}}}},
+                r#"{{"type":"record","name":"R{}","fields":[
+                {{"name":"a","type":{schema},"default":{{}}}},
                 {{"name":"b","type":"R{level}","default":{{}}}}]}}"#,
                 level + 1
             );
         }
-        assert!(
-            encode(&schema, "{}")
-                .unwrap_err()
-                .reason
-                .contains("too large")
-        );
+        let error = encode(&schema, "{}").unwrap_err();
+        assert!(error.reason.contains("too large"));
     }
 }

@@ -17,11 +17,12 @@ use crate::input::{Invalid, full_name};
 /// Maximum nesting depth of types. It protects the stack, because the library's parser is
 /// recursive.
 const DEPTH_MAX: usize = 64;
-/// Limit for the estimated memory of a parsed schema, and the estimated size of one type, field or
-/// symbol without its name.
-const MEMORY_MAX: usize = 128 << 20;
+/// Limit for the estimated memory of a parsed schema.
+const MEMORY_BYTES_MAX: usize = 128 << 20;
+/// Estimated size of one type, field or symbol without its name.
 const ELEMENT_BYTES: usize = 200;
 
+/// A parsed Avro schema, with the named types that it defines or references.
 pub struct AvroSchema {
     pub(super) root: Schema,
     /// Records, enums and fixed types.
@@ -35,38 +36,37 @@ impl AvroSchema {
     /// order.
     pub fn parse(text: &str, references: &[String]) -> Result<Self, Invalid> {
         accept_all_names();
-        let mut reducer = Reducer::default();
-        let mut fields = Vec::new();
-        for (index, text) in references
-            .iter()
-            .map(String::as_str)
-            .chain([text])
-            .enumerate()
-        {
-            // A schema that is just a primitive type may be unquoted, and thus not valid JSON.
-            let json = serde_json::from_str(text).unwrap_or_else(|_| Value::from(text.trim()));
-            fields.push(json!({"name": index.to_string(), "type": reducer.reduce(&json, "", 1)?}));
-        }
+
         // Parse all schemas as the fields of one record, so that each can use the types that
         // earlier ones define, including nested types.
-        let all = Schema::parse(json!({"type": "record", "name": "all schemas", "fields": fields}));
-        let fields = match all.map_err(|error| format!("the Avro schema is invalid: {error}"))? {
-            Schema::Record(all) => all.fields,
-            _ => Vec::new(),
+        let mut reducer = Reducer::default();
+        let mut fields = Vec::new();
+        let texts = references.iter().map(String::as_str).chain([text]);
+        for (index, text) in texts.enumerate() {
+            // A schema that is just a primitive type may be unquoted, and thus not valid JSON.
+            let json = serde_json::from_str(text).unwrap_or_else(|_| Value::from(text.trim()));
+            let reduced = reducer.reduce(&json, "", 1)?;
+            fields.push(json!({"name": index.to_string(), "type": reduced}));
+        }
+
+        let wrapper = json!({"type": "record", "name": "all schemas", "fields": fields});
+        let mut fields = match Schema::parse(wrapper) {
+            Ok(Schema::Record(record)) => record.fields,
+            Ok(_) => Vec::new(),
+            Err(error) => return Err(format!("the Avro schema is invalid: {error}").into()),
         };
+
         let mut names = HashMap::new();
         for field in &fields {
             collect_names(&field.schema, &mut names);
         }
-        let root = fields
-            .into_iter()
-            .next_back()
-            .ok_or("the Avro schema is invalid")?
-            .schema;
+
+        // The schema itself comes after its references.
+        let root = fields.pop().ok_or("the Avro schema is invalid")?.schema;
         Ok(Self {
             root,
             names,
-            memory_bytes: reducer.memory,
+            memory_bytes: reducer.memory_bytes,
         })
     }
 
@@ -80,21 +80,25 @@ impl AvroSchema {
     }
 }
 
+/// Adds the definitions of all named types in `schema` to `names`.
 fn collect_names(schema: &Schema, names: &mut HashMap<Name, Schema>) {
     match schema {
         Schema::Ref { .. } => return,
         Schema::Array(array) => collect_names(&array.items, names),
         Schema::Map(map) => collect_names(&map.types, names),
-        Schema::Union(union) => union
-            .variants()
-            .iter()
-            .for_each(|branch| collect_names(branch, names)),
-        Schema::Record(record) => record
-            .fields
-            .iter()
-            .for_each(|field| collect_names(&field.schema, names)),
+        Schema::Union(union) => {
+            for branch in union.variants() {
+                collect_names(branch, names);
+            }
+        }
+        Schema::Record(record) => {
+            for field in &record.fields {
+                collect_names(&field.schema, names);
+            }
+        }
         _ => {}
     }
+
     if let Some(name) = schema.name() {
         names.insert(name.clone(), schema.clone());
     }
@@ -103,54 +107,62 @@ fn collect_names(schema: &Schema, names: &mut HashMap<Name, Schema>) {
 /// Strips schemas to the attributes needed for values, and replaces names by full names.
 #[derive(Default)]
 struct Reducer {
+    /// Full names of the types that have been defined so far.
     defined: HashSet<String>,
-    memory: usize,
+    memory_bytes: usize,
 }
 
 impl Reducer {
+    /// Strips one type. `namespace` is that of the enclosing definition.
     fn reduce(&mut self, json: &Value, namespace: &str, depth: usize) -> Result<Value, Invalid> {
         self.count("", depth)?;
+
+        // A JSON array is a union.
         if let Some(branches) = json.as_array() {
             return branches
                 .iter()
                 .map(|branch| self.reduce(branch, namespace, depth + 1))
                 .collect();
         }
-        let kind = match json.get("type").unwrap_or(json) {
-            Value::String(kind) => kind.as_str(),
-            nested if json.get("type").is_some() => {
-                return self.reduce(nested, namespace, depth + 1);
-            }
-            _ => return Err("the Avro schema has an invalid type".into()),
+
+        // A type is a name, or an object whose `type` is a name or another type.
+        let kind = match (json, json.get("type")) {
+            (Value::String(kind), _) | (_, Some(Value::String(kind))) => kind.as_str(),
+            (_, Some(nested)) => return self.reduce(nested, namespace, depth + 1),
+            (_, None) => return Err("the Avro schema has an invalid type".into()),
         };
-        Ok(match kind {
+
+        match kind {
             "array" => {
-                json!({"type": kind, "items": self.reduce(&json["items"], namespace, depth + 1)?})
+                let items = self.reduce(&json["items"], namespace, depth + 1)?;
+                Ok(json!({"type": kind, "items": items}))
             }
             "map" => {
-                json!({"type": kind, "values": self.reduce(&json["values"], namespace, depth + 1)?})
+                let values = self.reduce(&json["values"], namespace, depth + 1)?;
+                Ok(json!({"type": kind, "values": values}))
             }
-            "record" | "error" | "enum" | "fixed" => {
-                self.definition(kind, json, namespace, depth)?
-            }
+            "record" | "error" | "enum" | "fixed" => self.definition(kind, json, namespace, depth),
             "null" | "boolean" | "int" | "long" | "float" | "double" | "bytes" | "string" => {
-                scalar(kind, json).into()
+                Ok(scalar(kind, json).into())
             }
-            name => {
-                // As in Avro's Java library, a name that is not defined in the enclosing namespace
-                // refers to the null namespace.
-                let full_name = avro_name(name, namespace)?;
-                let name = if self.defined.contains(&full_name) {
-                    full_name
-                } else {
-                    avro_name(name, "")?
-                };
-                self.count(&name, depth)?;
-                name.into()
-            }
-        })
+            name => self.reference(name, namespace, depth),
+        }
     }
 
+    /// Returns the full name of the type that `name` refers to.
+    fn reference(&mut self, name: &str, namespace: &str, depth: usize) -> Result<Value, Invalid> {
+        // As in Avro's Java library, a name that is not defined in the enclosing namespace
+        // refers to the null namespace.
+        let mut full_name = avro_name(name, namespace)?;
+        if !self.defined.contains(&full_name) {
+            full_name = avro_name(name, "")?;
+        }
+
+        self.count(&full_name, depth)?;
+        Ok(full_name.into())
+    }
+
+    /// Strips the definition of a record, an enum or a fixed type.
     fn definition(
         &mut self,
         kind: &str,
@@ -160,38 +172,46 @@ impl Reducer {
     ) -> Result<Value, Invalid> {
         let missing = |key: &str| format!("the Avro schema has a type or a field without '{key}'");
         let list = |key: &str| json[key].as_array().ok_or_else(|| missing(key));
+
         let name = json["name"].as_str().ok_or_else(|| missing("name"))?;
-        let name = avro_name(name, json["namespace"].as_str().unwrap_or(namespace))?;
+        let namespace = json["namespace"].as_str().unwrap_or(namespace);
+        let name = avro_name(name, namespace)?;
         self.count(&name, depth)?;
         self.defined.insert(name.clone());
-        let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace);
-        let mut elements = Vec::new();
+
         match kind {
             "fixed" => {
                 let mut fixed = scalar(kind, json);
                 fixed.insert("name".to_owned(), name.into());
                 Ok(fixed.into())
             }
+
             "enum" => {
+                let mut symbols = Vec::new();
                 for symbol in list("symbols")?.iter().filter_map(Value::as_str) {
                     self.count(symbol, depth)?;
-                    elements.push(Value::from(symbol));
+                    symbols.push(Value::from(symbol));
                 }
-                Ok(json!({"type": kind, "name": name, "symbols": elements}))
+                Ok(json!({"type": kind, "name": name, "symbols": symbols}))
             }
+
             _ => {
+                // The types of the fields inherit the namespace of the record's full name.
+                let (namespace, _) = name.rsplit_once('.').unwrap_or_default();
+                let mut fields = Vec::new();
                 for field in list("fields")? {
-                    let name = field["name"].as_str().ok_or_else(|| missing("name"))?;
-                    self.count(name, depth)?;
-                    let kind = self.reduce(&field["type"], namespace, depth + 1)?;
-                    let mut reduced = json!({"name": name, "type": kind});
+                    let field_name = field["name"].as_str().ok_or_else(|| missing("name"))?;
+                    self.count(field_name, depth)?;
+
+                    let field_type = self.reduce(&field["type"], namespace, depth + 1)?;
+                    let mut reduced = json!({"name": field_name, "type": field_type});
                     if let Some(default) = field.get("default").map(Value::to_string) {
                         self.count(&default, depth)?;
                         reduced[DEFAULT_ATTRIBUTE] = default.into();
                     }
-                    elements.push(reduced);
+                    fields.push(reduced);
                 }
-                Ok(json!({"type": "record", "name": name, "fields": elements}))
+                Ok(json!({"type": "record", "name": name, "fields": fields}))
             }
         }
     }
@@ -199,8 +219,8 @@ impl Reducer {
     /// Adds an element to the memory estimate and enforces the limits. It counts `depth` times,
     /// because each enclosing type can hold a copy.
     fn count(&mut self, name: &str, depth: usize) -> Result<(), Invalid> {
-        self.memory += (ELEMENT_BYTES + name.len()) * depth;
-        if depth > DEPTH_MAX || self.memory > MEMORY_MAX {
+        self.memory_bytes += (ELEMENT_BYTES + name.len()) * depth;
+        if depth > DEPTH_MAX || self.memory_bytes > MEMORY_BYTES_MAX {
             return Err("the Avro schema is too large or nested too deeply".into());
         }
         Ok(())
@@ -211,28 +231,33 @@ impl Reducer {
 fn scalar(kind: &str, json: &Value) -> Map<String, Value> {
     let mut reduced = Map::from_iter([("type".to_owned(), Value::from(kind))]);
     for key in ["size", "precision", "scale"] {
-        reduced.extend(
-            json[key]
-                .as_u64()
-                .map(|number| (key.to_owned(), Value::from(number))),
-        );
+        if let Some(number) = json[key].as_u64() {
+            reduced.insert(key.to_owned(), Value::from(number));
+        }
     }
+
     // Drop long names, because the library would store them. All known logical types have short
     // names.
-    let logical_type = json["logicalType"].as_str().filter(|name| name.len() < 32);
-    reduced.extend(logical_type.map(|name| ("logicalType".to_owned(), Value::from(name))));
+    if let Some(name) = json["logicalType"].as_str()
+        && name.len() < 32
+    {
+        reduced.insert("logicalType".to_owned(), Value::from(name));
+    }
+
     reduced
 }
 
 /// Returns the full name of a type. A name that contains a dot is already qualified. Names in the
 /// null namespace get a leading dot.
 fn avro_name(name: &str, namespace: &str) -> Result<String, Invalid> {
-    let name = full_name(if name.contains('.') { "" } else { namespace }, name)?;
-    Ok(if name.contains('.') {
-        name
+    let scope = if name.contains('.') { "" } else { namespace };
+    let name = full_name(scope, name)?;
+
+    if name.contains('.') {
+        Ok(name)
     } else {
-        format!(".{name}")
-    })
+        Ok(format!(".{name}"))
+    }
 }
 
 /// Turns off the library's validation of names for the process. Registries accept names such as
@@ -247,6 +272,7 @@ fn accept_all_names() {
     });
 }
 
+/// A validator that accepts every name.
 struct AnyName;
 
 impl validator::SchemaNameValidator for AnyName {

@@ -5,7 +5,7 @@
 //! only if the plain value would select another branch. The selection looks only at the outermost
 //! level of the value, so nested unions need no backtracking.
 
-use apache_avro::schema::{RecordSchema, Schema};
+use apache_avro::schema::{RecordField, RecordSchema, Schema};
 
 use super::encode::{DEFAULT_ATTRIBUTE, is_time, write_scalar};
 use super::schema::AvroSchema;
@@ -13,11 +13,22 @@ use super::value::is_bytes;
 use crate::input::{Budget, Invalid};
 use crate::json_input::{Json, Member};
 
+/// The branch of a union that a JSON value selects.
 #[derive(PartialEq, Eq)]
 pub(super) struct Branch<'a> {
     pub index: usize,
     /// JSON text of the value, if it was wrapped in an object that names the branch.
     pub wrapped: Option<&'a str>,
+}
+
+impl Branch<'_> {
+    /// Returns a branch that is selected by the value itself, not by its name.
+    pub fn plain(index: usize) -> Self {
+        Self {
+            index,
+            wrapped: None,
+        }
+    }
 }
 
 /// How well a value fits a type, best first.
@@ -48,6 +59,7 @@ pub(super) fn branch_name(schema: &Schema) -> &str {
         let name: &str = name.as_ref();
         return name.trim_start_matches('.');
     }
+
     match schema {
         Schema::Null => "null",
         Schema::Boolean => "boolean",
@@ -63,7 +75,8 @@ pub(super) fn branch_name(schema: &Schema) -> &str {
 }
 
 impl AvroSchema {
-    /// Returns `None` if no branch fits. `size_bytes` is the length of the JSON text.
+    /// Selects the branch for a JSON value. Returns `None` if no branch fits. `size_bytes` is the
+    /// length of the JSON text.
     pub(super) fn select_branch<'a>(
         &self,
         branches: &[Schema],
@@ -71,39 +84,59 @@ impl AvroSchema {
         size_bytes: usize,
         budget: &mut Budget,
     ) -> Result<Option<Branch<'a>>, Invalid> {
-        let (mut best, mut named) = (None::<(Fit, usize)>, None);
+        let is_optional = is_optional(branches);
+        let mut best: Option<(Fit, usize)> = None;
+        let mut named = None;
+
         for (index, branch) in branches.iter().enumerate() {
             let branch = self.resolve(branch)?;
-            budget.spend(match branch {
-                Schema::Record(record) => record.fields.len() + 1,
-                Schema::Enum(enumeration) => enumeration.symbols.len() + 1,
-                _ if matches!(json, Json::String(_) | Json::Number(_)) => size_bytes,
-                _ => 1,
-            })?;
+            budget.spend(fit_steps(branch, json, size_bytes))?;
+
             if let Json::Object(members) = json
                 && let [(name, value)] = members.as_slice()
                 && name == branch_name(branch)
             {
-                let wrapped = Some(*value);
-                named = Some(Branch { index, wrapped });
+                named = Some(Branch {
+                    index,
+                    wrapped: Some(*value),
+                });
             }
-            let fit = fit(branch, json);
+
             // An optional type reports its own mismatch, which is more precise than that of the
             // union.
-            let is_only_type = is_optional(branches) && !matches!(branch, Schema::Null);
-            if (fit < Fit::Mismatch || is_only_type) && best.is_none_or(|(best, _)| fit < best) {
+            let fit = fit(branch, json);
+            let is_only_type = is_optional && !matches!(branch, Schema::Null);
+            let is_candidate = fit < Fit::Mismatch || is_only_type;
+            if is_candidate && best.is_none_or(|(best_fit, _)| fit < best_fit) {
                 best = Some((fit, index));
             }
         }
-        let is_plain = is_optional(branches) && best.is_some_and(|(fit, _)| fit <= Fit::Converted);
-        let plain = best.map(|(_, index)| Branch {
-            index,
-            wrapped: None,
-        });
-        Ok(if is_plain { plain } else { named.or(plain) })
+
+        let Some((best_fit, index)) = best else {
+            return Ok(named);
+        };
+
+        // The decoder never names the branch of an optional type. A valid value of that type is
+        // therefore plain, even if it looks like an object that names the branch.
+        let plain = Branch::plain(index);
+        if is_optional && best_fit <= Fit::Converted {
+            return Ok(Some(plain));
+        }
+        Ok(Some(named.unwrap_or(plain)))
     }
 }
 
+/// Estimates the work of [`fit`], in steps of a [`Budget`].
+fn fit_steps(schema: &Schema, json: &Json<'_>, size_bytes: usize) -> usize {
+    match schema {
+        Schema::Record(record) => record.fields.len() + 1,
+        Schema::Enum(enumeration) => enumeration.symbols.len() + 1,
+        _ if matches!(json, Json::String(_) | Json::Number(_)) => size_bytes,
+        _ => 1,
+    }
+}
+
+/// Rates how well the outermost level of a value fits a type.
 fn fit(schema: &Schema, json: &Json<'_>) -> Fit {
     match (schema, json) {
         (Schema::Record(record), Json::Object(members)) if has_fields(record, members) => {
@@ -112,18 +145,27 @@ fn fit(schema: &Schema, json: &Json<'_>) -> Fit {
         (Schema::Record(_), Json::Object(_)) => Fit::OtherFields,
         (Schema::Map(_), Json::Object(_)) => Fit::General,
         (Schema::Array(_), Json::Array(_)) => Fit::Exact,
-        _ if write_scalar(schema, json, &mut Vec::new()).is_err() => Fit::Mismatch,
+        _ if write_scalar(schema, json, &mut Vec::new()).is_ok() => scalar_fit(schema, json),
+        _ => Fit::Mismatch,
+    }
+}
+
+/// Rates a value that can be encoded as the scalar type `schema`.
+fn scalar_fit(schema: &Schema, json: &Json<'_>) -> Fit {
+    match (schema, json) {
+        (Schema::Null | Schema::Boolean | Schema::Enum(_), _) => Fit::Exact,
+
+        (Schema::Int | Schema::Long, Json::Number(_)) => Fit::Exact,
         (Schema::Float, Json::Number(text)) if !is_exact_float(text) => Fit::Converted,
         (Schema::Float | Schema::Double | Schema::Decimal(_), Json::Number(_)) => Fit::General,
+
         (Schema::String, _) => Fit::General,
         (Schema::Uuid(_), Json::String(text)) if text.len() != uuid::fmt::Hyphenated::LENGTH => {
             Fit::General
         }
-        (Schema::Enum(_) | Schema::Uuid(_), _) => Fit::Exact,
+        (Schema::Uuid(_), _) => Fit::Exact,
         (_, Json::String(_)) if is_time(schema) => Fit::Exact,
-        (Schema::Null | Schema::Boolean, _) | (Schema::Int | Schema::Long, Json::Number(_)) => {
-            Fit::Exact
-        }
+
         _ => Fit::Converted,
     }
 }
@@ -133,26 +175,31 @@ fn has_fields(record: &RecordSchema, members: &[Member<'_>]) -> bool {
     if members.len() > record.fields.len() {
         return false;
     }
-    let is_required = |index: usize| {
-        !record.fields[index]
-            .custom_attributes
-            .contains_key(DEFAULT_ATTRIBUTE)
-    };
-    let mut required = 0;
+
+    let is_required =
+        |field: &RecordField| !field.custom_attributes.contains_key(DEFAULT_ATTRIBUTE);
+    let mut required_members = 0;
     for (name, _) in members {
-        match record.lookup.get(name) {
-            Some(index) => required += usize::from(is_required(*index)),
-            None => return false,
+        let Some(&index) = record.lookup.get(name) else {
+            return false;
+        };
+        if is_required(&record.fields[index]) {
+            required_members += 1;
         }
     }
-    required
-        == (0..record.fields.len())
-            .filter(|index| is_required(*index))
-            .count()
+
+    let required_fields = record
+        .fields
+        .iter()
+        .filter(|field| is_required(field))
+        .count();
+    required_members == required_fields
 }
 
 /// Returns whether a 32-bit float keeps all digits of a number.
 fn is_exact_float(text: &str) -> bool {
-    let rounded = text.parse::<f32>().map(|number| number.to_string());
-    rounded.is_ok_and(|rounded| rounded.parse::<f64>() == text.parse::<f64>())
+    match text.parse::<f32>() {
+        Ok(rounded) => rounded.to_string().parse::<f64>() == text.parse::<f64>(),
+        Err(_) => false,
+    }
 }

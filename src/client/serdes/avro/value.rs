@@ -13,7 +13,12 @@ use crate::input::{Input, Invalid, text};
 use crate::json::{DECIMAL_SCALE_MAX, JsonWriter, date_time, decimal};
 use crate::json_input::Json;
 
+const DAY_SECONDS: i64 = 86_400;
+const DAY_MILLIS: i64 = DAY_SECONDS * 1000;
+const DAY_MICROS: i64 = DAY_MILLIS * 1000;
+
 impl AvroSchema {
+    /// Converts data that consists of exactly one value, without a schema id.
     pub fn to_json(&self, data: &[u8]) -> Result<Vec<u8>, Invalid> {
         let mut out = JsonWriter::new(data.len());
         if is_bytes(&self.root) {
@@ -21,14 +26,17 @@ impl AvroSchema {
             write_bytes(&self.root, data, &mut out)?;
             return Ok(out.into_text());
         }
-        let mut input = Input(data);
+
+        let mut input = Input::new(data);
         self.write(&self.root, &mut input, &mut out)?;
         if !input.is_empty() {
-            return Err(format!("{} bytes follow the value", input.0.len()).into());
+            return Err(format!("{} bytes follow the value", input.remaining().len()).into());
         }
+
         Ok(out.into_text())
     }
 
+    /// Reads the next value of the type `schema`, and writes it as JSON.
     fn write(
         &self,
         schema: &Schema,
@@ -40,7 +48,7 @@ impl AvroSchema {
             Schema::Union(union) => self.write_union(union.variants(), input, out),
             Schema::Array(array) => {
                 out.raw("[")?;
-                blocks(input, |input| {
+                read_blocks(input, |input| {
                     out.separate()?;
                     self.write(&array.items, input, out)
                 })?;
@@ -48,8 +56,8 @@ impl AvroSchema {
             }
             Schema::Map(map) => {
                 out.raw("{")?;
-                blocks(input, |input| {
-                    out.name(text(sized(input)?)?)?;
+                read_blocks(input, |input| {
+                    out.name(read_string(input)?)?;
                     self.write(&map.types, input, out)
                 })?;
                 out.raw("}")
@@ -66,30 +74,30 @@ impl AvroSchema {
         })
     }
 
+    /// Writes the value of a union. It is wrapped in an object that names the branch if the encoder
+    /// would otherwise select another branch.
     fn write_union(
         &self,
         branches: &[Schema],
         input: &mut Input<'_>,
         out: &mut JsonWriter,
     ) -> Result<(), Invalid> {
-        let (index, branch) = choice(input, branches)?;
+        let (index, branch) = read_choice(input, branches)?;
         let start = out.position();
         self.write(branch, input, out)?;
         if is_optional(branches) || matches!(branch, Schema::Null) {
             return Ok(());
         }
+
+        // Take the text back, to find out which branch the encoder would select for it.
         let plain = out.take_since(start)?;
         out.budget.spend(plain.len())?;
         let json = Json::parse(&plain).map_err(|error| error.reason)?;
         let selected = self.select_branch(branches, &json, plain.len(), &mut out.budget)?;
-        if selected
-            == Some(Branch {
-                index,
-                wrapped: None,
-            })
-        {
+        if selected == Some(Branch::plain(index)) {
             return out.raw(&plain);
         }
+
         out.raw("{")?;
         out.name(branch_name(branch))?;
         out.raw(&plain)?;
@@ -97,6 +105,7 @@ impl AvroSchema {
     }
 }
 
+/// Converts the next value of a type that contains no other types.
 fn write_scalar(
     schema: &Schema,
     input: &mut Input<'_>,
@@ -116,8 +125,11 @@ fn write_scalar(
             let number = f64::from_le_bytes(input.array()?);
             out.float(number, number)
         }
-        Schema::String | Schema::Uuid(UuidSchema::String) => out.value(text(sized(input)?)?),
-        Schema::Enum(enumeration) => out.value(choice(input, &enumeration.symbols)?.1),
+        Schema::String | Schema::Uuid(UuidSchema::String) => out.value(read_string(input)?),
+        Schema::Enum(enumeration) => {
+            let (_, symbol) = read_choice(input, &enumeration.symbols)?;
+            out.value(symbol)
+        }
         Schema::Fixed(fixed)
         | Schema::Duration(fixed)
         | Schema::Uuid(UuidSchema::Fixed(fixed))
@@ -125,7 +137,7 @@ fn write_scalar(
             inner: InnerDecimalSchema::Fixed(fixed),
             ..
         }) => write_bytes(schema, input.take(fixed.size)?, out),
-        _ if is_bytes(schema) => write_bytes(schema, sized(input)?, out),
+        _ if is_bytes(schema) => write_bytes(schema, read_sized(input)?, out),
         // `int`, `long` and their logical types have the same encoding.
         _ => {
             let number = input.zigzag()?;
@@ -152,36 +164,45 @@ pub(super) fn is_bytes(schema: &Schema) -> bool {
 }
 
 /// Reads length-prefixed bytes.
-fn sized<'a>(input: &mut Input<'a>) -> Result<&'a [u8], Invalid> {
-    let length = u64::try_from(input.zigzag()?);
-    input.take_long(length.map_err(|_| "a length is negative")?)
+fn read_sized<'a>(input: &mut Input<'a>) -> Result<&'a [u8], Invalid> {
+    let length = input.zigzag()?;
+    let length = u64::try_from(length).map_err(|_| "a length is negative")?;
+    input.take_long(length)
+}
+
+fn read_string<'a>(input: &mut Input<'a>) -> Result<&'a str, Invalid> {
+    text(read_sized(input)?)
 }
 
 /// Reads the index of a union branch or an enum symbol, and returns it with that element.
-fn choice<'a, T>(input: &mut Input<'_>, elements: &'a [T]) -> Result<(usize, &'a T), Invalid> {
+fn read_choice<'a, T>(input: &mut Input<'_>, elements: &'a [T]) -> Result<(usize, &'a T), Invalid> {
     let index = input.zigzag()?;
-    let element = usize::try_from(index)
-        .ok()
-        .and_then(|index| Some((index, elements.get(index)?)));
-    element.ok_or_else(|| format!("a union or an enum has no element {index}").into())
+    if let Ok(index) = usize::try_from(index)
+        && let Some(element) = elements.get(index)
+    {
+        return Ok((index, element));
+    }
+    Err(format!("a union or an enum has no element {index}").into())
 }
 
-/// Reads the elements of an array or a map. A negative number of elements is followed by their size
-/// in bytes.
-fn blocks<'a>(
+/// Calls `read_element` for each element of an array or a map. The elements are stored in blocks,
+/// and an empty block ends them.
+fn read_blocks<'a>(
     input: &mut Input<'a>,
-    mut element: impl FnMut(&mut Input<'a>) -> Result<(), Invalid>,
+    mut read_element: impl FnMut(&mut Input<'a>) -> Result<(), Invalid>,
 ) -> Result<(), Invalid> {
     loop {
         let count = input.zigzag()?;
-        if count < 0 {
-            input.zigzag()?;
-        }
         if count == 0 {
             return Ok(());
         }
+
+        // A negative count is followed by the size of the block, which is only needed to skip it.
+        if count < 0 {
+            input.zigzag()?;
+        }
         for _ in 0..count.unsigned_abs() {
-            element(input)?;
+            read_element(input)?;
         }
     }
 }
@@ -190,13 +211,14 @@ fn blocks<'a>(
 /// or the day.
 fn format_time(schema: &Schema, number: i64) -> Option<String> {
     Some(match schema {
-        Schema::Date => date_time(number.checked_mul(86_400)?, 0)?
-            .date()
-            .to_string(),
-        Schema::TimeMillis if (0..86_400_000).contains(&number) => {
+        Schema::Date => {
+            let seconds = number.checked_mul(DAY_SECONDS)?;
+            date_time(seconds, 0)?.date().to_string()
+        }
+        Schema::TimeMillis if (0..DAY_MILLIS).contains(&number) => {
             format!("{:.3}", date_time(number, 3)?.time())
         }
-        Schema::TimeMicros if (0..86_400_000_000).contains(&number) => {
+        Schema::TimeMicros if (0..DAY_MICROS).contains(&number) => {
             format!("{:.6}", date_time(number, 6)?.time())
         }
         Schema::TimestampMillis => format!("{:.3}Z", date_time(number, 3)?),
@@ -209,12 +231,17 @@ fn format_time(schema: &Schema, number: i64) -> Option<String> {
     })
 }
 
+/// Writes the content of a `bytes` or `fixed` value: as a decimal or a UUID if possible, and
+/// otherwise in base64.
 fn write_bytes(schema: &Schema, bytes: &[u8], out: &mut JsonWriter) -> Result<(), Invalid> {
-    match (schema, Uuid::from_slice(bytes)) {
-        (Schema::Decimal(DecimalSchema { scale, .. }), _) if *scale <= DECIMAL_SCALE_MAX => {
+    match schema {
+        Schema::Decimal(DecimalSchema { scale, .. }) if *scale <= DECIMAL_SCALE_MAX => {
             out.raw(&decimal(bytes, *scale)?)
         }
-        (Schema::Uuid(_), Ok(uuid)) => out.value(uuid.to_string()),
+        Schema::Uuid(_) => match Uuid::from_slice(bytes) {
+            Ok(uuid) => out.value(uuid.to_string()),
+            Err(_) => out.base64(bytes),
+        },
         _ => out.base64(bytes),
     }
 }
@@ -268,13 +295,17 @@ mod tests {
 
     #[test]
     fn schemas_that_registries_accept_are_parsed() {
-        let reference = r#"{"type":"array","items":{"type":"enum","name":"Plain","symbols":["a-b"],"default":"x"}}"#;
-        let schema = r#"{"type":"error","name":"Value","namespace":"my-topic.1","doc":null,"fields":[
+        let reference = r#"{"type":"array","items":
+            {"type":"enum","name":"Plain","symbols":["a-b"],"default":"x"}}"#;
+        let schema = r#"{"type":"error","name":"Value","namespace":"my-topic.1","doc":null,
+            "fields":[
             {"name":"größe $","type":["int","null"],"default":null},
             {"name":"plain","type":"Plain"},
-            {"name":"tax","type":{"type":"fixed","name":"Tax","size":1,"logicalType":"decimal","precision":2,"scale":1}},
+            {"name":"tax","type":{"type":"fixed","name":"Tax","size":1,
+                "logicalType":"decimal","precision":2,"scale":1}},
             {"name":"other","type":"Tax"},
             {"name":"id","type":{"type":"string","logicalType":"uuid"}}]}"#;
+
         let schema = AvroSchema::parse(schema, &[reference.to_owned()]).expect("valid");
         let json = r#"{"größe $":1,"plain":"a-b","tax":0.5,"other":0.6,"id":""}"#;
         assert_eq!(
@@ -289,9 +320,11 @@ mod tests {
             let schema = r#"{"type":"array","items":"#.repeat(depth) + inner + &"}".repeat(depth);
             AvroSchema::parse(&schema, &[])
         };
+
         assert!(nested(63, r#""int""#).is_ok());
         assert!(nested(64, r#""int""#).is_err());
         assert!(nested(100_000, r#""int""#).is_err());
+
         let symbols: Vec<String> = (0..20_000).map(|number| format!("S{number}")).collect();
         let large =
             serde_json::json!({"type": "enum", "name": "E", "symbols": symbols}).to_string();
@@ -307,6 +340,7 @@ mod tests {
             0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01, 0,
         ];
         let endless = r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R"}]}"#;
+
         for (schema, data) in [
             (nulls, &many[..]),
             (endless, &[]),
@@ -318,6 +352,7 @@ mod tests {
         ] {
             assert!(decode(schema, data).is_err(), "{schema}");
         }
+
         assert_eq!(decode("int", &[3]).as_deref(), Ok("-2"));
     }
 }

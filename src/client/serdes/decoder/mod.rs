@@ -1,4 +1,7 @@
 //! Decodes keys and values for a long-running server, with a given or a detected encoding.
+//!
+//! Data with a schema id is converted with its schema from the registry (`Decoder::with_schema`).
+//! All other data is decoded by `without_schema`, which detects the encoding unless one is given.
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +20,7 @@ use crate::cache::{Lookup, SchemaCache};
 use crate::input::{Invalid, text};
 use crate::protobuf::ProtobufMessage;
 use crate::registry::{Registry, RegistryUnavailable, SchemaId};
-use crate::{Encoded, Schema, message_indexes, message_pack};
+use crate::{Encoded, Schema, message_indexes, message_pack, schema_id_header};
 
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// Limit for a Protobuf message. Its decoded form can take over a hundred times as much memory.
@@ -81,37 +84,28 @@ impl<'a> Payload<'a> {
     }
 
     fn new(record: &'a ConsumedRecord, data: &'a [u8], is_key: bool) -> Self {
-        let name: &[u8] = if is_key {
-            b"__key_schema_id"
-        } else {
-            b"__value_schema_id"
-        };
-        let mut headers = record.record.headers.iter();
         Self {
             topic: &record.partition.topic,
             data,
             is_key,
             key: record.record.key.as_deref(),
-            schema_header: headers
-                .find(|(key, _)| **key == *name)
-                .and_then(|(_, value)| value),
+            schema_header: schema_id_header(record, is_key),
         }
     }
 
     /// Returns true if decoding certainly succeeds and leaves the data unchanged. A search can then
     /// skip it, and thereby the validation of JSON.
     pub fn is_verbatim(&self, options: &DecodeOptions) -> bool {
-        match options.encoding {
-            Some(encoding) => encoding == Encoding::Bytes,
-            // A schema id begins with 0, and a MessagePack collection with a byte from 0x80 on.
-            None => {
-                matches!(self.data.first(), Some(1..0x80))
-                    && by_length(self.data).is_none()
-                    && str::from_utf8(self.data).is_ok()
-                    && self.schema_header.is_none()
-                    && self.topic != CONSUMER_OFFSETS
-            }
+        if let Some(encoding) = options.encoding {
+            return encoding == Encoding::Bytes;
         }
+
+        // A schema id begins with 0, and a MessagePack collection with a byte from 0x80 on.
+        matches!(self.data.first(), Some(1..0x80))
+            && detect_by_length(self.data).is_none()
+            && str::from_utf8(self.data).is_ok()
+            && self.schema_header.is_none()
+            && self.topic != CONSUMER_OFFSETS
     }
 
     /// Returns the schema id with the data that follows it, if the options allow the registry's
@@ -211,6 +205,7 @@ impl Decoder {
         let Some(encoded) = payload.with_schema_id(options) else {
             return Some(without_schema(payload, options));
         };
+
         let lookup = match &self.registry {
             Some(_) => self.schemas.get(&encoded.id)?,
             None => Ok(None),
@@ -225,6 +220,7 @@ impl Decoder {
         let Some(encoded) = payload.with_schema_id(options) else {
             return without_schema(payload, options);
         };
+
         let lookup = match &self.registry {
             Some(registry) => self.schemas.load(registry, &encoded.id).await,
             None => Ok(Ok(None)),
@@ -232,6 +228,7 @@ impl Decoder {
         self.with_schema(payload, options, &encoded, lookup)
     }
 
+    /// Decodes data that has a schema id, given the result of looking up that id.
     fn with_schema<'a>(
         &self,
         payload: &Payload<'a>,
@@ -239,34 +236,43 @@ impl Decoder {
         encoded: &Encoded<'_>,
         lookup: Result<Lookup, RegistryUnavailable>,
     ) -> Decoded<'a> {
-        let id = &encoded.id;
         // Any binary data can begin with the magic byte 0, so a prefix alone does not prove the
         // format.
         let is_guess = options.encoding.is_none() && payload.schema_header.is_none();
-        let alternative = by_length(payload.data).filter(|_| is_guess);
-        let problem = match lookup {
-            Ok(Ok(Some(schema))) => match convert(encoded, &schema) {
-                Ok(decoded) => {
-                    return Decoded {
-                        alternative,
-                        ..decoded
-                    };
-                }
-                Err(reason) => format!("schema {id}: {reason}"),
-            },
-            Ok(Ok(None)) if self.registry.is_none() => {
-                format!("the data may have schema {id}, but no schema registry is configured")
-            }
-            Ok(Ok(None)) => format!("the schema registry does not have schema {id}"),
-            Ok(Err(reason)) => reason.to_string(),
-            Err(error) => return Decoded::failed(payload.data, error),
+        let alternative = if is_guess {
+            detect_by_length(payload.data)
+        } else {
+            None
         };
-        match alternative {
-            Some(_) => Decoded {
+
+        let lookup = match lookup {
+            Ok(lookup) => lookup,
+            Err(unavailable) => return Decoded::failed(payload.data, unavailable),
+        };
+
+        let id = &encoded.id;
+        let converted = match lookup {
+            Ok(Some(schema)) => {
+                convert(encoded, &schema).map_err(|reason| format!("schema {id}: {reason}"))
+            }
+            Ok(None) if self.registry.is_none() => Err(format!(
+                "the data may have schema {id}, but no schema registry is configured"
+            )),
+            Ok(None) => Err(format!("the schema registry does not have schema {id}")),
+            Err(reason) => Err(reason.to_string()),
+        };
+
+        match converted {
+            Ok(decoded) => Decoded {
+                alternative,
+                ..decoded
+            },
+            // The data also fits a type of fixed length, so the prefix may be a coincidence.
+            Err(_) if alternative.is_some() => Decoded {
                 alternative: Some(Encoding::Registry),
                 ..without_schema(payload, options)
             },
-            None => Decoded::failed(payload.data, problem),
+            Err(problem) => Decoded::failed(payload.data, problem),
         }
     }
 }
@@ -274,18 +280,21 @@ impl Decoder {
 /// Converts data with a schema of the registry.
 fn convert(encoded: &Encoded<'_>, schema: &Schema) -> Result<Decoded<'static>, Invalid> {
     if let Schema::Protobuf(_) = schema {
-        check_protobuf_size(encoded.payload.unwrap_or(encoded.rest.0))?;
+        check_protobuf_size(encoded.separate_payload.unwrap_or(encoded.rest.remaining()))?;
     }
     let content = json_content(encoded.to_json(schema)?)?;
+
     let (kind, message) = match schema {
         Schema::Avro(_) => ("AVRO", None),
         Schema::Json => ("JSON", None),
         Schema::Protobuf(schema) => {
             let mut rest = encoded.rest;
-            let message = schema.message_at(&message_indexes(&mut rest)?)?;
+            let indexes = message_indexes(&mut rest)?;
+            let message = schema.message_at(&indexes)?;
             ("PROTOBUF", Some(message.full_name().to_owned()))
         }
     };
+
     let id = encoded.id.clone();
     Ok(Decoded {
         schema: Some(UsedSchema { id, kind, message }),
@@ -293,74 +302,118 @@ fn convert(encoded: &Encoded<'_>, schema: &Schema) -> Result<Decoded<'static>, I
     })
 }
 
+/// Decodes data without the registry: with the encoding of the options or of the topic, or else
+/// with a detected one.
 fn without_schema<'a>(payload: &Payload<'a>, options: &DecodeOptions) -> Decoded<'a> {
-    let data = payload.data;
-    let decode = |encoding| {
-        content(encoding, payload, options).map(|content| Decoded::new(encoding, content))
+    let encoding = match options.encoding {
+        Some(encoding) => encoding,
+        None if payload.topic == CONSUMER_OFFSETS => Encoding::ConsumerOffsets,
+        None => return detect(payload, options),
     };
-    let by_topic = (payload.topic == CONSUMER_OFFSETS).then_some(Encoding::ConsumerOffsets);
-    if let Some(encoding) = options.encoding.or(by_topic) {
-        return decode(encoding).unwrap_or_else(|reason| Decoded::failed(data, reason));
+
+    match decode_as(encoding, payload, options) {
+        Ok(content) => Decoded::new(encoding, content),
+        Err(reason) => Decoded::failed(payload.data, reason),
     }
-    let attempt =
-        |encoding, is_plausible: bool| is_plausible.then(|| decode(encoding).ok()).flatten();
+}
+
+/// Returns the encoding that the data looks like, if any. Decoding can still fail.
+type Detector = fn(&[u8]) -> Option<Encoding>;
+
+/// The detectors in the order in which they are tried.
+const DETECTORS: [Detector; 5] = [
+    detect_json,
+    detect_text,
+    detect_message_pack,
+    detect_by_length,
+    detect_unusual_text,
+];
+
+/// Decodes with the first detected encoding that succeeds, or else returns the bytes.
+fn detect<'a>(payload: &Payload<'a>, options: &DecodeOptions) -> Decoded<'a> {
+    for detector in DETECTORS {
+        if let Some(encoding) = detector(payload.data)
+            && let Ok(content) = decode_as(encoding, payload, options)
+        {
+            return Decoded::new(encoding, content);
+        }
+    }
+
+    Decoded::new(Encoding::Bytes, Content::Bytes(payload.data))
+}
+
+/// Detects a JSON object or array.
+fn detect_json(data: &[u8]) -> Option<Encoding> {
+    match without_byte_order_mark(data).trim_ascii_start().first() {
+        Some(b'{' | b'[') => Some(Encoding::Json),
+        _ => None,
+    }
+}
+
+/// Detects text that has no control characters other than white space.
+fn detect_text(data: &[u8]) -> Option<Encoding> {
     let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
-    attempt(
-        Encoding::Json,
-        matches!(
-            without_byte_order_mark(data).trim_ascii_start().first(),
-            Some(b'{' | b'[')
-        ),
-    )
-    .or_else(|| attempt(Encoding::Text, !data.iter().any(is_control)))
-    .or_else(|| attempt(Encoding::MessagePack, message_pack::is_collection(data)))
-    .or_else(|| decode(by_length(data)?).ok())
-    .or_else(|| decode(as_unusual_text(data)?).ok())
-    .unwrap_or_else(|| Decoded::new(Encoding::Bytes, Content::Bytes(data)))
+    if data.iter().any(is_control) {
+        return None;
+    }
+    Some(Encoding::Text)
+}
+
+fn detect_message_pack(data: &[u8]) -> Option<Encoding> {
+    message_pack::is_collection(data).then_some(Encoding::MessagePack)
+}
+
+/// Returns the encoding of fixed length that fits the data.
+fn detect_by_length(data: &[u8]) -> Option<Encoding> {
+    match data.len() {
+        4 => Some(Encoding::Int32),
+        8 => Some(Encoding::Int64),
+        16 if is_standard_uuid(data) => Some(Encoding::Uuid),
+        _ => None,
+    }
+}
+
+/// Detects text in which up to a third of the bytes are escape characters, field separators, or
+/// characters of Latin-1.
+fn detect_unusual_text(data: &[u8]) -> Option<Encoding> {
+    let is_utf8 = str::from_utf8(data).is_ok();
+    let mut unusual_bytes = 0;
+    for byte in data {
+        match byte {
+            b' '..=b'~' | b'\t' | b'\n' | b'\r' => {}
+            0x80.. if is_utf8 => {}
+            0x01 | 0x1b..=0x1f | 0xa0.. => unusual_bytes += 1,
+            _ => return None,
+        }
+    }
+
+    if unusual_bytes * 3 > data.len() {
+        return None;
+    }
+    if is_utf8 {
+        return Some(Encoding::Text);
+    }
+
+    // Damaged UTF-8 still has valid sequences, which Latin-1 would garble.
+    let is_latin1 = data.utf8_chunks().all(|chunk| chunk.valid().is_ascii());
+    is_latin1.then_some(Encoding::Latin1)
+}
+
+/// Returns whether the data has the variant of a standard UUID, and one of its versions.
+fn is_standard_uuid(data: &[u8]) -> bool {
+    let Ok(uuid) = Uuid::from_slice(data) else {
+        return false;
+    };
+    uuid.get_variant() == Variant::RFC4122 && (1..=8).contains(&uuid.get_version_num())
 }
 
 fn without_byte_order_mark(data: &[u8]) -> &[u8] {
     data.strip_prefix(b"\xef\xbb\xbf").unwrap_or(data)
 }
 
-/// Detects text in which up to a third of the bytes are escape characters, field separators, or
-/// characters of Latin-1.
-fn as_unusual_text(data: &[u8]) -> Option<Encoding> {
-    let is_utf8 = str::from_utf8(data).is_ok();
-    let mut unusual = 0;
-    for byte in data {
-        match byte {
-            b' '..=b'~' | b'\t' | b'\n' | b'\r' => {}
-            0x80.. if is_utf8 => {}
-            0x01 | 0x1b..=0x1f | 0xa0.. => unusual += 1,
-            _ => return None,
-        }
-    }
-    // Damaged UTF-8 still has valid sequences, which Latin-1 would garble.
-    let is_text = unusual * 3 <= data.len()
-        && (is_utf8 || data.utf8_chunks().all(|chunk| chunk.valid().is_ascii()));
-    is_text.then_some(if is_utf8 {
-        Encoding::Text
-    } else {
-        Encoding::Latin1
-    })
-}
-
-/// Returns the encoding of fixed length that fits the data.
-fn by_length(data: &[u8]) -> Option<Encoding> {
-    let is_uuid = |uuid: Uuid| {
-        uuid.get_variant() == Variant::RFC4122 && (1..=8).contains(&uuid.get_version_num())
-    };
-    match data.len() {
-        4 => Some(Encoding::Int32),
-        8 => Some(Encoding::Int64),
-        _ => Uuid::from_slice(data)
-            .is_ok_and(is_uuid)
-            .then_some(Encoding::Uuid),
-    }
-}
-
-fn content<'a>(
+/// Decodes the data with one encoding. [`Encoding::Registry`] fails, because data with a schema id
+/// is handled by [`convert`].
+fn decode_as<'a>(
     encoding: Encoding,
     payload: &Payload<'a>,
     options: &DecodeOptions,
@@ -381,10 +434,9 @@ fn content<'a>(
         Encoding::Int64 => Content::Json(i64::from_be_bytes(exactly(data)?).to_string().into()),
         Encoding::Uuid => Content::Text(Uuid::from_bytes(exactly(data)?).to_string().into()),
         Encoding::Protobuf => {
-            let message = options
-                .message
-                .as_ref()
-                .ok_or("no Protobuf message type is configured for this topic")?;
+            let Some(message) = &options.message else {
+                return Err("no Protobuf message type is configured for this topic".into());
+            };
             check_protobuf_size(data)?;
             json_content(message.to_json(data)?)?
         }
@@ -398,9 +450,8 @@ fn content<'a>(
 
 fn check_protobuf_size(data: &[u8]) -> Result<(), Invalid> {
     if data.len() > PROTOBUF_BYTES_MAX {
-        return Err(
-            format!("the Protobuf message has more than {PROTOBUF_BYTES_MAX} bytes").into(),
-        );
+        let reason = format!("the Protobuf message has more than {PROTOBUF_BYTES_MAX} bytes");
+        return Err(reason.into());
     }
     Ok(())
 }
@@ -415,13 +466,16 @@ fn exactly<const N: usize>(data: &[u8]) -> Result<[u8; N], Invalid> {
         .map_err(|_| format!("expected {N} bytes, found {}", data.len()).into())
 }
 
+/// Converts a key or value of `__consumer_offsets` to JSON.
 fn coordinator_record(payload: &Payload<'_>) -> Result<String, RecordError> {
     if payload.is_key {
-        return Ok(Record::decode(payload.data, None)?.to_json(0).0);
+        // The version only affects the value.
+        let (key_json, _) = Record::decode(payload.data, None)?.to_json(0);
+        return Ok(key_json);
     }
-    let record = Record::decode(payload.key.ok_or(RecordError::NoKey)?, Some(payload.data))?;
-    Ok(record
-        .to_json(value_version(payload.data)?)
-        .1
-        .unwrap_or_default())
+
+    let key = payload.key.ok_or(RecordError::NoKey)?;
+    let record = Record::decode(key, Some(payload.data))?;
+    let (_, value_json) = record.to_json(value_version(payload.data)?);
+    Ok(value_json.unwrap_or_default())
 }

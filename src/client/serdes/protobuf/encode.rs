@@ -8,22 +8,21 @@ use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use jiff::Timestamp;
-use jiff::civil::DateTime;
 use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::json;
 
-use super::schema::{FieldRules, ProtobufSchema, UNDEFINED};
+use super::schema::{FieldRules, ProtobufSchema, UNDEFINED, enum_value_name, json_name};
 use super::value::{has_short_form, is_map};
 use crate::input::{Budget, write_varint, write_zigzag};
-use crate::json::EPOCH;
-use crate::json_input::{EncodeError, Json, Member};
+use crate::json_input::{EncodeError, Json, Member, timestamp_nanos};
 
 /// Maximum nesting depth of messages. It is the default recursion limit of Protobuf's parsers.
 const DEPTH_MAX: usize = 100;
+/// The well-known type that holds any JSON value.
 const VALUE: &str = "google.protobuf.Value";
+const SECOND_NANOS: i128 = 1_000_000_000;
 
-/// Wire types.
+// Wire types.
 const VARINT: u64 = 0;
 const FIXED_64: u64 = 1;
 const SIZED: u64 = 2;
@@ -31,7 +30,11 @@ const GROUP_START: u64 = 3;
 const GROUP_END: u64 = 4;
 const FIXED_32: u64 = 5;
 
+/// Number and JSON text of a field of a well-known type.
+type NumberedField = (u32, String);
+
 impl ProtobufSchema {
+    /// Converts JSON text to the binary encoding, without a schema id.
     pub fn encode(&self, message: &MessageDescriptor, json: &str) -> Result<Vec<u8>, EncodeError> {
         let mut writer = Writer {
             rules: &self.rules,
@@ -42,6 +45,8 @@ impl ProtobufSchema {
     }
 }
 
+/// Encodes one key or value. Each method returns its bytes instead of appending them, because a
+/// nested message is preceded by its length.
 struct Writer<'a> {
     rules: &'a HashMap<String, FieldRules>,
     budget: Budget,
@@ -51,24 +56,28 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn message(&mut self, message: &MessageDescriptor, text: &str) -> Result<Vec<u8>, EncodeError> {
         if self.depth == DEPTH_MAX {
-            return Err(EncodeError::new(format!(
-                "the value has more than {DEPTH_MAX} levels"
-            )));
+            return Err(EncodeError::too_deep(DEPTH_MAX));
         }
-        self.depth += 1;
         let json = self.parse(text)?;
+
+        self.depth += 1;
         let data = match message.full_name() {
             UNDEFINED => Err(EncodeError::new(
                 "the schema does not define the type of this field",
             )),
             "google.protobuf.Any" => self.any(message, json.members()?),
-            name if has_short_form(name) => self.numbered(message, &short_form(name, &json, text)?),
+            name if has_short_form(name) => {
+                let fields = short_form(name, &json, text)?;
+                self.numbered(message, &fields)
+            }
             _ => self.fields(message, json.members()?),
         };
         self.depth -= 1;
+
         data
     }
 
+    /// Parses the outermost level of JSON text, and charges it to the budget.
     fn parse<'a>(&mut self, text: &'a str) -> Result<Json<'a>, EncodeError> {
         self.budget.spend(text.len())?;
         Json::parse(text)
@@ -87,111 +96,111 @@ impl Writer<'_> {
         message: &MessageDescriptor,
         members: &[Member<'_>],
     ) -> Result<Vec<u8>, EncodeError> {
-        self.budget
-            .spend(message.fields().len().saturating_mul(members.len() + 1))?;
-        let mut encoded = BTreeMap::new();
-        let mut oneofs = HashMap::new();
+        // Each member is found by a linear search, and one more pass checks the required fields.
+        let search_steps = message.fields().len().saturating_mul(members.len() + 1);
+        self.budget.spend(search_steps)?;
+
+        let mut data_by_number = BTreeMap::new();
+        let mut name_by_oneof = HashMap::new();
         for (name, value) in members {
             let invalid = |reason: &str| EncodeError::new(reason).in_field(name);
-            let field = message
-                .fields()
-                .find(|field| json_name(field) == name)
-                .or_else(|| message.get_field_by_name(name))
-                .ok_or_else(|| invalid("the schema has no such field"))?;
-            let is_value = field
-                .kind()
-                .as_message()
-                .is_some_and(|kind| kind.full_name() == VALUE);
-            if *value == "null" && (field.is_list() || !is_value) {
+            let Some(field) = find_field(message, name) else {
+                return Err(invalid("the schema has no such field"));
+            };
+            if *value == "null" && !can_hold_null(&field) {
                 continue;
             }
-            if let Some(other) = self
-                .rules(&field)
-                .oneof
-                .and_then(|oneof| oneofs.insert(oneof, name))
+
+            if let Some(oneof) = self.rules(&field).oneof
+                && let Some(other) = name_by_oneof.insert(oneof, name)
             {
-                return Err(invalid(&format!(
-                    "{other} is also set, and both belong to one oneof"
-                )));
+                let reason = format!("{other} is also set, and both belong to one oneof");
+                return Err(invalid(&reason));
             }
+
             let data = self
                 .field(&field, value)
                 .map_err(|error| error.in_field(name))?;
-            if encoded.insert(field.number(), data).is_some() {
+            if data_by_number.insert(field.number(), data).is_some() {
                 return Err(invalid("the field occurs twice"));
             }
         }
-        let is_missing =
-            |field: &FieldDescriptor| field.is_required() && !encoded.contains_key(&field.number());
-        if let Some(field) = message.fields().find(is_missing) {
-            return Err(EncodeError::new("the field is required").in_field(json_name(&field)));
+
+        for field in message.fields() {
+            if field.is_required() && !data_by_number.contains_key(&field.number()) {
+                return Err(EncodeError::new("the field is required").in_field(json_name(&field)));
+            }
         }
-        Ok(encoded.into_values().flatten().collect())
+
+        Ok(data_by_number.into_values().flatten().collect())
     }
 
     /// Encodes the fields of a well-known type from their numbers and JSON texts.
     fn numbered(
         &mut self,
         message: &MessageDescriptor,
-        values: &[(u32, String)],
+        fields: &[NumberedField],
     ) -> Result<Vec<u8>, EncodeError> {
         let mut out = Vec::new();
-        for (number, value) in values {
-            out.extend(self.field(&field_of(message, *number)?, value)?);
+        for (number, text) in fields {
+            let field = standard_field(message, *number)?;
+            out.extend(self.field(&field, text)?);
         }
         Ok(out)
     }
 
+    /// Encodes a `google.protobuf.Any`. The member `@type` names the packed message. The other
+    /// members are its fields, or one member `value` with its short form or its bytes in base64.
     fn any(
         &mut self,
         any: &MessageDescriptor,
         members: &[Member<'_>],
     ) -> Result<Vec<u8>, EncodeError> {
-        let member = |wanted: &str| {
-            let found = members.iter().find(|(name, _)| name == wanted);
-            let missing = || EncodeError::new("the field is required").in_field(wanted);
-            found.map(|(_, value)| *value).ok_or_else(missing)
-        };
-        let url = Json::parse(member("@type")?)?;
+        let url_text = required_member(members, "@type")?;
+        let url = Json::parse(url_text)?;
         let name = url.string()?.rsplit('/').next().unwrap_or_default();
+
+        let value = || required_member(members, "value");
         let data = match any.parent_pool().get_message_by_name(name) {
-            Some(packed) if has_short_form(name) => self.message(&packed, member("value")?)?,
+            Some(packed) if has_short_form(name) => self.message(&packed, value()?)?,
             Some(packed) => {
-                let fields = members.iter().filter(|(name, _)| name != "@type");
-                self.fields(&packed, &fields.cloned().collect::<Vec<_>>())?
+                let fields: Vec<_> = members
+                    .iter()
+                    .filter(|(name, _)| name != "@type")
+                    .cloned()
+                    .collect();
+                self.fields(&packed, &fields)?
             }
-            None if members.len() == 2 && member("value").is_ok() => {
-                Json::parse(member("value")?)?.base64()?
-            }
+            None if members.len() == 2 && value().is_ok() => Json::parse(value()?)?.base64()?,
             None => {
-                return Err(url
-                    .mismatch("a type that the schema defines")
-                    .in_field("@type"));
+                let error = url.mismatch("a type that the schema defines");
+                return Err(error.in_field("@type"));
             }
         };
-        self.numbered(
-            any,
-            &[(1, member("@type")?.to_owned()), (2, base64_json(&data))],
-        )
+
+        self.numbered(any, &[(1, url_text.to_owned()), (2, base64_json(&data))])
     }
 
     /// Encodes all values of a field, with their tags.
     fn field(&mut self, field: &FieldDescriptor, text: &str) -> Result<Vec<u8>, EncodeError> {
         let rules = self.rules(field);
+        let wire_type = wire_type(field);
         let mut out = Vec::new();
+
         if !field.is_list() {
             let data = self.value(field, text)?;
-            let is_default = match wire_type(field) {
-                SIZED | GROUP_START => data.is_empty() && field.kind().as_message().is_none(),
-                _ => data.iter().all(|byte| *byte == 0),
-            };
-            if !(is_default && rules.omits_default) {
-                write_tagged(field, wire_type(field), &data, &mut out);
+            let is_omitted = rules.omits_default && is_default(field, &data);
+            if !is_omitted {
+                write_tagged(field, wire_type, &data, &mut out);
             }
             return Ok(out);
         }
+
+        // The schema parser has turned each map into a list of entries.
         let json = self.parse(text)?;
-        if let Some(entry) = field.kind().as_message().filter(|_| is_map(field)) {
+        if let Kind::Message(entry) = &field.kind()
+            && is_map(field)
+        {
             for (key, value) in json.members()? {
                 let data = self
                     .map_entry(entry, key, value)
@@ -200,7 +209,9 @@ impl Writer<'_> {
             }
             return Ok(out);
         }
-        let is_packed = rules.is_packed && !matches!(wire_type(field), SIZED | GROUP_START);
+
+        // Only numbers, booleans and enums can be packed into one block with a single tag.
+        let is_packed = rules.is_packed && !matches!(wire_type, SIZED | GROUP_START);
         let mut packed = Vec::new();
         for (index, element) in json.elements()?.iter().enumerate() {
             let data = self
@@ -209,9 +220,10 @@ impl Writer<'_> {
             if is_packed {
                 packed.extend(data);
             } else {
-                write_tagged(field, wire_type(field), &data, &mut out);
+                write_tagged(field, wire_type, &data, &mut out);
             }
         }
+
         if !packed.is_empty() {
             write_tagged(field, SIZED, &packed, &mut out);
         }
@@ -225,33 +237,69 @@ impl Writer<'_> {
         key: &str,
         value: &str,
     ) -> Result<Vec<u8>, EncodeError> {
-        let key_field = field_of(entry, 1)?;
+        // The key is the name of a JSON member. Numbers can be read from strings, but booleans
+        // cannot.
+        let key_field = standard_field(entry, 1)?;
         let key = match key_field.kind() {
             Kind::Bool => key.to_owned(),
             _ => json!(key).to_string(),
         };
+
+        let value_field = standard_field(entry, 2)?;
+
         let mut out = Vec::new();
-        for (field, text) in [(key_field, key.as_str()), (field_of(entry, 2)?, value)] {
-            write_tagged(
-                &field,
-                wire_type(&field),
-                &self.value(&field, text)?,
-                &mut out,
-            );
+        for (field, text) in [(key_field, key.as_str()), (value_field, value)] {
+            let data = self.value(&field, text)?;
+            write_tagged(&field, wire_type(&field), &data, &mut out);
         }
         Ok(out)
     }
 
     /// Encodes one value without its tag and length.
     fn value(&mut self, field: &FieldDescriptor, text: &str) -> Result<Vec<u8>, EncodeError> {
-        match field.kind() {
-            Kind::Message(message) => self.message(&message, text),
-            kind => {
-                self.budget
-                    .spend(kind.as_enum().map_or(0, |values| values.values().len()))?;
-                scalar(&kind, &self.parse(text)?)
-            }
+        let kind = field.kind();
+        match &kind {
+            Kind::Message(message) => return self.message(message, text),
+            // The name of an enum value is found by a linear search.
+            Kind::Enum(enumeration) => self.budget.spend(enumeration.values().len())?,
+            _ => {}
         }
+
+        let json = self.parse(text)?;
+        scalar(&kind, &json)
+    }
+}
+
+/// Finds a field by its JSON name, or else by its name in the schema.
+fn find_field(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
+    message
+        .fields()
+        .find(|field| json_name(field) == name)
+        .or_else(|| message.get_field_by_name(name))
+}
+
+/// Returns the JSON text of a member of an object.
+fn required_member<'a>(members: &[Member<'a>], name: &str) -> Result<&'a str, EncodeError> {
+    match members.iter().find(|(member_name, _)| member_name == name) {
+        Some((_, text)) => Ok(text),
+        None => Err(EncodeError::new("the field is required").in_field(name)),
+    }
+}
+
+/// Returns whether `null` is a value of the field. For all other fields, it means "not set".
+fn can_hold_null(field: &FieldDescriptor) -> bool {
+    match field.kind() {
+        Kind::Message(message) => message.full_name() == VALUE && !field.is_list(),
+        _ => false,
+    }
+}
+
+/// Returns whether `data` encodes the default of a scalar field: zero, false, or empty.
+fn is_default(field: &FieldDescriptor, data: &[u8]) -> bool {
+    match field.kind() {
+        Kind::Message(_) => false,
+        Kind::String | Kind::Bytes => data.is_empty(),
+        _ => data.iter().all(|byte| *byte == 0),
     }
 }
 
@@ -280,26 +328,27 @@ fn scalar(kind: &Kind, json: &Json<'_>) -> Result<Vec<u8>, EncodeError> {
     Ok(out)
 }
 
-fn enum_number(values: &EnumDescriptor, json: &Json<'_>) -> Result<i32, EncodeError> {
+/// Reads the value of an enum, which is given by its name or by its number.
+fn enum_number(enumeration: &EnumDescriptor, json: &Json<'_>) -> Result<i32, EncodeError> {
     let Json::String(name) = json else {
         return json.integer();
     };
-    // The schema parser has put the enum name in front of the value name.
-    let found = values
-        .values()
-        .find(|value| value.full_name().rsplit('.').next() == Some(name.as_str()));
-    let unknown = || json.mismatch(&format!("a value of {}", values.full_name()));
-    found.map(|value| value.number()).ok_or_else(unknown)
-}
 
-/// Returns the JSON name without the field number that the schema parser has put in front of it.
-fn json_name(field: &FieldDescriptor) -> &str {
-    field.json_name().split_once(' ').unwrap_or_default().1
+    match enumeration
+        .values()
+        .find(|value| enum_value_name(value) == name)
+    {
+        Some(value) => Ok(value.number()),
+        None => Err(json.mismatch(&format!("a value of {}", enumeration.full_name()))),
+    }
 }
 
 /// Returns a field that the standard definition of a type has. A schema can replace that
 /// definition.
-fn field_of(message: &MessageDescriptor, number: u32) -> Result<FieldDescriptor, EncodeError> {
+fn standard_field(
+    message: &MessageDescriptor,
+    number: u32,
+) -> Result<FieldDescriptor, EncodeError> {
     let missing = || EncodeError::new(format!("{} has no field {number}", message.full_name()));
     message.get_field(number).ok_or_else(missing)
 }
@@ -314,12 +363,15 @@ fn wire_type(field: &FieldDescriptor) -> u64 {
     }
 }
 
+/// Writes an encoded value with its tag, and with the length or the end tag of its wire type.
 fn write_tagged(field: &FieldDescriptor, wire_type: u64, data: &[u8], out: &mut Vec<u8>) {
+    // The low three bits of a tag are the wire type.
     let tag = u64::from(field.number()) << 3;
     write_varint(tag | wire_type, out);
     if wire_type == SIZED {
         write_varint(data.len() as u64, out);
     }
+
     out.extend_from_slice(data);
     if wire_type == GROUP_START {
         write_varint(tag | GROUP_END, out);
@@ -331,80 +383,94 @@ fn base64_json(bytes: &[u8]) -> String {
 }
 
 /// Converts the short form of a well-known type to the numbers and JSON texts of its fields.
-fn short_form(name: &str, json: &Json<'_>, text: &str) -> Result<Vec<(u32, String)>, EncodeError> {
-    const SECOND_NANOS: i128 = 1_000_000_000;
-    let time = |seconds: i128, nanos: i128| vec![(1, seconds.to_string()), (2, nanos.to_string())];
-    Ok(match name {
-        "google.protobuf.Timestamp" => {
-            let text = json.string()?;
-            let nanos = match text.strip_suffix('Z') {
-                // The range of `Timestamp` ends before 9999-12-31.
-                Some(utc) => utc
-                    .parse::<DateTime>()
-                    .map(|time| time.duration_since(EPOCH).as_nanos()),
-                None => text.parse::<Timestamp>().map(Timestamp::as_nanosecond),
-            };
-            let nanos =
-                nanos.map_err(|_| json.mismatch("a time such as \"2026-12-01T10:00:00Z\""))?;
-            time(
-                nanos.div_euclid(SECOND_NANOS),
-                nanos.rem_euclid(SECOND_NANOS),
-            )
-        }
-        "google.protobuf.Duration" => {
-            let nanos = duration_nanos(json.string()?);
-            let nanos = nanos.ok_or_else(|| json.mismatch("a duration such as \"1.5s\""))?;
-            time(nanos / SECOND_NANOS, nanos % SECOND_NANOS)
-        }
+/// The numbers are those of the definitions in `schema::WELL_KNOWN`.
+fn short_form(name: &str, json: &Json<'_>, text: &str) -> Result<Vec<NumberedField>, EncodeError> {
+    match name {
+        "google.protobuf.Timestamp" => timestamp_fields(json),
+        "google.protobuf.Duration" => duration_fields(json),
+        "confluent.type.Decimal" => decimal_fields(json),
         "google.protobuf.FieldMask" => {
             let paths: Vec<_> = json
                 .string()?
                 .split_terminator(',')
                 .map(snake_case)
                 .collect();
-            vec![(1, json!(paths).to_string())]
+            Ok(vec![(1, json!(paths).to_string())])
         }
-        "confluent.type.Decimal" => {
-            let number = json.decimal()?;
-            let number = number.with_scale(number.fractional_digit_count().max(0));
-            let precision = number.digits();
-            let (unscaled, scale) = number.into_bigint_and_exponent();
-            let value = base64_json(&unscaled.to_signed_bytes_be());
-            vec![
-                (1, value),
-                (2, precision.to_string()),
-                (3, scale.to_string()),
-            ]
-        }
-        VALUE => vec![match json {
-            Json::Null => (1, "0".to_owned()),
-            Json::Number(_) => (2, text.to_owned()),
-            Json::String(_) => (3, text.to_owned()),
-            Json::Bool(_) => (4, text.to_owned()),
-            Json::Object(_) => (5, text.to_owned()),
-            Json::Array(_) => (6, text.to_owned()),
-        }],
+        VALUE => Ok(vec![value_field(json, text)]),
         // Messages whose JSON is that of their only field.
-        _ => vec![(1, text.to_owned())],
-    })
+        _ => Ok(vec![(1, text.to_owned())]),
+    }
 }
 
+fn timestamp_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
+    let Some(total_nanos) = timestamp_nanos(json.string()?) else {
+        return Err(json.mismatch("a time such as \"2026-12-01T10:00:00Z\""));
+    };
+
+    // The nanoseconds of a timestamp are never negative, even before 1970.
+    let seconds = total_nanos.div_euclid(SECOND_NANOS);
+    let nanos = total_nanos.rem_euclid(SECOND_NANOS);
+    Ok(vec![(1, seconds.to_string()), (2, nanos.to_string())])
+}
+
+fn duration_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
+    let Some(total_nanos) = duration_nanos(json.string()?) else {
+        return Err(json.mismatch("a duration such as \"1.5s\""));
+    };
+
+    // The seconds and the nanoseconds of a duration have the same sign.
+    let seconds = total_nanos / SECOND_NANOS;
+    let nanos = total_nanos % SECOND_NANOS;
+    Ok(vec![(1, seconds.to_string()), (2, nanos.to_string())])
+}
+
+fn decimal_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
+    // A number such as `1e3` has a negative scale, which the decoder would refuse.
+    let number = json.decimal()?;
+    let number = number.with_scale(number.fractional_digit_count().max(0));
+
+    let precision = number.digits();
+    let (unscaled, scale) = number.into_bigint_and_exponent();
+    let value = base64_json(&unscaled.to_signed_bytes_be());
+    Ok(vec![
+        (1, value),
+        (2, precision.to_string()),
+        (3, scale.to_string()),
+    ])
+}
+
+/// Returns the field of `google.protobuf.Value` that holds this type of JSON value.
+fn value_field(json: &Json<'_>, text: &str) -> NumberedField {
+    match json {
+        // The only value of the enum `NullValue` has the number 0.
+        Json::Null => (1, "0".to_owned()),
+        Json::Number(_) => (2, text.to_owned()),
+        Json::String(_) => (3, text.to_owned()),
+        Json::Bool(_) => (4, text.to_owned()),
+        Json::Object(_) => (5, text.to_owned()),
+        Json::Array(_) => (6, text.to_owned()),
+    }
+}
+
+/// Parses a number of seconds such as `-1.5s`. Returns `None` for more than nine decimal places.
 fn duration_nanos(text: &str) -> Option<i128> {
-    let number = text
-        .strip_suffix('s')
-        .filter(|number| number.ends_with(|last: char| last.is_ascii_digit()))?;
+    let number = text.strip_suffix('s')?;
     let (seconds, fraction) = number.split_once('.').unwrap_or((number, ""));
-    format!("{seconds}{fraction:0<9}")
-        .parse()
-        .ok()
-        .filter(|_| fraction.len() <= 9)
+    if !number.ends_with(|last: char| last.is_ascii_digit()) || fraction.len() > 9 {
+        return None;
+    }
+
+    format!("{seconds}{fraction:0<9}").parse().ok()
 }
 
 /// Converts `unitPrice` to `unit_price`.
 fn snake_case(path: &str) -> String {
     let mut converted = String::new();
     for letter in path.chars() {
-        converted.extend(letter.is_ascii_uppercase().then_some('_'));
+        if letter.is_ascii_uppercase() {
+            converted.push('_');
+        }
         converted.push(letter.to_ascii_lowercase());
     }
     converted
@@ -427,6 +493,7 @@ mod tests {
         let decoded = ProtobufSchema::parse(&schema, &[])
             .expect(fields)
             .to_json(&[0], data);
+
         assert_eq!(String::from_utf8(decoded.expect(json)).as_deref(), Ok(json));
         assert_eq!(encode(&schema, json).as_deref(), Ok(data), "{json}");
     }
@@ -446,18 +513,21 @@ mod tests {
             &[8, 1, 18, 1, 0],
             r#"{"b":"AA==","e":"B"}"#,
         );
+
         assert_round_trip("repeated sint32 n = 1;", &[10, 2, 1, 0], r#"{"n":[-1,0]}"#);
         assert_round_trip(
             "repeated E n = 1 [packed = false];",
             &[8, 0, 8, 7],
             r#"{"n":["A",7]}"#,
         );
+
         assert_round_trip(
             "optional int32 n = 1; M m = 2;",
             &[8, 0, 18, 0],
             r#"{"n":0,"m":{}}"#,
         );
         assert_round_trip("oneof o { string s = 1; }", &[10, 0], r#"{"s":""}"#);
+
         let entries = [10, 4, 8, 7, 16, 1, 10, 4, 8, 0, 16, 0];
         assert_round_trip(
             "map<int32, bool> m = 1;",
@@ -494,6 +564,7 @@ mod tests {
                 "-12.30",
             ),
         ];
+
         for (kind, data, json) in cases {
             let data = [&[10, data.len() as u8][..], data].concat();
             assert_round_trip(
@@ -509,8 +580,10 @@ mod tests {
         let json = r#"{"a_b":0,"n":[1]}"#;
         let proto3 = "syntax = 'proto3'; message M { int32 a_b = 1; repeated int32 n = 2; }";
         assert_eq!(encode(proto3, json), Ok(vec![18, 1, 1]));
+
         let edition = proto3.replace("syntax = 'proto3'", "edition = '2023'");
         assert_eq!(encode(&edition, json), Ok(vec![8, 0, 18, 1, 1]));
+
         let proto2 =
             "message M { optional int32 a_b = 1; repeated int32 n = 2; optional group G = 3 {} }";
         assert_eq!(encode(proto2, json), Ok(vec![8, 0, 16, 1]));
@@ -521,6 +594,7 @@ mod tests {
     fn errors_name_the_field() {
         let schema = "message M { repeated Line lines = 1; optional M m = 2; }
             message Line { required uint32 n = 1; oneof o { bool a = 2; bool b = 3; } }";
+
         for (line, path, reason) in [
             (
                 r#"{"n":-1}"#,
@@ -537,6 +611,7 @@ mod tests {
                 "{error}"
             );
         }
+
         let deep = r#"{"m":"#.repeat(1000) + "{}" + &"}".repeat(1000);
         assert!(encode(schema, &deep).unwrap_err().reason.contains("levels"));
     }

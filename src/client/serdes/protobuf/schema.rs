@@ -14,7 +14,9 @@ use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
     FileDescriptorSet,
 };
-use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
+use prost_reflect::{
+    DescriptorPool, EnumValueDescriptor, FieldDescriptor, FileDescriptor, MessageDescriptor,
+};
 use regex::Regex;
 
 use crate::input::{Invalid, full_name};
@@ -28,6 +30,7 @@ const DEFINITIONS_MAX: usize = 100_000;
 const FILES_MAX: usize = 1000;
 /// Estimated memory of a definition.
 const DEFINITION_BYTES: usize = 1 << 10;
+
 /// Placeholder for types that no file defines. Decoding only fails if a value contains a field of
 /// such a type.
 pub const UNDEFINED: &str = "ottla.Undefined";
@@ -44,7 +47,8 @@ const WELL_KNOWN: &[&str] = &[
     message FieldMask { repeated string paths = 1; }
     enum NullValue { NULL_VALUE = 0; }
     message Struct { map<string, Value> fields = 1; }
-    message Value { oneof kind { NullValue null_value = 1; double number_value = 2; string string_value = 3;
+    message Value { oneof kind {
+        NullValue null_value = 1; double number_value = 2; string string_value = 3;
         bool bool_value = 4; Struct struct_value = 5; ListValue list_value = 6; } }
     message ListValue { repeated Value values = 1; }
     message DoubleValue { double value = 1; }
@@ -64,7 +68,9 @@ const WELL_KNOWN: &[&str] = &[
 /// generates it.
 const GOOGLE_TYPE: &[u8] = include_bytes!("google_type.pb");
 
+/// A parsed Protobuf schema, linked with its imports and the well-known types.
 pub struct ProtobufSchema {
+    /// The file of the schema itself. Its parent pool contains all other files.
     file: FileDescriptor,
     /// Rules for encoding, by the full name of the field.
     pub(super) rules: HashMap<String, FieldRules>,
@@ -84,25 +90,34 @@ pub(super) struct FieldRules {
 }
 
 impl FieldRules {
-    fn of(field: &FieldDescriptorProto, syntax: &str) -> Self {
-        let packed = field.options.as_ref().and_then(|options| {
-            // The options of a parsed text are not interpreted yet.
-            let mut parsed = options.uninterpreted_option.iter();
-            let parsed = parsed.find(
-                |option| matches!(option.name.as_slice(), [name] if name.name_part == "packed"),
-            );
-            options
-                .packed
-                .or(parsed.map(|option| option.identifier_value() == "true"))
-        });
+    fn new(field: &FieldDescriptorProto, syntax: &str) -> Self {
+        let is_packed_by_default = matches!(syntax, "proto3" | "editions");
+        let has_presence = field.oneof_index.is_some() || field.proto3_optional();
+
         Self {
-            is_packed: packed.unwrap_or(matches!(syntax, "proto3" | "editions")),
-            omits_default: syntax == "proto3"
-                && field.oneof_index.is_none()
-                && !field.proto3_optional(),
+            is_packed: packed_option(field).unwrap_or(is_packed_by_default),
+            omits_default: syntax == "proto3" && !has_presence,
             oneof: field.oneof_index,
         }
     }
+}
+
+/// Returns the value of the option `packed`, if the field has it.
+fn packed_option(field: &FieldDescriptorProto) -> Option<bool> {
+    let options = field.options.as_ref()?;
+    if options.packed.is_some() {
+        return options.packed;
+    }
+
+    // The options of a parsed text are not interpreted yet.
+    for option in &options.uninterpreted_option {
+        if let [name] = option.name.as_slice()
+            && name.name_part == "packed"
+        {
+            return Some(option.identifier_value() == "true");
+        }
+    }
+    None
 }
 
 impl ProtobufSchema {
@@ -121,7 +136,8 @@ impl ProtobufSchema {
         let mut reducer = Reducer::default();
         let mut files = Vec::new();
         for file in parsed.chain(well_known) {
-            files.push(reducer.file(files.len().to_string(), file?)?);
+            let name = files.len().to_string();
+            files.push(reducer.file(name, file?)?);
         }
 
         // Most schemas do not need the other files that registries provide, and would be several
@@ -134,13 +150,16 @@ impl ProtobufSchema {
             optional.extend(DescriptorPool::global().file_descriptor_protos().cloned());
         }
         for file in optional {
-            files.push(reducer.file(files.len().to_string(), file)?);
+            let name = files.len().to_string();
+            files.push(reducer.file(name, file)?);
         }
 
         for file in &mut files {
             let package = file.package().to_owned();
             reducer.resolve_types(&package, &mut file.message_type)?;
         }
+
+        // Each stripped file imports this one, and can thus use the types of all other files.
         let all = FileDescriptorProto {
             name: Some(ALL_FILES.to_owned()),
             dependency: files.iter().map(|file| file.name().to_owned()).collect(),
@@ -148,12 +167,14 @@ impl ProtobufSchema {
             ..FileDescriptorProto::default()
         };
         files.push(all);
+
         let mut pool = DescriptorPool::new();
         pool.add_file_descriptor_protos(files).map_err(invalid)?;
         let file = pool
             .files()
             .next()
             .ok_or("the Protobuf schema is invalid")?;
+
         Ok(Self {
             file,
             rules: reducer.rules,
@@ -175,18 +196,20 @@ impl ProtobufSchema {
     /// Finds a message by its index path: the first index selects a top-level message, and each
     /// further index a nested message.
     pub fn message_at(&self, indexes: &[i64]) -> Result<MessageDescriptor, Invalid> {
-        let mut positions = indexes
-            .iter()
-            .map(|index| usize::try_from(*index).unwrap_or(usize::MAX));
-        let mut found = positions
-            .next()
-            .and_then(|position| self.file.messages().nth(position));
-        for position in positions {
-            let Some(outer) = found.take() else { break };
-            found = outer.child_messages().nth(position);
+        let missing = || format!("the schema has no message with the indexes {indexes:?}");
+        let position = |index: &i64| usize::try_from(*index).unwrap_or(usize::MAX);
+
+        let (first, nested) = indexes.split_first().ok_or_else(missing)?;
+        let mut message = self
+            .file
+            .messages()
+            .nth(position(first))
+            .ok_or_else(missing)?;
+        for index in nested {
+            let child = message.child_messages().nth(position(index));
+            message = child.ok_or_else(missing)?;
         }
-        found
-            .ok_or_else(|| format!("the schema has no message with the indexes {indexes:?}").into())
+        Ok(message)
     }
 }
 
@@ -205,18 +228,21 @@ impl DescriptorSet {
         if set.len() > FILE_BYTES_MAX {
             return Err(format!("the descriptor set has more than {FILE_BYTES_MAX} bytes").into());
         }
+
         let files = FileDescriptorSet::decode(set).map_err(invalid)?.file;
         if files.len() > FILES_MAX {
             return Err(format!("the descriptor set has more than {FILES_MAX} files").into());
         }
+
         ProtobufSchema::link(files.into_iter().map(Ok)).map(Self)
     }
 
     /// Finds a message by its full name.
     pub fn message(&self, name: &str) -> Result<ProtobufMessage, Invalid> {
-        let found = self.0.file.parent_pool().get_message_by_name(name);
-        let missing = || format!("the descriptor set has no message {name}").into();
-        found.map(ProtobufMessage).ok_or_else(missing)
+        match self.0.file.parent_pool().get_message_by_name(name) {
+            Some(message) => Ok(ProtobufMessage(message)),
+            None => Err(format!("the descriptor set has no message {name}").into()),
+        }
     }
 
     /// Encodes JSON as a message of this set, without a prefix.
@@ -229,33 +255,44 @@ fn invalid(error: impl std::fmt::Display) -> Invalid {
     format!("the Protobuf schema is invalid: {error}").into()
 }
 
+/// Parses one file, which is either text or a serialized descriptor in base64.
 fn parse_file(text: &str) -> Result<FileDescriptorProto, Invalid> {
     if text.len() > FILE_BYTES_MAX {
-        return Err(format!(
-            "the Protobuf schema has a file with more than {FILE_BYTES_MAX} bytes"
-        )
-        .into());
+        let reason =
+            format!("the Protobuf schema has a file with more than {FILE_BYTES_MAX} bytes");
+        return Err(reason.into());
     }
+
     // Some registries return the schema as the serializer registered it, which can be a
     // base64-encoded file descriptor.
     if let Ok(descriptor) = BASE64.decode(text.trim()) {
         return FileDescriptorProto::decode(descriptor.as_slice()).map_err(invalid);
     }
+
     let text = without_range_lists(text)?;
-    let mut file = protox_parse::parse("", &text).or_else(|error| {
-        // protox does not support editions. Retry as proto3, whose fields also need no labels.
-        let edition = text
-            .trim_start()
-            .strip_prefix("edition")
-            .and_then(|rest| rest.split_once(';'));
-        let body = edition.map_or(text.as_str(), |(_, body)| body);
-        protox_parse::parse("", &format!("syntax = 'proto3'; {body}")).map_err(|_| invalid(error))
-    })?;
+    let mut file = match protox_parse::parse("", &text) {
+        Ok(file) => file,
+        Err(error) => parse_as_proto3(&text).ok_or_else(|| invalid(error))?,
+    };
     if text.trim_start().starts_with("edition") {
         file.syntax = Some("editions".to_owned());
     }
+
     move_map_entries_last(&mut file.message_type);
     Ok(file)
+}
+
+/// Parses a file as proto3, ignoring its `edition` statement. protox does not support editions, and
+/// the fields of proto3 also need no labels.
+fn parse_as_proto3(text: &str) -> Option<FileDescriptorProto> {
+    let mut body = text;
+    if let Some(edition) = text.trim_start().strip_prefix("edition")
+        && let Some((_, rest)) = edition.split_once(';')
+    {
+        body = rest;
+    }
+
+    protox_parse::parse("", &format!("syntax = 'proto3'; {body}")).ok()
 }
 
 /// Replaces lists of extension ranges that have options by one range. protox copies the options for
@@ -269,21 +306,22 @@ fn without_range_lists(text: &str) -> Result<String, Invalid> {
         Ok([Regex::new(string_or_comment)?, Regex::new(range_list)?])
     });
     let [string_or_comment, range_list] = PATTERNS.as_ref().map_err(invalid)?;
+
+    // Strings are matched too, because they can contain comment markers. Group 1 keeps them.
     let text = string_or_comment.replace_all(text, "${1} ");
-    Ok(range_list
-        .replace_all(&text, "extensions 1 to 1 [")
-        .into_owned())
+    let text = range_list.replace_all(&text, "extensions 1 to 1 [");
+    Ok(text.into_owned())
 }
 
 /// Moves the generated map entry messages to the end, because the message indexes of a text schema
 /// do not count them.
 fn move_map_entries_last(messages: &mut [DescriptorProto]) {
-    messages.sort_by_key(|message| {
-        message
-            .options
-            .as_ref()
-            .is_some_and(|options| options.map_entry())
+    // The sort is stable, so the other messages keep their order.
+    messages.sort_by_key(|message| match &message.options {
+        Some(options) => options.map_entry(),
+        None => false,
     });
+
     for message in messages {
         move_map_entries_last(&mut message.nested_type);
     }
@@ -299,6 +337,7 @@ struct Reducer {
     type_names: HashSet<String>,
     /// Types of the fields as they are written, without a leading dot.
     field_types: HashSet<String>,
+    /// Number of messages, fields, enums and enum values so far.
     definitions: usize,
     /// Syntax of the current file.
     syntax: String,
@@ -315,6 +354,7 @@ impl Reducer {
     ) -> Result<FileDescriptorProto, Invalid> {
         let package = full_name("", file.package())?;
         self.syntax = file.syntax.take().unwrap_or_default();
+
         // Skip types that are already defined: a schema registry may hold its own copy of a
         // well-known file, or several versions of one file.
         let qualified = |name: &str| format!("{package}.{name}");
@@ -322,11 +362,14 @@ impl Reducer {
             .retain(|message| !self.outer_types.contains(&qualified(message.name())));
         file.enum_type
             .retain(|enumeration| !self.outer_types.contains(&qualified(enumeration.name())));
+
         self.types(&package, &mut file.message_type, &mut file.enum_type)?;
+
         let messages = file.message_type.iter().map(DescriptorProto::name);
         let enums = file.enum_type.iter().map(EnumDescriptorProto::name);
         self.outer_types
             .extend(messages.chain(enums).map(qualified));
+
         Ok(FileDescriptorProto {
             name: Some(name),
             package: file.package,
@@ -337,6 +380,7 @@ impl Reducer {
         })
     }
 
+    /// Strips the messages and enums of a package or message, including their nested types.
     fn types(
         &mut self,
         scope: &str,
@@ -346,6 +390,7 @@ impl Reducer {
         for message in messages {
             let scope = self.define(scope, message.name())?;
             self.type_names.insert(scope.clone());
+
             // Dropping the message options turns a map into a list of entries. This preserves the
             // order of the entries, and keeps prost-reflect from panicking on a map entry with
             // invalid fields.
@@ -356,32 +401,41 @@ impl Reducer {
                 enum_type: std::mem::take(&mut message.enum_type),
                 ..DescriptorProto::default()
             };
+
             for field in &mut message.field {
-                let name = self.define(&scope, field.name())?;
-                self.rules.insert(name, FieldRules::of(field, &self.syntax));
-                self.field_types
-                    .insert(field.type_name().trim_start_matches('.').to_owned());
-                let json_name = field
-                    .json_name
-                    .take()
-                    .unwrap_or_else(|| camel_case(field.name()));
-                *field = FieldDescriptorProto {
-                    // Prefix the JSON name with the field number: proto2 allows duplicate JSON
-                    // names, but prost-reflect does not.
-                    json_name: Some(format!("{} {json_name}", field.number())),
-                    extendee: None,
-                    default_value: None,
-                    oneof_index: None,
-                    options: None,
-                    proto3_optional: None,
-                    ..std::mem::take(field)
-                };
+                self.field(&scope, field)?;
             }
             self.types(&scope, &mut message.nested_type, &mut message.enum_type)?;
         }
-        enums
-            .iter_mut()
-            .try_for_each(|enumeration| self.enumeration(scope, enumeration))
+
+        for enumeration in enums {
+            self.enumeration(scope, enumeration)?;
+        }
+        Ok(())
+    }
+
+    /// Strips a field, and records the rules that encoding needs.
+    fn field(&mut self, scope: &str, field: &mut FieldDescriptorProto) -> Result<(), Invalid> {
+        let name = self.define(scope, field.name())?;
+        self.rules
+            .insert(name, FieldRules::new(field, &self.syntax));
+        let type_name = field.type_name().trim_start_matches('.');
+        self.field_types.insert(type_name.to_owned());
+
+        // Prefix the JSON name with the field number: proto2 allows duplicate JSON
+        // names, but prost-reflect does not.
+        let json_name = match field.json_name.take() {
+            Some(json_name) => json_name,
+            None => camel_case(field.name()),
+        };
+        field.json_name = Some(format!("{} {json_name}", field.number()));
+
+        field.extendee = None;
+        field.default_value = None;
+        field.oneof_index = None;
+        field.options = None;
+        field.proto3_optional = None;
+        Ok(())
     }
 
     fn enumeration(
@@ -394,11 +448,13 @@ impl Reducer {
         enumeration.options = None;
         enumeration.reserved_range.clear();
         enumeration.reserved_name.clear();
+
         // Keep only the first name of each number; the others are aliases.
         let mut numbers = HashSet::new();
         enumeration
             .value
             .retain(|value| numbers.insert(value.number()));
+
         for value in &mut enumeration.value {
             self.define(&scope, value.name())?;
             // Prefix the value with the enum name: unlike `protoc`, some registries allow the same
@@ -406,28 +462,30 @@ impl Reducer {
             value.name = Some(format!("{name}.{}", value.name()));
             value.options = None;
         }
+
         self.type_names.insert(scope);
         Ok(())
     }
 
-    /// Returns whether a field has a type with this part of a package in its name, and no file has
-    /// defined it so far.
+    /// Returns whether a field has a type that no file has defined so far, and whose name contains
+    /// `package`. That can be just the end of a package, because type names can be relative.
     fn lacks_type_of(&self, package: &str) -> bool {
-        let mut names = self.field_types.iter();
-        names.any(|name| name.contains(package) && !self.type_names.contains(name))
+        self.field_types
+            .iter()
+            .any(|name| name.contains(package) && !self.type_names.contains(name))
     }
 
     /// Counts a definition, and returns its full name.
     fn define(&mut self, scope: &str, name: &str) -> Result<String, Invalid> {
         self.definitions += 1;
         if self.definitions > DEFINITIONS_MAX {
-            return Err(
-                format!("the Protobuf schema has more than {DEFINITIONS_MAX} definitions").into(),
-            );
+            let reason = format!("the Protobuf schema has more than {DEFINITIONS_MAX} definitions");
+            return Err(reason.into());
         }
         if name.is_empty() {
             return Err("the Protobuf schema has a definition without a name".into());
         }
+
         full_name(scope, name)
     }
 
@@ -436,38 +494,63 @@ impl Reducer {
         for message in messages {
             let scope = full_name(scope, message.name())?;
             for field in &mut message.field {
-                if !field.type_name().is_empty() {
-                    let found = self.find_type(&scope, field.type_name());
-                    field.type_name = Some(format!(".{}", found.map_or(UNDEFINED, String::as_str)));
+                // Scalar fields have no type name.
+                if field.type_name().is_empty() {
+                    continue;
                 }
+                let type_name = self
+                    .find_type(&scope, field.type_name())
+                    .unwrap_or(UNDEFINED);
+                field.type_name = Some(format!(".{type_name}"));
             }
+
             self.resolve_types(&scope, &mut message.nested_type)?;
         }
         Ok(())
     }
 
     /// Finds a type in the message `scope`, or in a message or package that contains it.
-    fn find_type(&self, mut scope: &str, name: &str) -> Option<&String> {
-        if let Some(name) = name.strip_prefix('.') {
-            return self.type_names.get(name);
+    fn find_type(&self, mut scope: &str, name: &str) -> Option<&str> {
+        let lookup = |full_name: &str| self.type_names.get(full_name).map(String::as_str);
+
+        // A leading dot marks a full name.
+        if let Some(full_name) = name.strip_prefix('.') {
+            return lookup(full_name);
         }
+
         while !scope.is_empty() {
-            if let Some(found) = self.type_names.get(&format!("{scope}.{name}")) {
-                return Some(found);
+            if let Some(full_name) = lookup(&format!("{scope}.{name}")) {
+                return Some(full_name);
             }
-            scope = scope.rsplit_once('.').map_or("", |(outer, _)| outer);
+            (scope, _) = scope.rsplit_once('.').unwrap_or_default();
         }
-        self.type_names.get(name)
+        lookup(name)
     }
+}
+
+/// Returns the JSON name without the field number that [`Reducer::field`] has put in front of it.
+pub(super) fn json_name(field: &FieldDescriptor) -> &str {
+    let (_, name) = field.json_name().split_once(' ').unwrap_or_default();
+    name
+}
+
+/// Returns the name of a value without the enum name that [`Reducer::enumeration`] has put in front
+/// of it.
+pub(super) fn enum_value_name(value: &EnumValueDescriptor) -> &str {
+    value.full_name().rsplit('.').next().unwrap_or_default()
 }
 
 /// Converts `unit_price` to `unitPrice`.
 pub fn camel_case(path: &str) -> String {
-    let mut words = path.split('_').map(str::chars);
-    let mut converted: String = words.next().into_iter().flatten().collect();
-    for mut word in words {
-        converted.extend(word.next().map(|first| first.to_ascii_uppercase()));
-        converted.extend(word);
+    let mut converted = String::new();
+    let mut is_word_start = false;
+    for letter in path.chars() {
+        match letter {
+            '_' => {}
+            _ if is_word_start => converted.push(letter.to_ascii_uppercase()),
+            _ => converted.push(letter),
+        }
+        is_word_start = letter == '_';
     }
     converted
 }

@@ -9,7 +9,9 @@ use prost_reflect::{
     DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage as _, Value,
 };
 
-use super::schema::{ProtobufMessage, ProtobufSchema, UNDEFINED, camel_case};
+use super::schema::{
+    ProtobufMessage, ProtobufSchema, UNDEFINED, camel_case, enum_value_name, json_name,
+};
 use crate::input::{Invalid, text};
 use crate::json::{JsonWriter, date_time, decimal};
 
@@ -29,6 +31,7 @@ impl ProtobufMessage {
         if data.len() > DATA_BYTES_MAX {
             return Err(format!("the message has more than {DATA_BYTES_MAX} bytes").into());
         }
+
         let mut out = JsonWriter::new(data.len());
         let message = decode_message(self.0.clone(), Bytes::copy_from_slice(data))?;
         write_message(&message, &mut out)?;
@@ -55,10 +58,11 @@ fn write_message(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), I
 /// Writes the fields in the order of the schema. Unknown fields are left out.
 fn write_fields(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
     let mut fields: Vec<_> = message.fields().collect();
+    // The path of a descriptor ends with the position of the field in its message.
     fields.sort_by_key(|(field, _)| field.path().last().copied());
+
     for (field, value) in fields {
-        // Strip the field number that the schema parser has put in front of the JSON name.
-        out.name(field.json_name().split_once(' ').unwrap_or_default().1)?;
+        out.name(json_name(&field))?;
         write_value(&field, value, out)?;
     }
     Ok(())
@@ -87,15 +91,7 @@ fn write_value(
         Value::F64(number) => out.float(*number, number),
         Value::String(string) => out.value(string),
         Value::Bytes(bytes) => out.base64(bytes),
-        Value::EnumNumber(number) => match field
-            .kind()
-            .as_enum()
-            .and_then(|values| values.get_value(*number))
-        {
-            // Strip the enum name that the schema parser has put in front of the value name.
-            Some(value) => out.value(value.full_name().rsplit('.').next()),
-            None => out.value(number),
-        },
+        Value::EnumNumber(number) => write_enum(field, *number, out),
         Value::Message(message) => write_message(message, out),
         Value::List(entries) if is_map(field) => write_map(entries, out),
         Value::List(values) => {
@@ -111,89 +107,118 @@ fn write_value(
     }
 }
 
+/// Writes the name of an enum value, or its number if the schema does not define it.
+fn write_enum(field: &FieldDescriptor, number: i32, out: &mut JsonWriter) -> Result<(), Invalid> {
+    if let Kind::Enum(enumeration) = field.kind()
+        && let Some(value) = enumeration.get_value(number)
+    {
+        return out.value(enum_value_name(&value));
+    }
+    out.value(number)
+}
+
 /// Returns whether a field is a map, judging by the name and fields of its entry type. The Karapace
 /// registry does not preserve the `map_entry` option.
 pub(super) fn is_map(field: &FieldDescriptor) -> bool {
     let Kind::Message(entry) = field.kind() else {
         return false;
     };
-    let single = |number, name: &str| {
-        entry
-            .get_field(number)
-            .filter(|field| field.name() == name && !field.is_list())
-    };
+
+    // The entry type of `by_id` is `ByIdEntry`, nested in the message of the field.
     let entry_name = format!("{}Entry", field.name().replace('_', ""));
-    entry.name().eq_ignore_ascii_case(&entry_name)
-        && entry.parent_message().as_ref() == Some(field.parent_message())
-        && entry.fields().len() == 2
-        && single(1, "key").is_some_and(|key| key.kind().as_message().is_none())
-        && single(2, "value").is_some()
+    let is_entry_type = entry.name().eq_ignore_ascii_case(&entry_name)
+        && entry.parent_message().as_ref() == Some(field.parent_message());
+    if !is_entry_type || entry.fields().len() != 2 {
+        return false;
+    }
+
+    let (Some(key), Some(value)) = (entry.get_field(1), entry.get_field(2)) else {
+        return false;
+    };
+    let is_key = key.name() == "key" && !key.is_list() && key.kind().as_message().is_none();
+    let is_value = value.name() == "value" && !value.is_list();
+    is_key && is_value
 }
 
+/// Writes a list of map entries as an object. Field 1 of an entry is the key, and field 2 the
+/// value.
 fn write_map(entries: &[Value], out: &mut JsonWriter) -> Result<(), Invalid> {
     out.raw("{")?;
     for entry in entries.iter().filter_map(Value::as_message) {
-        let mut key = JsonWriter::new(0);
-        write_field(entry, 1, &mut key)?;
-        let key = key.into_text();
+        let mut key_writer = JsonWriter::new(0);
+        write_field(entry, 1, &mut key_writer)?;
+        let key = key_writer.into_text();
         let key = text(&key)?;
-        out.separate()?;
+
         // JSON object keys must be strings, so quote numeric and boolean keys.
         let quote = if key.starts_with('"') { "" } else { "\"" };
+        out.separate()?;
         out.raw(&format!("{quote}{key}{quote}:"))?;
+
         write_field(entry, 2, out)?;
     }
     out.raw("}")
 }
 
+/// Writes a well-known type in its special JSON form. The field numbers are those of the
+/// definitions in `schema::WELL_KNOWN`.
 fn write_short_form(
     name: &str,
     message: &DynamicMessage,
     out: &mut JsonWriter,
 ) -> Result<(), Invalid> {
-    let integer = |number| {
-        let value = message.get_field_by_number(number);
-        value
-            .and_then(|value| value.as_i64().or(value.as_i32().map(i64::from)))
-            .unwrap_or(0)
-    };
     match name {
-        "google.protobuf.Timestamp" => {
-            let time = date_time(integer(1), 0).ok_or("a timestamp is out of range")?;
-            out.value(format!("{time}{}Z", fraction(integer(2))?))
-        }
-        "google.protobuf.Duration" => {
-            let (seconds, nanos) = (integer(1), integer(2));
-            let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
-            let fraction = fraction(nanos.saturating_abs())?;
-            out.value(format!("{sign}{}{fraction}s", seconds.unsigned_abs()))
-        }
-        "google.protobuf.FieldMask" => {
-            let paths = message.get_field_by_number(1);
-            let paths = paths
-                .as_deref()
-                .and_then(Value::as_list)
-                .unwrap_or_default();
-            let paths: Vec<_> = paths
-                .iter()
-                .filter_map(Value::as_str)
-                .map(camel_case)
-                .collect();
-            out.value(paths.join(","))
-        }
+        "google.protobuf.Timestamp" => write_timestamp(message, out),
+        "google.protobuf.Duration" => write_duration(message, out),
+        "google.protobuf.FieldMask" => write_field_mask(message, out),
         "google.protobuf.Any" => write_any(message, out),
+        // Field 1 is `null_value`.
         "google.protobuf.Value" => match message.fields().last() {
             Some((field, value)) if field.number() > 1 => write_value(&field, value, out),
             _ => out.raw("null"),
         },
-        "confluent.type.Decimal" => {
-            let scale =
-                usize::try_from(integer(3)).map_err(|_| "a decimal has a negative scale")?;
-            out.raw(&decimal(&bytes_field(message, 1), scale)?)
-        }
+        "confluent.type.Decimal" => write_decimal(message, out),
         // Messages whose JSON is that of their only field.
         _ => write_field(message, 1, out),
     }
+}
+
+fn write_timestamp(timestamp: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
+    let seconds = integer_field(timestamp, 1);
+    let nanos = integer_field(timestamp, 2);
+
+    let time = date_time(seconds, 0).ok_or("a timestamp is out of range")?;
+    out.value(format!("{time}{}Z", fraction(nanos)?))
+}
+
+fn write_duration(duration: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
+    let seconds = integer_field(duration, 1);
+    let nanos = integer_field(duration, 2);
+
+    let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
+    let fraction = fraction(nanos.saturating_abs())?;
+    out.value(format!("{sign}{}{fraction}s", seconds.unsigned_abs()))
+}
+
+fn write_field_mask(mask: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
+    let field = mask.get_field_by_number(1);
+    let paths: Vec<_> = match field.as_deref() {
+        Some(Value::List(paths)) => paths
+            .iter()
+            .filter_map(Value::as_str)
+            .map(camel_case)
+            .collect(),
+        _ => Vec::new(),
+    };
+    out.value(paths.join(","))
+}
+
+fn write_decimal(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
+    let unscaled = bytes_field(message, 1);
+    let Ok(scale) = usize::try_from(integer_field(message, 3)) else {
+        return Err("a decimal has a negative scale".into());
+    };
+    out.raw(&decimal(&unscaled, scale)?)
 }
 
 /// Writes a `google.protobuf.Any`: its type URL as `@type`, followed by the packed message.
@@ -201,9 +226,11 @@ fn write_any(any: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> 
     let url = any.get_field_by_number(1);
     let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
     let data = bytes_field(any, 2);
+
     out.raw("{")?;
     out.name("@type")?;
     out.value(url)?;
+
     let name = url.rsplit('/').next().unwrap_or_default();
     match any.descriptor().parent_pool().get_message_by_name(name) {
         Some(descriptor) if has_short_form(name) => {
@@ -216,16 +243,26 @@ fn write_any(any: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> 
             out.base64(&data)?;
         }
     }
+
     out.raw("}")
 }
 
+/// Returns 0 if the field is missing or has another type. A schema can replace the definition of a
+/// well-known type.
+fn integer_field(message: &DynamicMessage, number: u32) -> i64 {
+    match message.get_field_by_number(number).as_deref() {
+        Some(Value::I64(value)) => *value,
+        Some(Value::I32(value)) => i64::from(*value),
+        _ => 0,
+    }
+}
+
+/// Returns no bytes if the field is missing or has another type.
 fn bytes_field(message: &DynamicMessage, number: u32) -> Bytes {
-    let value = message.get_field_by_number(number);
-    value
-        .as_deref()
-        .and_then(Value::as_bytes)
-        .cloned()
-        .unwrap_or_default()
+    match message.get_field_by_number(number).as_deref() {
+        Some(Value::Bytes(bytes)) => bytes.clone(),
+        _ => Bytes::new(),
+    }
 }
 
 /// Returns whether the message type has a special JSON form instead of an object with its fields.
@@ -233,13 +270,15 @@ pub(super) fn has_short_form(name: &str) -> bool {
     if name == "confluent.type.Decimal" {
         return true;
     }
-    let name = name.strip_prefix("google.protobuf.");
-    name.is_some_and(|name| {
-        matches!(
-            name,
-            "Timestamp" | "Duration" | "FieldMask" | "Any" | "Struct"
-        ) || (name.ends_with("Value") && name != "EnumValue")
-    })
+
+    match name.strip_prefix("google.protobuf.") {
+        Some("Timestamp" | "Duration" | "FieldMask" | "Any" | "Struct") => true,
+        // This type describes a value of an enum definition. It is not a wrapper.
+        Some("EnumValue") => false,
+        // `Value`, `ListValue`, and wrappers such as `Int64Value`.
+        Some(name) => name.ends_with("Value"),
+        None => false,
+    }
 }
 
 /// Formats the nanoseconds of a second with 0, 3, 6 or 9 digits.
@@ -268,16 +307,20 @@ mod tests {
             syntax = "proto2"; // comment
             package a.b; import "x.proto";
             option (extra) = { list: [1, 2] text: "}\"" };
-            message First { extensions 100 to 199 [declaration = { number: 100 }, declaration = { number: 101 }]; }
+            message First { extensions 100 to 199
+              [declaration = { number: 100 }, declaration = { number: 101 }]; }
             message Order {
               reserved 4, 5; /* message Unused {} */
-              message Line { optional int32 unit_count = 1 [deprecated = true, json_name = "units"]; }
+              message Line {
+                optional int32 unit_count = 1 [deprecated = true, json_name = "units"]; }
               enum State { option allow_alias = true; NEW = 0; OPEN = 0; LOST = -1 [(note) = "x"]; }
               repeated Line lines = 1;
-              oneof choice { .a.b.Order.State state = 2; group Part = 3 { optional string name = 1; } }
+              oneof choice {
+                .a.b.Order.State state = 2; group Part = 3 { optional string name = 1; } }
               map<int32, Order.Line> by_id = 0x6;
             }
             service Orders { rpc Get(Order) returns (Order) { option x = 1; } }"#;
+
         let data = [
             &[0x0a, 2, 0x08, 7, 0x0a, 0][..],
             &[
@@ -286,7 +329,11 @@ mod tests {
             &[0x1b, 0x0a, 1, b'x', 0x1c],
             &[0x32, 6, 0x08, 5, 0x12, 2, 0x08, 9],
         ];
-        let json = r#"{"lines":[{"units":7},{}],"state":"LOST","part":{"name":"x"},"byId":{"5":{"units":9}}}"#;
+        let json = concat!(
+            r#"{"lines":[{"units":7},{}],"state":"LOST","#,
+            r#""part":{"name":"x"},"byId":{"5":{"units":9}}}"#
+        );
+
         assert_eq!(decode(schema, &[1], &data.concat()).as_deref(), Ok(json));
         assert_eq!(
             decode(schema, &[1, 0], &[0x08, 1]).as_deref(),
@@ -349,6 +396,7 @@ mod tests {
                 let length = nested.len();
                 nested.splice(0..0, [tag, length as u8 | 0x80, (length >> 7) as u8]);
             }
+
             let Invalid(reason) = decode(schema, &[0], &nested).expect_err(schema);
             assert!(reason.contains("recursion limit"), "{reason}");
         }
@@ -364,6 +412,7 @@ mod tests {
             let length = nested.len();
             nested.splice(0..0, [0x0a, length as u8 | 0x80, (length >> 7) as u8]);
         }
+
         let schema = "message M { google.protobuf.Any any = 1; }";
         let Invalid(reason) = decode(schema, &[0], &nested).expect_err("too deep");
         assert!(reason.contains("levels"), "{reason}");
@@ -371,7 +420,8 @@ mod tests {
 
     #[test]
     fn options_are_not_copied_for_each_extension_range() {
-        let (ranges, option) = ("1,/*[*/".repeat(50_000), "x".repeat(500_000));
+        let ranges = "1,/*[*/".repeat(50_000);
+        let option = "x".repeat(500_000);
         let schema = format!("message M {{ extensions {ranges} 2 [(a) = '{option}']; }}");
         assert_eq!(decode(&schema, &[0], &[]).as_deref(), Ok("{}"));
     }
@@ -388,6 +438,7 @@ mod tests {
               google.protobuf.Empty empty = 4;
             }
             enum A { NONE = 0; } enum B { NONE = 0; }"#;
+
         let copy = "package google.protobuf; message Empty {}".to_owned();
         let schema = ProtobufSchema::parse(schema, &[copy]).expect("valid");
         let json = schema.to_json(&[0], &[0x0a, 5, 0x0a, 1, 15, 0x18, 1, 0x10, 0]);
@@ -464,16 +515,16 @@ mod tests {
 
     #[test]
     fn well_known_types_have_short_forms() {
-        let schema = "import \"google/protobuf/struct.proto\"; message M { google.protobuf.Value \
-                      v = 1;
-            google.protobuf.Duration d = 2; google.protobuf.Int64Value i = 3; \
-                      google.protobuf.Timestamp t = 4; }";
+        let schema = r#"import "google/protobuf/struct.proto"; message M {
+            google.protobuf.Value v = 1; google.protobuf.Duration d = 2;
+            google.protobuf.Int64Value i = 3; google.protobuf.Timestamp t = 4; }"#;
         let data = [
             &[0x0a, 4, 0x32, 2, 0x0a, 0][..],
             &[0x12, 4, 0x08, 1, 0x10, 100],
             &[0x1a, 0],
             &[0x22, 0],
         ];
+
         let json = r#"{"v":[null],"d":"1.000000100s","i":"0","t":"1970-01-01T00:00:00Z"}"#;
         assert_eq!(decode(schema, &[0], &data.concat()).as_deref(), Ok(json));
     }
@@ -486,6 +537,7 @@ mod tests {
             let length = nested.len();
             nested.splice(0..0, [0x0a, length as u8 | 0x80, (length >> 7) as u8]);
         }
+
         for data in [
             &nested[..],
             &[0x0a],
@@ -498,6 +550,7 @@ mod tests {
         ] {
             assert!(decode(schema, &[0], data).is_err(), "{data:?}");
         }
+
         for depth in [10_000, 100_000] {
             assert!(ProtobufSchema::parse(&"message M {".repeat(depth), &[]).is_err());
         }
