@@ -72,11 +72,13 @@ impl Action {
     }
 }
 
+/// Entry of one connector in the response to `GET /connectors/NAME/topics`.
 #[derive(Deserialize)]
 struct Topics {
     topics: Vec<String>,
 }
 
+/// Response to `GET /connectors/NAME/offsets`.
 #[derive(Deserialize)]
 struct Offsets {
     offsets: Vec<Offset>,
@@ -92,12 +94,11 @@ impl Connect {
         authorization: Option<String>,
     ) -> Result<Self, SettingError> {
         let http = HttpClient::open(key, location)?;
-        Ok(Self {
-            rest: Rest {
-                http,
-                authorization,
-            },
-        })
+        let rest = Rest {
+            http,
+            authorization,
+        };
+        Ok(Self { rest })
     }
 
     /// Returns all connectors, sorted by name.
@@ -105,11 +106,13 @@ impl Connect {
         let path = "connectors?expand=status&expand=info";
         let connectors: BTreeMap<String, RawConnector> =
             self.rest.get(path, &Secrets::default()).await?;
+
         let settings: Vec<&Settings> = connectors.values().map(|raw| &raw.info.config).collect();
         let password_keys = self.password_keys(&settings).await;
+
         off_reactor(move || {
-            let connectors = connectors.into_iter();
             connectors
+                .into_iter()
                 .map(|(name, raw)| raw.mask(name, &password_keys))
                 .collect()
         })
@@ -120,13 +123,17 @@ impl Connect {
     pub async fn connector(&self, name: &str) -> Result<Connector, ConnectError> {
         let path = connector_path(name)?;
         let info: RawInfo = self.rest.get(&path, &Secrets::default()).await?;
+
         let password_keys = self.password_keys(&[&info.config]).await;
-        let mut secrets = Secrets::default();
-        secrets.add_settings(&info.config, &password_keys);
+        let secrets = Secrets::from_settings(&info.config, &password_keys);
+
         let status = match self.rest.get(&format!("{path}/status"), &secrets).await {
+            Ok(status) => Some(status),
+            // A new connector has no status until a worker has reported its first state.
             Err(ConnectError::Refused { status: 404, .. }) => None,
-            status => Some(status?),
+            Err(error) => return Err(error),
         };
+
         let name = name.to_owned();
         off_reactor(move || RawConnector { info, status }.mask(name, &password_keys)).await
     }
@@ -137,9 +144,10 @@ impl Connect {
         let path = format!("{}/topics", connector_path(name)?);
         // The worker responds from the status topic, without using the settings of the connector.
         let response: BTreeMap<String, Topics> = self.rest.get(&path, &Secrets::default()).await?;
+
         let mut topics: Vec<String> = response
             .into_values()
-            .flat_map(|used| used.topics)
+            .flat_map(|connector| connector.topics)
             .collect();
         topics.sort();
         Ok(topics)
@@ -151,20 +159,22 @@ impl Connect {
         &self,
         connectors: &[Connector],
     ) -> Result<BTreeMap<String, Vec<String>>, ConnectError> {
-        let of_connector = |name: String| async move {
+        let read_topics = |name: String| async move {
             match self.topics(&name).await {
+                Ok(topics) => Ok((name, topics)),
                 Err(ConnectError::InvalidName(_) | ConnectError::Refused { status: 404, .. }) => {
                     Ok((name, Vec::new()))
                 }
-                topics => topics.map(|topics| (name, topics)),
+                Err(error) => Err(error),
             }
         };
+
         let names: Vec<String> = connectors
             .iter()
             .map(|connector| connector.name.clone())
             .collect();
         stream::iter(names)
-            .map(of_connector)
+            .map(read_topics)
             .buffer_unordered(TOPIC_REQUESTS_MAX)
             .try_collect()
             .await
@@ -175,13 +185,10 @@ impl Connect {
         let path = offsets_path(name)?;
         let (_, secrets) = self.stored_settings(name).await?;
         let Offsets { mut offsets } = self.rest.get(&path, &secrets).await?;
+
         off_reactor(move || {
-            for Offset { partition, offset } in &mut offsets {
-                let values = partition
-                    .iter_mut()
-                    .chain(offset)
-                    .flat_map(|fields| fields.values_mut());
-                values.for_each(|value| secrets.mask_json(value));
+            for offset in &mut offsets {
+                offset.mask(&secrets);
             }
             offsets
         })
@@ -195,6 +202,7 @@ impl Connect {
         if request.to_string().contains(MASK) {
             return Err(ConnectError::ContainsMask("an offset".to_owned()));
         }
+
         let (_, secrets) = self.stored_settings(name).await?;
         self.rest
             .send(Method::PATCH, &path, Some(request), &secrets)
@@ -213,19 +221,16 @@ impl Connect {
 
     /// Returns the installed connectors, converters, transformations and predicates.
     pub async fn plugins(&self) -> Result<Vec<Plugin>, ConnectError> {
-        self.rest
-            .get(
-                "connector-plugins?connectorsOnly=false",
-                &Secrets::default(),
-            )
-            .await
+        let path = "connector-plugins?connectorsOnly=false";
+        self.rest.get(path, &Secrets::default()).await
     }
 
     /// Returns the definitions of the settings of a plugin.
     pub async fn definitions(&self, class: &str) -> Result<Vec<Definition>, ConnectError> {
+        let path = plugin_config_path(class)?;
         let secrets = Secrets::default();
-        let definitions: Vec<Definition> =
-            self.rest.get(&plugin_config_path(class)?, &secrets).await?;
+        let definitions: Vec<Definition> = self.rest.get(&path, &secrets).await?;
+
         Ok(definitions
             .into_iter()
             .map(|definition| definition.mask(&secrets))
@@ -237,33 +242,37 @@ impl Connect {
         &self,
         name: &str,
     ) -> Result<(Settings, Secrets), ConnectError> {
-        let mut secrets = Secrets::default();
-        let RawInfo { config, .. } = self.rest.get(&connector_path(name)?, &secrets).await?;
+        let path = connector_path(name)?;
+        let RawInfo { config, .. } = self.rest.get(&path, &Secrets::default()).await?;
+
         let password_keys = self.password_keys(&[&config]).await;
-        secrets.add_settings(&config, &password_keys);
+        let secrets = Secrets::from_settings(&config, &password_keys);
         Ok((config, secrets))
     }
 
     /// Reads the definitions of the plugins that the connectors use. They are not cached, because
     /// an upgrade of a plugin can add a password.
     pub(crate) async fn password_keys(&self, connectors: &[&Settings]) -> PasswordKeys {
+        // Each plugin starts as undescribed. If its request fails or the time runs out, it remains
+        // so, and all of its settings are masked.
         let mut password_keys = PasswordKeys::new();
         for settings in connectors {
-            let classes = classes_by_prefix(settings).into_values();
-            password_keys.extend(classes.map(|class| (class.to_owned(), None)));
-        }
-        let deadline = Instant::now() + DEFINITIONS_TIME_MAX;
-        for (class, keys) in &mut password_keys {
-            match timeout_at(deadline, self.definitions(class)).await {
-                Ok(Ok(definitions)) => {
-                    let passwords = definitions.into_iter().filter(Definition::is_password);
-                    *keys = Some(passwords.map(|definition| definition.name).collect());
-                }
-                // All settings of the plugin are masked instead.
-                Ok(Err(_)) => {}
-                Err(_) => break,
+            for class in classes_by_prefix(settings).into_values() {
+                password_keys.insert(class.to_owned(), None);
             }
         }
+
+        let deadline = Instant::now() + DEFINITIONS_TIME_MAX;
+        for (class, keys) in &mut password_keys {
+            let Ok(response) = timeout_at(deadline, self.definitions(class)).await else {
+                break;
+            };
+            if let Ok(definitions) = response {
+                let passwords = definitions.into_iter().filter(Definition::is_password);
+                *keys = Some(passwords.map(|definition| definition.name).collect());
+            }
+        }
+
         password_keys
     }
 }

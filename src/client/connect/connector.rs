@@ -13,12 +13,14 @@ use crate::{Patch, Settings};
 pub(crate) const CLASS: &str = "connector.class";
 pub(crate) const GROUP: &str = "consumer.override.group.id";
 pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
-/// Settings that list the topics of a sink and, by convention, of a source.
-const TOPICS: [&str; 3] = ["topics", "topic", "kafka.topic"];
+/// Setting that lists the topics of a sink.
+const SINK_TOPIC_KEYS: &[&str] = &["topics"];
+/// Settings that list the topics of a source, by convention.
+const SOURCE_TOPIC_KEYS: &[&str] = &["topic", "kafka.topic"];
 
 /// Returns whether the value of a setting is a list of topic names.
 pub fn names_topics(key: &str) -> bool {
-    TOPICS.contains(&key) || key == DEAD_LETTER_TOPIC
+    SINK_TOPIC_KEYS.contains(&key) || SOURCE_TOPIC_KEYS.contains(&key) || key == DEAD_LETTER_TOPIC
 }
 
 /// A connector with its tasks.
@@ -134,11 +136,14 @@ struct RawInstance {
     trace: Option<String>,
 }
 
+/// Reads settings, and drops those whose value is null.
 fn without_nulls<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Settings, D::Error> {
-    let settings = Patch::deserialize(deserializer)?.into_iter();
-    Ok(settings
+    let nullable = Patch::deserialize(deserializer)?;
+    let settings = nullable
+        .into_iter()
         .filter_map(|(key, value)| Some((key, value?)))
-        .collect())
+        .collect();
+    Ok(settings)
 }
 
 impl Connector {
@@ -149,43 +154,59 @@ impl Connector {
     /// Returns the topics that the settings name. Connect tracks a topic only after the first
     /// record.
     pub fn configured_topics(&self) -> impl Iterator<Item = &str> {
-        let keys = if self.kind == ConnectorType::Source {
-            &TOPICS[1..]
-        } else {
-            &TOPICS[..1]
+        let keys = match self.kind {
+            ConnectorType::Source => SOURCE_TOPIC_KEYS,
+            ConnectorType::Sink | ConnectorType::Unknown => SINK_TOPIC_KEYS,
         };
-        let lists = keys.iter().filter_map(|key| self.settings.get(*key));
-        // Some connectors accept templates such as `${table}`.
-        let is_name = |name: &&str| {
-            !name.is_empty()
-                && name
-                    .chars()
-                    .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
-        };
-        lists
+
+        keys.iter()
+            .filter_map(|key| self.settings.get(*key))
             .flat_map(|list| list.split(','))
             .map(str::trim)
-            .filter(is_name)
+            .filter(|name| is_topic_name(name))
     }
+}
+
+/// Distinguishes the name of a topic from a template such as `${table}`, which some connectors
+/// accept.
+fn is_topic_name(name: &str) -> bool {
+    let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    !name.is_empty() && name.chars().all(is_legal)
 }
 
 impl Offset {
     /// Returns the topic and the partition, if this is the offset of a sink.
     pub fn sink_partition(&self) -> Option<(&str, i32)> {
         let fields = self.partition.as_ref()?;
-        let partition = integer(fields.get("kafka_partition")?)?.try_into().ok()?;
-        Some((fields.get("kafka_topic")?.as_str()?, partition))
+        let partition = integer(fields.get("kafka_partition")?)?;
+        let topic = fields.get("kafka_topic")?.as_str()?;
+        Some((topic, partition.try_into().ok()?))
     }
 
     /// Returns the offset of the next record, if this is the offset of a sink.
     pub fn sink_offset(&self) -> Option<i64> {
         integer(self.offset.as_ref()?.get("kafka_offset")?)
     }
+
+    /// Masks the secrets in the fields of the partition and of the offset.
+    pub(crate) fn mask(&mut self, secrets: &Secrets) {
+        for fields in [&mut self.partition, &mut self.offset]
+            .into_iter()
+            .flatten()
+        {
+            for value in fields.values_mut() {
+                secrets.mask_json(value);
+            }
+        }
+    }
 }
 
-/// Connect also accepts numbers as strings.
+/// Reads an integer. Connect also accepts numbers as strings.
 fn integer(value: &Value) -> Option<i64> {
-    value.as_i64().or_else(|| value.as_str()?.parse().ok())
+    match value {
+        Value::String(text) => text.parse().ok(),
+        _ => value.as_i64(),
+    }
 }
 
 impl Status {
@@ -197,10 +218,9 @@ impl Status {
 
     /// Returns the root cause of the first failure.
     pub fn root_cause(&self) -> Option<&Cause> {
-        let mut failed = self
-            .instances()
-            .filter(|(_, instance)| instance.state == State::Failed);
-        failed.find_map(|(_, instance)| instance.causes.first())
+        self.instances()
+            .filter(|(_, instance)| instance.state == State::Failed)
+            .find_map(|(_, instance)| instance.causes.first())
     }
 
     pub(crate) fn new(connector: InstanceStatus) -> Self {
@@ -220,39 +240,63 @@ impl Status {
 }
 
 impl RawConnector {
+    /// Converts the response, and masks the secrets in the settings and the stack traces.
     pub(crate) fn mask(self, name: String, password_keys: &PasswordKeys) -> Connector {
         let RawInfo { config, kind } = self.info;
-        let mut secrets = Secrets::default();
-        secrets.add_settings(&config, password_keys);
-        let instance = |raw: RawInstance| InstanceStatus {
-            state: raw.state,
-            worker: raw.worker_id,
-            causes: causes(&secrets.mask(&raw.trace.unwrap_or_default())),
-        };
-        let status = self.status.map(|raw| {
-            let mut status = Status::new(instance(raw.connector));
-            for task in raw.tasks {
-                status.add_task(task.id, instance(task));
-            }
-            status
-        });
+        let secrets = Secrets::from_settings(&config, password_keys);
+
+        let status = self.status.map(|status| status.mask(&secrets));
         let settings: Settings = config
             .iter()
             .map(|(key, value)| (key.clone(), secrets.mask_setting(key, value)))
             .collect();
-        let get = |key: &str| {
-            let value = settings.get(key)?.trim();
-            (!value.is_empty()).then(|| value.to_owned())
-        };
-        let is_sink = kind == ConnectorType::Sink;
+
+        let mut consumer_group = None;
+        let mut dead_letter_topic = None;
+        if kind == ConnectorType::Sink {
+            let group =
+                non_empty_setting(&settings, GROUP).unwrap_or_else(|| format!("connect-{name}"));
+            consumer_group = Some(group);
+            dead_letter_topic = non_empty_setting(&settings, DEAD_LETTER_TOPIC);
+        }
+
         Connector {
-            consumer_group: is_sink
-                .then(|| get(GROUP).unwrap_or_else(|| format!("connect-{name}"))),
-            dead_letter_topic: get(DEAD_LETTER_TOPIC).filter(|_| is_sink),
             name,
             kind,
             status,
             settings,
+            consumer_group,
+            dead_letter_topic,
         }
     }
+}
+
+impl RawStatus {
+    fn mask(self, secrets: &Secrets) -> Status {
+        let mut status = Status::new(self.connector.mask(secrets));
+        for task in self.tasks {
+            status.add_task(task.id, task.mask(secrets));
+        }
+        status
+    }
+}
+
+impl RawInstance {
+    fn mask(self, secrets: &Secrets) -> InstanceStatus {
+        let trace = secrets.mask(&self.trace.unwrap_or_default());
+        InstanceStatus {
+            state: self.state,
+            worker: self.worker_id,
+            causes: causes(&trace),
+        }
+    }
+}
+
+/// Returns the trimmed value of a setting, unless it is missing or blank.
+fn non_empty_setting(settings: &Settings, key: &str) -> Option<String> {
+    let value = settings.get(key)?.trim();
+    if value.is_empty() {
+        return None;
+    }
+    Some(value.to_owned())
 }

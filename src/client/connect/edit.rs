@@ -1,4 +1,7 @@
 //! Calls that validate, create and update the settings of a connector.
+//!
+//! Each call first plans an `Edit`, which has the unmasked settings for the worker and the masked
+//! changes for the caller. The edit is then either validated or saved.
 
 use hyper::Method;
 use serde::{Deserialize, Serialize};
@@ -40,6 +43,7 @@ pub struct Field {
     pub visible: bool,
 }
 
+/// Unmasked response to a validation request.
 #[derive(Deserialize)]
 struct RawValidation {
     configs: Vec<RawField>,
@@ -78,7 +82,8 @@ impl Connect {
         name: &str,
         settings: &Settings,
     ) -> Result<Validation, ConnectError> {
-        self.validate(self.plan_create(name, settings).await?).await
+        let edit = self.plan_create(name, settings).await?;
+        self.validate(edit).await
     }
 
     /// Creates and starts a connector, and returns its masked settings as changes. Fails if a value
@@ -89,6 +94,7 @@ impl Connect {
         settings: &Settings,
     ) -> Result<Vec<Change>, ConnectError> {
         let edit = self.plan_create(name, settings).await?;
+
         let request = json!({ "name": name, "config": edit.settings });
         self.rest
             .send(Method::POST, "connectors", Some(request), &edit.secrets)
@@ -104,8 +110,8 @@ impl Connect {
         patch: &Patch,
     ) -> Result<Validation, ConnectError> {
         let (stored, secrets) = self.stored_settings(name).await?;
-        self.validate(self.plan(stored, secrets, patch).await?)
-            .await
+        let edit = self.plan(stored, secrets, patch).await?;
+        self.validate(edit).await
     }
 
     /// Changes settings of a connector, and returns the changes. Requires workers of Apache Kafka
@@ -117,6 +123,7 @@ impl Connect {
         let path = config_path(name)?;
         let (stored, secrets) = self.stored_settings(name).await?;
         let edit = self.plan(stored, secrets, patch).await?;
+
         if !edit.patch.is_empty() {
             self.rest
                 .send(Method::PATCH, &path, Some(json!(edit.patch)), &edit.secrets)
@@ -125,9 +132,11 @@ impl Connect {
         Ok(edit.changes)
     }
 
+    /// Plans a new connector as a patch of empty settings.
     async fn plan_create(&self, name: &str, settings: &Settings) -> Result<Edit, ConnectError> {
         // No later request could address a connector with an invalid name.
         connector_path(name)?;
+
         let mut patch: Patch = settings
             .iter()
             .map(|(key, value)| (key.clone(), Some(value.clone())))
@@ -152,6 +161,7 @@ impl Connect {
             if old == *new {
                 continue;
             }
+
             match new {
                 Some(new) if new.contains(MASK) => {
                     return Err(ConnectError::ContainsMask(key.clone()));
@@ -159,6 +169,7 @@ impl Connect {
                 Some(new) => settings.insert(key.clone(), new.clone()),
                 None => settings.remove(key),
             };
+
             patch.insert(key.clone(), new.clone());
             changes.push(Change {
                 key: key.clone(),
@@ -166,11 +177,17 @@ impl Connect {
                 new: None,
             });
         }
+
+        // The change can add secrets and plugins, so the new values are masked only after the
+        // secrets of the resulting settings are known.
         let password_keys = self.password_keys(&[&settings]).await;
         secrets.add_settings(&settings, &password_keys);
-        for Change { key, new, .. } in &mut changes {
-            *new = settings.get(key).map(|new| secrets.mask_setting(key, new));
+        for change in &mut changes {
+            if let Some(new) = settings.get(&change.key) {
+                change.new = Some(secrets.mask_setting(&change.key, new));
+            }
         }
+
         Ok(Edit {
             patch,
             settings,
@@ -182,46 +199,67 @@ impl Connect {
     async fn validate(&self, edit: Edit) -> Result<Validation, ConnectError> {
         let class = edit.settings.get(CLASS).map_or("", |class| class.trim());
         let path = format!("{}/validate", plugin_config_path(class)?);
+        let request = json!(edit.settings);
         let response = self
             .rest
-            .send(
-                Method::PUT,
-                &path,
-                Some(json!(edit.settings)),
-                &edit.secrets,
-            )
+            .send(Method::PUT, &path, Some(request), &edit.secrets)
             .await?;
-        off_reactor(move || Ok(parse::<RawValidation>(&response)?.mask(edit))).await?
+
+        off_reactor(move || {
+            let validation: RawValidation = parse(&response)?;
+            Ok(validation.mask(edit))
+        })
+        .await?
     }
 }
 
 impl RawValidation {
     fn mask(self, edit: Edit) -> Validation {
-        let Edit {
-            mut secrets,
-            changes,
-            ..
-        } = edit;
+        // The worker has resolved the references to config providers, and any message can quote the
+        // results.
+        let mut secrets = edit.secrets;
         for raw in self.configs.iter().filter_map(|field| field.value.as_ref()) {
             secrets.add_resolved_value(&raw.name, raw.value.as_deref().unwrap_or_default());
         }
-        let field = |RawField { definition, value }| {
-            let raw = value?;
-            let is_password = definition.as_ref().is_some_and(Definition::is_password);
-            let recommended = raw
-                .recommended_values
+
+        let fields = self
+            .configs
+            .into_iter()
+            .filter_map(|field| field.mask(&secrets))
+            .collect();
+        Validation {
+            changes: edit.changes,
+            fields,
+        }
+    }
+}
+
+impl RawField {
+    /// Returns `None` if the worker has no result for this setting.
+    fn mask(self, secrets: &Secrets) -> Option<Field> {
+        let raw = self.value?;
+        let errors = raw.errors.iter().map(|error| secrets.mask(error)).collect();
+
+        let is_password = self
+            .definition
+            .as_ref()
+            .is_some_and(Definition::is_password);
+        let recommended_values = if is_password {
+            Vec::new()
+        } else {
+            raw.recommended_values
                 .iter()
                 .flatten()
-                .filter(|_| !is_password);
-            Some(Field {
-                definition: definition.map(|definition| definition.mask(&secrets)),
-                errors: raw.errors.iter().map(|error| secrets.mask(error)).collect(),
-                recommended_values: recommended.map(|value| secrets.mask(value)).collect(),
-                name: raw.name,
-                visible: raw.visible,
-            })
+                .map(|value| secrets.mask(value))
+                .collect()
         };
-        let fields = self.configs.into_iter().filter_map(field).collect();
-        Validation { changes, fields }
+
+        Some(Field {
+            name: raw.name,
+            definition: self.definition.map(|definition| definition.mask(secrets)),
+            errors,
+            recommended_values,
+            visible: raw.visible,
+        })
     }
 }

@@ -47,9 +47,12 @@ impl Definition {
         self.kind == "PASSWORD"
     }
 
+    /// Removes the default of a password, and masks the secrets in any other default.
     pub(crate) fn mask(mut self, secrets: &Secrets) -> Self {
-        let default_value = self.default_value.take().filter(|_| !self.is_password());
-        self.default_value = default_value.map(|value| secrets.mask(&value));
+        self.default_value = match &self.default_value {
+            Some(value) if !self.is_password() => Some(secrets.mask(value)),
+            _ => None,
+        };
         self
     }
 }
@@ -57,20 +60,32 @@ impl Definition {
 /// Returns the classes of the plugins that a connector uses, by the prefix of their settings. The
 /// prefix of the connector itself is empty, and so is its class if the setting is missing.
 pub(crate) fn classes_by_prefix(settings: &Settings) -> BTreeMap<String, &str> {
-    let get = |key: &str| settings.get(key).map(|value| value.trim());
-    let mut classes = BTreeMap::from([(String::new(), get(CLASS).unwrap_or_default())]);
+    let setting = |key: &str| settings.get(key).map(|value| value.trim());
+
+    let mut classes = BTreeMap::new();
+    classes.insert(String::new(), setting(CLASS).unwrap_or_default());
+
     for converter in ["key.converter", "value.converter", "header.converter"] {
-        classes.extend(get(converter).map(|class| (format!("{converter}."), class)));
+        if let Some(class) = setting(converter) {
+            classes.insert(format!("{converter}."), class);
+        }
     }
+
+    // `transforms=a,b` lists aliases, and `transforms.a.type` is the class of the alias `a`.
     for list in ["transforms", "predicates"] {
+        let listed = setting(list).unwrap_or_default().split(',');
         // The settings of an alias can remain after it has been removed from the list.
         let configured = settings
             .keys()
             .filter_map(|key| key.strip_prefix(list)?.split('.').nth(1));
-        for alias in get(list).unwrap_or_default().split(',').chain(configured) {
+
+        for alias in listed.chain(configured) {
             let prefix = format!("{list}.{}.", alias.trim());
-            classes.extend(get(&format!("{prefix}type")).map(|class| (prefix, class)));
+            if let Some(class) = setting(&format!("{prefix}type")) {
+                classes.insert(prefix, class);
+            }
         }
     }
+
     classes
 }

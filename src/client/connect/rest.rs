@@ -25,6 +25,7 @@ pub(crate) const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
+/// Sends requests to the REST API of a worker.
 pub(crate) struct Rest {
     pub(crate) http: HttpClient,
     pub(crate) authorization: Option<String>,
@@ -36,12 +37,14 @@ struct ErrorResponse {
 }
 
 impl Rest {
+    /// Sends a GET request with [`Self::send`], and parses the response.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         path: &str,
         secrets: &Secrets,
     ) -> Result<T, ConnectError> {
-        parse(&self.send(Method::GET, path, None, secrets).await?)
+        let body = self.send(Method::GET, path, None, secrets).await?;
+        parse(&body)
     }
 
     /// Returns the unmasked body of a successful response. `secrets` are masked in the message of
@@ -53,9 +56,13 @@ impl Rest {
         json: Option<Value>,
         secrets: &Secrets,
     ) -> Result<Bytes, ConnectError> {
-        let json = json.map_or_else(Bytes::new, |json| json.to_string().into());
+        let json = match json {
+            Some(json) => Bytes::from(json.to_string()),
+            None => Bytes::new(),
+        };
         let authorization = self.authorization.as_deref();
         let mut backoffs_ms = BACKOFFS_MS.into_iter();
+
         loop {
             let response = self.http.send_json(
                 method.clone(),
@@ -68,32 +75,38 @@ impl Rest {
             if status.is_success() {
                 return Ok(body);
             }
-            // Jetty and proxies return HTML pages.
-            let message = match parse::<ErrorResponse>(&body) {
-                Ok(response) => response.message,
-                Err(_) => status
-                    .canonical_reason()
-                    .unwrap_or("unknown status")
-                    .to_owned(),
-            };
+
             // Connect also returns 409 if the name of a new connector is in use.
+            let message = error_message(status, &body);
             let is_rebalancing =
                 status == StatusCode::CONFLICT && !message.ends_with("already exists");
-            match backoffs_ms.next() {
-                Some(backoff_ms) if is_rebalancing => {
-                    sleep(Duration::from_millis(backoff_ms)).await
-                }
-                _ => {
-                    return Err(ConnectError::Refused {
-                        status: status.as_u16(),
-                        message: secrets.mask(&message),
-                    });
-                }
+            if is_rebalancing && let Some(backoff_ms) = backoffs_ms.next() {
+                sleep(Duration::from_millis(backoff_ms)).await;
+                continue;
             }
+
+            return Err(ConnectError::Refused {
+                status: status.as_u16(),
+                message: secrets.mask(&message),
+            });
         }
     }
 }
 
+/// Returns the unmasked message of an error response.
+fn error_message(status: StatusCode, body: &[u8]) -> String {
+    match parse::<ErrorResponse>(body) {
+        Ok(response) => response.message,
+        // Jetty and proxies return HTML pages.
+        Err(_) => status
+            .canonical_reason()
+            .unwrap_or("unknown status")
+            .to_owned(),
+    }
+}
+
+/// Parses a response. The error has only a position, because the message of the JSON parser can
+/// quote a secret.
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ConnectError> {
     serde_json::from_slice(body).map_err(|error| ConnectError::InvalidResponse {
         line: error.line(),

@@ -1,4 +1,8 @@
 //! Finds the secrets in the settings of a connector, and masks them in any text.
+//!
+//! [`Secrets::add_settings`] collects the secret settings and the values to hide. [`Secrets::mask`]
+//! then replaces these values, and anything that looks like a secret in its context. The
+//! documentation of the crate lists what counts as a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
@@ -84,7 +88,8 @@ static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
         r#"(?i)authorization\W{1,5}(?:basic|bearer) ([^\s"',]+)"#,
         // Options in JAAS text, query strings, connection strings and JSON.
         r#"(?ix)
-            (?: pass(?:word|wd|phrase) | pwd | secret | token | (?:access|account|api|private|secret)[._-]?key | [?&]sig )
+            (?: pass(?:word|wd|phrase) | pwd | secret | token
+                | (?:access|account|api|private|secret)[._-]?key | [?&]sig )
             (?: \s*= | "\s*: ) \s*
             (?: "((?:[^"\\]|\\.)*)" | '([^']*)' | \{([^}]*)\} | ([^\s&;]+) )
             | user_\w+ = "([^"]*)"
@@ -96,10 +101,12 @@ static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
 /// A secret HTTP header in a setting. In a message, the pattern would also match a subject such as
 /// `orders-key`.
 static HEADER: LazyLock<Regex> = LazyLock::new(|| {
-    regex(
-        r#"(?i)(?:\w-(?:auth|key|password|secret|signature|token)|\bapi_?key)["']?[ \t]*:[ \t]*["']?([^\s"',|]+)"#,
-    )
+    regex(concat!(
+        r"(?i)(?:\w-(?:auth|key|password|secret|signature|token)|\bapi_?key)",
+        r#"["']?[ \t]*:[ \t]*["']?([^\s"',|]+)"#,
+    ))
 });
+
 /// An HTTP URL. The capture group is its path.
 static URL: LazyLock<Regex> = LazyLock::new(|| regex(r#"(?i)https?://[^\s/]+(/[^\s?#"',]+)"#));
 
@@ -120,57 +127,66 @@ pub(crate) struct Secrets {
     keys: BTreeSet<String>,
     /// Settings that contain a reference. The worker quotes the resolved value if it is invalid.
     reference_keys: BTreeSet<String>,
+    /// Texts that are masked wherever they occur.
     values: BTreeSet<String>,
 }
 
 impl Secrets {
+    pub(crate) fn from_settings(settings: &Settings, password_keys: &PasswordKeys) -> Self {
+        let mut secrets = Self::default();
+        secrets.add_settings(settings, password_keys);
+        secrets
+    }
+
+    /// Adds the secret settings of a connector, and the secrets inside the values of all its
+    /// settings.
     pub(crate) fn add_settings(&mut self, settings: &Settings, password_keys: &PasswordKeys) {
         let classes = classes_by_prefix(settings);
-        let may_be_password = |key: &str| {
-            let prefix_ends = once(0).chain(key.match_indices('.').map(|(dot, _)| dot + 1));
-            prefix_ends
-                .map(|end| key.split_at(end))
-                .any(|(prefix, name)| {
-                    classes
-                        .get(prefix)
-                        .is_some_and(|class| match password_keys.get(*class) {
-                            Some(Some(names)) => names.contains(name),
-                            _ => true,
-                        })
-                })
-        };
         for (key, value) in settings {
-            let names_plugin = key
-                .strip_suffix("type")
-                .is_some_and(|prefix| !prefix.is_empty() && classes.contains_key(prefix));
-            let is_public = names_plugin || PUBLIC_KEYS.contains(&key.as_str());
-            if !is_public && (has_secret_name(key) || may_be_password(key)) {
+            if is_secret_setting(key, &classes, password_keys) {
                 self.add_secret_setting(key, value);
             }
             if REFERENCE.is_match(value) {
                 self.reference_keys.insert(key.clone());
             }
-            for secret in embedded(&blank_references(value)) {
-                self.add_value(value.get(secret).unwrap_or_default());
-            }
-            for found in HEADER.captures_iter(&blank_references(value)) {
-                if let Some(secret) = found.get(1).filter(|secret| !is_blank(secret.as_str())) {
-                    self.add_value(value.get(secret.range()).unwrap_or_default());
-                }
-            }
-            for secret in secrets_in_paths(key, &blank_references(value)) {
-                self.add_value(secret);
-            }
+            self.add_embedded_secrets(key, value);
         }
     }
 
+    /// Adds a setting whose whole value is secret.
     fn add_secret_setting(&mut self, key: &str, value: &str) {
         self.keys.insert(key.to_owned());
-        if has_literal_secret(value) {
-            self.add_value(value);
-            if key.ends_with("user.info") {
-                self.add_value(value.split_once(':').map_or("", |(_, password)| password));
+        if !has_literal_secret(value) {
+            return;
+        }
+        self.add_value(value);
+
+        // Such a value is `USER:PASSWORD`, and a message may quote the password alone.
+        if key.ends_with("user.info") {
+            let (_, password) = value.split_once(':').unwrap_or_default();
+            self.add_value(password);
+        }
+    }
+
+    /// Adds the secrets that are a part of a value: passwords and tokens in options, HTTP headers
+    /// and URLs.
+    fn add_embedded_secrets(&mut self, key: &str, value: &str) {
+        let blanked = blank_references(value);
+
+        for range in embedded(&blanked) {
+            self.add_value(value.get(range).unwrap_or_default());
+        }
+
+        for captures in HEADER.captures_iter(&blanked) {
+            if let Some(secret) = captures.get(1)
+                && !is_blank(secret.as_str())
+            {
+                self.add_value(value.get(secret.range()).unwrap_or_default());
             }
+        }
+
+        for secret in secrets_in_paths(key, &blanked) {
+            self.add_value(secret);
         }
     }
 
@@ -184,29 +200,40 @@ impl Secrets {
     /// Adds a secret in the forms in which a message may quote it.
     fn add_value(&mut self, value: &str) {
         let value = value.trim();
+        let percent_decoded = percent_decode_str(value).decode_utf8_lossy();
+        let percent_encoded = utf8_percent_encode(value, ENCODED).to_string();
         let json = Value::from(value).to_string();
+        let escaped = json.get(1..json.len() - 1).unwrap_or_default();
+        let unescaped = value.replace("\\\"", "\"").replace("\\\\", "\\");
         let forms = [
             value,
-            &percent_decode_str(value).decode_utf8_lossy(),
-            &utf8_percent_encode(value, ENCODED).to_string(),
-            json.get(1..json.len() - 1).unwrap_or_default(),
-            &value.replace("\\\"", "\"").replace("\\\\", "\\"),
-        ]
-        .map(str::to_owned);
+            &percent_decoded,
+            &percent_encoded,
+            escaped,
+            &unescaped,
+        ];
+
         // A parser may quote one line of a PEM key, and the worker replaces the references in a
         // value.
         let parts = value
             .lines()
             .flat_map(|line| REFERENCE.split(line))
-            .map(str::trim);
-        let parts = parts.filter(|part| part.len() >= SUBSTRING_BYTES_MIN);
-        for form in forms.into_iter().chain(parts.map(str::to_owned)) {
-            if !form.is_empty() && self.values.len() <= VALUES_MAX {
-                self.values.insert(form);
+            .map(str::trim)
+            .filter(|part| part.len() >= SUBSTRING_BYTES_MIN);
+
+        for form in forms.into_iter().chain(parts) {
+            if !form.is_empty() && !self.has_too_many_values() {
+                self.values.insert(form.to_owned());
             }
         }
     }
 
+    /// Returns whether the limit has been exceeded, so that some secret values may be missing.
+    fn has_too_many_values(&self) -> bool {
+        self.values.len() > VALUES_MAX
+    }
+
+    /// Returns the value of a setting as it may be shown.
     pub(crate) fn mask_setting(&self, key: &str, value: &str) -> String {
         if PUBLIC_KEYS.contains(&key) {
             value.to_owned()
@@ -217,43 +244,60 @@ impl Secrets {
         }
     }
 
+    /// Replaces each secret in a text by [`MASK`]. Adjacent or overlapping secrets share one mask.
     pub(crate) fn mask(&self, text: &str) -> String {
-        if self.values.len() > VALUES_MAX && !text.is_empty() {
+        if self.has_too_many_values() && !text.is_empty() {
             return MASK.to_owned();
         }
-        let blanked = blank_references(text);
+
         // All secrets are located before any is replaced, because they can overlap.
-        let mut is_secret = vec![false; text.len()];
-        let mut mark = |range: Range<usize>| {
-            if !blanked.get(range.clone()).is_some_and(is_blank) {
-                is_secret[range].fill(true);
-            }
-        };
-        embedded(&blanked).for_each(&mut mark);
-        for value in &self.values {
-            let ranges = text
-                .match_indices(value)
-                .map(|(start, _)| start..start + value.len());
-            ranges
-                .filter(|range| range.len() >= SUBSTRING_BYTES_MIN || is_whole_word(text, range))
-                .for_each(&mut mark);
-        }
-        for found in INVALID_VALUE.captures_iter(text) {
-            if let (Some(value), Some(key)) = (found.get(1), found.get(2))
-                && self.reference_keys.contains(key.as_str())
-            {
-                mark(value.range());
-            }
-        }
+        let is_secret = self.locate(text);
+
         let mut masked = String::with_capacity(text.len());
-        for (at, c) in text.char_indices() {
+        for (at, character) in text.char_indices() {
             if !is_secret[at] {
-                masked.push(c);
+                masked.push(character);
             } else if at == 0 || !is_secret[at - 1] {
                 masked.push_str(MASK);
             }
         }
         masked
+    }
+
+    /// Returns for each byte of the text whether it belongs to a secret.
+    fn locate(&self, text: &str) -> Vec<bool> {
+        let blanked = blank_references(text);
+        let mut is_secret = vec![false; text.len()];
+        let mut mark = |range: Range<usize>| {
+            let has_only_references = blanked.get(range.clone()).is_some_and(is_blank);
+            if !has_only_references {
+                is_secret[range].fill(true);
+            }
+        };
+
+        for range in embedded(&blanked) {
+            mark(range);
+        }
+
+        for value in &self.values {
+            for (start, _) in text.match_indices(value) {
+                let range = start..start + value.len();
+                if range.len() >= SUBSTRING_BYTES_MIN || is_whole_word(text, &range) {
+                    mark(range);
+                }
+            }
+        }
+
+        // The resolved value of a reference is not in the settings, but this message names its key.
+        for captures in INVALID_VALUE.captures_iter(text) {
+            if let (Some(value), Some(key)) = (captures.get(1), captures.get(2))
+                && self.reference_keys.contains(key.as_str())
+            {
+                mark(value.range());
+            }
+        }
+
+        is_secret
     }
 
     /// Masks all strings in `json`. The JSON parser has limited the depth.
@@ -267,18 +311,69 @@ impl Secrets {
     }
 }
 
+/// Returns whether the whole value of a setting is secret. `classes` is the result of
+/// [`classes_by_prefix`].
+fn is_secret_setting(
+    key: &str,
+    classes: &BTreeMap<String, &str>,
+    password_keys: &PasswordKeys,
+) -> bool {
+    // A key such as `transforms.ALIAS.type` holds the class of a plugin.
+    let names_plugin = match key.strip_suffix("type") {
+        Some(prefix) => !prefix.is_empty() && classes.contains_key(prefix),
+        None => false,
+    };
+    if names_plugin || PUBLIC_KEYS.contains(&key) {
+        return false;
+    }
+
+    has_secret_name(key) || may_be_password(key, classes, password_keys)
+}
+
+/// Returns whether a plugin that receives this setting defines it as a password, or has no known
+/// definitions.
+fn may_be_password(
+    key: &str,
+    classes: &BTreeMap<String, &str>,
+    password_keys: &PasswordKeys,
+) -> bool {
+    // The prefix of the connector is empty, and that of any other plugin ends with a dot.
+    let after_dots = key.match_indices('.').map(|(dot, _)| dot + 1);
+    for prefix_end in once(0).chain(after_dots) {
+        let (prefix, name) = key.split_at(prefix_end);
+        let Some(class) = classes.get(prefix) else {
+            continue;
+        };
+
+        let Some(Some(passwords)) = password_keys.get(*class) else {
+            return true;
+        };
+        if passwords.contains(name) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns whether the name of a setting suggests a secret, as `db.password` and `api.key` do.
 fn has_secret_name(key: &str) -> bool {
     let key = key.to_lowercase();
     let words: Vec<&str> = key.split(['.', '_', '-']).collect();
-    let last = words.last().copied().unwrap_or_default();
+
+    let last_word = words.last().copied().unwrap_or_default();
+    if last_word == "pass" {
+        return true;
+    }
+    if PUBLIC_SUFFIXES.contains(&last_word) {
+        return false;
+    }
+
     let joined = words.concat();
-    last == "pass"
-        || (!PUBLIC_SUFFIXES.contains(&last)
-            && SECRET_NAMES.iter().any(|name| joined.contains(name)))
+    SECRET_NAMES.iter().any(|name| joined.contains(name))
 }
 
-/// Whether the value of a secret setting must be masked. It need not if config providers supply the
-/// whole value, or all passwords of a JAAS text.
+/// Returns whether the value of a secret setting must be masked. That is unnecessary if config
+/// providers supply the whole value, or all passwords of a JAAS text.
 fn has_literal_secret(value: &str) -> bool {
     let blanked = blank_references(value);
     if value.contains("LoginModule") && REFERENCE.is_match(value) {
@@ -291,11 +386,11 @@ fn has_literal_secret(value: &str) -> bool {
 /// Overwrites references with NUL bytes, so that their colons do not look like those of a URL.
 /// Positions stay the same.
 fn blank_references(text: &str) -> String {
-    let blank = |found: &Captures<'_>| "\0".repeat(found[0].len());
+    let blank = |reference: &Captures<'_>| "\0".repeat(reference[0].len());
     REFERENCE.replace_all(text, blank).into_owned()
 }
 
-/// Whether a result of [`blank_references`] contains only references and separators.
+/// Returns whether a result of [`blank_references`] contains only references and separators.
 fn is_blank(blanked: &str) -> bool {
     blanked
         .chars()
@@ -304,11 +399,12 @@ fn is_blank(blanked: &str) -> bool {
 
 /// Returns the positions of the secrets in a result of [`blank_references`].
 fn embedded(blanked: &str) -> impl Iterator<Item = Range<usize>> {
-    let matches = EMBEDDED
+    EMBEDDED
         .iter()
-        .flat_map(move |pattern| pattern.captures_iter(blanked));
-    matches
-        .filter_map(|found| found.iter().skip(1).flatten().next())
+        .flat_map(move |pattern| pattern.captures_iter(blanked))
+        // Group 0 is the whole match. Of the others, only the one in the matching alternative is
+        // set.
+        .filter_map(|captures| captures.iter().skip(1).flatten().next())
         .filter(|secret| !is_blank(secret.as_str()))
         .map(|secret| secret.range())
 }
@@ -319,22 +415,28 @@ fn secrets_in_paths<'a>(key: &str, blanked: &'a str) -> Vec<&'a str> {
     let is_token = |segment: &&str| {
         segment.len() >= PATH_TOKEN_BYTES_MIN && segment.contains(|c: char| c.is_ascii_digit())
     };
+
     let mut secrets = Vec::new();
-    for (url, [path]) in URL.captures_iter(blanked).map(|found| found.extract()) {
+    for captures in URL.captures_iter(blanked) {
+        let (url, [path]) = captures.extract();
+        // A NUL byte is part of a reference.
         secrets.extend(path.split(['/', '\0']).filter(is_token));
+
         let is_webhook = [key, url]
             .iter()
             .any(|text| text.to_lowercase().contains("hook"));
         if is_webhook && !path.contains('\0') {
             // A short path may be an ordinary word, so it is masked only as a part of its URL.
             let is_short = path.len() < PATH_TOKEN_BYTES_MIN;
-            secrets.push(if is_short {
+            let secret = if is_short {
                 url
             } else {
                 path.trim_start_matches('/')
-            });
+            };
+            secrets.push(secret);
         }
     }
+
     secrets
 }
 

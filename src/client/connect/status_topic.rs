@@ -2,7 +2,8 @@
 //!
 //! | key | value |
 //! |-|-|
-//! | `status-connector-NAME`, `status-task-NAME-ID` | JSON with `state`, `trace`, `worker_id` and `generation` |
+//! | `status-connector-NAME` | JSON with `state`, `trace`, `worker_id` and `generation` |
+//! | `status-task-NAME-ID` | the same as for a connector |
 //! | `status-topic-TOPIC:connector-NAME` | JSON that repeats the key |
 
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::trace::{Cause, causes};
+use crate::trace::causes;
 use crate::{InstanceStatus, State, Status};
 
 /// Estimated memory of an entry in addition to its texts.
@@ -19,7 +20,7 @@ const ENTRY_BYTES: usize = 256;
 /// The latest record of each key of a status topic.
 #[derive(Default)]
 pub struct StatusTopic {
-    entries: BTreeMap<(String, Subject), Entry>,
+    entries: BTreeMap<Key, Entry>,
     size_bytes: usize,
 }
 
@@ -46,7 +47,14 @@ pub enum StatusRecordError {
     TooLarge,
 }
 
-/// A connector sorts before its tasks and topics.
+/// The parsed key of a record. The entries of one connector are adjacent in the sort order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    connector: String,
+    subject: Subject,
+}
+
+/// The part of a connector that a record describes. A connector sorts before its tasks and topics.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Connector,
@@ -54,6 +62,7 @@ enum Subject {
     Topic(String),
 }
 
+/// The latest record of a key.
 struct Entry {
     /// `None` for a topic.
     instance: Option<InstanceStatus>,
@@ -61,6 +70,7 @@ struct Entry {
     size_bytes: usize,
 }
 
+/// The value of the record of a connector or a task.
 #[derive(Deserialize)]
 struct RawValue {
     state: State,
@@ -81,14 +91,17 @@ impl StatusTopic {
     /// Applies a record. Call it in offset order for each partition. `value` is `None` for a
     /// tombstone.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StatusRecordError> {
-        let id = parse_key(key).ok_or(StatusRecordError::InvalidKey)?;
-        let previous = self.entries.get(&id);
-        let other_bytes = self.size_bytes - previous.map_or(0, |entry| entry.size_bytes);
+        let parsed_key = Key::parse(key).ok_or(StatusRecordError::InvalidKey)?;
+        let previous = self.entries.get(&parsed_key);
+        let previous_bytes = previous.map_or(0, |entry| entry.size_bytes);
+        let other_bytes = self.size_bytes - previous_bytes;
+
         let Some(value) = value else {
-            self.entries.remove(&id);
+            self.entries.remove(&parsed_key);
             self.size_bytes = other_bytes;
             return Ok(());
         };
+
         let mut entry = Entry {
             instance: None,
             generation: 0,
@@ -97,28 +110,36 @@ impl StatusTopic {
         if other_bytes + entry.size_bytes > Self::BYTES_MAX {
             return Err(StatusRecordError::TooLarge);
         }
-        if !matches!(id.1, Subject::Topic(_)) {
+
+        // The value of a topic record only repeats its key.
+        if !matches!(parsed_key.subject, Subject::Topic(_)) {
             let raw: RawValue =
                 serde_json::from_slice(value).map_err(|_| StatusRecordError::InvalidValue)?;
-            if previous.is_some_and(|previous| raw.is_stale(previous)) {
+            if let Some(previous) = previous
+                && raw.is_stale(previous)
+            {
                 return Ok(());
             }
             entry.generation = raw.generation;
             entry.instance = Some(raw.into_instance());
         }
+
         self.size_bytes = other_bytes + entry.size_bytes;
-        self.entries.insert(id, entry);
+        self.entries.insert(parsed_key, entry);
         Ok(())
     }
 
     /// Returns the connectors, sorted by name. Tasks and topics of deleted connectors are omitted.
     pub fn into_connectors(self) -> Vec<RecordedConnector> {
         let mut connectors: Vec<RecordedConnector> = Vec::new();
-        for ((name, subject), entry) in self.entries {
+        for (key, entry) in self.entries {
+            // Tasks and topics follow their connector, unless that has been deleted.
+            let name = key.connector;
             let current = connectors
                 .last_mut()
                 .filter(|connector| connector.name == name);
-            match (subject, entry.instance, current) {
+
+            match (key.subject, entry.instance, current) {
                 (Subject::Connector, Some(instance), _) => connectors.push(RecordedConnector {
                     name,
                     status: Status::new(instance),
@@ -136,20 +157,23 @@ impl StatusTopic {
 }
 
 impl RawValue {
-    /// After a rebalance, the previous worker can write `UNASSIGNED` after the new worker has
-    /// written `RUNNING`.
+    /// Returns whether this record must not replace the previous one. After a rebalance, the
+    /// previous worker can write `UNASSIGNED` after the new worker has written `RUNNING`.
     fn is_stale(&self, previous: &Entry) -> bool {
-        let runs_elsewhere = |instance: &InstanceStatus| {
-            instance.state == State::Running && instance.worker != self.worker_id
+        let Some(instance) = &previous.instance else {
+            return false;
         };
-        self.state == State::Unassigned
-            && self.generation <= previous.generation
-            && previous.instance.as_ref().is_some_and(runs_elsewhere)
+
+        let runs_elsewhere = instance.state == State::Running && instance.worker != self.worker_id;
+        self.state == State::Unassigned && self.generation <= previous.generation && runs_elsewhere
     }
 
     fn into_instance(self) -> InstanceStatus {
         let mut causes = causes(&self.trace.unwrap_or_default());
-        causes.iter_mut().for_each(Cause::remove_messages);
+        for cause in &mut causes {
+            cause.remove_messages();
+        }
+
         InstanceStatus {
             state: self.state,
             worker: self.worker_id,
@@ -158,24 +182,28 @@ impl RawValue {
     }
 }
 
-/// Returns the name of the connector and the subject of a record.
-fn parse_key(key: &[u8]) -> Option<(String, Subject)> {
-    let (kind, rest) = str::from_utf8(key)
-        .ok()?
-        .strip_prefix("status-")?
-        .split_once('-')?;
-    let (name, subject) = match kind {
-        "connector" => (rest, Subject::Connector),
-        "task" => {
-            let (name, id) = rest.rsplit_once('-')?;
-            (name, Subject::Task(id.parse().ok()?))
-        }
-        // The name of a topic cannot contain a colon.
-        "topic" => {
-            let (topic, name) = rest.split_once(":connector-")?;
-            (name, Subject::Topic(topic.to_owned()))
-        }
-        _ => return None,
-    };
-    Some((name.to_owned(), subject))
+impl Key {
+    fn parse(key: &[u8]) -> Option<Self> {
+        let key = str::from_utf8(key).ok()?;
+        let (kind, rest) = key.strip_prefix("status-")?.split_once('-')?;
+
+        let (name, subject) = match kind {
+            "connector" => (rest, Subject::Connector),
+            "task" => {
+                let (name, id) = rest.rsplit_once('-')?;
+                (name, Subject::Task(id.parse().ok()?))
+            }
+            // The name of a topic cannot contain a colon.
+            "topic" => {
+                let (topic, name) = rest.split_once(":connector-")?;
+                (name, Subject::Topic(topic.to_owned()))
+            }
+            _ => return None,
+        };
+
+        Some(Self {
+            connector: name.to_owned(),
+            subject,
+        })
+    }
 }

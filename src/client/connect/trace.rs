@@ -23,8 +23,9 @@ pub struct Cause {
 
 /// Returns the exceptions of a stack trace with the root cause first. Java prints it last.
 pub(crate) fn causes(trace: &str) -> Vec<Cause> {
-    let sections = trace.rsplit("\nCaused by: ").map(str::trim);
-    sections
+    trace
+        .rsplit("\nCaused by: ")
+        .map(str::trim)
         .filter(|text| !text.is_empty())
         .take(CAUSES_MAX)
         .map(Cause::parse)
@@ -42,23 +43,27 @@ impl Cause {
             .message
             .as_deref()
             .and_then(|message| message.lines().next());
-        let parts: Vec<&str> = class.into_iter().chain(line).collect();
+
+        let parts: Vec<&str> = [class, line].into_iter().flatten().collect();
         parts.join(": ")
     }
 
+    /// Parses one exception: `CLASS: MESSAGE`, followed by its frames.
     fn parse(text: &str) -> Self {
         // If all frames equal those of the enclosing exception, Java prints only "... 10 more".
         let frames_start = text.find("\n\tat ").or_else(|| text.find("\n\t... "));
         let (heading, frames) = text.split_at(frames_start.unwrap_or(text.len()));
+
         let (class, message) = heading.split_once(':').unwrap_or((heading, ""));
         let class = class.trim_end();
-        let is_class = class.contains('.')
-            && class
-                .chars()
-                .all(|c| c.is_alphanumeric() || "._$".contains(c));
-        let message = if is_class { message } else { heading }.trim();
+        let (exception, message) = if is_class_name(class) {
+            (Some(class.to_owned()), message.trim())
+        } else {
+            (None, heading.trim())
+        };
+
         Self {
-            exception: is_class.then(|| class.to_owned()),
+            exception,
             message: (!message.is_empty()).then(|| message.to_owned()),
             frames: frames.trim().replace("\n\t", "\n"),
         }
@@ -67,6 +72,8 @@ impl Cause {
     /// Removes the message, and the messages of suppressed exceptions.
     pub fn remove_messages(&mut self) {
         self.message = None;
+
+        // The first line that is not a frame can begin a suppressed exception.
         let frames: Vec<&str> = self
             .frames
             .lines()
@@ -74,4 +81,10 @@ impl Cause {
             .collect();
         self.frames = frames.join("\n");
     }
+}
+
+/// Returns whether the text looks like the name of a Java class with its package.
+fn is_class_name(text: &str) -> bool {
+    let is_legal = |c: char| c.is_alphanumeric() || "._$".contains(c);
+    text.contains('.') && text.chars().all(is_legal)
 }
