@@ -11,6 +11,7 @@ use crate::DecodeHeader;
 use crate::parser::{Node, Operator, Variable};
 use crate::value::{Value, any};
 
+/// The record that supplies the variables of an expression.
 pub struct Scope<'a> {
     pub partition: i32,
     pub record: &'a Record,
@@ -18,42 +19,54 @@ pub struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
+    /// Evaluates a node that must be true or false.
     pub fn condition(&self, node: &'a Node) -> Option<bool> {
         self.value(node)?.as_bool()
     }
 
     fn value(&self, node: &'a Node) -> Option<Value<'a>> {
-        Some(match node {
+        let value = match node {
             Node::Null => Value::Null,
             Node::Bool(value) => Value::Bool(*value),
             Node::Number(text) => Value::Number(text.into()),
             Node::String(text) => Value::String(text.into()),
-            Node::List(nodes) => Value::List(
-                nodes
-                    .iter()
-                    .map(|node| self.value(node))
-                    .collect::<Option<_>>()?,
-            ),
+            Node::List(nodes) => {
+                let elements: Option<Vec<_>> = nodes.iter().map(|node| self.value(node)).collect();
+                Value::List(elements?)
+            }
+
             Node::Variable(variable) => self.variable(*variable),
-            Node::Index(target, index) => self.value(target)?.get(&self.value(index)?)?,
+            Node::Index(target, index) => {
+                let target = self.value(target)?;
+                let index = self.value(index)?;
+                target.get(&index)?
+            }
+
             Node::Has(field) => Value::Bool(self.value(field).is_some()),
             Node::Size(operand) => Value::integer(self.value(operand)?.size()?),
             Node::Int(operand) => self.value(operand)?.into_integer()?,
             Node::Matches(operand, regex) => {
-                Value::Bool(regex.is_match(&self.value(operand)?.as_text()?))
+                let operand = self.value(operand)?;
+                Value::Bool(regex.is_match(&operand.as_text()?))
             }
             Node::Binary(operator, left, right) => {
-                Value::Bool(apply(*operator, &self.value(left)?, self.value(right)?)?)
+                let left = self.value(left)?;
+                let right = self.value(right)?;
+                Value::Bool(apply(*operator, &left, right)?)
             }
+
             Node::Not(operand) => Value::Bool(!self.condition(operand)?),
             Node::Or(operands) => {
-                Value::Bool(any(operands.iter().map(|node| self.condition(node)))?)
+                let conditions = operands.iter().map(|node| self.condition(node));
+                Value::Bool(any(conditions)?)
             }
             Node::And(operands) => {
-                let failures = operands.iter().map(|node| Some(!self.condition(node)?));
-                Value::Bool(!any(failures)?)
+                // `a && b` is `!(!a || !b)`, so a false operand outweighs an error.
+                let negations = operands.iter().map(|node| Some(!self.condition(node)?));
+                Value::Bool(!any(negations)?)
             }
-        })
+        };
+        Some(value)
     }
 
     fn variable(&self, variable: Variable) -> Value<'a> {
@@ -68,6 +81,7 @@ impl<'a> Scope<'a> {
     }
 }
 
+/// Applies an operator. For a method such as `contains`, `left` is the receiver.
 fn apply<'a>(operator: Operator, left: &Value<'a>, right: Value<'a>) -> Option<bool> {
     Some(match operator {
         Operator::Equal => left.equals(&right)?,

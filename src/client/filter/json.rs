@@ -14,20 +14,27 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Returns the content of a JSON string, or `None` if `json` is anything else.
 pub fn string(json: &str) -> Option<Cow<'_, str>> {
-    serde_json::from_str(json).ok().map(|Text(text)| text)
+    let Text(text) = serde_json::from_str(json).ok()?;
+    Some(text)
 }
 
 /// Calls `visit` with the name and the JSON text of each member of an object, or without a name for
 /// each element of an array. Returns `None` if `json` is neither, or is invalid.
 pub fn for_each<'a>(json: &'a str, visit: &mut dyn FnMut(Option<&str>, &'a str)) -> Option<()> {
     // Checked first, because the error of the parser is expensive.
-    json.trim_start().strip_prefix(['{', '['])?;
+    if !json.trim_start().starts_with(['{', '[']) {
+        return None;
+    }
+
     let mut parser = serde_json::Deserializer::from_str(json);
-    parser.deserialize_any(Children(visit)).ok()?;
+    parser.deserialize_any(Children { visit }).ok()?;
     parser.end().ok()
 }
 
-struct Children<'a, 'v>(&'v mut dyn FnMut(Option<&str>, &'a str));
+/// Passes the members of an object or the elements of an array to the callback of [`for_each`].
+struct Children<'a, 'v> {
+    visit: &'v mut dyn FnMut(Option<&str>, &'a str),
+}
 
 impl<'a> Visitor<'a> for Children<'a, '_> {
     type Value = ();
@@ -38,14 +45,14 @@ impl<'a> Visitor<'a> for Children<'a, '_> {
 
     fn visit_map<M: MapAccess<'a>>(self, mut members: M) -> Result<(), M::Error> {
         while let Some((Text(name), value)) = members.next_entry::<Text<'a>, &'a RawValue>()? {
-            (self.0)(Some(&name), value.get());
+            (self.visit)(Some(&name), value.get());
         }
         Ok(())
     }
 
     fn visit_seq<S: SeqAccess<'a>>(self, mut elements: S) -> Result<(), S::Error> {
         while let Some(element) = elements.next_element::<&'a RawValue>()? {
-            (self.0)(None, element.get());
+            (self.visit)(None, element.get());
         }
         Ok(())
     }

@@ -9,11 +9,17 @@ const SYMBOLS: [&str; 15] = [
     "==", "!=", "<=", ">=", "&&", "||", "<", ">", "!", "(", ")", "[", "]", ".", ",",
 ];
 
+const INVALID_NUMBER: &str =
+    "invalid number; a string needs quotes, and so does a field such as value[\"a-b\"]";
+const INVALID_ESCAPE: &str =
+    r#"invalid escape sequence in this string; write \\ for a backslash, or use r"...""#;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Token<'a> {
     Name(&'a str),
     /// A number in the syntax of JSON.
     Number(&'a str),
+    /// The content of a string, with its escape sequences replaced.
     String(String),
     Symbol(&'static str),
     End,
@@ -38,34 +44,42 @@ fn token(text: &str) -> Result<(Token<'_>, usize), &'static str> {
     if let Some(symbol) = SYMBOLS.into_iter().find(|symbol| text.starts_with(symbol)) {
         return Ok((Token::Symbol(symbol), symbol.len()));
     }
-    let prefix =
-        |is_part: fn(char) -> bool| &text[..text.find(|c| !is_part(c)).unwrap_or(text.len())];
+
     let mut characters = text.char_indices();
-    match characters.next().map_or(' ', |(_, first)| first) {
-        quote @ ('"' | '\'') => string(characters, quote, false),
-        'r' if text[1..].starts_with(['"', '\'']) => {
-            let quote = characters.next().map_or('"', |(_, quote)| quote);
+    match next_character(&mut characters) {
+        Some(quote @ ('"' | '\'')) => string(characters, quote, false),
+        Some('r') if text[1..].starts_with(['"', '\'']) => {
+            let quote = next_character(&mut characters).unwrap_or('"');
             string(characters, quote, true)
         }
-        '0'..='9' | '-' => {
-            let number = prefix(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '+' | '-'));
+        Some('0'..='9' | '-') => {
+            // Letters are included, so that `17abc` is one invalid number instead of two tokens.
+            let number = prefix(text, |c| c.is_ascii_alphanumeric() || ".+-".contains(c));
             if !number::is_valid(number) {
-                return Err(
-                    "invalid number; a string needs quotes, and so does a field such as \
-                     value[\"a-b\"]",
-                );
+                return Err(INVALID_NUMBER);
             }
             Ok((Token::Number(number), number.len()))
         }
-        first if first.is_alphabetic() || first == '_' => {
-            let name = prefix(|c| c.is_alphanumeric() || c == '_');
+        Some(first) if first.is_alphabetic() || first == '_' => {
+            let name = prefix(text, |c| c.is_alphanumeric() || c == '_');
             Ok((Token::Name(name), name.len()))
         }
-        '=' => Err("expected == instead of ="),
-        '&' => Err("expected && instead of &"),
-        '|' => Err("expected || instead of |"),
+        Some('=') => Err("expected == instead of ="),
+        Some('&') => Err("expected && instead of &"),
+        Some('|') => Err("expected || instead of |"),
         _ => Err("unexpected character"),
     }
+}
+
+/// Returns the longest prefix of `text` whose characters all satisfy `is_part`.
+fn prefix(text: &str, is_part: fn(char) -> bool) -> &str {
+    let end = text.find(|c| !is_part(c)).unwrap_or(text.len());
+    &text[..end]
+}
+
+fn next_character(characters: &mut CharIndices<'_>) -> Option<char> {
+    let (_, character) = characters.next()?;
+    Some(character)
 }
 
 /// Reads a string after its opening quote. A raw string has no escape sequences.
@@ -74,8 +88,6 @@ fn string(
     quote: char,
     is_raw: bool,
 ) -> Result<(Token<'static>, usize), &'static str> {
-    const INVALID_ESCAPE: &str =
-        r#"invalid escape sequence in this string; write \\ for a backslash, or use r"...""#;
     let mut text = String::new();
     while let Some((at, character)) = characters.next() {
         match character {
@@ -89,7 +101,7 @@ fn string(
 
 /// Reads an escape sequence after its backslash.
 fn escaped(characters: &mut CharIndices<'_>) -> Option<char> {
-    let digits = match characters.next()?.1 {
+    let hex_digits = match next_character(characters)? {
         character @ ('\\' | '"' | '\'') => return Some(character),
         'b' => return Some('\u{8}'),
         'f' => return Some('\u{c}'),
@@ -101,8 +113,11 @@ fn escaped(characters: &mut CharIndices<'_>) -> Option<char> {
         'U' => 8,
         _ => return None,
     };
-    let code = (0..digits).try_fold(0, |code, _| {
-        Some(code * 16 + characters.next()?.1.to_digit(16)?)
-    });
-    char::from_u32(code?)
+
+    let mut code = 0;
+    for _ in 0..hex_digits {
+        let digit = next_character(characters)?.to_digit(16)?;
+        code = code * 16 + digit;
+    }
+    char::from_u32(code)
 }

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! content of a search box -> Filter::parse -> TextSearch
-//!                                          -> Expression: lexer -> parser -> evaluate -> value, json, number
+//!                                          -> Expression: lexer -> parser -> evaluate
+//!                                                         -> value, json, number
 //! ```
 //!
 //! Filters and records are not trusted. An expression has no loops, its size and depth are limited,
@@ -26,6 +27,7 @@ use regex::bytes::RegexSet;
 use serde::Serialize;
 use thiserror::Error;
 
+use evaluate::Scope;
 use parser::Node;
 pub use text::TextSearch;
 
@@ -40,7 +42,10 @@ pub type DecodeHeader = fn(&[u8]) -> Option<String>;
 static EXPRESSION_SIGNS: LazyLock<RegexSet> = LazyLock::new(|| {
     let signs = [
         // A variable with a field or an operator: `value.id = 17`
-        r"^[\s(!]*(?i:key|value|headers?|partition|offset|timestamp)(\.\w|\.$|\[|\s*([=<>]|!=)|\s+in\s*[\[(])",
+        concat!(
+            r"^[\s(!]*(?i:key|value|headers?|partition|offset|timestamp)",
+            r"(\.\w|\.$|\[|\s*([=<>]|!=)|\s+in\s*[\[(])",
+        ),
         // A function: `has(value.id`
         r#"^[\s(!]*(has|size|int)\(|^[^"{][^\s]*\.(?i:contains|startsWith|endsWith|matches)\("#,
         // A comparison with a misspelled name: `ofset > 5`. Base64 text can end with `==`, so an
@@ -51,6 +56,7 @@ static EXPRESSION_SIGNS: LazyLock<RegexSet> = LazyLock::new(|| {
         // A logical operator outside of quotes and JSON: `paid && shipped`
         r#"^[^{"]*\s(&&|\|\|)(\s|$)"#,
     ];
+
     RegexSet::new(signs.map(|sign| format!("(?-u){sign}"))).unwrap_or_default()
 });
 
@@ -64,6 +70,7 @@ pub struct FilterError {
 }
 
 impl FilterError {
+    /// Creates the error for a mistake at a byte position of `source`.
     fn new(source: &str, at_bytes: usize, message: impl Into<String>) -> Self {
         let before = source.char_indices().take_while(|(at, _)| *at < at_bytes);
         Self {
@@ -88,6 +95,7 @@ pub struct Expression {
     root: Node,
     reads_key: bool,
     reads_value: bool,
+    /// Number of regular expressions.
     regexes: usize,
 }
 
@@ -104,19 +112,20 @@ impl Expression {
         record: &Record,
         decode_header: DecodeHeader,
     ) -> bool {
-        evaluate::Scope {
+        let scope = Scope {
             partition,
             record,
             decode_header,
-        }
-        .condition(&self.root)
-            == Some(true)
+        };
+        scope.condition(&self.root) == Some(true)
     }
 
+    /// Returns whether the expression uses the variable `key`.
     pub fn reads_key(&self) -> bool {
         self.reads_key
     }
 
+    /// Returns whether the expression uses the variable `value`.
     pub fn reads_value(&self) -> bool {
         self.reads_value
     }
@@ -151,7 +160,7 @@ impl Filter {
         if text.is_empty() {
             return Ok(Self::All);
         }
-        let is_meant_as_expression = EXPRESSION_SIGNS.is_match(text.as_bytes());
+
         let error = match parser::parse(input) {
             Ok(expression) if !expression.root.is_operand() => {
                 return Ok(Self::Expression(expression));
@@ -161,6 +170,8 @@ impl Filter {
             Ok(_) => FilterError::new(input, input.len(), "expected a comparison, such as == true"),
             Err(error) => error,
         };
+
+        let is_meant_as_expression = EXPRESSION_SIGNS.is_match(text.as_bytes());
         if is_meant_as_expression {
             let message = format!(
                 "{}. To search for this text, put it in double quotes",
@@ -168,7 +179,9 @@ impl Filter {
             );
             return Err(FilterError { message, ..error });
         }
-        TextSearch::new(unquoted(text).unwrap_or(text)).map(Self::Text)
+
+        let search = TextSearch::new(unquoted(text))?;
+        Ok(Self::Text(search))
     }
 
     /// Returns an upper estimate of the memory that the automata of the filter take after many
@@ -202,11 +215,22 @@ impl Filter {
     }
 }
 
-/// Returns the text between the outer double quotes. A fragment of JSON, such as `"state":"paid"`,
-/// keeps its quotes.
-fn unquoted(text: &str) -> Option<&str> {
-    let inner = text.strip_prefix('"')?.strip_suffix('"')?;
-    (!inner.is_empty() && !inner.contains("\":")).then_some(inner)
+/// Removes the outer double quotes of a text, if it has them. A fragment of JSON, such as
+/// `"state":"paid"`, keeps its quotes.
+fn unquoted(text: &str) -> &str {
+    let Some(inner) = text
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'))
+    else {
+        return text;
+    };
+
+    let is_json_fragment = inner.contains("\":");
+    if inner.is_empty() || is_json_fragment {
+        text
+    } else {
+        inner
+    }
 }
 
 #[cfg(test)]

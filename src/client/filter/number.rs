@@ -6,6 +6,7 @@ use serde::de::IgnoredAny;
 
 /// Returns whether `text` is a number in the syntax of JSON.
 pub fn is_valid(text: &str) -> bool {
+    // The first two checks exclude other JSON values and surrounding white space.
     text.starts_with(|c: char| c == '-' || c.is_ascii_digit())
         && text.ends_with(|c: char| c.is_ascii_digit())
         && serde_json::from_str::<IgnoredAny>(text).is_ok()
@@ -13,20 +14,19 @@ pub fn is_valid(text: &str) -> bool {
 
 /// Compares two valid numbers.
 pub fn compare(left: &str, right: &str) -> Ordering {
-    let (left, right) = (Decimal::new(left), Decimal::new(right));
-    let magnitudes = || {
-        let exponents = left.exponent.cmp(&right.exponent);
-        exponents.then_with(|| left.digits().cmp(right.digits()))
-    };
+    let left = Decimal::new(left);
+    let right = Decimal::new(right);
+
     match (left.sign, right.sign) {
-        (1, 1) => magnitudes(),
-        (-1, -1) => magnitudes().reverse(),
-        (left, right) => left.cmp(&right),
+        (1, 1) => left.compare_magnitude(&right),
+        (-1, -1) => left.compare_magnitude(&right).reverse(),
+        (left_sign, right_sign) => left_sign.cmp(&right_sign),
     }
 }
 
 /// The number `sign * 0.DIGITS * 10^exponent`.
 struct Decimal<'a> {
+    /// -1, 0 or 1.
     sign: i8,
     /// Digits without leading and trailing zeros. They can contain the decimal point.
     significant: &'a str,
@@ -35,23 +35,41 @@ struct Decimal<'a> {
 
 impl<'a> Decimal<'a> {
     fn new(text: &'a str) -> Self {
-        let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
-        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-        let overflow = if exponent.starts_with('-') {
-            i64::MIN
-        } else {
-            i64::MAX
+        let (sign, unsigned) = match text.strip_prefix('-') {
+            Some(unsigned) => (-1, unsigned),
+            None => (1, text),
         };
-        let exponent = exponent.parse().unwrap_or(overflow);
-        let point = mantissa.find('.').unwrap_or(mantissa.len());
-        let first = mantissa.len() - mantissa.trim_start_matches(['0', '.']).len();
-        let shift = point as i64 - first as i64 + i64::from(first > point);
+        let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let significant = mantissa.trim_matches(['0', '.']);
+
+        // The syntax is valid, so parsing fails only if the exponent exceeds 64 bits.
+        let exponent = match exponent.parse() {
+            Ok(exponent) => exponent,
+            Err(_) if exponent.starts_with('-') => i64::MIN,
+            Err(_) => i64::MAX,
+        };
+
+        // Move the decimal point in front of the first significant digit: by 2 places for `12.3`,
+        // and by -1 for `0.05`. In the second case, the point itself is among the skipped
+        // characters.
+        let point_at = mantissa.find('.').unwrap_or(mantissa.len());
+        let first_digit_at = mantissa.len() - mantissa.trim_start_matches(['0', '.']).len();
+        let mut shift = point_at as i64 - first_digit_at as i64;
+        if first_digit_at > point_at {
+            shift += 1;
+        }
+
         Self {
             sign: if significant.is_empty() { 0 } else { sign },
             significant,
             exponent: exponent.saturating_add(shift),
         }
+    }
+
+    /// Compares the absolute values of two numbers that are not zero.
+    fn compare_magnitude(&self, other: &Self) -> Ordering {
+        let by_exponent = self.exponent.cmp(&other.exponent);
+        by_exponent.then_with(|| self.digits().cmp(other.digits()))
     }
 
     fn digits(&self) -> impl Iterator<Item = u8> {

@@ -5,7 +5,8 @@
 //! and      = relation { "&&" relation }
 //! relation = unary [ ( "==" | "!=" | "<" | "<=" | ">" | ">=" | "in" ) unary ]
 //! unary    = "!" unary | primary { "." NAME [ "(" [ or ] ")" ] | "[" or "]" }
-//! primary  = LITERAL | VARIABLE | FUNCTION "(" or ")" | "(" or ")" | "[" [ or { "," or } [ "," ] ] "]"
+//! primary  = LITERAL | VARIABLE | FUNCTION "(" or ")" | "(" or ")"
+//!          | "[" [ or { "," or } [ "," ] ] "]"
 //! ```
 
 use std::collections::VecDeque;
@@ -25,8 +26,8 @@ const REGEX_BYTES_MAX: usize = 1 << 20;
 /// Memory of a regular expression with its forward and reverse lazy DFA, which have 2 MiB each by
 /// default.
 pub const REGEX_MEMORY_BYTES: usize = REGEX_BYTES_MAX + (4 << 20);
-/// In the worst case, each byte of a record takes one step for each position, and a match cannot be
-/// cancelled.
+/// Maximum number of [`positions`] in all regular expressions. In the worst case, each byte of a
+/// record takes one step for each position, and a match cannot be cancelled.
 const POSITIONS_MAX: usize = 300;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,24 +78,31 @@ pub enum Node {
 impl Node {
     /// Returns whether the node only names a value, and tests nothing.
     pub fn is_operand(&self) -> bool {
-        use Node::{And, Binary, Has, Matches, Not, Or};
         !matches!(
             self,
-            Has(_) | Matches(..) | Binary(..) | Not(_) | And(_) | Or(_)
+            Self::Has(_)
+                | Self::Matches(..)
+                | Self::Binary(..)
+                | Self::Not(_)
+                | Self::And(_)
+                | Self::Or(_)
         )
     }
 
+    /// Returns whether the node can evaluate to true or false.
     fn may_be_bool(&self) -> bool {
-        !self.is_operand()
-            || matches!(
-                self,
-                Self::Bool(_) | Self::Index(..) | Self::Variable(Variable::Key | Variable::Value)
-            )
+        match self {
+            Self::Bool(_) => true,
+            // The type of these depends on the record.
+            Self::Index(..) | Self::Variable(Variable::Key | Variable::Value) => true,
+            _ => !self.is_operand(),
+        }
     }
 }
 
 type Parsed<T = Node> = Result<T, FilterError>;
 
+/// Parses a complete expression, which must be a condition.
 pub fn parse(source: &str) -> Parsed<Expression> {
     let mut parser = Parser {
         source,
@@ -103,12 +111,15 @@ pub fn parse(source: &str) -> Parsed<Expression> {
         positions: 0,
         variables: Vec::new(),
     };
+
     let root = parser.or(0)?;
     if *parser.peek() != Token::End {
         return Err(parser.error("expected an operator such as ==, && or ||"));
     }
+    let root = parser.condition(root)?;
+
     Ok(Expression {
-        root: parser.condition(root)?,
+        root,
         reads_key: parser.variables.contains(&Variable::Key),
         reads_value: parser.variables.contains(&Variable::Value),
         regexes: parser.regexes,
@@ -124,35 +135,59 @@ fn positions(tree: &Hir) -> usize {
             let copies = repetition.max.unwrap_or(repetition.min).max(1);
             positions(&repetition.sub).saturating_mul(copies as usize)
         }
-        kind => kind
-            .subs()
-            .iter()
-            .map(positions)
-            .fold(0, usize::saturating_add)
-            .max(1),
+        kind => {
+            let sum = kind
+                .subs()
+                .iter()
+                .map(positions)
+                .fold(0, usize::saturating_add);
+            // A class or an assertion has no parts, and counts as one.
+            sum.max(1)
+        }
     }
 }
 
+/// Describes an invalid regular expression in one line.
+fn regex_error_message(error: &regex::Error) -> String {
+    // The lines before the last one repeat the pattern.
+    let text = error.to_string();
+    let last_line = text.lines().last().unwrap_or_default();
+    let reason = last_line
+        .trim_start_matches("error: ")
+        .trim_end_matches('.');
+    format!("invalid regular expression: {reason}")
+}
+
+/// Has one method for each rule of the grammar. Their `depth` is the nesting depth so far.
 struct Parser<'a> {
     source: &'a str,
     /// Remaining tokens with their byte positions.
     tokens: VecDeque<(usize, Token<'a>)>,
+    /// Number of regular expressions so far.
     regexes: usize,
     /// Sum of [`positions`] over the regular expressions.
     positions: usize,
+    /// Variables that the expression has used so far.
     variables: Vec<Variable>,
 }
 
 impl<'a> Parser<'a> {
     fn peek(&self) -> &Token<'a> {
-        self.tokens.front().map_or(&Token::End, |(_, token)| token)
+        match self.tokens.front() {
+            Some((_, token)) => token,
+            None => &Token::End,
+        }
     }
 
     /// Returns the byte position of the next token.
     fn position(&self) -> usize {
-        self.tokens.front().map_or(self.source.len(), |(at, _)| *at)
+        match self.tokens.front() {
+            Some((at, _)) => *at,
+            None => self.source.len(),
+        }
     }
 
+    /// Consumes the next token, and returns it with its byte position.
     fn take(&mut self) -> (usize, Token<'a>) {
         self.tokens
             .pop_front()
@@ -173,6 +208,7 @@ impl<'a> Parser<'a> {
         Err(self.error(format!("expected {symbol}")))
     }
 
+    /// Returns an error that points to the next token.
     fn error(&self, message: impl Into<String>) -> FilterError {
         self.error_at(self.position(), message)
     }
@@ -181,11 +217,11 @@ impl<'a> Parser<'a> {
         FilterError::new(self.source, at_bytes, message)
     }
 
+    /// Returns the next nesting depth, or fails at the limit.
     fn deeper(&self, depth: usize) -> Parsed<usize> {
         if depth >= DEPTH_MAX {
-            return Err(self.error(format!(
-                "an expression can be nested at most {DEPTH_MAX} levels deep"
-            )));
+            let message = format!("an expression can be nested at most {DEPTH_MAX} levels deep");
+            return Err(self.error(message));
         }
         Ok(depth + 1)
     }
@@ -219,6 +255,7 @@ impl<'a> Parser<'a> {
         if *self.peek() != Token::Symbol(symbol) {
             return Ok(first);
         }
+
         let mut operands = vec![self.condition(first)?];
         while self.accept(symbol) {
             let next = operand(self, depth)?;
@@ -240,21 +277,25 @@ impl<'a> Parser<'a> {
             _ => return Ok(left),
         };
         self.take();
-        let (at, right) = (self.position(), self.unary(depth)?);
-        if matches!(
-            (operator, &right),
-            (Operator::In, Node::Number(_) | Node::String(_))
-        ) {
-            return Err(self.error_at(at, "expected a list, such as [1, 2]"));
+
+        let right_at = self.position();
+        let right = self.unary(depth)?;
+        let is_scalar = matches!(right, Node::Number(_) | Node::String(_));
+        if matches!(operator, Operator::In) && is_scalar {
+            return Err(self.error_at(right_at, "expected a list, such as [1, 2]"));
         }
+
         Ok(Node::Binary(operator, left.into(), right.into()))
     }
 
     fn unary(&mut self, mut depth: usize) -> Parsed {
         if self.accept("!") {
             let operand = self.unary(self.deeper(depth)?)?;
-            return Ok(Node::Not(self.condition(operand)?.into()));
+            let operand = self.condition(operand)?;
+            return Ok(Node::Not(operand.into()));
         }
+
+        // Each field or index counts as nesting, because it adds a level to the syntax tree.
         let mut node = self.primary(depth)?;
         loop {
             if self.accept(".") {
@@ -262,7 +303,8 @@ impl<'a> Parser<'a> {
                 node = self.member(node.into(), depth)?;
             } else if self.accept("[") {
                 depth = self.deeper(depth)?;
-                node = Node::Index(node.into(), self.until("]", depth)?.into());
+                let index = self.until("]", depth)?;
+                node = Node::Index(node.into(), index.into());
             } else {
                 return Ok(node);
             }
@@ -278,51 +320,58 @@ impl<'a> Parser<'a> {
 
     /// Parses a field or a method call after its dot.
     fn member(&mut self, target: Box<Node>, depth: usize) -> Parsed {
-        let (at, name) = match self.take() {
-            (at, Token::Name(name)) => (at, name),
-            (at, _) => return Err(self.error_at(at, "expected the name of a field")),
+        let (at, token) = self.take();
+        let Token::Name(name) = token else {
+            return Err(self.error_at(at, "expected the name of a field"));
         };
         if !self.accept("(") {
             return Ok(Node::Index(target, Node::String(name.to_owned()).into()));
         }
+
         let operator = match name {
             "contains" => Operator::Contains,
             "startsWith" => Operator::StartsWith,
             "endsWith" => Operator::EndsWith,
             "matches" => return Ok(Node::Matches(target, self.regex()?)),
-            "size" => return self.expect(")").map(|()| Node::Size(target)),
+            "size" => {
+                self.expect(")")?;
+                return Ok(Node::Size(target));
+            }
             _ => {
-                let known = "contains, startsWith, endsWith, matches or size";
-                return Err(self.error_at(at, format!("unknown method {name}; expected {known}")));
+                let methods = "contains, startsWith, endsWith, matches or size";
+                let message = format!("unknown method {name}; expected {methods}");
+                return Err(self.error_at(at, message));
             }
         };
-        Ok(Node::Binary(
-            operator,
-            target,
-            self.until(")", depth)?.into(),
-        ))
+
+        let argument = self.until(")", depth)?;
+        Ok(Node::Binary(operator, target, argument.into()))
     }
 
     /// Parses the argument of `matches`. It must be a literal, so that records cannot supply
     /// patterns.
     fn regex(&mut self) -> Parsed<Regex> {
-        let (at, pattern) = match self.take() {
-            (at, Token::String(pattern)) => (at, pattern),
-            (at, _) => return Err(self.error_at(at, "expected a regular expression in quotes")),
+        let (at, token) = self.take();
+        let Token::String(pattern) = token else {
+            return Err(self.error_at(at, "expected a regular expression in quotes"));
         };
         self.expect(")")?;
+
         self.regexes += 1;
         if self.regexes > REGEXES_MAX {
             let message =
                 format!("an expression can have at most {REGEXES_MAX} regular expressions");
             return Err(self.error_at(at, message));
         }
+
         let regex = RegexBuilder::new(&pattern)
             .size_limit(REGEX_BYTES_MAX)
-            .build();
-        if regex.is_ok()
-            && let Ok(tree) = ParserBuilder::new().utf8(false).build().parse(&pattern)
-        {
+            .build()
+            .map_err(|error| self.error_at(at, regex_error_message(&error)))?;
+
+        // A compiled regular expression does not expose its syntax tree, so parse the pattern
+        // again.
+        if let Ok(tree) = ParserBuilder::new().utf8(false).build().parse(&pattern) {
             self.positions = self.positions.saturating_add(positions(&tree));
         }
         if self.positions > POSITIONS_MAX {
@@ -332,35 +381,20 @@ impl<'a> Parser<'a> {
             );
             return Err(self.error_at(at, message));
         }
-        regex.map_err(|error| {
-            // The lines before the last one repeat the pattern.
-            let text = error.to_string();
-            let reason = text
-                .lines()
-                .last()
-                .unwrap_or_default()
-                .trim_start_matches("error: ");
-            self.error_at(
-                at,
-                format!(
-                    "invalid regular expression: {}",
-                    reason.trim_end_matches('.')
-                ),
-            )
-        })
+
+        Ok(regex)
     }
 
     fn primary(&mut self, depth: usize) -> Parsed {
-        match self.take() {
-            (_, Token::Number(text)) => Ok(Node::Number(text.to_owned())),
-            (_, Token::String(text)) => Ok(Node::String(text)),
-            (_, Token::Symbol("(")) => self.until(")", self.deeper(depth)?),
-            (_, Token::Symbol("[")) => self.list(self.deeper(depth)?),
-            (at, Token::Name(name)) if *self.peek() == Token::Symbol("(") => {
-                self.call(at, name, depth)
-            }
-            (at, Token::Name(name)) => self.name(at, name),
-            (at, _) => Err(self.error_at(at, "expected a value")),
+        let (at, token) = self.take();
+        match token {
+            Token::Number(text) => Ok(Node::Number(text.to_owned())),
+            Token::String(text) => Ok(Node::String(text)),
+            Token::Symbol("(") => self.until(")", self.deeper(depth)?),
+            Token::Symbol("[") => self.list(self.deeper(depth)?),
+            Token::Name(name) if *self.peek() == Token::Symbol("(") => self.call(at, name, depth),
+            Token::Name(name) => self.name(at, name),
+            _ => Err(self.error_at(at, "expected a value")),
         }
     }
 
@@ -377,19 +411,25 @@ impl<'a> Parser<'a> {
         Ok(Node::List(elements))
     }
 
+    /// Parses a function call after its name, which is at `at_bytes`.
     fn call(&mut self, at_bytes: usize, name: &str, depth: usize) -> Parsed {
         self.expect("(")?;
-        let argument = Box::new(self.until(")", self.deeper(depth)?)?);
-        let message = match name {
-            "size" => return Ok(Node::Size(argument)),
-            "int" => return Ok(Node::Int(argument)),
-            "has" if matches!(*argument, Node::Index(..)) => return Ok(Node::Has(argument)),
-            "has" => "has needs a field, such as has(value.id)".to_owned(),
-            _ => format!("unknown function {name}; expected has, size or int"),
-        };
-        Err(self.error_at(at_bytes, message))
+        let depth = self.deeper(depth)?;
+        let argument = Box::new(self.until(")", depth)?);
+
+        match name {
+            "size" => Ok(Node::Size(argument)),
+            "int" => Ok(Node::Int(argument)),
+            "has" if matches!(*argument, Node::Index(..)) => Ok(Node::Has(argument)),
+            "has" => Err(self.error_at(at_bytes, "has needs a field, such as has(value.id)")),
+            _ => {
+                let message = format!("unknown function {name}; expected has, size or int");
+                Err(self.error_at(at_bytes, message))
+            }
+        }
     }
 
+    /// Resolves a name, which is at `at_bytes`, to a constant or a variable.
     fn name(&mut self, at_bytes: usize, name: &str) -> Parsed {
         let variable = match name {
             "null" => return Ok(Node::Null),
@@ -402,13 +442,13 @@ impl<'a> Parser<'a> {
             "offset" => Variable::Offset,
             "timestamp" => Variable::Timestamp,
             _ => {
-                let known =
+                let names =
                     "key, value, headers, partition, offset, timestamp, or a string in quotes";
-                return Err(
-                    self.error_at(at_bytes, format!("unknown name {name}; expected {known}"))
-                );
+                let message = format!("unknown name {name}; expected {names}");
+                return Err(self.error_at(at_bytes, message));
             }
         };
+
         self.variables.push(variable);
         Ok(Node::Variable(variable))
     }

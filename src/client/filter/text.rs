@@ -14,41 +14,51 @@ const DFA_BYTES_MAX: usize = 32 << 20;
 /// It also finds the text in JSON strings that escape its characters, such as `M\u00fcller`. JSON
 /// is not parsed, and nothing is allocated for a record.
 #[derive(Clone, Debug)]
-pub struct TextSearch(Regex);
+pub struct TextSearch {
+    regex: Regex,
+}
 
 impl TextSearch {
     /// Fails if the text is longer than [`FILTER_BYTES_MAX`](crate::FILTER_BYTES_MAX).
     pub fn new(text: &str) -> Result<Self, FilterError> {
         check_size(text)?;
+
         let pattern: String = text.chars().map(spellings).collect();
         let regex = RegexBuilder::new(&pattern)
             .case_insensitive(true)
             .dfa_size_limit(DFA_BYTES_MAX)
-            .build();
-        regex
-            .map(Self)
-            .map_err(|error| FilterError::new(text, 0, error.to_string()))
+            .build()
+            .map_err(|error| FilterError::new(text, 0, error.to_string()))?;
+        Ok(Self { regex })
     }
 
     /// Returns the share of the DFA's limit that a pattern of this length can reach.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.0.as_str().len().min(FILTER_BYTES_MAX) * (DFA_BYTES_MAX / FILTER_BYTES_MAX)
+        let pattern_bytes = self.regex.as_str().len().min(FILTER_BYTES_MAX);
+        pattern_bytes * (DFA_BYTES_MAX / FILTER_BYTES_MAX)
     }
 
+    /// Searches the texts to which `decode` converts the values of the headers.
     pub(crate) fn matches_headers(&self, record: &Record, decode: DecodeHeader) -> bool {
-        let mut texts = record
+        record
             .headers
             .slices()
-            .filter_map(|(_, value)| decode(value?));
-        texts.any(|text| self.0.is_match(text.as_bytes()))
+            .filter_map(|(_, value)| decode(value?))
+            .any(|text| self.regex.is_match(text.as_bytes()))
     }
 
+    /// Searches the bytes of the value, the key and the headers.
     pub fn matches(&self, record: &Record) -> bool {
-        let is_in = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| self.0.is_match(bytes));
+        if self.occurs_in(record.value.as_deref()) || self.occurs_in(record.key.as_deref()) {
+            return true;
+        }
+
         let mut headers = record.headers.slices();
-        is_in(record.value.as_deref())
-            || is_in(record.key.as_deref())
-            || headers.any(|(name, value)| is_in(Some(name)) || is_in(value))
+        headers.any(|(name, value)| self.occurs_in(Some(name)) || self.occurs_in(value))
+    }
+
+    fn occurs_in(&self, bytes: Option<&[u8]>) -> bool {
+        bytes.is_some_and(|bytes| self.regex.is_match(bytes))
     }
 }
 
@@ -60,6 +70,7 @@ fn spellings(character: char) -> String {
         '"' | '\\' | '/' => format!(r"\\?{literal}"),
         // Go and Gson escape the characters that are special in HTML.
         '<' | '>' | '&' | '=' | '\'' | '\u{80}'.. => {
+            // Ignoring case does not help here, because the two cases have different code points.
             let lower = unicode_escapes(character.to_lowercase().collect());
             let upper = unicode_escapes(character.to_uppercase().collect());
             format!("(?:{literal}|{lower}|{upper})")
@@ -68,6 +79,7 @@ fn spellings(character: char) -> String {
     }
 }
 
+/// Returns a pattern for the `\uXXXX` escape sequences of a text.
 fn unicode_escapes(text: String) -> String {
     let escapes: Vec<String> = text
         .encode_utf16()

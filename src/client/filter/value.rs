@@ -6,8 +6,10 @@ use std::cmp::Ordering;
 
 use ottla_storage::batch::RecordHeaders;
 
-use crate::{DecodeHeader, json, number};
+use crate::{DecodeHeader, FILTER_BYTES_MAX, json, number};
 
+/// The result of evaluating a node. JSON in a record is only parsed as far as an operation needs
+/// it.
 #[derive(Debug)]
 pub enum Value<'a> {
     Null,
@@ -34,6 +36,7 @@ impl<'a> Value<'a> {
         Self::Number(integer.to_string().into())
     }
 
+    /// Returns the value of a key, a value or a header value, which can be null.
     pub fn data(bytes: Option<&'a [u8]>) -> Self {
         bytes.map_or(Self::Null, Self::Data)
     }
@@ -47,17 +50,16 @@ impl<'a> Value<'a> {
             [b'[', ..] => Some(Self::Array(json)),
             [b'{', ..] => Some(Self::Object(json)),
             [b'"', ..] => json::string(json).map(Self::String),
-            _ => number::is_valid(json).then_some(Self::Number(json.into())),
+            _ if number::is_valid(json) => Some(Self::Number(json.into())),
+            _ => None,
         }
     }
 
+    /// Reads data as JSON, ignoring a byte order mark and surrounding white space.
     fn parse(data: &'a [u8]) -> Option<Self> {
-        Self::from_json(
-            str::from_utf8(data)
-                .ok()?
-                .trim_start_matches('\u{feff}')
-                .trim_ascii(),
-        )
+        let text = str::from_utf8(data).ok()?;
+        let json = text.trim_start_matches('\u{feff}').trim_ascii();
+        Self::from_json(json)
     }
 
     pub fn as_bool(&self) -> Option<bool> {
@@ -74,10 +76,10 @@ impl<'a> Value<'a> {
         match self {
             Self::String(text) => Some(text.as_bytes().into()),
             Self::Decoded(_, text) => Some(text.as_bytes().into()),
-            Self::Data(data @ [b'"', .., b'"']) => Some(match Self::parse(data) {
-                Some(Self::String(text)) => text.into_owned().into_bytes().into(),
-                _ => Cow::Borrowed(data),
-            }),
+            Self::Data(data @ [b'"', .., b'"']) => match Self::parse(data) {
+                Some(Self::String(text)) => Some(Cow::Owned(text.into_owned().into_bytes())),
+                _ => Some(Cow::Borrowed(data)),
+            },
             Self::Data(data) => Some(Cow::Borrowed(data)),
             _ => None,
         }
@@ -100,40 +102,54 @@ impl<'a> Value<'a> {
     pub fn get(self, index: &Self) -> Option<Self> {
         match (self, index) {
             (Self::Data(data), _) => Self::parse(data)?.get(index),
-            (Self::Headers(headers, decode), _) => {
-                let wanted = index.as_text()?;
-                let (_, value) = headers
-                    .slices()
-                    .filter(|(name, _)| **name == *wanted)
-                    .last()?;
-                let decoded = value.and_then(|data| Some(Self::Decoded(data, decode(data)?)));
-                Some(decoded.unwrap_or_else(|| Self::data(value)))
-            }
-            (Self::Object(object), _) => {
-                let (wanted, mut found) = (index.as_text()?, None);
-                json::for_each(object, &mut |name, member| {
-                    if name.is_some_and(|name| *name.as_bytes() == *wanted) {
-                        found = Some(member);
-                    }
-                })?;
-                Self::from_json(found?)
-            }
-            (Self::Array(array), Self::Number(index)) => {
-                let (wanted, mut at, mut found) = (index.parse::<usize>().ok()?, 0, None);
-                json::for_each(array, &mut |_, element| {
-                    if at == wanted {
-                        found = Some(element);
-                    }
-                    at += 1;
-                })?;
-                Self::from_json(found?)
-            }
+            (Self::Headers(headers, decode), _) => Self::header(headers, decode, &index.as_text()?),
+            (Self::Object(object), _) => Self::member(object, &index.as_text()?),
+            (Self::Array(array), Self::Number(index)) => Self::element(array, index.parse().ok()?),
             (Self::List(list), Self::Number(index)) => list.into_iter().nth(index.parse().ok()?),
             _ => None,
         }
     }
 
-    /// Returns the characters of a string, the bytes of data, or the entries of a collection.
+    /// Returns the value of the last header with this name.
+    fn header(headers: &'a RecordHeaders, decode: DecodeHeader, name: &[u8]) -> Option<Self> {
+        let (_, value) = headers.slices().filter(|(key, _)| *key == name).last()?;
+        let Some(data) = value else {
+            return Some(Self::Null);
+        };
+
+        match decode(data) {
+            Some(text) => Some(Self::Decoded(data, text)),
+            None => Some(Self::Data(data)),
+        }
+    }
+
+    /// Returns the last member with this name of a JSON object.
+    fn member(object: &'a str, name: &[u8]) -> Option<Self> {
+        let mut last_match = None;
+        json::for_each(object, &mut |member_name, member| {
+            if member_name.map(str::as_bytes) == Some(name) {
+                last_match = Some(member);
+            }
+        })?;
+
+        Self::from_json(last_match?)
+    }
+
+    /// Returns an element of a JSON array.
+    fn element(array: &'a str, index: usize) -> Option<Self> {
+        let mut position = 0;
+        let mut selected = None;
+        json::for_each(array, &mut |_, element| {
+            if position == index {
+                selected = Some(element);
+            }
+            position += 1;
+        })?;
+
+        Self::from_json(selected?)
+    }
+
+    /// Counts the characters of a string, the bytes of data, or the entries of a collection.
     pub fn size(&self) -> Option<usize> {
         match self {
             Self::String(text) => Some(text.chars().count()),
@@ -154,26 +170,33 @@ impl<'a> Value<'a> {
         match self {
             Self::Data(data) => Self::parse(data)?.contains(item),
             Self::Headers(..) | Self::Object(_) => {
+                // An item that is not text is a type mismatch, not a missing name.
                 item.as_text()?;
                 Some(self.get(item).is_some())
             }
             Self::List(list) => any(list.iter().map(|element| element.equals(item))),
-            Self::Array(array) => {
-                // Each element reads the item again, so only a short item keeps the time linear.
-                if item.size_bytes() > crate::FILTER_BYTES_MAX {
-                    return None;
-                }
-                let mut is_found = false;
-                json::for_each(array, &mut |_, element| {
-                    is_found = is_found
-                        || Self::from_json(element).and_then(|e| e.equals(item)) == Some(true);
-                })?;
-                Some(is_found)
-            }
+            Self::Array(array) => Self::array_contains(array, item),
             _ => None,
         }
     }
 
+    /// Returns whether a JSON array has this element. Elements of other types are skipped.
+    fn array_contains(array: &'a str, item: &Self) -> Option<bool> {
+        // Each element reads the item again, so only a short item keeps the time linear.
+        if item.size_bytes() > FILTER_BYTES_MAX {
+            return None;
+        }
+
+        let mut is_found = false;
+        json::for_each(array, &mut |_, json| {
+            if !is_found && let Some(element) = Self::from_json(json) {
+                is_found = element.equals(item) == Some(true);
+            }
+        })?;
+        Some(is_found)
+    }
+
+    /// Returns the number of bytes that a comparison with this value may read.
     fn size_bytes(&self) -> usize {
         match self {
             Self::Number(text) | Self::String(text) => text.len(),
@@ -194,12 +217,22 @@ impl<'a> Value<'a> {
                 Self::parse(data)?.equals(list)
             }
             (Self::List(list), Self::Array(array)) | (Self::Array(array), Self::List(list)) => {
-                let (mut expected, mut is_equal) = (list.iter(), true);
-                json::for_each(array, &mut |_, element| {
-                    let equals = |expected| Self::from_json(element)?.equals(expected);
-                    is_equal = is_equal && expected.next().and_then(equals) == Some(true);
+                let mut remaining = list.iter();
+                let mut is_equal = true;
+                json::for_each(array, &mut |_, json| {
+                    if !is_equal {
+                        return;
+                    }
+                    is_equal = if let Some(expected) = remaining.next()
+                        && let Some(element) = Self::from_json(json)
+                    {
+                        element.equals(expected) == Some(true)
+                    } else {
+                        false
+                    };
                 })?;
-                Some(is_equal && expected.next().is_none())
+
+                Some(is_equal && remaining.next().is_none())
             }
             _ => self.compare(other).map(Ordering::is_eq),
         }
@@ -210,17 +243,28 @@ impl<'a> Value<'a> {
         match (self, other) {
             (Self::Bool(left), Self::Bool(right)) => Some(left.cmp(right)),
             (Self::Number(left), Self::Number(right)) => Some(number::compare(left, right)),
+
+            // Data is read as JSON if the other side is a boolean or a number.
             (Self::Data(data), Self::Bool(_) | Self::Number(_)) => {
                 Self::parse(data)?.compare(other)
             }
             (Self::Bool(_) | Self::Number(_), Self::Data(data)) => {
                 self.compare(&Self::parse(data)?)
             }
+
             (Self::Decoded(_, left), Self::Number(right)) => {
-                number::is_valid(left).then(|| number::compare(left, right))
+                if !number::is_valid(left) {
+                    return None;
+                }
+                Some(number::compare(left, right))
             }
             (Self::Number(_), Self::Decoded(..)) => other.compare(self).map(Ordering::reverse),
-            _ => Some(self.as_text()?.cmp(&other.as_text()?)),
+
+            _ => {
+                let left = self.as_text()?;
+                let right = other.as_text()?;
+                Some(left.cmp(&right))
+            }
         }
     }
 }
