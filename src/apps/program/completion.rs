@@ -61,9 +61,12 @@ else
 fi
 "#;
 
-const FISH: &str = r#"# Run this command once: ottla completion fish > ~/.config/fish/completions/ottla.fish
-complete --command ottla --no-files --keep-order --arguments '(ottla complete fish -- (commandline --current-process --tokenize --cut-at-cursor) (commandline --current-token --cut-at-cursor) 2>/dev/null)'
-"#;
+const FISH: &str = concat!(
+    "# Run this command once: ottla completion fish > ~/.config/fish/completions/ottla.fish\n",
+    "complete --command ottla --no-files --keep-order --arguments '(ottla complete fish -- ",
+    "(commandline --current-process --tokenize --cut-at-cursor) ",
+    "(commandline --current-token --cut-at-cursor) 2>/dev/null)'\n",
+);
 
 pub(super) fn print_script(arguments: &Completion) -> ExitCode {
     let script = match arguments.shell {
@@ -77,25 +80,33 @@ pub(super) fn print_script(arguments: &Completion) -> ExitCode {
 /// Prints the candidates for the last word, one per line.
 pub(super) fn complete(arguments: Complete) -> ExitCode {
     let shell = arguments.shell;
-    let (words, replaced_from) = if shell == Shell::Bash {
+    let (words, kept_prefix_bytes) = if shell == Shell::Bash {
         join_words(arguments.words)
     } else {
         (arguments.words, 0)
     };
-    let Some(last) = words.last().cloned() else {
+    let Some(current_word) = words.last().cloned() else {
         return ExitCode::FAILURE;
     };
+
     let mut command = with_names(Cli::command(), &words);
     let directory = std::env::current_dir().ok();
-    let index = words.len() - 1;
-    let candidates =
-        find_candidates(&mut command, words, index, directory.as_deref()).unwrap_or_default();
-    let is_option = |text: &OsStr| text.as_encoded_bytes().starts_with(b"-");
-    let candidates = candidates
+    let current_index = words.len() - 1;
+    let candidates = find_candidates(&mut command, words, current_index, directory.as_deref())
+        .unwrap_or_default();
+
+    // Offer options only after the user has typed a dash.
+    let offers_options = is_option(&current_word);
+    let lines: String = candidates
         .iter()
-        .filter(|candidate| is_option(&last) || !is_option(candidate.get_value()));
-    let lines = candidates.map(|candidate| line(shell, candidate, replaced_from) + "\n");
-    print(&lines.collect::<String>())
+        .filter(|candidate| offers_options || !is_option(candidate.get_value()))
+        .map(|candidate| format_candidate(shell, candidate, kept_prefix_bytes) + "\n")
+        .collect();
+    print(&lines)
+}
+
+fn is_option(word: &OsStr) -> bool {
+    word.as_encoded_bytes().starts_with(b"-")
 }
 
 fn print(text: &str) -> ExitCode {
@@ -105,14 +116,25 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-fn line(shell: Shell, candidate: &CompletionCandidate, replaced_from: usize) -> String {
+/// Formats a candidate as the script of `shell` expects it. Zsh and fish also show the first line
+/// of its help text.
+fn format_candidate(
+    shell: Shell,
+    candidate: &CompletionCandidate,
+    kept_prefix_bytes: usize,
+) -> String {
     let value = candidate.get_value().to_string_lossy();
     let help = candidate.get_help().map(ToString::to_string);
     let help = help.as_deref().and_then(|help| help.lines().next());
+
     match (shell, help) {
-        (Shell::Bash, _) => value.get(replaced_from..).unwrap_or_default().to_owned(),
+        (Shell::Bash, _) => value
+            .get(kept_prefix_bytes..)
+            .unwrap_or_default()
+            .to_owned(),
         (Shell::Fish, Some(help)) => format!("{value}\t{help}"),
         (Shell::Fish, None) => value.into_owned(),
+        // For zsh, the first unescaped colon separates the value from its description.
         (Shell::Zsh, Some(help)) => format!("{}:{help}", value.replace(':', "\\:")),
         (Shell::Zsh, None) => value.replace(':', "\\:"),
     }
@@ -121,25 +143,27 @@ fn line(shell: Shell, candidate: &CompletionCandidate, replaced_from: usize) -> 
 /// Joins the words that bash has split at `:` and `=`, as in `localhost:9092`. Also returns the
 /// length of the part of the last word that bash does not replace.
 fn join_words(split: Vec<OsString>) -> (Vec<OsString>, usize) {
-    let is_separator = |word: &OsStr| word == ":" || word == "=";
     let mut words: Vec<OsString> = Vec::new();
     let mut follows_separator = false;
-    let mut replaced_from = 0;
+    let mut kept_prefix_bytes = 0;
+
     for word in split {
-        let is_separator = is_separator(&word);
+        let is_separator = word == ":" || word == "=";
         match words.last_mut() {
             Some(last) if is_separator || follows_separator => {
-                replaced_from = last.len();
+                kept_prefix_bytes = last.len();
                 last.push(word);
             }
             _ => {
-                replaced_from = 0;
+                kept_prefix_bytes = 0;
                 words.push(word);
             }
         }
+
         follows_separator = is_separator;
     }
-    (words, replaced_from)
+
+    (words, kept_prefix_bytes)
 }
 
 /// Attaches completers to the arguments that take the name of a topic, group or profile.
@@ -148,6 +172,7 @@ fn with_names(command: clap::Command, words: &[OsString]) -> clap::Command {
     if command.get_name() == "create" {
         return command;
     }
+
     let command = command.mut_args(|argument| match name_kind(&argument) {
         Some(kind) => {
             let words = words.to_vec();
@@ -157,6 +182,7 @@ fn with_names(command: clap::Command, words: &[OsString]) -> clap::Command {
         }
         None => argument,
     });
+
     command.mut_subcommands(|command| with_names(command, words))
 }
 
@@ -173,13 +199,15 @@ fn name_kind(argument: &Arg) -> Option<NameKind> {
 
 /// Returns the existing names of this kind, from the cluster that the options in `words` select.
 fn name_candidates(kind: NameKind, words: &[OsString]) -> Vec<CompletionCandidate> {
+    // The command line is incomplete while the user types it.
     let matches = Cli::command()
         .ignore_errors(true)
-        .try_get_matches_from(words);
-    let matches = matches.ok();
+        .try_get_matches_from(words)
+        .ok();
     let Some((_, command)) = matches.as_ref().and_then(|matches| matches.subcommand()) else {
         return Vec::new();
     };
+
     let candidate = |name: String| {
         // Hide internal topics until the user has typed the start of their name.
         let is_internal = name.starts_with("__");
@@ -195,13 +223,15 @@ mod tests {
     #[test]
     fn words_that_bash_splits_are_joined() {
         let join = |line: &str| {
-            let (words, replaced_from) = join_words(line.split(' ').map(OsString::from).collect());
+            let (words, kept_prefix_bytes) =
+                join_words(line.split(' ').map(OsString::from).collect());
             let words: Vec<String> = words
                 .into_iter()
                 .filter_map(|word| word.into_string().ok())
                 .collect();
-            (words.join(" "), replaced_from)
+            (words.join(" "), kept_prefix_bytes)
         };
+
         assert_eq!(
             join("ottla -b localhost : 9092 topic "),
             ("ottla -b localhost:9092 topic ".to_owned(), 0)

@@ -17,81 +17,98 @@ const ALIASES: &[(&str, &str)] = &[
     ("status", "cluster health"),
 ];
 
-/// Hints for unknown commands: the input, its probable purpose, and the Ottla command for that
-/// purpose.
-const HINTS: &[(&str, &str, &str)] = &[
-    ("start", "run a node", "ottla [server.properties]"),
-    (
-        "tail",
-        "print new records",
-        "ottla consume TOPIC --from end",
-    ),
-    (
-        "maintenance",
-        "prepare a node for a restart",
-        "ottla broker maintenance",
-    ),
-    (
-        "roll",
-        "restart all nodes, one at a time",
-        "ottla cluster roll",
-    ),
-    (
-        "decommission",
-        "remove a broker",
-        "ottla broker decommission ID",
-    ),
-    (
-        "console",
-        "start a node with the web console at http://localhost:9644",
-        "ottla",
-    ),
-    (
-        "topic add-partitions",
-        "add partitions",
-        "ottla topic alter TOPIC --partitions TOTAL",
-    ),
-    (
-        "topic alter-config",
-        "change a config",
-        "ottla topic alter TOPIC -c KEY=VALUE",
-    ),
-    (
-        "topic purge",
-        "delete all records of a topic",
-        "ottla topic trim TOPIC --before end",
-    ),
+/// Advice for a command that Ottla does not have.
+struct Hint {
+    /// The words that the user has typed.
+    guess: &'static str,
+    /// The probable intention of the user.
+    purpose: &'static str,
+    /// The Ottla command for that purpose.
+    command: &'static str,
+}
+
+const HINTS: &[Hint] = &[
+    Hint {
+        guess: "start",
+        purpose: "run a node",
+        command: "ottla [server.properties]",
+    },
+    Hint {
+        guess: "tail",
+        purpose: "print new records",
+        command: "ottla consume TOPIC --from end",
+    },
+    Hint {
+        guess: "maintenance",
+        purpose: "prepare a node for a restart",
+        command: "ottla broker maintenance",
+    },
+    Hint {
+        guess: "roll",
+        purpose: "restart all nodes, one at a time",
+        command: "ottla cluster roll",
+    },
+    Hint {
+        guess: "decommission",
+        purpose: "remove a broker",
+        command: "ottla broker decommission ID",
+    },
+    Hint {
+        guess: "console",
+        purpose: "start a node with the web console at http://localhost:9644",
+        command: "ottla",
+    },
+    Hint {
+        guess: "topic add-partitions",
+        purpose: "add partitions",
+        command: "ottla topic alter TOPIC --partitions TOTAL",
+    },
+    Hint {
+        guess: "topic alter-config",
+        purpose: "change a config",
+        command: "ottla topic alter TOPIC -c KEY=VALUE",
+    },
+    Hint {
+        guess: "topic purge",
+        purpose: "delete all records of a topic",
+        command: "ottla topic trim TOPIC --before end",
+    },
 ];
 
 /// Expands an alias in `arguments`, whose first element is the program name. Returns a hint as the
 /// error if the command is in `HINTS`.
 pub(super) fn resolve(arguments: &mut Vec<String>) -> Result<(), String> {
-    if let Some((guess, purpose, command)) = HINTS
-        .iter()
-        .find(|(guess, ..)| has_command(arguments, guess))
+    let hint = HINTS.iter().find(|hint| has_command(arguments, hint.guess));
+    if let Some(Hint {
+        guess,
+        purpose,
+        command,
+    }) = hint
     {
         return Err(format!(
             "there is no command '{guess}'. To {purpose}, use: {command}"
         ));
     }
-    if let Some((alias, command)) = ALIASES
+
+    let alias = ALIASES
         .iter()
-        .find(|(alias, _)| has_command(arguments, alias))
-    {
-        arguments.splice(
-            1..=alias.split(' ').count(),
-            command.split(' ').map(str::to_owned),
-        );
+        .find(|(alias, _)| has_command(arguments, alias));
+    if let Some((alias, command)) = alias {
+        let alias_words = 1..=alias.split(' ').count();
+        arguments.splice(alias_words, command.split(' ').map(str::to_owned));
     }
+
     if has_command(arguments, "produce") || has_command(arguments, "consume") {
         move_topic_first(arguments);
     }
     if has_command(arguments, "balance") && lacks_verb(arguments) {
         arguments.insert(2, "status".to_owned());
     }
+
     Ok(())
 }
 
+/// Returns whether the command needs a subcommand that the arguments do not contain.
 fn lacks_verb(arguments: &[String]) -> bool {
     OnlyCommands::try_parse_from(arguments).is_err_and(|error| {
         matches!(
@@ -103,21 +120,28 @@ fn lacks_verb(arguments: &[String]) -> bool {
 
 /// Returns whether the arguments begin with these words. Nouns can be in the plural.
 fn has_command(arguments: &[String], command: &str) -> bool {
-    command.split(' ').zip(1..).all(|(word, index)| {
-        let argument = arguments.get(index);
-        argument
-            .is_some_and(|argument| argument == word || argument.strip_suffix('s') == Some(word))
-    })
+    command
+        .split(' ')
+        .zip(1..)
+        .all(|(word, index)| match arguments.get(index) {
+            Some(argument) => argument == word || argument.strip_suffix('s') == Some(word),
+            None => false,
+        })
 }
 
 /// Turns `-t TOPIC` of kcat, or `--topic TOPIC` of Kafka's tools, into the first argument of the
 /// command.
 fn move_topic_first(arguments: &mut Vec<String>) {
-    let mut options = arguments.iter().take_while(|argument| *argument != "--");
-    let option = options.position(|argument| argument == "-t" || argument == "--topic");
-    if let Some(option) = option.filter(|option| option + 1 < arguments.len()) {
-        arguments.remove(option);
-        let topic = arguments.remove(option);
+    let option_index = arguments
+        .iter()
+        .take_while(|argument| *argument != "--")
+        .position(|argument| argument == "-t" || argument == "--topic");
+
+    if let Some(index) = option_index
+        && index + 1 < arguments.len()
+    {
+        let topic = arguments.remove(index + 1);
+        arguments.remove(index);
         arguments.insert(2, topic);
     }
 }
@@ -133,6 +157,7 @@ mod tests {
             .map(str::to_owned)
             .collect();
         resolve(&mut arguments)?;
+
         assert!(Cli::try_parse_from(&arguments).is_ok(), "{arguments:?}");
         Ok(arguments[1..].join(" "))
     }

@@ -21,6 +21,7 @@ pub(super) struct HelmHook {
     steps: Vec<Step>,
 }
 
+/// One step of a Job, as the templates of the chart write it.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct Step {
@@ -40,6 +41,7 @@ struct Step {
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum Action {
+    /// Runs this program with the arguments in a child process.
     #[default]
     Run,
     /// Checks the arguments without a connection to the cluster.
@@ -49,58 +51,74 @@ enum Action {
     RejectUnknownSettings,
 }
 
+/// Runs the steps in order, and stops at the first failure of a step that is not optional.
 pub(super) fn run(hook: &HelmHook) -> ExitCode {
     for step in hook.steps.iter().filter(|step| step.applies()) {
-        if let Err(error) = step.execute() {
-            eprintln!("{error}");
-            if let Some(advice) = &step.advice {
-                eprintln!("{advice}");
-            }
-            if !step.optional {
-                return ExitCode::FAILURE;
-            }
+        let Err(error) = step.execute() else {
+            continue;
+        };
+
+        eprintln!("{error}");
+        if let Some(advice) = &step.advice {
+            eprintln!("{advice}");
+        }
+        if !step.optional {
+            return ExitCode::FAILURE;
         }
     }
+
     ExitCode::SUCCESS
 }
 
 impl Step {
     fn applies(&self) -> bool {
-        self.if_exists.as_ref().is_none_or(|path| path.exists())
-            && self
-                .unless_exists
-                .as_ref()
-                .is_none_or(|path| !path.exists())
+        if let Some(path) = &self.if_exists
+            && !path.exists()
+        {
+            return false;
+        }
+        if let Some(path) = &self.unless_exists
+            && path.exists()
+        {
+            return false;
+        }
+        true
     }
 
     fn execute(&self) -> Result<()> {
         let line = self.args.join(" ");
+
         match self.action {
             Action::Run => {
-                let mut program = std::process::Command::new(std::env::current_exe()?);
-                let status = program.args(&self.args).status()?;
+                let program = std::env::current_exe()?;
+                let status = std::process::Command::new(program)
+                    .args(&self.args)
+                    .status()?;
                 ensure!(status.success(), "'ottla {line}' failed ({status})");
+                Ok(())
             }
             Action::Validate => {
-                validate(&self.args)
-                    .map_err(|error| anyhow!("'ottla {line}' would fail: {error}"))?;
+                validate(&self.args).map_err(|error| anyhow!("'ottla {line}' would fail: {error}"))
             }
-            Action::RejectUnknownSettings => {
-                let container = Container::of_process();
-                let config =
-                    config::load_with(container.file.as_deref(), &[], &container.settings)?;
-                let unknown = config.unknown_settings();
-                ensure!(
-                    unknown.is_empty(),
-                    "unknown settings: {}",
-                    unknown.join(", ")
-                );
-            }
+            Action::RejectUnknownSettings => reject_unknown_settings(),
         }
-        Ok(())
     }
 }
 
+fn reject_unknown_settings() -> Result<()> {
+    let container = Container::of_process();
+    let config = config::load_with(container.file.as_deref(), &[], &container.settings)?;
+
+    let unknown = config.unknown_settings();
+    ensure!(
+        unknown.is_empty(),
+        "unknown settings: {}",
+        unknown.join(", ")
+    );
+    Ok(())
+}
+
+/// Checks the arguments of a command without running it.
 fn validate(args: &[String]) -> Result<()> {
     let words = std::iter::once("ottla").chain(args.iter().map(String::as_str));
     match OnlyCommands::try_parse_from(words)?.command {

@@ -42,6 +42,7 @@ pub(super) fn run(arguments: Vec<String>) -> Called {
     let Some((tool, rest)) = tool_and_arguments(&arguments) else {
         return Called::Command(arguments);
     };
+
     let is_storage_command = |command: &String| STORAGE_COMMANDS.contains(&command.as_str());
     if tool == STORAGE && !rest.first().is_some_and(is_storage_command) {
         // Reject the call, because `ottla` without a subcommand would start a node.
@@ -51,24 +52,27 @@ pub(super) fn run(arguments: Vec<String>) -> Called {
         );
         return Called::Tool(ExitCode::FAILURE);
     }
+
     if let Some(command) = to_command(&arguments) {
         return Called::Command(command);
     }
     if tool == SERVER_STOP {
         return Called::Tool(server_stop::run(rest));
     }
+
     write_errors::report_without_stack_trace();
     if !CONSUMERS.contains(&tool) {
         write_errors::end_at_closed_pipe();
     }
-    let code = ottla_tools::run(tool, rest);
-    Called::Tool(code.unwrap_or_else(|| {
+
+    let Some(code) = ottla_tools::run(tool, rest) else {
         eprintln!(
             "{tool}: Ottla does not have this tool; `ottla install-tools --list` prints those \
-             that it has"
+         that it has"
         );
-        ExitCode::FAILURE
-    }))
+        return Called::Tool(ExitCode::FAILURE);
+    };
+    Called::Tool(code)
 }
 
 /// Translates a tool that is an alias into the arguments of its Ottla command. Returns `None` for
@@ -77,27 +81,31 @@ pub(super) fn to_command(arguments: &[String]) -> Option<Vec<String>> {
     let Some((tool, rest)) = tool_and_arguments(arguments) else {
         return Some(arguments.to_vec());
     };
+
     let (_, command) = COMMANDS.iter().find(|(name, _)| *name == tool)?;
-    let words = ["ottla"].iter().chain(*command).copied();
-    let mut words: Vec<String> = words
-        .map(str::to_owned)
-        .chain(rest.iter().cloned())
-        .collect();
+    let mut words = vec!["ottla".to_owned()];
+    words.extend(command.iter().copied().map(str::to_owned));
+    words.extend_from_slice(rest);
+
     if tool == STORAGE && rest.first().is_some_and(|command| command == "format") {
         words.insert(2, "--print-bootstrap-metadata".to_owned());
     }
     Some(words)
 }
 
+/// Returns the name of the Kafka tool and the arguments that follow it, if the program's name or
+/// its first argument names a tool.
 fn tool_and_arguments(arguments: &[String]) -> Option<(&str, &[String])> {
     // A name with a dot is not a tool but a configuration file, such as kafka-1.properties.
-    let is_tool =
-        |text: &String| tool_name(text).starts_with("kafka-") && !tool_name(text).contains('.');
+    let is_tool = |argument: &String| {
+        let name = tool_name(argument);
+        name.starts_with("kafka-") && !name.contains('.')
+    };
+
     let index = arguments.iter().take(2).position(is_tool)?;
-    Some((
-        tool_name(arguments.get(index)?),
-        arguments.get(index + 1..)?,
-    ))
+    let tool = tool_name(arguments.get(index)?);
+    let rest = arguments.get(index + 1..)?;
+    Some((tool, rest))
 }
 
 /// Removes the directory and `.sh`.
@@ -106,6 +114,7 @@ fn tool_name(text: &str) -> &str {
     name.strip_suffix(".sh").unwrap_or(name)
 }
 
+/// Returns the sorted names of all supported tools, without `.sh`.
 fn names() -> Vec<&'static str> {
     let commands = COMMANDS.iter().map(|(name, _)| *name);
     let mut names: Vec<_> = ottla_tools::names()
@@ -129,15 +138,22 @@ pub(super) struct InstallTools {
 /// Creates two links for each tool, with and without `.sh`. Existing files are kept, unless they
 /// are links to another version of this program.
 pub(super) fn install(arguments: &InstallTools) -> ExitCode {
-    let Some(directory) = arguments.directory.as_ref().filter(|_| !arguments.list) else {
-        names().iter().for_each(|name| println!("{name}"));
-        return ExitCode::SUCCESS;
-    };
     let names = names();
-    let paths = names
+    let directory = match &arguments.directory {
+        Some(directory) if !arguments.list => directory,
+        _ => {
+            for name in names {
+                println!("{name}");
+            }
+            return ExitCode::SUCCESS;
+        }
+    };
+
+    let paths: Vec<PathBuf> = names
         .iter()
-        .flat_map(|name| [directory.join(name), directory.join(format!("{name}.sh"))]);
-    let paths: Vec<PathBuf> = paths.collect();
+        .flat_map(|name| [directory.join(name), directory.join(format!("{name}.sh"))])
+        .collect();
+
     let installed = std::env::current_exe().and_then(|program| link_all(&paths, &program));
     match installed {
         Ok(()) => {
@@ -154,31 +170,35 @@ pub(super) fn install(arguments: &InstallTools) -> ExitCode {
 /// Creates a symlink to the program at each path. Creates none if any path is taken by an unrelated
 /// file.
 fn link_all(paths: &[PathBuf], program: &Path) -> io::Result<()> {
-    let is_own = |path: &Path| {
-        let target = fs::read_link(path).ok();
-        target.is_some_and(|target| target.file_name() == program.file_name())
-    };
-    let mut others = paths
+    let unrelated = paths
         .iter()
-        .filter(|path| path.symlink_metadata().is_ok() && !is_own(path));
-    if let Some(path) = others.next() {
+        .find(|path| path.symlink_metadata().is_ok() && !is_link_to(path, program));
+    if let Some(path) = unrelated {
         let path = path.display();
         return Err(io::Error::other(format!(
             "{path} exists. Remove the file, or select another directory. Nothing was installed"
         )));
     }
+
     for path in paths {
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory)?;
         }
-        if is_own(path) {
+        if is_link_to(path, program) {
             fs::remove_file(path)?;
         }
-        let failed =
+
+        let with_path =
             |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-        symlink(program, path).map_err(failed)?;
+        symlink(program, path).map_err(with_path)?;
     }
+
     Ok(())
+}
+
+/// Returns whether `path` is a symlink to a file with the name of `program`, in any directory.
+fn is_link_to(path: &Path, program: &Path) -> bool {
+    fs::read_link(path).is_ok_and(|target| target.file_name() == program.file_name())
 }
 
 #[cfg(test)]
@@ -202,6 +222,7 @@ mod tests {
             command("ottla kafka-storage random-uuid"),
             ["ottla", "random-uuid"]
         );
+
         let file = "/etc/kafka-1.properties";
         assert_eq!(command(&format!("ottla {file}")), ["ottla", file]);
     }
@@ -214,8 +235,10 @@ mod tests {
             directory.path().join("kafka-topics"),
         ];
         let program = Path::new("/usr/bin/ottla");
+
         fs::write(&paths[1], "").expect("written");
         assert!(link_all(&paths, program).is_err() && !paths[0].is_symlink());
+
         fs::remove_file(&paths[1]).expect("removed");
         for _ in 0..2 {
             assert!(link_all(&paths, program).is_ok() && paths[0].is_symlink());

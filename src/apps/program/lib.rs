@@ -42,17 +42,24 @@ pub fn main() -> ExitCode {
             return ExitCode::from(EXIT_INVALID_ARGUMENTS);
         }
     };
+
     ottla_config::providers::set_kubernetes_reader(kubernetes::read);
     let arguments = match kafka_names::run(arguments) {
         Called::Tool(code) => return code,
         Called::Command(arguments) => arguments,
     };
+
     if arguments.iter().any(|argument| argument == "-daemon") {
         eprintln!("{NO_DAEMON}");
         return ExitCode::FAILURE;
     }
+
     let cli = parse(arguments);
-    match cli.command.unwrap_or(Command::Serve(cli.serve)) {
+    run(cli.command.unwrap_or(Command::Serve(cli.serve)))
+}
+
+fn run(command: Command) -> ExitCode {
+    match command {
         Command::Serve(arguments) => serve::run(&arguments),
         Command::Format(arguments) => format::run(&arguments),
         Command::RepairMetadata(arguments) => repair_metadata::run(&arguments),
@@ -103,24 +110,13 @@ pub fn main() -> ExitCode {
 /// suggests a similar one.
 fn parse(mut arguments: Vec<String>) -> Cli {
     move_command_first(&mut arguments);
-    let is_word = |text: &String| {
-        text.bytes()
-            .all(|byte| byte.is_ascii_lowercase() || byte == b'-')
-    };
-    let first = arguments.get(1).filter(|first| !first.starts_with('-'));
+
     // `ottla help` prints the same text as `ottla --help`, which only `Cli` has.
     let is_program_help = matches!(arguments.as_slice(), [_, command] if command == "help");
-    let is_command = first.is_some_and(|first| is_word(first) && !Path::new(first).exists());
-
-    if is_command && !is_program_help {
-        if let Err(hint) = guesses::resolve(&mut arguments) {
-            clap::Error::raw(ErrorKind::InvalidSubcommand, hint + "\n").exit();
-        }
-        let parsed = OnlyCommands::try_parse_from(arguments);
-        let OnlyCommands { command } =
-            parsed.unwrap_or_else(|error| without_setting(without_deletion(error)).exit());
+    let starts_with_command = arguments.get(1).is_some_and(|first| is_command_word(first));
+    if starts_with_command && !is_program_help {
         return Cli {
-            command: Some(command),
+            command: Some(parse_command(arguments)),
             serve: serve::Serve::default(),
         };
     }
@@ -128,19 +124,37 @@ fn parse(mut arguments: Vec<String>) -> Cli {
     help::with_groups(Cli::command())
         .try_get_matches_from(arguments)
         .and_then(|matches| Cli::from_arg_matches(&matches))
-        .unwrap_or_else(|error| without_setting(error).exit())
+        .unwrap_or_else(|error| hide_setting(error).exit())
+}
+
+/// Returns whether `argument` looks like the name of a command, and is not an existing file.
+fn is_command_word(argument: &str) -> bool {
+    let is_word = argument
+        .bytes()
+        .all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    is_word && !argument.starts_with('-') && !Path::new(argument).exists()
+}
+
+/// Parses arguments that start with a command or its alias. Exits the process if they are invalid.
+fn parse_command(mut arguments: Vec<String>) -> Command {
+    if let Err(hint) = guesses::resolve(&mut arguments) {
+        clap::Error::raw(ErrorKind::InvalidSubcommand, hint + "\n").exit();
+    }
+
+    match OnlyCommands::try_parse_from(arguments) {
+        Ok(parsed) => parsed.command,
+        Err(error) => hide_setting(hide_delete_suggestion(error)).exit(),
+    }
 }
 
 /// Removes a malformed `KEY=VALUE` argument from its error, because it may contain a password.
-fn without_setting(mut error: clap::Error) -> clap::Error {
+fn hide_setting(mut error: clap::Error) -> clap::Error {
     let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string);
-    if error.kind() == ErrorKind::ValueValidation
-        && argument.is_some_and(|name| name.contains("KEY=VALUE"))
-    {
-        error.insert(
-            ContextKind::InvalidValue,
-            ContextValue::String("[hidden]".to_owned()),
-        );
+    let is_setting = argument.is_some_and(|name| name.contains("KEY=VALUE"));
+
+    if is_setting && error.kind() == ErrorKind::ValueValidation {
+        let placeholder = ContextValue::String("[hidden]".to_owned());
+        error.insert(ContextKind::InvalidValue, placeholder);
     }
     error
 }
@@ -156,32 +170,38 @@ fn move_command_first(arguments: &mut [String]) {
         "-X",
         "--set",
     ];
-    let mut command = 1;
-    while let Some(argument) = arguments.get(command) {
-        command += match argument.split_once('=') {
+
+    // Skip the leading options. `--option=VALUE` is one argument, and `--option VALUE` is two.
+    let mut command_index = 1;
+    while let Some(argument) = arguments.get(command_index) {
+        command_index += match argument.split_once('=') {
             Some((option, _)) if OPTIONS.contains(&option) => 1,
             None if OPTIONS.contains(&argument.as_str()) => 2,
             _ => break,
         };
     }
-    if let Some(words) = arguments.get_mut(1..=command) {
+
+    if let Some(words) = arguments.get_mut(1..=command_index) {
         words.rotate_right(1);
     }
 }
 
 /// Removes the suggestions from clap's error for an unknown command if they include `delete`.
-fn without_deletion(mut error: clap::Error) -> clap::Error {
+fn hide_delete_suggestion(mut error: clap::Error) -> clap::Error {
     let suggested = match error.get(ContextKind::SuggestedSubcommand) {
         Some(ContextValue::Strings(names)) => names.as_slice(),
         Some(ContextValue::String(name)) => std::slice::from_ref(name),
         _ => &[],
     };
+
     if suggested.iter().any(|name| name == "delete") {
         error.remove(ContextKind::SuggestedSubcommand);
     }
     error
 }
 
+// The command line without the arguments of `serve`, so that clap cannot take a misspelled command
+// for the name of a configuration file.
 #[derive(Parser)]
 #[command(name = "ottla", version)]
 struct OnlyCommands {
@@ -271,7 +291,7 @@ mod tests {
     #[test]
     fn deletion_is_not_suggested() {
         let error = OnlyCommands::try_parse_from(["ottla", "topic", "delet-leaders"]).err();
-        let error = error.map(|error| without_deletion(error).to_string());
+        let error = error.map(|error| hide_delete_suggestion(error).to_string());
         assert!(error.is_some_and(|error| !error.contains("'delete'")));
     }
 
@@ -281,6 +301,7 @@ mod tests {
             .expect("parsed");
         assert!(cli.command.is_none());
         assert_eq!(cli.serve.overrides(), [("a".to_owned(), "b".to_owned())]);
+
         let cli = Cli::try_parse_from(["ottla"]).expect("parsed");
         assert!(cli.serve.file().is_none());
     }
@@ -290,6 +311,7 @@ mod tests {
         let words = "ottla format -t abc -c s.properties -s -g -r 4.3 -f group.version=1 \
                      --feature a=2 -S x";
         assert!(Cli::try_parse_from(words.split(' ')).is_ok());
+
         let both = "ottla format -t abc -c s.properties -s -N";
         assert!(
             Cli::try_parse_from(both.split(' ')).is_err(),

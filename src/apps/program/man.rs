@@ -21,6 +21,7 @@ pub(super) struct Man {
 pub(super) fn run(arguments: &Man) -> ExitCode {
     let mut program = Cli::command().disable_help_subcommand(true);
     program.build();
+
     let written = fs::create_dir_all(&arguments.directory)
         .and_then(|()| write_pages(&program, &arguments.directory));
     if let Err(error) = written {
@@ -32,12 +33,13 @@ pub(super) fn run(arguments: &Man) -> ExitCode {
 
 /// Writes the page of a command and those of its subcommands.
 fn write_pages(command: &clap::Command, directory: &Path) -> io::Result<()> {
-    for subcommand in command
+    let visible_subcommands = command
         .get_subcommands()
-        .filter(|command| !command.is_hide_set())
-    {
+        .filter(|command| !command.is_hide_set());
+    for subcommand in visible_subcommands {
         write_pages(subcommand, directory)?;
     }
+
     // Remove the examples before rendering, because clap_mangen would reflow their lines.
     let without_examples = command
         .clone()
@@ -46,19 +48,30 @@ fn write_pages(command: &clap::Command, directory: &Path) -> io::Result<()> {
     let page = clap_mangen::Man::new(without_examples);
     let mut text = Vec::new();
     page.render(&mut text)?;
-    if let Some(examples) = command
+
+    let examples = command
         .get_after_long_help()
-        .or_else(|| command.get_after_help())
-    {
-        let examples = examples.to_string();
-        let examples = examples.strip_prefix("Examples:\n").unwrap_or(&examples);
-        let lines = examples.lines().map(|line| roman(format!("{line}\n")));
-        Roff::new()
-            .control("SH", [EXAMPLES])
-            .control("nf", [])
-            .text(lines.collect::<Vec<_>>())
-            .control("fi", [])
-            .to_writer(&mut text)?;
+        .or_else(|| command.get_after_help());
+    if let Some(examples) = examples {
+        render_examples(&examples.to_string(), &mut text)?;
     }
+
     fs::write(directory.join(page.get_filename()), text)
+}
+
+/// Appends a section with the examples of a command to `page`.
+fn render_examples(examples: &str, page: &mut Vec<u8>) -> io::Result<()> {
+    let examples = examples.strip_prefix("Examples:\n").unwrap_or(examples);
+    let lines: Vec<_> = examples
+        .lines()
+        .map(|line| roman(format!("{line}\n")))
+        .collect();
+
+    // Roff keeps the line breaks between the requests `nf` (no fill) and `fi` (fill).
+    Roff::new()
+        .control("SH", [EXAMPLES])
+        .control("nf", [])
+        .text(lines)
+        .control("fi", [])
+        .to_writer(page)
 }

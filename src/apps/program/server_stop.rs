@@ -25,33 +25,39 @@ struct ServerStop {
 }
 
 pub(super) fn run(arguments: &[String]) -> ExitCode {
-    let program = std::iter::once("kafka-server-stop");
-    let selected = ServerStop::parse_from(program.chain(arguments.iter().map(String::as_str)));
+    let words = std::iter::once("kafka-server-stop").chain(arguments.iter().map(String::as_str));
+    let filter = ServerStop::parse_from(words);
+
     if fs::metadata("/proc/self").is_err() {
         eprintln!(
             "kafka-server-stop cannot find the nodes without /proc. Stop them with Ctrl-C or kill"
         );
         return ExitCode::FAILURE;
     }
-    let pids: Vec<i32> = servers().filter(|pid| selected.matches(*pid)).collect();
+
+    let pids: Vec<i32> = node_pids().filter(|pid| filter.matches(*pid)).collect();
     if pids.is_empty() {
         println!("No kafka server to stop");
         return ExitCode::FAILURE;
     }
+
     for pid in pids {
         if let Err(error) = kill(Pid::from_raw(pid), Signal::SIGTERM) {
             eprintln!("failed to stop process {pid}: {error}");
             return ExitCode::FAILURE;
         }
     }
+
     ExitCode::SUCCESS
 }
 
 impl ServerStop {
+    /// Returns whether the options select the node that runs as process `pid`.
     fn matches(&self, pid: i32) -> bool {
         if self.node_id.is_none() && self.process_role.is_none() {
             return true;
         }
+
         let Some(config) = configuration(pid) else {
             return false;
         };
@@ -64,11 +70,13 @@ impl ServerStop {
 }
 
 /// Ids of the processes that run a node.
-fn servers() -> impl Iterator<Item = i32> {
-    let own = std::process::id();
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter(move |pid: &i32| pid.cast_unsigned() != own && command_line(*pid).is_some())
+fn node_pids() -> impl Iterator<Item = i32> {
+    let own_pid = std::process::id();
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+
+    entries
+        .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
+        .filter(move |pid| pid.cast_unsigned() != own_pid && command_line(*pid).is_some())
 }
 
 /// Returns the parsed command line, if the process runs a node with this program or another version
@@ -80,24 +88,31 @@ fn command_line(pid: i32) -> Option<Cli> {
     if !program.file_name()?.to_str()?.starts_with("ottla") {
         return None;
     }
+
+    // Each argument ends with a NUL byte.
     let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let line = std::str::from_utf8(line.strip_suffix(&[0])?).ok()?;
     let arguments: Vec<String> = line.split('\0').map(str::to_owned).collect();
+
     let cli = Cli::try_parse_from(kafka_names::to_command(&arguments)?).ok()?;
-    matches!(cli.command, None | Some(Command::Serve(_))).then_some(cli)
+    let runs_node = matches!(cli.command, None | Some(Command::Serve(_)));
+    runs_node.then_some(cli)
 }
 
+/// Loads the configuration that the command line of process `pid` selects.
 fn configuration(pid: i32) -> Option<BrokerConfig> {
     let cli = command_line(pid)?;
     let serve = match &cli.command {
         Some(Command::Serve(serve)) => serve,
         _ => &cli.serve,
     };
-    let directory = fs::read_link(format!("/proc/{pid}/cwd")).ok()?;
+    let working_dir = fs::read_link(format!("/proc/{pid}/cwd")).ok()?;
+
     // Use this process's environment in place of the node's: all processes of a container have the
     // same variables.
     let container = serve.container();
     let file = serve.file().or(container.file.as_deref());
-    let file = file.map(|file| directory.join(file));
+    let file = file.map(|file| working_dir.join(file));
+
     config::load_with(file.as_deref(), serve.overrides(), &container.settings).ok()
 }

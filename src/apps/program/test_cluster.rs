@@ -29,13 +29,8 @@ pub(super) struct TestCluster {
 pub(super) fn run(arguments: &TestCluster) -> ExitCode {
     logging::init_at_level(LogFormat::Text, "warn");
     open_file_limit::raise_open_files();
-    // Dropping the runtime ends the control connections, which hold the last references to the
-    // cluster.
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let runtime = runtime.context("failed to start the runtime");
-    match runtime.and_then(|runtime| runtime.block_on(serve(arguments))) {
+
+    match run_until_stopped(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error:#}");
@@ -44,6 +39,18 @@ pub(super) fn run(arguments: &TestCluster) -> ExitCode {
     }
 }
 
+fn run_until_stopped(arguments: &TestCluster) -> Result<()> {
+    // Dropping the runtime ends the control connections, which hold the last references to the
+    // cluster.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("failed to start the runtime")?;
+    runtime.block_on(serve(arguments))
+}
+
+/// Starts the cluster, prints its addresses as one line of JSON, and serves the control endpoint
+/// until standard input closes or a signal arrives.
 async fn serve(arguments: &TestCluster) -> Result<()> {
     // Register the signal handlers before starting the cluster, so that its data is removed even
     // after a signal during startup.
@@ -51,18 +58,22 @@ async fn serve(arguments: &TestCluster) -> Result<()> {
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut hangup = listen(SignalKind::hangup())?;
-    let settings = arguments.overrides.iter();
-    let settings: Vec<_> = settings
+
+    let settings: Vec<_> = arguments
+        .overrides
+        .iter()
         .map(|(key, value)| (key.as_str(), value.as_str()))
         .collect();
     let cluster = Arc::new(Cluster::start_with(arguments.nodes, &settings)?);
     let control = ControlEndpoint::bind(cluster.clone()).await?;
+
     let line = json!({
         "bootstrap_servers": cluster.bootstrap_servers(),
         "control_url": control.url(),
         "data_dir": cluster.data_dir().to_string_lossy(),
     });
     writeln!(io::stdout(), "{line}").context("failed to print the addresses")?;
+
     let input_closed = watch_input().context("failed to start a thread")?;
     tokio::select! {
         never = control.serve() => match never {},
@@ -71,16 +82,18 @@ async fn serve(arguments: &TestCluster) -> Result<()> {
         _ = interrupt.recv() => {}
         _ = hangup.recv() => {}
     }
+
     Ok(())
 }
 
 /// Returns a channel that closes when standard input ends or cannot be read. The thread does not
 /// belong to the runtime, whose shutdown would wait for the read.
 fn watch_input() -> io::Result<oneshot::Receiver<()>> {
-    let (open, closed) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     std::thread::Builder::new().spawn(move || {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
-        drop(open);
+        drop(sender);
     })?;
-    Ok(closed)
+
+    Ok(receiver)
 }

@@ -12,14 +12,15 @@ const PRINT_FAILED: &str = "failed printing to stdout: ";
 /// Makes a command end with exit code 1 and one line on standard error if its output cannot be
 /// written.
 pub(super) fn report_without_stack_trace() {
-    let others = panic::take_hook();
+    let previous_hook = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         let message = info.payload().downcast_ref::<String>();
         if let Some(reason) = message.and_then(|message| message.strip_prefix(PRINT_FAILED)) {
             eprintln!("error: failed to write the output: {reason}");
             exit(1);
         }
-        others(info);
+
+        previous_hook(info);
     }));
 }
 

@@ -6,7 +6,7 @@ use clap::Args;
 use ottla_base::ids::uuid_to_string;
 use ottla_client::{Client, Isolation, OffsetSpec, Topic, count, println};
 use ottla_commands::{CommandError, Output, Table, fail_if_any};
-use ottla_tier::{Comparison, RemoteStore};
+use ottla_tier::{Comparison, RemoteStore, StoredTopic};
 use serde::Serialize;
 
 use super::metadata_topic::MetadataReader;
@@ -14,7 +14,7 @@ use super::{StoreOptions, failed, size};
 
 /// Number of keys that the text shows for each kind of finding in a topic.
 const KEYS_MAX: usize = 20;
-const ENABLE: &str = ottla_config::keys::topic::REMOTE_STORAGE_ENABLE.name();
+const REMOTE_STORAGE_ENABLE: &str = ottla_config::keys::topic::REMOTE_STORAGE_ENABLE.name();
 
 #[derive(Args)]
 pub struct Check {
@@ -24,6 +24,7 @@ pub struct Check {
     store: StoreOptions,
 }
 
+/// Result of the check for one topic.
 #[derive(Serialize)]
 struct Row {
     topic: String,
@@ -38,51 +39,41 @@ struct Row {
 }
 
 impl Check {
+    /// Checks the selected topics and prints the findings. Fails if objects or metadata are
+    /// missing.
     pub async fn run(self, client: Arc<Client>, output: Output) -> Result<(), CommandError> {
         let store = self.store.open()?;
         let mut metadata = MetadataReader::load(client.clone()).await?;
+
         let mut topics = store.topics().await.map_err(failed)?;
         topics.extend(metadata.catalog.topics());
-        topics.retain(|topic| self.topics.is_empty() || self.topics.contains(&topic.name));
-        let existing = client.all_topics().await?;
+        if !self.topics.is_empty() {
+            topics.retain(|topic| self.topics.contains(&topic.name));
+        }
+
+        let cluster_topics = client.all_topics().await?;
         let mut rows = Vec::new();
         for topic in &topics {
-            let live = existing.iter().find(|live| live.id == topic.id);
-            let is_disabled = live.is_some() && is_disabled(&client, &topic.name).await?;
-            let comparison = store.compare(topic, &metadata.catalog, is_disabled).await;
-            let mut comparison = comparison.map_err(failed)?;
-            comparison.ignore(&metadata.changes().await?);
-            let (is_in_cluster, mut without_metadata) = (live.is_some(), Vec::new());
-            match live {
-                Some(live) => {
-                    without_metadata =
-                        partitions_without_metadata(&client, live, &mut metadata).await?
-                }
-                None => comparison.missing.clear(),
-            }
-            if !without_metadata.is_empty() {
-                // These objects may be the only copy of the records.
-                comparison.orphaned.clear();
-            }
-            if is_in_cluster || comparison.segments > 0 {
-                rows.push(Row {
-                    topic: topic.name.clone(),
-                    topic_id: uuid_to_string(topic.id),
-                    directory: store.directory_of(topic),
-                    is_in_cluster,
-                    without_metadata,
-                    comparison,
-                });
+            let live = cluster_topics.iter().find(|live| live.id == topic.id);
+            let row = check_topic(&client, &store, &mut metadata, topic, live).await?;
+            if row.is_in_cluster || row.comparison.segments > 0 {
+                rows.push(row);
             }
         }
+
         output.print(&rows, || print(&rows, &store))?;
-        let unknown = self
+        fail_if_any(&self.errors(&rows, &store))
+    }
+
+    /// Describes the findings that make the command fail. Orphaned objects do not.
+    fn errors(&self, rows: &[Row], store: &RemoteStore) -> Vec<String> {
+        let mut errors: Vec<_> = self
             .topics
             .iter()
-            .filter(|name| rows.iter().all(|row| row.topic != **name));
-        let mut errors: Vec<_> = unknown
+            .filter(|name| rows.iter().all(|row| row.topic != **name))
             .map(|name| format!("{name} has no remote segments"))
             .collect();
+
         for row in rows.iter().filter(|row| !row.without_metadata.is_empty()) {
             errors.push(format!(
                 "__remote_log_metadata lacks segments of {0}. Keep its objects, and recover them \
@@ -90,6 +81,7 @@ impl Check {
                 row.topic
             ));
         }
+
         if !rows.is_empty() && rows.iter().all(|row| row.comparison.segments == 0) {
             errors.push(format!(
                 "found no objects in {store}. Check that the brokers use this store"
@@ -100,24 +92,74 @@ impl Check {
                  objects, or give up their records with 'ottla topic trim'"
             ));
         }
-        fail_if_any(&errors)
+
+        errors
     }
 }
 
-/// Returns false also if the user may not describe the settings of the topic.
-async fn is_disabled(client: &Client, topic: &str) -> Result<bool, CommandError> {
-    let configs = client.topic_configs(&[topic], Some(ENABLE)).await?;
-    let mut entries = configs.into_values().flatten().flatten();
-    Ok(entries
-        .any(|entry| entry.name == ENABLE && entry.value.is_some_and(|value| value == "false")))
+/// Compares the objects of `topic` with its metadata. `live` is the topic with the same id in the
+/// cluster, if there is one.
+async fn check_topic(
+    client: &Client,
+    store: &RemoteStore,
+    metadata: &mut MetadataReader,
+    topic: &StoredTopic,
+    live: Option<&Topic>,
+) -> Result<Row, CommandError> {
+    let is_in_cluster = live.is_some();
+    let is_disabled = is_in_cluster && is_tiering_disabled(client, &topic.name).await?;
+    let mut comparison = store
+        .compare(topic, &metadata.catalog, is_disabled)
+        .await
+        .map_err(failed)?;
+
+    // Brokers keep copying and deleting segments during the comparison.
+    let changed_segments = metadata.changes().await?;
+    comparison.ignore(&changed_segments);
+
+    let without_metadata = match live {
+        Some(live) => partitions_without_metadata(client, live, metadata).await?,
+        None => Vec::new(),
+    };
+    if !without_metadata.is_empty() {
+        // These objects may be the only copy of the records.
+        comparison.orphaned.clear();
+    }
+    if !is_in_cluster {
+        comparison.missing.clear();
+    }
+
+    Ok(Row {
+        topic: topic.name.clone(),
+        topic_id: uuid_to_string(topic.id),
+        directory: store.directory_of(topic),
+        is_in_cluster,
+        without_metadata,
+        comparison,
+    })
 }
 
+/// Returns whether the topic has `remote.storage.enable=false`. Returns false if the user may not
+/// describe the settings of the topic.
+async fn is_tiering_disabled(client: &Client, topic: &str) -> Result<bool, CommandError> {
+    let configs = client
+        .topic_configs(&[topic], Some(REMOTE_STORAGE_ENABLE))
+        .await?;
+
+    let mut entries = configs.into_values().flatten().flatten();
+    Ok(entries.any(|entry| {
+        entry.name == REMOTE_STORAGE_ENABLE && entry.value.as_deref() == Some("false")
+    }))
+}
+
+/// Returns the partitions in which the metadata does not cover all offsets from the log start
+/// offset to the local log start offset.
 async fn partitions_without_metadata(
     client: &Client,
     topic: &Topic,
     metadata: &mut MetadataReader,
 ) -> Result<Vec<i32>, CommandError> {
-    let offsets = async |spec| {
+    let list_offsets = async |spec| {
         let specs = topic
             .topic_partitions()
             .map(|partition| (partition, spec))
@@ -126,25 +168,30 @@ async fn partitions_without_metadata(
             .lookup_offsets(&specs, Isolation::ReadUncommitted)
             .await
     };
+
     // In this order, neither a copy nor a deletion in the meantime looks like a gap.
-    let local_starts = offsets(OffsetSpec::EarliestLocal).await;
+    let local_starts = list_offsets(OffsetSpec::EarliestLocal).await;
     let catalog = metadata.current().await?;
+    let log_starts = list_offsets(OffsetSpec::Earliest).await;
+
     let mut partitions = Vec::new();
-    for ((name, start), (_, local_start)) in offsets(OffsetSpec::Earliest)
-        .await
-        .into_iter()
-        .zip(local_starts)
-    {
-        let (start, end) = (start?.offset.unwrap_or(0), local_start?.offset.unwrap_or(0));
-        if start < end
-            && !catalog
-                .offsets(topic.id, name.partition)
-                .iter()
-                .any(|range| range.start <= start && end <= range.end)
-        {
+    for ((name, log_start), (_, local_start)) in log_starts.into_iter().zip(local_starts) {
+        let log_start = log_start?.offset.unwrap_or(0);
+        let local_start = local_start?.offset.unwrap_or(0);
+        if log_start >= local_start {
+            // The local log has all records.
+            continue;
+        }
+
+        let is_covered = catalog
+            .offsets(topic.id, name.partition)
+            .iter()
+            .any(|range| range.start <= log_start && local_start <= range.end);
+        if !is_covered {
             partitions.push(name.partition);
         }
     }
+
     Ok(partitions)
 }
 
@@ -152,6 +199,7 @@ fn print(rows: &[Row], store: &RemoteStore) {
     if rows.is_empty() {
         return println!("Found no remote segments in {store} or in the metadata.");
     }
+
     Table::new(rows)
         .column("TOPIC", |row| &row.topic)
         .column("ID", |row| &row.topic_id)
@@ -159,26 +207,11 @@ fn print(rows: &[Row], store: &RemoteStore) {
         .column("STORED", |row| size(row.comparison.size_bytes))
         .column("STATE", state)
         .print();
+
     for row in rows.iter().filter(|row| row.is_in_cluster) {
-        for (kind, findings) in [
-            ("missing", &row.comparison.missing),
-            ("orphaned", &row.comparison.orphaned),
-            ("not yet deleted", &row.comparison.undeleted),
-        ] {
-            for found in findings.iter().take(KEYS_MAX) {
-                let offsets = found
-                    .end_offset
-                    .map(|end| format!(" (offsets {} to {})", found.start_offset, end - 1));
-                println!("{kind}: {}{}", found.key, offsets.unwrap_or_default());
-            }
-            if findings.len() > KEYS_MAX {
-                println!(
-                    "{kind}: {} more, which '-o json' lists",
-                    findings.len() - KEYS_MAX
-                );
-            }
-        }
+        print_findings(&row.comparison);
     }
+
     for row in rows.iter().filter(|row| !row.is_in_cluster) {
         println!("not in this cluster: {}/", row.directory);
     }
@@ -190,19 +223,47 @@ fn print(rows: &[Row], store: &RemoteStore) {
     }
 }
 
-fn state(row: &Row) -> String {
-    match (row.comparison.missing.len(), row.comparison.orphaned.len()) {
-        _ if !row.is_in_cluster => "not in this cluster".to_owned(),
-        _ if !row.without_metadata.is_empty() => "metadata is missing".to_owned(),
-        (0, 0) if !row.comparison.undeleted.is_empty() => {
-            format!(
-                "{} not yet deleted",
-                count(row.comparison.undeleted.len(), "object")
-            )
+/// Prints the keys of the missing, orphaned and undeleted objects of a topic.
+fn print_findings(comparison: &Comparison) {
+    let kinds = [
+        ("missing", &comparison.missing),
+        ("orphaned", &comparison.orphaned),
+        ("not yet deleted", &comparison.undeleted),
+    ];
+
+    for (kind, findings) in kinds {
+        for finding in findings.iter().take(KEYS_MAX) {
+            let offsets = match finding.end_offset {
+                Some(end) => format!(" (offsets {} to {})", finding.start_offset, end - 1),
+                None => String::new(),
+            };
+            println!("{kind}: {}{offsets}", finding.key);
         }
+
+        if findings.len() > KEYS_MAX {
+            let omitted = findings.len() - KEYS_MAX;
+            println!("{kind}: {omitted} more, which '-o json' lists");
+        }
+    }
+}
+
+/// Summarizes the findings of a topic for the STATE column.
+fn state(row: &Row) -> String {
+    if !row.is_in_cluster {
+        return "not in this cluster".to_owned();
+    }
+    if !row.without_metadata.is_empty() {
+        return "metadata is missing".to_owned();
+    }
+
+    let missing = row.comparison.missing.len();
+    let orphaned = row.comparison.orphaned.len();
+    let undeleted = row.comparison.undeleted.len();
+    match (missing, orphaned) {
+        (0, 0) if undeleted > 0 => format!("{} not yet deleted", count(undeleted, "object")),
         (0, 0) => "ok".to_owned(),
-        (missing, 0) => count(missing, "missing object"),
-        (0, orphaned) => count(orphaned, "orphaned object"),
-        (missing, orphaned) => format!("{missing} missing, {orphaned} orphaned"),
+        (_, 0) => count(missing, "missing object"),
+        (0, _) => count(orphaned, "orphaned object"),
+        _ => format!("{missing} missing, {orphaned} orphaned"),
     }
 }

@@ -19,21 +19,22 @@ use tokio::time::timeout;
 /// A response must arrive within the request timeout, also on a slow link.
 const FETCH_BYTES: i32 = 256 << 10;
 
+/// Builds a [`Catalog`] of the remote segments from the records of the topic, and updates it on
+/// request.
 pub struct MetadataReader {
     client: Arc<Client>,
     /// The offsets up to which the partitions are read.
-    ends: BTreeMap<TopicPartition, i64>,
+    end_offsets: BTreeMap<TopicPartition, i64>,
     pub catalog: Catalog,
 }
 
 impl MetadataReader {
     /// Reads the whole topic. The catalog is empty if the topic does not exist.
     pub async fn load(client: Arc<Client>) -> Result<Self, CommandError> {
-        let (ends, catalog) = (BTreeMap::new(), Catalog::default());
         let mut reader = Self {
             client,
-            ends,
-            catalog,
+            end_offsets: BTreeMap::new(),
+            catalog: Catalog::default(),
         };
         reader.catch_up(drop).await?;
         Ok(reader)
@@ -41,10 +42,10 @@ impl MetadataReader {
 
     /// Returns the number of partitions, which is 0 while the topic does not exist.
     pub fn partitions(&self) -> usize {
-        self.ends.len()
+        self.end_offsets.len()
     }
 
-    /// Reads the new records.
+    /// Reads the new records, and returns the updated catalog.
     pub async fn current(&mut self) -> Result<&Catalog, CommandError> {
         self.catch_up(drop).await?;
         Ok(&self.catalog)
@@ -57,76 +58,96 @@ impl MetadataReader {
         Ok(changed)
     }
 
+    /// Applies the records up to the current end offsets. Calls `on_change` with the segment id of
+    /// each.
     async fn catch_up(&mut self, mut on_change: impl FnMut(Uuid)) -> Result<(), CommandError> {
         let topic = match self.client.topic(TOPIC).await {
-            Err(error)
-                if error.code() == Some(ErrorCode::UnknownTopicOrPartition)
-                    && self.ends.is_empty() =>
-            {
-                return Ok(());
+            Ok(topic) => topic,
+            Err(error) => {
+                // A missing topic is an error only if an earlier call has found it.
+                let is_missing = error.code() == Some(ErrorCode::UnknownTopicOrPartition);
+                if is_missing && self.end_offsets.is_empty() {
+                    return Ok(());
+                }
+                return Err(error.into());
             }
-            topic => topic?,
         };
+
         let latest = topic
             .topic_partitions()
-            .map(|partition| (partition, Position::Latest));
-        let ends = self
+            .map(|partition| (partition, Position::Latest))
+            .collect();
+        let end_offsets = self
             .client
-            .find_positions(&latest.collect(), Isolation::ReadUncommitted)
+            .find_positions(&latest, Isolation::ReadUncommitted)
             .await?;
+        let mut consumer = self.consumer_until(&end_offsets)?;
+
+        let request_timeout = self.client.settings().request_timeout;
+        let stalled =
+            |_| CommandError::Failed(format!("{TOPIC} cannot be read: a leader does not respond"));
+        while let Some(next) = timeout(request_timeout, consumer.next())
+            .await
+            .map_err(stalled)??
+        {
+            let value = next.record.value.unwrap_or_default();
+            if let Some(segment_id) = self.catalog.apply(&value) {
+                on_change(segment_id);
+            }
+        }
+
+        self.end_offsets = end_offsets;
+        Ok(())
+    }
+
+    /// Returns a consumer of the unread records before `end_offsets`.
+    fn consumer_until(
+        &self,
+        end_offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<Consumer, CommandError> {
         let settings = ConsumerSettings {
             reset: None,
             max_bytes: FETCH_BYTES,
             ..ConsumerSettings::new(&ClientConfig::default())?
         };
         let mut consumer = Consumer::new(self.client.clone(), settings);
-        for (partition, end) in &ends {
-            let start = self
-                .ends
-                .get(partition)
-                .map_or(Position::Earliest, |end| Position::Offset(*end));
-            consumer.assign(partition.clone(), start, Some(*end));
+
+        for (partition, end_offset) in end_offsets {
+            let start = match self.end_offsets.get(partition) {
+                Some(previous_end) => Position::Offset(*previous_end),
+                None => Position::Earliest,
+            };
+            consumer.assign(partition.clone(), start, Some(*end_offset));
         }
-        let stalled =
-            |_| CommandError::Failed(format!("{TOPIC} cannot be read: a leader does not respond"));
-        while let Some(next) = timeout(self.client.settings().request_timeout, consumer.next())
-            .await
-            .map_err(stalled)??
-        {
-            self.catalog
-                .apply(&next.record.value.unwrap_or_default())
-                .map(&mut on_change);
-        }
-        self.ends = ends;
-        Ok(())
+
+        Ok(consumer)
     }
 }
 
+/// Produces records to the topic.
 pub struct MetadataWriter {
     producer: Producer<()>,
     topic: TopicWriter<()>,
+    /// Message of the first failed batch. Once it is set, every write returns it.
     failure: Arc<Mutex<Option<String>>>,
 }
 
 impl MetadataWriter {
-    /// The topic must exist.
+    /// Opens a producer for the topic, which must exist.
     pub async fn open(client: Arc<Client>) -> Result<Self, CommandError> {
         let failure = Arc::new(Mutex::new(None));
-        let first = failure.clone();
+        let first_failure = failure.clone();
         let on_completed = move |batch: Completed<'_, ()>| {
             if let Err(error) = batch.result {
-                first
-                    .lock()
-                    .get_or_insert(format!("cannot write to {TOPIC}: {error}"));
+                let message = format!("cannot write to {TOPIC}: {error}");
+                first_failure.lock().get_or_insert(message);
             }
         };
-        let producer = Producer::open(
-            client,
-            ProducerSettings::new(&ClientConfig::default())?,
-            on_completed,
-        )
-        .await?;
+
+        let settings = ProducerSettings::new(&ClientConfig::default())?;
+        let producer = Producer::open(client, settings, on_completed).await?;
         let topic = producer.topic(TOPIC).await?;
+
         Ok(Self {
             producer,
             topic,
@@ -134,8 +155,8 @@ impl MetadataWriter {
         })
     }
 
-    /// Commits a value to a partition.
-    pub async fn write(&self, (partition, value): (i32, Bytes)) -> Result<(), CommandError> {
+    /// Writes a value to a partition, and waits until it is committed.
+    pub async fn write(&self, partition: i32, value: Bytes) -> Result<(), CommandError> {
         let record = Record {
             partition: Some(partition),
             value: Some(&value),
@@ -143,9 +164,10 @@ impl MetadataWriter {
         };
         self.topic.send(record, ()).await;
         self.producer.flush().await;
-        self.failure
-            .lock()
-            .clone()
-            .map_or(Ok(()), |why| Err(CommandError::Failed(why)))
+
+        match self.failure.lock().clone() {
+            Some(message) => Err(CommandError::Failed(message)),
+            None => Ok(()),
+        }
     }
 }

@@ -62,13 +62,17 @@ struct StoreOptions {
 }
 
 impl StoreOptions {
+    /// Opens the store that a broker with this configuration uses.
     fn open(&self) -> Result<RemoteStore, CommandError> {
-        let container =
-            (self.server_config.is_none() && Container::is_image()).then(Container::of_process);
-        let container = container.unwrap_or_default();
+        let container = if self.server_config.is_none() && Container::is_image() {
+            Container::of_process()
+        } else {
+            Container::default()
+        };
         let file = self.server_config.as_deref().or(container.file.as_deref());
-        let config = config::load_with(file, &self.overrides, &container.settings);
-        let config = config.map_err(|error| CommandError::Usage(error.to_string()))?;
+        let config = config::load_with(file, &self.overrides, &container.settings)
+            .map_err(|error| CommandError::Usage(error.to_string()))?;
+
         let store = RemoteStore::open_for_tool(&config)
             .map_err(|error| CommandError::Usage(error.to_string()))?;
         store.ok_or_else(|| {
@@ -81,14 +85,13 @@ impl StoreOptions {
     }
 }
 
-pub(super) fn run(
-    Tier {
+pub(super) fn run(arguments: Tier) -> ExitCode {
+    let Tier {
         output,
         connection,
         verb,
-    }: Tier,
-) -> ExitCode {
-    let permissions = match verb {
+    } = arguments;
+    let required_permissions = match verb {
         Verb::Status { .. } => "describe on cluster",
         Verb::Check(_) => "read on topic:__remote_log_metadata; describe on the topics",
         Verb::Restore(_) => {
@@ -96,48 +99,56 @@ pub(super) fn run(
              alter-configs on the topic; describe and alter on cluster"
         }
     };
+
     let result = block_on(async {
         match verb {
-            Verb::Status { topics } => status(&connection.connect().await?, &topics, output).await,
+            Verb::Status { topics } => {
+                let client = connection.connect().await?;
+                status(&client, &topics, output).await
+            }
             Verb::Check(check) => {
-                check
-                    .run(Arc::new(connection.connect().await?), output)
-                    .await
+                let client = connection.connect().await?;
+                check.run(Arc::new(client), output).await
             }
             Verb::Restore(restore) => restore.run(&connection, output).await,
         }
     });
-    CommandError::report(result, permissions)
+    CommandError::report(result, required_permissions)
 }
 
+/// Prints the state of `topics`, or of all tiered topics if none is given. Fails if a topic is
+/// unknown or has a problem.
 async fn status(client: &Client, topics: &[String], output: Output) -> Result<(), CommandError> {
     let mut status = tiering::status(client).await?;
-    status
-        .topics
-        .retain(|found| topics.is_empty() || topics.contains(&found.topic));
-    let unknown = topics
+    if !topics.is_empty() {
+        status.topics.retain(|row| topics.contains(&row.topic));
+    }
+
+    let mut errors: Vec<_> = topics
         .iter()
-        .filter(|name| status.topics.iter().all(|found| found.topic != **name));
-    let mut errors: Vec<_> = unknown
+        .filter(|name| status.topics.iter().all(|row| row.topic != **name))
         .map(|name| format!("no broker reports a tiered topic {name}"))
         .collect();
-    if errors.is_empty() || !status.topics.is_empty() {
+
+    let are_all_unknown = !errors.is_empty() && status.topics.is_empty();
+    if !are_all_unknown {
         output.print(&status, || print_status(&status))?;
     }
-    errors.extend(status.topics.iter().filter_map(|topic| topic.error.clone()));
-    let closed = status.topics.iter().filter(|topic| topic.is_closed);
-    errors.extend(closed.map(|found| {
-        format!(
+
+    errors.extend(status.topics.iter().filter_map(|row| row.error.clone()));
+    for row in status.topics.iter().filter(|row| row.is_closed) {
+        errors.push(format!(
             "{} rejects all records. If its restore was interrupted, run 'ottla tier restore' \
              again",
-            found.topic
-        )
-    }));
-    let unchecked = status.unchecked.iter();
-    errors.extend(
-        unchecked
-            .map(|(broker, why)| format!("the partitions of broker {broker} are missing: {why}")),
-    );
+            row.topic
+        ));
+    }
+    for (broker, why) in &status.unchecked {
+        errors.push(format!(
+            "the partitions of broker {broker} are missing: {why}"
+        ));
+    }
+
     fail_if_any(&errors)
 }
 
@@ -148,6 +159,7 @@ fn print_status(status: &TierStatus) {
              ottla config set topic/NAME remote.storage.enable=true"
         );
     }
+
     Table::new(&status.topics)
         .column("TOPIC", |row| &row.topic)
         .column("PARTITIONS", |row| row.partitions)
@@ -162,15 +174,17 @@ fn print_status(status: &TierStatus) {
             None => "ok",
         })
         .print();
+
     for topic in &status.topics {
-        for wait in topic
-            .waits
-            .iter()
-            .filter(|wait| topic.error.as_ref() != Some(&wait.message))
-        {
+        for wait in &topic.waits {
+            // `status` reports this message as an error.
+            if topic.error.as_ref() == Some(&wait.message) {
+                continue;
+            }
+
             match wait.partitions {
                 0 | 1 => println!("{}", wait.message),
-                all => println!("{} ({all} partitions wait)", wait.message),
+                partitions => println!("{} ({partitions} partitions wait)", wait.message),
             }
         }
     }

@@ -34,8 +34,8 @@ use super::{StoreOptions, failed, size};
 const CLOSED: (&str, &str) = ("max.message.bytes", "0");
 /// Shows the leaders that the list of segments is incomplete.
 const COPYING: (&str, &str) = ("remote.log.copy.disable", "true");
-/// The store does not have the retention of the source. The default could delete the restored
-/// records at once.
+/// Settings of the new topic. Its retention is unlimited, because the store does not record the
+/// retention of the source, and the default could delete the restored records at once.
 const CONFIGS: [(&str, &str); 6] = [
     ("remote.storage.enable", "true"),
     ("cleanup.policy", "delete"),
@@ -44,9 +44,11 @@ const CONFIGS: [(&str, &str); 6] = [
     ("local.retention.ms", "-2"),
     ("local.retention.bytes", "-2"),
 ];
+
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// Time after which an error that a broker reports is no longer one from before the last step.
+/// Delay before the errors that brokers report are checked, so that they do not stem from the
+/// previous step.
 const BROKER_ERROR_DELAY: Duration = Duration::from_secs(10);
 /// Time for which the command waits for a step of the brokers.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -77,11 +79,12 @@ pub struct Restore {
     store: StoreOptions,
 }
 
+/// A topic in the list of the topics in the store.
 #[derive(Serialize)]
-struct Listed {
+struct TopicRow {
     topic: String,
     topic_id: String,
-    /// Up to the last one that has a segment.
+    /// Number of partitions, up to the last one that has a segment.
     partitions: i32,
     segments: usize,
     size_bytes: u64,
@@ -90,8 +93,9 @@ struct Listed {
     is_incomplete: bool,
 }
 
+/// A partition in the plan of a restore.
 #[derive(Serialize)]
-struct Row {
+struct PartitionRow {
     partition: i32,
     segments: usize,
     size_bytes: u64,
@@ -99,49 +103,75 @@ struct Row {
     offsets: Vec<(i64, i64)>,
 }
 
+/// The topic that a restore fills.
+struct TargetTopic {
+    topic: Topic,
+    /// Whether the topic still has [`COPYING`].
+    is_copying: bool,
+}
+
 impl Restore {
+    /// Restores the topic that the arguments name, or lists the topics in the store if they name
+    /// none.
     pub async fn run(self, connection: &Connection, output: Output) -> Result<(), CommandError> {
         let store = self.store.open()?;
         let Some(name) = &self.topic else {
-            return print_topics(&self.sources(&store, None).await?, output);
+            let sources = self.sources(&store, None).await?;
+            return print_topics(&sources, output);
         };
         let new_name = self.new_name.as_ref().unwrap_or(name);
-        let (mut client, mut unfinished) = (None, None);
-        if !self.dry_run {
-            let client = client.insert(Arc::new(connection.connect().await?));
-            unfinished = unfinished_restore(client, new_name).await?;
+
+        let client = if self.dry_run {
+            None
+        } else {
+            Some(Arc::new(connection.connect().await?))
+        };
+        let unfinished = match &client {
+            Some(client) => unfinished_restore(client, new_name).await?,
+            None => None,
+        };
+
+        // The target of an interrupted restore has segments in the store too, and may have the name
+        // of the source.
+        let target_id = unfinished.as_ref().map(|target| target.topic.id);
+        let sources = self.sources(&store, target_id).await?;
+        let (source, listing) = match <[_; 1]>::try_from(sources) {
+            Ok([only]) => only,
+            Err(several) => {
+                print_topics(&several, output)?;
+                return Err(CommandError::Usage(format!(
+                    "{store} has several topics named {name}. Select one with --id"
+                )));
+            }
+        };
+
+        let mut problems = Vec::new();
+        if listing.is_incomplete {
+            problems.push(
+                "the source lacks segments, because its own restore was interrupted".to_owned(),
+            );
         }
-        let sources = self
-            .sources(&store, unfinished.as_ref().map(|(target, _)| target.id))
-            .await?;
-        let [(source, listing)] = sources.try_into().or_else(|several: Vec<_>| {
-            print_topics(&several, output)?;
-            Err(CommandError::Usage(format!(
-                "{store} has several topics named {name}. Select one with --id"
-            )))
-        })?;
-        let mut problems = Vec::from_iter(listing.is_incomplete.then(|| {
-            "the source lacks segments, because its own restore was interrupted".to_owned()
-        }));
         let plan = store.plan_restore(&source, listing).await.map_err(failed)?;
-        problems.extend(
-            plan.unusable
-                .iter()
-                .map(|error| format!("skipped a segment: {error}")),
-        );
+        for error in &plan.unusable {
+            problems.push(format!("skipped a segment: {error}"));
+        }
         print_plan(&plan, output)?;
+
+        // A dry run ends here.
         let Some(client) = client else {
             problems.extend(gaps(&plan, |partition| plan.offsets(partition)));
             return fail_if_any(&problems);
         };
-        let (topic, is_copying) = match unfinished {
-            Some(unfinished) => unfinished,
-            None => (self.create(&client, new_name, &plan).await?, true),
+
+        let TargetTopic { topic, is_copying } = match unfinished {
+            Some(target) => target,
+            None => self.create(&client, new_name, &plan).await?,
         };
         eprintln!(
             "{new_name} rejects records until the restore is complete. After an interruption, run \
              this command again."
         );
+
         let target = StoredTopic {
             name: topic.name.clone(),
             id: topic.id,
@@ -154,10 +184,14 @@ impl Restore {
             plan,
             topic,
         };
-        let restored = job.run(is_copying, self.concurrency.into()).await;
-        problems.extend(
-            restored.inspect_err(|_| eprintln!("The restore of {new_name} is incomplete."))?,
-        );
+        match job.run(is_copying, self.concurrency.into()).await {
+            Ok(new_problems) => problems.extend(new_problems),
+            Err(error) => {
+                eprintln!("The restore of {new_name} is incomplete.");
+                return Err(error);
+            }
+        }
+
         let extent = if problems.is_empty() {
             ""
         } else {
@@ -178,19 +212,20 @@ impl Restore {
     ) -> Result<Vec<(StoredTopic, Listing)>, CommandError> {
         let mut sources = Vec::new();
         for topic in store.topics().await.map_err(failed)? {
-            if self.topic.as_ref().is_none_or(|name| *name == topic.name)
-                && self
-                    .id
-                    .as_ref()
-                    .is_none_or(|id| *id == uuid_to_string(topic.id))
-                && target != Some(topic.id)
-            {
-                let listing = store.listing(&topic).await.map_err(failed)?;
-                sources.extend((listing.segments() > 0).then_some((topic, listing)));
+            if !self.selects(&topic) || target == Some(topic.id) {
+                continue;
+            }
+
+            let listing = store.listing(&topic).await.map_err(failed)?;
+            if listing.segments() > 0 {
+                sources.push((topic, listing));
             }
         }
+
+        if !sources.is_empty() {
+            return Ok(sources);
+        }
         match &self.topic {
-            _ if !sources.is_empty() => Ok(sources),
             Some(_) => Err(CommandError::Failed(format!(
                 "{store} has no such topic. Run the command without a topic for a list"
             ))),
@@ -200,90 +235,118 @@ impl Restore {
         }
     }
 
+    /// Returns whether `topic` has the name and the id that the arguments give, if any.
+    fn selects(&self, topic: &StoredTopic) -> bool {
+        let has_name = self.topic.as_ref().is_none_or(|name| *name == topic.name);
+        let has_id = self
+            .id
+            .as_ref()
+            .is_none_or(|id| *id == uuid_to_string(topic.id));
+        has_name && has_id
+    }
+
+    /// Creates the target topic: step 1 of the module documentation.
     async fn create(
         &self,
         client: &Client,
         name: &str,
         plan: &RestorePlan,
-    ) -> Result<Topic, CommandError> {
-        let last = plan.partitions.keys().last();
-        let needed = last
-            .ok_or_else(|| CommandError::Failed("the topic has no complete segment".to_owned()))?
-            .saturating_add(1);
-        if self
-            .partitions
-            .is_some_and(|partitions| partitions < needed)
-        {
-            return Err(CommandError::Usage(format!(
-                "the topic had at least {needed} partitions"
-            )));
-        }
-        if self.partitions.is_none() {
-            eprintln!(
-                "Assuming that the topic had {}. If it had more, keys move to other partitions: \
-                 use --partitions.",
-                count(needed as usize, "partition")
-            );
-        }
-        let configs = CONFIGS.into_iter().chain([CLOSED, COPYING]);
-        let mut configs: BTreeMap<_, _> = configs
+    ) -> Result<TargetTopic, CommandError> {
+        let partitions = self.partition_count(plan)?;
+        let mut configs: BTreeMap<_, _> = CONFIGS
+            .into_iter()
+            .chain([CLOSED, COPYING])
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
         configs.insert(
             INITIAL_LEADER_EPOCH.to_owned(),
             plan.leader_epoch().to_string(),
         );
-        let topic = NewTopic {
+
+        let new_topic = NewTopic {
             name: name.to_owned(),
-            partitions: Some(self.partitions.unwrap_or(needed)),
+            partitions: Some(partitions),
             replication_factor: self.replication_factor,
             configs,
             ..NewTopic::default()
         };
-        client
-            .create_topic(&topic, false)
-            .await
-            .inspect_err(|error| {
-                if error.to_string().contains(INITIAL_LEADER_EPOCH) {
-                    eprintln!("A restore needs Ottla on all controllers and brokers.");
-                }
-            })?;
+        if let Err(error) = client.create_topic(&new_topic, false).await {
+            // Apache Kafka rejects this setting as unknown.
+            if error.to_string().contains(INITIAL_LEADER_EPOCH) {
+                eprintln!("A restore needs Ottla on all controllers and brokers.");
+            }
+            return Err(error.into());
+        }
+
         // Another broker may not have the topic yet.
-        wait_for("the topic is created", async || {
-            existing(client, name).await
+        let topic = wait_for("the topic is created", async || {
+            find_topic(client, name).await
         })
-        .await
+        .await?;
+        Ok(TargetTopic {
+            topic,
+            is_copying: true,
+        })
+    }
+
+    /// Returns the number of partitions of the new topic. The store shows only a lower bound,
+    /// because the last partitions may have no segments.
+    fn partition_count(&self, plan: &RestorePlan) -> Result<i32, CommandError> {
+        let Some(last_partition) = plan.partitions.keys().last() else {
+            return Err(CommandError::Failed(
+                "the topic has no complete segment".to_owned(),
+            ));
+        };
+        let needed = last_partition.saturating_add(1);
+
+        match self.partitions {
+            Some(partitions) if partitions >= needed => Ok(partitions),
+            Some(_) => Err(CommandError::Usage(format!(
+                "the topic had at least {needed} partitions"
+            ))),
+            None => {
+                eprintln!(
+                    "Assuming that the topic had {}. If it had more, keys move to other \
+                     partitions: use --partitions.",
+                    count(needed as usize, "partition")
+                );
+                Ok(needed)
+            }
+        }
     }
 }
 
-async fn existing(client: &Client, name: &str) -> Result<Option<Topic>, CommandError> {
+async fn find_topic(client: &Client, name: &str) -> Result<Option<Topic>, CommandError> {
     match client.topic(name).await {
+        Ok(topic) => Ok(Some(topic)),
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(None),
-        topic => Ok(Some(topic?)),
+        Err(error) => Err(error.into()),
     }
 }
 
-/// Returns the topic of an interrupted restore, and whether it has [`COPYING`]. Fails if another
-/// topic has the name.
+/// Returns the topic of an interrupted restore, which is recognized by its settings. Fails if
+/// another topic has the name.
 async fn unfinished_restore(
     client: &Client,
     name: &str,
-) -> Result<Option<(Topic, bool)>, CommandError> {
-    let Some(topic) = existing(client, name).await? else {
+) -> Result<Option<TargetTopic>, CommandError> {
+    let Some(topic) = find_topic(client, name).await? else {
         return Ok(None);
     };
-    let configs = client
-        .describe_configs(&ConfigResource::new(ResourceKind::Topic, name))
-        .await?;
-    let has = |(key, value): (&str, &str)| {
-        let mut own = configs
+
+    let resource = ConfigResource::new(ResourceKind::Topic, name);
+    let configs = client.describe_configs(&resource).await?;
+    let has_config = |(key, value): (&str, &str)| {
+        configs
             .iter()
-            .filter(|entry| entry.source == ConfigSource::Topic);
-        own.any(|entry| entry.name == key && entry.value.as_deref() == Some(value))
+            .filter(|entry| entry.source == ConfigSource::Topic)
+            .any(|entry| entry.name == key && entry.value.as_deref() == Some(value))
     };
-    if has(CLOSED) && CONFIGS.into_iter().all(has) {
-        return Ok(Some((topic, has(COPYING))));
+    if has_config(CLOSED) && CONFIGS.into_iter().all(has_config) {
+        let is_copying = has_config(COPYING);
+        return Ok(Some(TargetTopic { topic, is_copying }));
     }
+
     Err(CommandError::Failed(format!(
         "topic {name} exists already. If a client has created it, stop the clients and delete it. \
          For another copy, choose a name with --as"
@@ -291,16 +354,20 @@ async fn unfinished_restore(
 }
 
 fn print_topics(topics: &[(StoredTopic, Listing)], output: Output) -> Result<(), CommandError> {
-    let rows = topics.iter().map(|(topic, listing)| Listed {
-        topic: topic.name.clone(),
-        topic_id: uuid_to_string(topic.id),
-        partitions: listing.partitions(),
-        segments: listing.segments(),
-        size_bytes: listing.size_bytes(),
-        last_copy_ms: listing.modified_ms,
-        is_incomplete: listing.is_incomplete,
-    });
-    output.list(&rows.collect::<Vec<_>>(), |table| {
+    let rows: Vec<_> = topics
+        .iter()
+        .map(|(topic, listing)| TopicRow {
+            topic: topic.name.clone(),
+            topic_id: uuid_to_string(topic.id),
+            partitions: listing.partitions(),
+            segments: listing.segments(),
+            size_bytes: listing.size_bytes(),
+            last_copy_ms: listing.modified_ms,
+            is_incomplete: listing.is_incomplete,
+        })
+        .collect();
+
+    output.list(&rows, |table| {
         table
             .column("TOPIC", |row| &row.topic)
             .column("ID", |row| &row.topic_id)
@@ -319,44 +386,51 @@ fn print_topics(topics: &[(StoredTopic, Listing)], output: Output) -> Result<(),
 }
 
 fn print_plan(plan: &RestorePlan, output: Output) -> Result<(), CommandError> {
-    let rows = plan.partitions.iter().map(|(&partition, segments)| Row {
-        partition,
-        segments: segments.len(),
-        size_bytes: segments.iter().map(|segment| segment.size_bytes).sum(),
-        offsets: plan
-            .offsets(partition)
-            .iter()
-            .map(|range| (range.start, range.end - 1))
-            .collect(),
-    });
-    output.list(&rows.collect::<Vec<_>>(), |table| {
+    let rows: Vec<_> = plan
+        .partitions
+        .iter()
+        .map(|(&partition, segments)| PartitionRow {
+            partition,
+            segments: segments.len(),
+            size_bytes: segments.iter().map(|segment| segment.size_bytes).sum(),
+            offsets: plan
+                .offsets(partition)
+                .iter()
+                .map(|range| (range.start, range.end - 1))
+                .collect(),
+        })
+        .collect();
+
+    output.list(&rows, |table| {
         table
             .column("PARTITION", |row| row.partition)
             .column("SEGMENTS", |row| row.segments)
             .column("STORED", |row| size(row.size_bytes))
             .column("OFFSETS", |row| {
-                join(
-                    row.offsets
-                        .iter()
-                        .map(|(first, last)| format!("{first} to {last}")),
-                    ", ",
-                )
+                let ranges = row
+                    .offsets
+                    .iter()
+                    .map(|(first, last)| format!("{first} to {last}"));
+                join(ranges, ", ")
             })
     })
 }
 
 /// Describes the partitions whose `offsets` have a gap.
 fn gaps(plan: &RestorePlan, offsets: impl Fn(i32) -> Vec<Range<i64>>) -> Vec<String> {
-    let describe = |partition: &i32| match offsets(*partition).as_slice() {
-        [.., _, last] => Some(format!(
-            "partition {partition} lacks segments before offset {}. Consumers stop at the missing \
-             offsets until they seek past them, or until 'ottla topic trim' deletes the earlier \
-             records",
-            last.start
-        )),
-        _ => None,
-    };
-    plan.partitions.keys().filter_map(describe).collect()
+    let mut gaps = Vec::new();
+    for &partition in plan.partitions.keys() {
+        // Several ranges have gaps between them.
+        if let [.., _, last] = offsets(partition).as_slice() {
+            gaps.push(format!(
+                "partition {partition} lacks segments before offset {}. Consumers stop at the \
+                 missing offsets until they seek past them, or until 'ottla topic trim' deletes \
+                 the earlier records",
+                last.start
+            ));
+        }
+    }
+    gaps
 }
 
 /// A restore whose target topic exists: steps 2 to 4 of the module documentation.
@@ -366,6 +440,7 @@ struct RestoreJob {
     source: StoredTopic,
     target: StoredTopic,
     plan: RestorePlan,
+    /// Metadata of `target` in the cluster.
     topic: Topic,
 }
 
@@ -373,45 +448,68 @@ impl RestoreJob {
     /// Completes the restore. Returns a message for each skipped segment and each gap.
     async fn run(&self, is_copying: bool, concurrency: usize) -> Result<Vec<String>, CommandError> {
         let mut metadata = MetadataReader::load(self.client.clone()).await?;
-        // The leaders of the new topic create the metadata topic.
-        let is_created = async || {
-            metadata.current().await?;
-            if metadata.partitions() > 0 {
-                return Ok(Some(()));
-            }
-            self.check_brokers().await.map(|()| None)
-        };
-        wait_for("__remote_log_metadata is created", is_created).await?;
-        let fits = |index: &i32| {
-            self.topic
-                .partition(*index)
-                .is_some_and(|found| found.leader_epoch >= self.plan.leader_epoch())
-        };
-        if !(self.plan.partitions.keys().all(fits)
-            && self.plan.is_source_of(self.topic.id, &metadata.catalog))
-        {
+        self.wait_for_metadata_topic(&mut metadata).await?;
+        if !self.target_matches_plan(&metadata) {
             return Err(self.source_mismatch());
         }
+
         let mut problems = self.copy(&metadata, is_copying, concurrency).await?;
         let catalog = metadata.current().await?;
         let gaps = gaps(&self.plan, |partition| {
             catalog.offsets(self.topic.id, partition)
         });
+        let is_complete = gaps.is_empty();
+        problems.extend(gaps);
+
         self.remove_config(COPYING).await?;
-        for index in self.plan.partitions.keys() {
-            let partition = TopicPartition::new(&*self.topic.name, *index);
-            let end = catalog
-                .restored_end(self.topic.id, *index)
-                .ok_or_else(|| self.source_mismatch())?;
-            self.wait_for_replicas(&partition, end, gaps.is_empty())
+        for &index in self.plan.partitions.keys() {
+            let partition = TopicPartition::new(&*self.topic.name, index);
+            let Some(end_offset) = catalog.restored_end(self.topic.id, index) else {
+                return Err(self.source_mismatch());
+            };
+            self.wait_for_replicas(&partition, end_offset, is_complete)
                 .await?;
-            if self.abort_transactions(&partition).await? {
-                self.wait_for_replicas(&partition, end, gaps.is_empty())
+
+            // The abort markers must reach all replicas too.
+            let has_aborted = self.abort_transactions(&partition).await?;
+            if has_aborted {
+                self.wait_for_replicas(&partition, end_offset, is_complete)
                     .await?;
             }
         }
-        problems.extend(gaps);
-        self.remove_config(CLOSED).await.map(|()| problems)
+
+        self.remove_config(CLOSED).await?;
+        Ok(problems)
+    }
+
+    /// Waits until the leaders of the new topic have created the metadata topic.
+    async fn wait_for_metadata_topic(
+        &self,
+        metadata: &mut MetadataReader,
+    ) -> Result<(), CommandError> {
+        let is_created = async || {
+            metadata.current().await?;
+            if metadata.partitions() > 0 {
+                return Ok(Some(()));
+            }
+
+            self.check_brokers().await?;
+            Ok(None)
+        };
+        wait_for("__remote_log_metadata is created", is_created).await
+    }
+
+    /// Returns whether the partitions, leader epochs and segments of the target fit the plan. They
+    /// may not if an interrupted restore had another source.
+    fn target_matches_plan(&self, metadata: &MetadataReader) -> bool {
+        let leader_epoch = self.plan.leader_epoch();
+        let fits = |index: &i32| {
+            let partition = self.topic.partition(*index);
+            partition.is_some_and(|partition| partition.leader_epoch >= leader_epoch)
+        };
+
+        self.plan.partitions.keys().all(fits)
+            && self.plan.is_source_of(self.topic.id, &metadata.catalog)
     }
 
     fn source_mismatch(&self) -> CommandError {
@@ -423,7 +521,7 @@ impl RestoreJob {
     }
 
     /// Copies the segments, newest first, so that the retention of a live source causes no gap.
-    /// Returns a message for each segment that was deleted first.
+    /// Returns a message for each segment that was deleted before its copy.
     ///
     /// Without `is_copying`, only replaces missing objects of recorded segments. An earlier attempt
     /// may have written them to the wrong store.
@@ -438,55 +536,80 @@ impl RestoreJob {
             .set_incomplete(target, true)
             .await
             .map_err(failed)?;
+
         let listing = self.store.listing(target).await.map_err(failed)?;
         let writer = MetadataWriter::open(self.client.clone()).await?;
-        let copy = async |segment: &SourceSegment| {
-            let record = |is_finished| {
-                segment
-                    .metadata_record(target, metadata.partitions(), is_finished, now_ms())
-                    .map_err(failed)
-            };
-            writer.write(record(false)?).await?;
-            match self
-                .store
-                .restore_segment(&self.source, segment, target, now_ms())
-                .await
-            {
-                Ok(()) => writer.write(record(true)?).await.map(|()| None),
-                Err(error @ TierError::NotFound { .. }) => {
-                    Ok(Some(format!("skipped a segment: {error}")))
-                }
-                Err(error) => Err(failed(error)),
+        let needs_copy = |segment: &&SourceSegment| {
+            if segment.is_restored(target.id, &metadata.catalog) {
+                !segment.is_stored(target.id, &listing)
+            } else {
+                is_copying
             }
         };
-        let segments = self.plan.partitions.values().flatten().rev();
-        let segments: Vec<_> = segments
-            .filter(|segment| {
-                if segment.is_restored(target.id, &metadata.catalog) {
-                    !segment.is_stored(target.id, &listing)
-                } else {
-                    is_copying
-                }
-            })
+        let segments: Vec<_> = self
+            .plan
+            .partitions
+            .values()
+            .flatten()
+            .rev()
+            .filter(needs_copy)
             .collect();
-        let (mut remaining, mut reported_at, mut skipped) =
-            (segments.len(), Instant::now(), Vec::new());
+
+        let mut remaining = segments.len();
+        let mut reported_at = Instant::now();
+        let mut skipped = Vec::new();
         let mut copies = stream::iter(segments)
-            .map(copy)
+            .map(|segment| self.copy_segment(segment, &writer, metadata.partitions()))
             .buffer_unordered(concurrency);
-        while let Some(copied) = copies.next().await {
-            skipped.extend(copied?);
+        while let Some(outcome) = copies.next().await {
+            if let Some(message) = outcome? {
+                skipped.push(message);
+            }
+
             remaining -= 1;
             if reported_at.elapsed() > PROGRESS_INTERVAL {
                 eprintln!("{} left to copy.", count(remaining, "segment"));
                 reported_at = Instant::now();
             }
         }
+
         self.store
             .set_incomplete(target, false)
             .await
             .map_err(failed)?;
         Ok(skipped)
+    }
+
+    /// Copies a segment, and records the start and the end of the copy in the metadata topic, as a
+    /// broker does. Returns a message if the source no longer has the segment.
+    async fn copy_segment(
+        &self,
+        segment: &SourceSegment,
+        writer: &MetadataWriter,
+        metadata_partitions: usize,
+    ) -> Result<Option<String>, CommandError> {
+        let write_record = async |is_finished| {
+            let (partition, value) = segment
+                .metadata_record(&self.target, metadata_partitions, is_finished, now_ms())
+                .map_err(failed)?;
+            writer.write(partition, value).await
+        };
+
+        write_record(false).await?;
+        let copied = self
+            .store
+            .restore_segment(&self.source, segment, &self.target, now_ms())
+            .await;
+        match copied {
+            Ok(()) => {
+                write_record(true).await?;
+                Ok(None)
+            }
+            Err(error @ TierError::NotFound { .. }) => {
+                Ok(Some(format!("skipped a segment: {error}")))
+            }
+            Err(error) => Err(failed(error)),
+        }
     }
 
     /// Waits until all replicas have the same log end offset, at least `end`. A lagging replica
@@ -504,35 +627,41 @@ impl RestoreJob {
                 self.check_brokers().await?;
                 checked_at = Instant::now();
             }
-            match self.replica_ends(partition).await {
-                Ok(ends) => Ok((ends.first() >= Some(&end)
-                    && ends.iter().min() == ends.iter().max())
-                .then_some(())),
-                Err(error) if error.is_denied() => Err(error.into()),
-                Err(_) => Ok(None),
-            }
+
+            let end_offsets = match self.replica_end_offsets(partition).await {
+                Ok(end_offsets) => end_offsets,
+                Err(error) if error.is_denied() => return Err(error.into()),
+                Err(_) => return Ok(None),
+            };
+
+            let has_reached_end = end_offsets.first().is_some_and(|offset| *offset >= end);
+            let are_equal = end_offsets.iter().min() == end_offsets.iter().max();
+            Ok((has_reached_end && are_equal).then_some(()))
         };
-        wait_for(
-            &format!("the replicas of {partition} have reached offset {end}"),
-            has_moved,
-        )
-        .await
+
+        let goal = format!("the replicas of {partition} have reached offset {end}");
+        wait_for(&goal, has_moved).await
     }
 
-    async fn replica_ends(&self, partition: &TopicPartition) -> Result<Vec<i64>, ClientError> {
-        let (topic, mut ends) = (self.client.topic(&self.topic.name).await?, Vec::new());
-        for broker in topic
-            .partition(partition.partition)
-            .iter()
-            .flat_map(|found| &found.replicas)
-        {
-            ends.push(
-                self.client
-                    .replica_offset(*broker, partition, OffsetSpec::Latest)
-                    .await?,
-            );
+    /// Returns the log end offset of each replica of the partition.
+    async fn replica_end_offsets(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<Vec<i64>, ClientError> {
+        let topic = self.client.topic(&self.topic.name).await?;
+        let Some(state) = topic.partition(partition.partition) else {
+            return Ok(Vec::new());
+        };
+
+        let mut end_offsets = Vec::new();
+        for &broker in &state.replicas {
+            let offset = self
+                .client
+                .replica_offset(broker, partition, OffsetSpec::Latest)
+                .await?;
+            end_offsets.push(offset);
         }
-        Ok(ends)
+        Ok(end_offsets)
     }
 
     /// Aborts the transactions whose markers were not in the store. Returns whether there were any.
@@ -542,6 +671,7 @@ impl RestoreJob {
             .retry(|| self.client.producers(partition, None))
             .await?;
         producers.retain(|producer| producer.current_txn_start_offset >= 0);
+
         for producer in &producers {
             let target = AbortTarget {
                 partition: partition.clone(),
@@ -552,12 +682,14 @@ impl RestoreJob {
             self.client
                 .retry(|| self.client.abort_transaction(&target))
                 .await?;
+
             eprintln!(
                 "Aborted the transaction at offset {} of {partition}, because the store does not \
                  have its outcome.",
                 producer.current_txn_start_offset
             );
         }
+
         Ok(!producers.is_empty())
     }
 
@@ -566,41 +698,43 @@ impl RestoreJob {
         let topics = tiering::status(&self.client).await?.topics;
         let error = topics
             .into_iter()
-            .find(|found| found.topic == self.topic.name)
-            .and_then(|found| found.error);
-        fail_if_any(
-            error
-                .map(|error| {
-                    format!(
-                        "{error}\nThe brokers must use {}, with the same keys",
-                        self.store
-                    )
-                })
-                .as_slice(),
-        )
+            .find(|status| status.topic == self.topic.name)
+            .and_then(|status| status.error);
+
+        match error {
+            Some(error) => fail_if_any(&[format!(
+                "{error}\nThe brokers must use {}, with the same keys",
+                self.store
+            )]),
+            None => Ok(()),
+        }
     }
 
     async fn remove_config(&self, (key, _): (&str, &str)) -> Result<(), CommandError> {
         let resource = ConfigResource::new(ResourceKind::Topic, &self.topic.name);
-        Ok(self
-            .client
-            .alter_configs(&resource, &[(key.to_owned(), None)], false)
-            .await?)
+        let removal = [(key.to_owned(), None)];
+        self.client
+            .alter_configs(&resource, &removal, false)
+            .await?;
+        Ok(())
     }
 }
 
+/// Calls `poll` until it returns a value, for at most [`BROKER_TIMEOUT`]. `goal` completes the
+/// message "timed out waiting until ...".
 async fn wait_for<T>(
-    what: &str,
+    goal: &str,
     mut poll: impl AsyncFnMut() -> Result<Option<T>, CommandError>,
 ) -> Result<T, CommandError> {
     let deadline = Instant::now() + BROKER_TIMEOUT;
     while Instant::now() < deadline {
-        if let Some(found) = poll().await? {
-            return Ok(found);
+        if let Some(value) = poll().await? {
+            return Ok(value);
         }
         sleep(POLL_INTERVAL).await;
     }
+
     Err(CommandError::Failed(format!(
-        "timed out waiting until {what}. See 'ottla tier status'"
+        "timed out waiting until {goal}. See 'ottla tier status'"
     )))
 }
