@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use ottla_config::{BrokerConfig, ContainerSettings, Source, StartError};
 
+/// Loads the configuration from `file`, or the built-in one, and applies `overrides`.
 pub fn load(
     file: Option<&Path>,
     overrides: &[(String, String)],
@@ -22,6 +23,7 @@ pub fn load_for_tool(file: Option<&Path>) -> Result<(BrokerConfig, StartError), 
     })
 }
 
+/// Like [`load`], with the settings from the environment of a container.
 pub fn load_with(
     file: Option<&Path>,
     overrides: &[(String, String)],
@@ -38,11 +40,11 @@ pub fn load_with(
 
 /// Returns all data directories of a node, sorted and without duplicates.
 pub fn directories(config: &BrokerConfig) -> Vec<PathBuf> {
-    let mut all = config.log_dirs.clone();
-    all.push(config.metadata_log_dir.clone());
-    all.sort();
-    all.dedup();
-    all
+    let mut directories = config.log_dirs.clone();
+    directories.push(config.metadata_log_dir.clone());
+    directories.sort();
+    directories.dedup();
+    directories
 }
 
 /// Replaces the address of a listener on all interfaces by one to which clients on this machine can

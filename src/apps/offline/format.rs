@@ -66,12 +66,14 @@ impl FormatArguments {
     /// Returns the options without initial voters.
     fn to_options(&self, config: &BrokerConfig, cluster_id: String) -> Result<FormatOptions> {
         let features = self.feature.iter().map(|text| parse_feature(text));
+        let features = features.collect::<Result<_, _>>()?;
+
         Ok(FormatOptions {
             release_version: self.release_version.clone(),
-            features: features.collect::<Result<_, _>>()?,
+            features,
             scram: self.add_scram.clone(),
             ignore_formatted: self.ignore_formatted,
-            ..options(config, cluster_id)
+            ..base_options(config, cluster_id)
         })
     }
 }
@@ -79,7 +81,9 @@ impl FormatArguments {
 pub fn run(arguments: &Format) -> ExitCode {
     match try_run(arguments) {
         Ok(lines) => {
-            lines.iter().for_each(|line| println!("{line}"));
+            for line in lines {
+                println!("{line}");
+            }
             ExitCode::SUCCESS
         }
         Err(why) => {
@@ -97,9 +101,13 @@ pub fn format_new(
 ) -> Result<Formatted> {
     let initial_voters = if arguments.has_quorum_option() {
         initial_voters(arguments, config)?
+    } else if config.voters.is_empty() {
+        // By default, a controller without static voters starts a quorum of its own.
+        standalone_voter(config).into_iter().collect()
     } else {
-        Vec::from_iter(standalone(config).filter(|_| config.voters.is_empty()))
+        Vec::new()
     };
+
     let options = FormatOptions {
         initial_voters,
         ignore_formatted: true,
@@ -115,19 +123,22 @@ pub fn format_missing(
     release_version: String,
 ) -> Result<()> {
     meta_copy::check_against_copies(config).map_err(explain)?;
+
     let options = FormatOptions {
         release_version: Some(release_version),
         ignore_formatted: true,
-        ..options(config, cluster_id)
+        ..base_options(config, cluster_id)
     };
-    for (directory, _) in format(&options).map_err(explain)?.directories {
+    let formatted = format(&options).map_err(explain)?;
+
+    for (directory, _) in formatted.directories {
         tracing::info!(directory = %directory.display(), "formatted an empty log directory");
     }
     Ok(())
 }
 
 /// Returns the options that depend only on the configuration of the node.
-fn options(config: &BrokerConfig, cluster_id: String) -> FormatOptions {
+fn base_options(config: &BrokerConfig, cluster_id: String) -> FormatOptions {
     let controller_listener = config.listeners.controller_names.first();
     FormatOptions {
         cluster_id,
@@ -140,32 +151,38 @@ fn options(config: &BrokerConfig, cluster_id: String) -> FormatOptions {
     }
 }
 
+/// Formats the directories, and returns the lines to print.
 fn try_run(command: &Format) -> Result<Vec<String>> {
     // Do not validate credentials and key stores here: their passwords may be available only to the
     // service that runs the node. Startup validates them.
     let (config, _) = config::load_for_tool(command.config.as_deref())?;
+
     let arguments = &command.options;
     let options = FormatOptions {
         initial_voters: initial_voters(arguments, &config)?,
         ..arguments.to_options(&config, command.cluster_id.clone())?
     };
+
     // Many scripts run this command before each start, and would never reach the start that reports
     // a damaged file.
     if arguments.ignore_formatted {
         meta_copy::check_against_copies(&config).map_err(explain)?;
     }
     let formatted = format(&options).map_err(explain)?;
-    let joins_quorum =
-        !config.is_controller || config.voters.is_empty() && arguments.no_initial_controllers;
+
+    let joins_dynamic_quorum = config.voters.is_empty() && arguments.no_initial_controllers;
+    let joins_quorum = !config.is_controller || joins_dynamic_quorum;
     if joins_quorum && !arguments.add_scram.is_empty() {
         eprintln!(
             "Warning: --add-scram has no effect on this node. Use it for the initial controllers \
              of a new cluster, or run 'ottla user create' in an existing one."
         );
     }
+
     Ok(report(&formatted, command.print_bootstrap_metadata))
 }
 
+/// Formats the initial feature levels as Kafka's tool prints its `BootstrapMetadata`.
 fn bootstrap_metadata(formatted: &Formatted) -> String {
     let records: Vec<String> = formatted
         .features
@@ -179,6 +196,7 @@ fn bootstrap_metadata(formatted: &Formatted) -> String {
         .iter()
         .find(|(name, _)| name == "metadata.version")
         .map_or(0, |(_, level)| *level);
+
     format!(
         "Bootstrap metadata: BootstrapMetadata(records=[{}], metadataVersionLevel={version}, \
          source=format command)",
@@ -190,7 +208,11 @@ fn report(formatted: &Formatted, with_bootstrap_metadata: bool) -> Vec<String> {
     if formatted.directories.is_empty() {
         return vec!["All of the log directories are already formatted.".to_owned()];
     }
-    let mut lines = Vec::from_iter(with_bootstrap_metadata.then(|| bootstrap_metadata(formatted)));
+
+    let mut lines = Vec::new();
+    if with_bootstrap_metadata {
+        lines.push(bootstrap_metadata(formatted));
+    }
     for (directory, kind) in &formatted.directories {
         lines.push(format!(
             "Formatting {} {} with metadata.version {}.",
@@ -209,9 +231,12 @@ fn feature_record(name: &str, level: i16) -> String {
     )
 }
 
+/// Returns the voters that the quorum option names. Fails if the option contradicts the
+/// configuration, or if the controller of a dynamic quorum has none.
 fn initial_voters(arguments: &FormatArguments, config: &BrokerConfig) -> Result<Vec<InitialVoter>> {
+    let is_static_quorum = !config.voters.is_empty();
     let names_voters = arguments.standalone || arguments.initial_controllers.is_some();
-    if !config.voters.is_empty() && names_voters {
+    if is_static_quorum && names_voters {
         bail!(
             "You cannot specify controller.quorum.voters and format the node with \
              --initial-controllers or --standalone. If you want to use dynamic quorum, please \
@@ -219,14 +244,17 @@ fn initial_voters(arguments: &FormatArguments, config: &BrokerConfig) -> Result<
              instead."
         );
     }
+
     if let Some(text) = &arguments.initial_controllers {
         return parse_voters(text);
     }
     if arguments.standalone {
-        let voter = standalone(config).context("You can only use --standalone on a controller.")?;
+        let voter =
+            standalone_voter(config).context("You can only use --standalone on a controller.")?;
         return Ok(vec![voter]);
     }
-    if config.is_controller && config.voters.is_empty() && !arguments.no_initial_controllers {
+
+    if config.is_controller && !is_static_quorum && !arguments.no_initial_controllers {
         bail!(
             "Because controller.quorum.voters is not set on this controller, you must specify one \
              of the following: --standalone, --initial-controllers, or --no-initial-controllers."
@@ -236,12 +264,13 @@ fn initial_voters(arguments: &FormatArguments, config: &BrokerConfig) -> Result<
 }
 
 /// Returns this node as the only voter, with the advertised address of its controller listener.
-fn standalone(config: &BrokerConfig) -> Option<InitialVoter> {
+fn standalone_voter(config: &BrokerConfig) -> Option<InitialVoter> {
     let listener = config.listeners.controller().next()?;
     let (host, port) = match &listener.advertised {
         Some(address) => (address.host.as_str(), address.port),
         None => (listener.host.as_str(), listener.port),
     };
+
     Some(InitialVoter {
         id: config.node_id,
         host: config::local_host(host).to_owned(),
@@ -254,11 +283,14 @@ fn parse_voters(text: &str) -> Result<Vec<InitialVoter>> {
     let entries = text.trim().split(',').filter(|entry| !entry.is_empty());
     let voters = entries.map(parse_voter).collect::<Result<Vec<_>, _>>()?;
     ensure!(!voters.is_empty(), "No voters given.");
+
     let mut ids = BTreeSet::new();
-    match voters.iter().find(|voter| !ids.insert(voter.id)) {
-        Some(voter) => bail!("Node id {} was specified more than once.", voter.id),
-        None => Ok(voters),
+    for voter in &voters {
+        let is_new = ids.insert(voter.id);
+        ensure!(is_new, "Node id {} was specified more than once.", voter.id);
     }
+
+    Ok(voters)
 }
 
 /// Parses `id@host:port:directory-id`. IPv6 addresses are in brackets.
@@ -274,6 +306,7 @@ fn parse_voter(text: &str) -> Result<InitialVoter> {
         id >= 0,
         "Invalid negative node id {id} in dynamic voter string."
     );
+
     let (host, rest) = match rest.strip_prefix('[') {
         Some(rest) => rest
             .split_once("]:")
@@ -282,6 +315,7 @@ fn parse_voter(text: &str) -> Result<InitialVoter> {
             .split_once(':')
             .context("No colon following hostname could be found.")?,
     };
+
     let (port, directory) = rest
         .split_once(':')
         .context("No colon following port could be found.")?;
@@ -290,6 +324,7 @@ fn parse_voter(text: &str) -> Result<InitialVoter> {
         .context("Failed to parse port in dynamic voter string.")?;
     let directory_id = uuid_from_string(directory)
         .context("Failed to parse directory ID in dynamic voter string.")?;
+
     Ok(InitialVoter {
         id,
         host: host.to_owned(),
@@ -298,11 +333,13 @@ fn parse_voter(text: &str) -> Result<InitialVoter> {
     })
 }
 
+/// Parses `name=level`.
 fn parse_feature(text: &str) -> Result<(String, i16)> {
     let fail = |why: &str| anyhow!("Can't parse feature=level string {text}: {why}");
     let (name, level) = text
         .split_once('=')
         .ok_or_else(|| fail("equals sign not found."))?;
+
     let level = level.trim();
     let level = level
         .parse()
@@ -319,13 +356,12 @@ mod tests {
         let voters =
             parse_voters("1@host:9093:JEXY6aqzQY-32P5TStzaFg,2@[::1]:9094:MvDxzVmcRsaTz33bUuRU6A");
         let voters = voters.expect("two voters");
-        assert_eq!(
-            voters
-                .iter()
-                .map(|v| (v.id, v.host.as_str(), v.port))
-                .collect::<Vec<_>>(),
-            [(1, "host", 9093), (2, "::1", 9094)]
-        );
+        let addresses: Vec<_> = voters
+            .iter()
+            .map(|voter| (voter.id, voter.host.as_str(), voter.port))
+            .collect();
+        assert_eq!(addresses, [(1, "host", 9093), (2, "::1", 9094)]);
+
         for (text, why) in [
             ("", "No voters given."),
             ("1:a", "No @ found in dynamic voter string."),
@@ -363,7 +399,7 @@ mod tests {
     #[test]
     fn a_node_without_a_file_is_its_own_voter() {
         let config = config::load(None, &[]).expect("the defaults");
-        let voter = standalone(&config).expect("a controller");
+        let voter = standalone_voter(&config).expect("a controller");
         assert_eq!(
             (voter.id, voter.host.as_str(), voter.port),
             (1, "localhost", 9093)

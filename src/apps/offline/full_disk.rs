@@ -15,7 +15,10 @@ use ottla_storage::names::{FileKind, PartitionDirName};
 
 /// File systems with less free space are reported as full, because large batches may not fit even
 /// if small files do.
-const FULL_BELOW_BYTES: u64 = 1 << 20;
+const FULL_BELOW_BYTES: u64 = MIB;
+const MIB: u64 = 1 << 20;
+/// Unit of the block count that `stat` returns.
+const STAT_BLOCK_BYTES: u64 = 512;
 const TOPICS_SHOWN: usize = 5;
 
 /// Describes the log directories on full file systems. Empty if all file systems have free space.
@@ -23,24 +26,27 @@ pub fn report(log_dirs: &[PathBuf]) -> String {
     let mut report = String::new();
     for dir in log_dirs {
         let Ok(space) = disk_space(dir) else { continue };
-        if space.usable_bytes < FULL_BELOW_BYTES || !space.has_free_inodes {
-            let free = if space.has_free_inodes {
-                format!("{} bytes free", space.usable_bytes)
-            } else {
-                "no inodes free".to_owned()
-            };
-            report.push_str(&describe(dir, &mount_of(dir), &free));
-        }
+        let free = if !space.has_free_inodes {
+            "no inodes free".to_owned()
+        } else if space.usable_bytes < FULL_BELOW_BYTES {
+            format!("{} bytes free", space.usable_bytes)
+        } else {
+            continue;
+        };
+
+        report.push_str(&describe(dir, &mount_of(dir), &free));
     }
     report
 }
 
+/// Tells the operator which files in the log directory `dir` can be deleted.
 fn describe(dir: &Path, mount: &str, free: &str) -> String {
     let mut text = format!(
         "\n{}: the file system {mount} is full ({free}). To start the node again, enlarge the \
          file system or delete files.",
         dir.display()
     );
+
     let topics = old_segments(dir);
     if topics.is_empty() {
         text.push_str(
@@ -50,18 +56,20 @@ fn describe(dir: &Path, mount: &str, free: &str) -> String {
         );
         return text;
     }
+
     text.push_str(
         "\nOld segments by topic (delete the lowest offsets first, each .log with its .index and \
          .timeindex; their records are lost):",
     );
     for (topic, usage) in topics.iter().take(TOPICS_SHOWN) {
-        let mib = usage.bytes.div_ceil(1 << 20);
+        let mib = usage.bytes.div_ceil(MIB);
         let _ = write!(
             text,
             "\n  {topic}: {mib} MiB, starting with {}",
-            usage.first.display()
+            usage.oldest_segment.display()
         );
     }
+
     text.push_str(
         "\nNever delete anything in __cluster_metadata-0, nor the newest segment of a partition. \
          If other replicas have the deleted records, the broker stays out of the ISR until it has \
@@ -76,8 +84,16 @@ fn describe(dir: &Path, mount: &str, free: &str) -> String {
 struct Usage {
     bytes: u64,
     /// Oldest segment of the partition with the most inactive segments.
-    first: PathBuf,
+    oldest_segment: PathBuf,
     largest_partition_bytes: u64,
+}
+
+/// The `.log` file of a segment. Ordered by base offset.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SegmentFile {
+    base_offset: i64,
+    disk_bytes: u64,
+    path: PathBuf,
 }
 
 /// Inactive segments by topic, largest first. Internal topics are excluded, because the cluster
@@ -91,39 +107,47 @@ fn old_segments(dir: &Path) -> Vec<(String, Usage)> {
         else {
             continue;
         };
-        let mut segments = segments(&entry.path());
-        // The last segment is the active one.
-        segments.pop();
-        let Some((_, _, first)) = segments.first() else {
-            continue;
-        };
         if partition.topic.starts_with("__") {
             continue;
         }
-        let bytes: u64 = segments.iter().map(|(_, bytes, _)| bytes).sum();
+
+        let mut segments = segments(&entry.path());
+        // The last segment is the active one.
+        segments.pop();
+        let Some(oldest) = segments.first() else {
+            continue;
+        };
+
+        let bytes: u64 = segments.iter().map(|segment| segment.disk_bytes).sum();
         let usage = topics.entry(partition.topic.to_string()).or_default();
         usage.bytes += bytes;
         if bytes >= usage.largest_partition_bytes {
             usage.largest_partition_bytes = bytes;
-            usage.first.clone_from(first);
+            usage.oldest_segment.clone_from(&oldest.path);
         }
     }
+
     let mut topics: Vec<_> = topics.into_iter().collect();
     topics.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.bytes));
     topics
 }
 
-/// Returns base offset, size on disk and path of each segment, oldest first.
-fn segments(partition: &Path) -> Vec<(i64, u64, PathBuf)> {
-    let files = fs::read_dir(partition).into_iter().flatten().flatten();
-    let mut segments: Vec<_> = files
-        .filter_map(|file| match FileKind::parse(file.file_name().to_str()?)? {
-            (FileKind::Log, offset) => {
-                Some((offset, file.metadata().ok()?.blocks() * 512, file.path()))
-            }
-            _ => None,
-        })
-        .collect();
+/// Returns the segments of a partition, oldest first.
+fn segments(partition_dir: &Path) -> Vec<SegmentFile> {
+    let mut segments = Vec::new();
+    for file in fs::read_dir(partition_dir).into_iter().flatten().flatten() {
+        if let Some((FileKind::Log, base_offset)) =
+            file.file_name().to_str().and_then(FileKind::parse)
+            && let Ok(metadata) = file.metadata()
+        {
+            segments.push(SegmentFile {
+                base_offset,
+                disk_bytes: metadata.blocks() * STAT_BLOCK_BYTES,
+                path: file.path(),
+            });
+        }
+    }
+
     segments.sort();
     segments
 }
@@ -131,17 +155,22 @@ fn segments(partition: &Path) -> Vec<(i64, u64, PathBuf)> {
 /// Returns device and mount point of a directory's file system, as shown by `df`.
 fn mount_of(dir: &Path) -> String {
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_path_buf());
-    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let mounts = mounts.lines().filter_map(|line| {
+    let mount_table = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let mounts = mount_table.lines().filter_map(|line| {
         let mut fields = line.split(' ');
-        Some((fields.next()?, fields.next()?))
+        let device = fields.next()?;
+        let mount_point = fields.next()?;
+        Some((device, mount_point))
     });
-    let around = mounts.filter(|(_, point)| dir.starts_with(point));
+
     // If several file systems are mounted on the same directory, the last one is visible.
-    let innermost = around.max_by_key(|(_, point)| point.len());
-    innermost.map_or_else(String::new, |(device, point)| {
-        format!("{device} on {point}")
-    })
+    let innermost = mounts
+        .filter(|(_, mount_point)| dir.starts_with(mount_point))
+        .max_by_key(|(_, mount_point)| mount_point.len());
+    match innermost {
+        Some((device, mount_point)) => format!("{device} on {mount_point}"),
+        None => String::new(),
+    }
 }
 
 #[cfg(test)]
@@ -168,9 +197,11 @@ mod tests {
             fs::create_dir_all(&path).unwrap();
             fs::write(path.join(FileKind::Log.file_name(offset)), vec![1; len]).unwrap();
         }
+
         let text = describe(dir.path(), "/dev/sdb1 on /data", "0 bytes free");
         let lines: Vec<&str> = text.lines().filter(|line| line.starts_with("  ")).collect();
         assert_eq!(lines.len(), 2, "{text}");
+
         let first = dir.path().join("orders-1").join("00000000000000000007.log");
         let first = first.display();
         assert_eq!(lines[0], format!("  orders: 1 MiB, starting with {first}"));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use ottla_broker::Preflight;
-use ottla_config::properties;
+use ottla_config::{BrokerConfig, properties};
 
 use super::config;
 
@@ -19,7 +19,7 @@ pub struct Info {
 }
 
 pub fn run(arguments: &Info) -> ExitCode {
-    let (config, mut start) = match config::load_for_tool(arguments.config.as_deref()) {
+    let (config, start_error) = match config::load_for_tool(arguments.config.as_deref()) {
         Ok(loaded) => loaded,
         Err(error) => {
             eprintln!("{error}");
@@ -27,29 +27,24 @@ pub fn run(arguments: &Info) -> ExitCode {
         }
     };
     let config = Arc::new(config);
-    if start.problems.is_empty()
-        && let Ok(runtime) = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-    {
-        let refusals = runtime.block_on(Preflight::run(&config)).refusals;
-        start
-            .problems
-            .extend(refusals.iter().map(ToString::to_string));
+
+    let mut start_problems = start_error.problems;
+    if start_problems.is_empty() {
+        start_problems = preflight_refusals(&config);
     }
     // Print the problems that would prevent a start, but do not fail: the service may have
     // environment variables, such as KAFKA_OPTS, that this shell lacks.
-    for problem in &start.problems {
+    for problem in &start_problems {
         eprintln!("a start would be refused: {problem}");
     }
-    for line in config
-        .notices()
-        .iter()
-        .map(String::as_str)
-        .chain(config.ignored_settings_note())
-    {
-        eprintln!("{line}");
+
+    for notice in config.notices() {
+        eprintln!("{notice}");
     }
+    if let Some(note) = config.ignored_settings_note() {
+        eprintln!("{note}");
+    }
+
     let report = inspect(&config::directories(&config));
     print!("{}", report.text());
     if report.problems.is_empty() {
@@ -59,9 +54,24 @@ pub fn run(arguments: &Info) -> ExitCode {
     }
 }
 
+/// Runs the checks of a start, and returns the reasons for which it would be refused.
+fn preflight_refusals(config: &Arc<BrokerConfig>) -> Vec<String> {
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    else {
+        return Vec::new();
+    };
+
+    let preflight = runtime.block_on(Preflight::run(config));
+    preflight.refusals.iter().map(ToString::to_string).collect()
+}
+
+/// The state of the log directories of a node.
 #[derive(Default)]
 struct Report {
-    found: Vec<String>,
+    /// The directories that exist.
+    directories: Vec<String>,
     /// Contents of the first `meta.properties` found.
     metadata: Option<BTreeMap<String, String>>,
     problems: Vec<String>,
@@ -70,39 +80,19 @@ struct Report {
 fn inspect(directories: &[PathBuf]) -> Report {
     let mut report = Report::default();
     for directory in directories {
-        let shown = directory.display();
-        if !directory.is_dir() {
-            let what = if directory.exists() {
-                "is not a directory"
-            } else {
-                "does not exist"
-            };
-            report.problems.push(format!("{shown} {what}"));
-            continue;
-        }
-        report.found.push(shown.to_string());
-        let path = directory.join("meta.properties");
-        if !path.exists() {
-            report.problems.push(format!("{shown} is not formatted."));
-            continue;
-        }
-        match read(&path) {
-            Ok(metadata) => report.add(metadata),
-            Err(why) => report
-                .problems
-                .push(format!("Error loading {}: {why}", path.display())),
-        }
+        report.add_directory(directory);
     }
     report
 }
 
-fn read(path: &Path) -> Result<BTreeMap<String, String>> {
+fn read_meta_properties(path: &Path) -> Result<BTreeMap<String, String>> {
     let bytes = std::fs::read(path)?;
     let entries = properties::parse(&properties::latin1(&bytes))?;
     let metadata: BTreeMap<_, _> = entries
         .into_iter()
         .map(|entry| (entry.key, entry.value))
         .collect();
+
     ensure!(
         metadata.contains_key("version"),
         "No version property found."
@@ -111,11 +101,41 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>> {
 }
 
 impl Report {
-    fn add(&mut self, metadata: BTreeMap<String, String>) {
+    fn add_directory(&mut self, directory: &Path) {
+        let name = directory.display();
+        if !directory.is_dir() {
+            let problem = if directory.exists() {
+                "is not a directory"
+            } else {
+                "does not exist"
+            };
+            self.problems.push(format!("{name} {problem}"));
+            return;
+        }
+        self.directories.push(name.to_string());
+
+        let path = directory.join("meta.properties");
+        if !path.exists() {
+            self.problems.push(format!("{name} is not formatted."));
+            return;
+        }
+
+        match read_meta_properties(&path) {
+            Ok(metadata) => self.add_metadata(metadata),
+            Err(why) => {
+                let problem = format!("Error loading {}: {why}", path.display());
+                self.problems.push(problem);
+            }
+        }
+    }
+
+    /// Keeps the metadata of the first directory, and compares that of the others with it.
+    fn add_metadata(&mut self, metadata: BTreeMap<String, String>) {
         let Some(first) = &self.metadata else {
             self.metadata = Some(metadata);
             return;
         };
+
         if first.get("cluster.id") != metadata.get("cluster.id") {
             self.problems
                 .push("Mismatched cluster IDs between storage directories.".to_owned());
@@ -125,8 +145,9 @@ impl Report {
         }
     }
 
+    /// Formats the report as `kafka-storage.sh info` does.
     fn text(&self) -> String {
-        let mut text = section("Found log director", ["y", "ies"], &self.found);
+        let mut text = section("Found log director", ["y", "ies"], &self.directories);
         if let Some(metadata) = &self.metadata {
             let pairs: Vec<String> = metadata
                 .iter()
@@ -141,11 +162,11 @@ impl Report {
 
 /// Formats a headline (singular or plural) and the indented lines below it. Returns an empty string
 /// if there are no lines.
-fn section(headline: &str, [one, several]: [&str; 2], lines: &[String]) -> String {
+fn section(headline: &str, [singular, plural]: [&str; 2], lines: &[String]) -> String {
     let ending = match lines.len() {
         0 => return String::new(),
-        1 => one,
-        _ => several,
+        1 => singular,
+        _ => plural,
     };
     let lines: String = lines.iter().map(|line| format!("  {line}\n")).collect();
     format!("{headline}{ending}:\n{lines}\n")
@@ -158,11 +179,9 @@ mod tests {
     #[test]
     fn the_output_equals_kafka_storage() {
         let root = tempfile::tempdir().expect("a directory");
-        let (one, two, three) = (
-            root.path().join("a"),
-            root.path().join("b"),
-            root.path().join("c"),
-        );
+        let one = root.path().join("a");
+        let two = root.path().join("b");
+        let three = root.path().join("c");
         std::fs::create_dir(&one).expect("created");
         std::fs::create_dir(&two).expect("created");
         std::fs::write(
@@ -170,6 +189,7 @@ mod tests {
             "#\nversion=1\nnode.id=1\ncluster.id=x\n",
         )
         .expect("written");
+
         let clean = inspect(std::slice::from_ref(&one));
         assert_eq!(
             clean.text(),
@@ -179,6 +199,7 @@ mod tests {
                 one.display()
             )
         );
+
         std::fs::write(
             two.join("meta.properties"),
             "version=1\nnode.id=1\ncluster.id=y\n",

@@ -52,39 +52,46 @@ pub fn run(arguments: &RepairMetadata) -> ExitCode {
         }
         Err(why) => {
             eprintln!("{why}");
-            why.downcast_ref()
-                .map_or(ExitCode::FAILURE, CommandError::exit_code)
+            match why.downcast_ref::<CommandError>() {
+                Some(error) => error.exit_code(),
+                None => ExitCode::FAILURE,
+            }
         }
     }
 }
 
+/// Runs the one repair that the arguments select, and returns its report.
 fn try_run(arguments: &RepairMetadata) -> Result<String> {
     let (config, _) = config::load_for_tool(arguments.config.as_deref())?;
+
     if let Some(cluster_id) = &arguments.cluster_id {
         return rewrite_meta_properties(&config, cluster_id);
     }
     if arguments.after_restore {
         return restore::prepare(&config).map_err(explain);
     }
+
     ensure!(
         config.is_controller,
         "this node is not a controller; it repairs its metadata log and quorum-state when it starts"
     );
-    let report = match arguments.leader_epoch {
-        Some(epoch) => manual::set_leader_epoch(&config, epoch),
-        None if arguments.fetch_from_quorum => manual::fetch_from_quorum(&config),
-        None => {
-            eprintln!("{}", manual::describe_loss(&config).map_err(explain)?);
-            if !arguments.yes {
-                confirm().map_err(anyhow::Error::msg)?;
-            }
-            manual::accept_loss(&config)
-        }
-    };
-    report.map_err(explain)
+    if let Some(epoch) = arguments.leader_epoch {
+        return manual::set_leader_epoch(&config, epoch).map_err(explain);
+    }
+    if arguments.fetch_from_quorum {
+        return manual::fetch_from_quorum(&config).map_err(explain);
+    }
+
+    // Clap requires one repair, so only `--accept-loss` remains.
+    let loss = manual::describe_loss(&config).map_err(explain)?;
+    eprintln!("{loss}");
+    if !arguments.yes {
+        confirm_loss().map_err(anyhow::Error::msg)?;
+    }
+    manual::accept_loss(&config).map_err(explain)
 }
 
-fn confirm() -> Result<(), CommandError> {
+fn confirm_loss() -> Result<(), CommandError> {
     if !stdin().is_terminal() {
         return Err(CommandError::Usage(
             "confirm the loss with --yes".to_owned(),
@@ -99,8 +106,10 @@ fn rewrite_meta_properties(config: &BrokerConfig, cluster_id: &str) -> Result<St
         !dirs.is_empty(),
         "no meta.properties of this node is damaged"
     );
-    let lines = dirs
+
+    let lines: Vec<_> = dirs
         .iter()
-        .map(|dir| format!("Wrote meta.properties in {}.", dir.display()));
-    Ok(lines.collect::<Vec<_>>().join("\n"))
+        .map(|dir| format!("Wrote meta.properties in {}.", dir.display()))
+        .collect();
+    Ok(lines.join("\n"))
 }

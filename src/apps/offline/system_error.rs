@@ -12,6 +12,7 @@ pub fn explain(error: impl Error + Send + Sync + 'static) -> anyhow::Error {
     let cause = error
         .chain()
         .find_map(|cause| cause.downcast_ref::<io::Error>());
+
     match cause.and_then(|cause| advice(cause.kind())) {
         Some(advice) => anyhow!("{error}. {advice}"),
         None => error,
@@ -45,6 +46,7 @@ mod tests {
         let denied = BrokerError::Thread(io::ErrorKind::PermissionDenied.into());
         let text = explain(denied).to_string();
         assert!(text.contains("start it as the owner"), "{text}");
+
         let other = BrokerError::Thread(io::ErrorKind::WouldBlock.into());
         let text = other.to_string();
         assert_eq!(explain(other).to_string(), text);

@@ -5,8 +5,11 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use bytes::Bytes;
+use ottla_base::Uuid;
+use ottla_base::ids::uuid_to_string;
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
-use ottla_storage::batch::control::{ControlRecord, EndTxn, LeaderChange, Voter};
+use ottla_storage::batch::control::{ControlRecord, EndTxn, LeaderChange, Voter, VoterEndpoint};
 use ottla_storage::batch::{self, AnyBatch, BatchHeader, Codec, Record, TimestampType};
 use ottla_storage::batch_iter::{BatchIter, PositionedBatch};
 
@@ -14,64 +17,59 @@ use super::Dump;
 use super::decoders::quoted;
 
 impl Dump<'_> {
+    /// Prints the batches of a file, up to the first invalid one or to `--max-bytes`.
     pub(super) fn log(&mut self, path: &Path) -> io::Result<()> {
         let file = File::open(path)?;
-        let size = file.metadata()?.len();
-        let end = size.min(self.options.max_bytes);
-        let mut walk = BatchIter::headers(&file, 0, end);
-        let mut previous = None;
-        while let Some(Ok(positioned)) = walk.next_header() {
+        let file_bytes = file.metadata()?.len();
+        let end = file_bytes.min(self.options.max_bytes);
+
+        let mut batches = BatchIter::headers(&file, 0, end);
+        let mut previous_offset = None;
+        while let Some(Ok(positioned)) = batches.next_header() {
             let mut bytes = vec![0; positioned.batch.size_bytes()];
             file.read_exact_at(&mut bytes, positioned.position)?;
+
             self.batch_line(&positioned, &bytes)?;
             if self.prints_records() {
-                previous = self.records(path, &positioned.batch, &bytes, previous)?;
+                previous_offset = self.records(path, &positioned.batch, &bytes, previous_offset)?;
             }
         }
-        if walk.position() < size && end == size {
-            let left = size - walk.position();
+
+        // A batch that `--max-bytes` has cut off is not invalid.
+        let is_whole_file = end == file_bytes;
+        if is_whole_file && batches.position() < file_bytes {
+            let invalid_bytes = file_bytes - batches.position();
             let name = ottla_storage::names::file_name(path);
-            writeln!(self.out, "Found {left} invalid bytes at the end of {name}")?;
+            writeln!(
+                self.out,
+                "Found {invalid_bytes} invalid bytes at the end of {name}"
+            )?;
         }
         Ok(())
     }
 
+    /// Prints the header of a batch, and whether its checksum is valid.
     fn batch_line(&mut self, positioned: &PositionedBatch, bytes: &[u8]) -> io::Result<()> {
+        let batch = &positioned.batch;
+        match batch {
+            AnyBatch::Current(header) => write!(self.out, "{}", batch_fields(header))?,
+            AnyBatch::Legacy(_) => write!(self.out, "offset: {}", batch.last_offset())?,
+        }
+
         let position = positioned.position;
-        let size = positioned.batch.size_bytes();
-        let last_offset = positioned.batch.last_offset();
-        let max_timestamp = positioned.batch.max_timestamp();
-        let (timestamps, magic, codec, crc) = match &positioned.batch {
-            AnyBatch::Current(header) => {
-                write!(self.out, "{}", batch_fields(header))?;
-                (
-                    header.timestamp_type(),
-                    header.magic,
-                    header.codec(),
-                    header.crc,
-                )
-            }
-            AnyBatch::Legacy(header) => {
-                write!(self.out, "offset: {last_offset}")?;
-                (
-                    header.timestamp_type(),
-                    header.magic,
-                    header.codec(),
-                    header.crc,
-                )
-            }
-        };
-        let timestamps = if magic == 0 {
-            "NoTimestampType"
-        } else {
-            timestamp_name(timestamps)
+        let timestamp_type = timestamp_type_name(batch);
+        let max_timestamp = batch.max_timestamp();
+        let size = batch.size_bytes();
+        let (magic, codec, crc) = match batch {
+            AnyBatch::Current(header) => (header.magic, header.codec(), header.crc),
+            AnyBatch::Legacy(header) => (header.magic, header.codec(), header.crc),
         };
         writeln!(
             self.out,
-            " position: {position} {timestamps}: {max_timestamp} size: {size} magic: {magic} \
-             compresscodec: {} crc: {crc} isvalid: {}",
+            " position: {position} {timestamp_type}: {max_timestamp} size: {size} magic: {magic} \
+ compresscodec: {} crc: {crc} isvalid: {}",
             codec.map_or("unknown", codec_name),
-            positioned.batch.crc_is_valid(bytes)
+            batch.crc_is_valid(bytes)
         )
     }
 
@@ -81,26 +79,34 @@ impl Dump<'_> {
         path: &Path,
         batch: &AnyBatch,
         bytes: &[u8],
-        mut previous: Option<i64>,
+        mut previous_offset: Option<i64>,
     ) -> io::Result<Option<i64>> {
         let records =
             batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
+
         for record in records {
             let record = record.map_err(io::Error::other)?;
-            if let Some(previous) = previous
+            if let Some(previous) = previous_offset
                 && record.offset.checked_sub(1) != Some(previous)
             {
                 self.problems.non_consecutive(path, previous, record.offset);
             }
-            previous = Some(record.offset);
+
+            previous_offset = Some(record.offset);
             self.record(batch, &record)?;
         }
-        Ok(previous)
+
+        Ok(previous_offset)
     }
 
+    /// Prints the line of a record: its metadata, its key and its value, as far as the options
+    /// select them.
     fn record(&mut self, batch: &AnyBatch, record: &Record) -> io::Result<()> {
         let is_control = matches!(batch, AnyBatch::Current(header) if header.is_control());
+
+        // The first part that is printed starts with a bar, and the others with a space.
         let mut prefix = "| ";
+
         if !self.options.skip_record_metadata {
             write!(self.out, "{prefix}{}", record_fields(batch, record))?;
             if is_control {
@@ -108,6 +114,7 @@ impl Dump<'_> {
             }
             prefix = " ";
         }
+
         if self.prints_contents() && !is_control {
             let (key, value) = self.contents(record);
             if let Some(key) = key {
@@ -118,6 +125,7 @@ impl Dump<'_> {
                 write!(self.out, "{prefix}payload: {value}")?;
             }
         }
+
         writeln!(self.out)
     }
 }
@@ -145,24 +153,17 @@ fn batch_fields(header: &BatchHeader) -> String {
 }
 
 fn record_fields(batch: &AnyBatch, record: &Record) -> String {
-    let size = |bytes: &Option<bytes::Bytes>| {
-        bytes
-            .as_ref()
-            .map_or(-1, |b| i64::try_from(b.len()).unwrap_or(i64::MAX))
-    };
-    let (timestamps, is_current) = match batch {
-        AnyBatch::Current(header) => (timestamp_name(header.timestamp_type()), true),
-        AnyBatch::Legacy(header) if header.magic == 0 => ("NoTimestampType", false),
-        AnyBatch::Legacy(header) => (timestamp_name(header.timestamp_type()), false),
-    };
     let mut line = format!(
-        "offset: {} {timestamps}: {} keySize: {} valueSize: {}",
+        "offset: {} {}: {} keySize: {} valueSize: {}",
         record.offset,
+        timestamp_type_name(batch),
         record.timestamp,
-        size(&record.key),
-        size(&record.value)
+        nullable_size(record.key.as_ref()),
+        nullable_size(record.value.as_ref())
     );
-    if is_current && let AnyBatch::Current(header) = batch {
+
+    // The message formats before magic 2 have neither sequences nor headers.
+    if let AnyBatch::Current(header) = batch {
         let keys: Vec<_> = record
             .headers
             .iter()
@@ -174,7 +175,16 @@ fn record_fields(batch: &AnyBatch, record: &Record) -> String {
             keys.join(",")
         ));
     }
+
     line
+}
+
+/// Returns the size of a key or a value, or −1 if it is null.
+fn nullable_size(bytes: Option<&Bytes>) -> i64 {
+    match bytes {
+        Some(bytes) => i64::try_from(bytes.len()).unwrap_or(i64::MAX),
+        None => -1,
+    }
 }
 
 /// Returns the sequence of a record: the base sequence plus its index, with wraparound after 31
@@ -186,9 +196,11 @@ fn sequence_of(header: &BatchHeader, offset: i64) -> i64 {
     (i64::from(header.base_sequence) + offset - header.base_offset) & i64::from(i32::MAX)
 }
 
+/// Describes a control record: a transaction marker, or a record of the KRaft protocol as JSON.
 fn control_fields(record: &Record) -> String {
     let key = record.key.as_deref().unwrap_or_default();
     let value = record.value.as_deref().unwrap_or_default();
+
     match ControlRecord::parse(key, value) {
         Ok(ControlRecord::EndTxn {
             kind,
@@ -220,60 +232,61 @@ fn control_fields(record: &Record) -> String {
 }
 
 fn leader_change(change: &LeaderChange) -> String {
-    let voters = |voters: &[(i32, ottla_base::Uuid)]| {
-        let all: Vec<String> = voters
-            .iter()
-            .map(|(id, directory)| match change.version {
-                0 => format!("{{\"voterId\":{id}}}"),
-                _ => format!(
-                    "{{\"voterId\":{id},\"voterDirectoryId\":\"{}\"}}",
-                    ottla_base::ids::uuid_to_string(*directory)
-                ),
-            })
-            .collect();
-        all.join(",")
+    let voter = |&(id, directory_id): &(i32, Uuid)| match change.version {
+        0 => format!("{{\"voterId\":{id}}}"),
+        _ => format!(
+            "{{\"voterId\":{id},\"voterDirectoryId\":\"{}\"}}",
+            uuid_to_string(directory_id)
+        ),
     };
+    let voters: Vec<_> = change.voters.iter().map(voter).collect();
+    let granting_voters: Vec<_> = change.granting_voters.iter().map(voter).collect();
+
     format!(
         "{{\"version\":{},\"leaderId\":{},\"voters\":[{}],\"grantingVoters\":[{}]}}",
         change.version,
         change.leader_id,
-        voters(&change.voters),
-        voters(&change.granting_voters)
+        voters.join(","),
+        granting_voters.join(",")
     )
 }
 
 fn kraft_voters(voters: &[Voter]) -> String {
-    let all: Vec<String> = voters
-        .iter()
-        .map(|voter| {
-            let endpoints: Vec<String> = voter
-                .endpoints
-                .iter()
-                .map(|e| {
-                    format!(
-                        "{{\"name\":{},\"host\":{},\"port\":{}}}",
-                        quoted(&e.name),
-                        quoted(&e.host),
-                        e.port
-                    )
-                })
-                .collect();
-            format!(
-                "{{\"voterId\":{},\"voterDirectoryId\":\"{}\",\"endpoints\":[{}],\"\
-                 kRaftVersionFeature\":{{\"minSupportedVersion\":{},\"maxSupportedVersion\":{}}}}}",
-                voter.id,
-                ottla_base::ids::uuid_to_string(voter.directory_id),
-                endpoints.join(","),
-                voter.kraft_version_min,
-                voter.kraft_version_max
-            )
-        })
-        .collect();
-    format!("{{\"version\":0,\"voters\":[{}]}}", all.join(","))
+    let voters: Vec<_> = voters.iter().map(kraft_voter).collect();
+    format!("{{\"version\":0,\"voters\":[{}]}}", voters.join(","))
 }
 
-fn timestamp_name(timestamps: TimestampType) -> &'static str {
-    match timestamps {
+fn kraft_voter(voter: &Voter) -> String {
+    let endpoints: Vec<_> = voter.endpoints.iter().map(voter_endpoint).collect();
+    format!(
+        "{{\"voterId\":{},\"voterDirectoryId\":\"{}\",\"endpoints\":[{}],\
+         \"kRaftVersionFeature\":{{\"minSupportedVersion\":{},\"maxSupportedVersion\":{}}}}}",
+        voter.id,
+        uuid_to_string(voter.directory_id),
+        endpoints.join(","),
+        voter.kraft_version_min,
+        voter.kraft_version_max
+    )
+}
+
+fn voter_endpoint(endpoint: &VoterEndpoint) -> String {
+    format!(
+        "{{\"name\":{},\"host\":{},\"port\":{}}}",
+        quoted(&endpoint.name),
+        quoted(&endpoint.host),
+        endpoint.port
+    )
+}
+
+fn timestamp_type_name(batch: &AnyBatch) -> &'static str {
+    let timestamp_type = match batch {
+        AnyBatch::Current(header) => header.timestamp_type(),
+        // Messages of magic 0 have no timestamp.
+        AnyBatch::Legacy(header) if header.magic == 0 => return "NoTimestampType",
+        AnyBatch::Legacy(header) => header.timestamp_type(),
+    };
+
+    match timestamp_type {
         TimestampType::CreateTime => "CreateTime",
         TimestampType::LogAppendTime => "LogAppendTime",
     }

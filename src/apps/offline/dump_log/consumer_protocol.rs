@@ -13,30 +13,21 @@ pub(super) fn explain(group: &GroupMetadataValue, mut json: String) -> String {
     if group.protocol_type != PROTOCOL_TYPE {
         return json;
     }
+
     for member in &group.members {
-        let parts = [
-            (
-                "subscription",
-                &member.subscription,
-                decoded::<Subscription>(&member.subscription),
-            ),
-            (
-                "assignment",
-                &member.assignment,
-                decoded::<Assignment>(&member.assignment),
-            ),
-        ];
-        for (name, bytes, meaning) in parts {
-            if let Some(meaning) = meaning {
-                let found = format!("\"{name}\":{}", to_json(bytes, 0));
-                json = json.replacen(&found, &format!("\"{name}\":{meaning}"), 1);
-            }
-        }
+        json = replace_field::<Subscription>(json, "subscription", &member.subscription);
+        json = replace_field::<Assignment>(json, "assignment", &member.assignment);
     }
     json
 }
 
-fn decoded<T: Schema + Json>(bytes: &Bytes) -> Option<String> {
-    let (version, message) = consumer_protocol::decode::<T>(bytes).ok()?;
-    Some(to_json(&message, version))
+/// Replaces the value of the first field `name` that contains `bytes` with their contents as a `T`.
+fn replace_field<T: Schema + Json>(json: String, name: &str, bytes: &Bytes) -> String {
+    let Ok((version, message)) = consumer_protocol::decode::<T>(bytes) else {
+        return json;
+    };
+
+    let encoded = format!("\"{name}\":{}", to_json(bytes, 0));
+    let decoded = format!("\"{name}\":{}", to_json(&message, version));
+    json.replacen(&encoded, &decoded, 1)
 }

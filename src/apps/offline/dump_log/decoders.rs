@@ -32,39 +32,36 @@ impl Decoder {
         }
     }
 
-    fn print(self, bytes: &[u8]) -> String {
-        let number = match self {
-            Self::Integer => bytes.try_into().map(|b| i64::from(i32::from_be_bytes(b))),
-            Self::Long => bytes.try_into().map(i64::from_be_bytes),
-            Self::Text | Self::Bytes => return self.print_bytes(bytes),
-        };
-        number.map_or_else(|_| self.print_bytes(bytes), |number| number.to_string())
-    }
-
-    fn print_bytes(self, bytes: &[u8]) -> String {
+    /// Formats a key or a value. A number of the wrong length is shown in hexadecimal.
+    fn format(self, bytes: &[u8]) -> String {
         match self {
             Self::Text => String::from_utf8_lossy(bytes).into_owned(),
-            _ => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+            Self::Integer => match bytes.try_into() {
+                Ok(array) => i32::from_be_bytes(array).to_string(),
+                Err(_) => hexadecimal(bytes),
+            },
+            Self::Long => match bytes.try_into() {
+                Ok(array) => i64::from_be_bytes(array).to_string(),
+                Err(_) => hexadecimal(bytes),
+            },
+            Self::Bytes => hexadecimal(bytes),
         }
     }
 }
+
+fn hexadecimal(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The key of a coordinator record as JSON, and its value unless the record is a tombstone.
+type JsonRecord = (String, Option<String>);
 
 impl Dump<'_> {
     /// Returns the formatted key and value. Each is `None` if it is not to be printed.
     pub(super) fn contents(&self, record: &Record) -> (Option<String>, Option<String>) {
         let options = self.options;
         if options.offsets_decoder {
-            return coordinator_record(record, |key, value, version| {
-                let record = group_records::Record::decode(key, value)?;
-                let (key, value) = record.to_json(version);
-                match record {
-                    group_records::Record::GroupMetadata(_, Some(group)) => Ok((
-                        key,
-                        value.map(|json| consumer_protocol::explain(&group, json)),
-                    )),
-                    _ => Ok((key, value)),
-                }
-            });
+            return coordinator_record(record, group_record_to_json);
         }
         if options.transaction_log_decoder {
             return coordinator_record(record, |key, value, version| {
@@ -79,14 +76,14 @@ impl Dump<'_> {
         if options.cluster_metadata_decoder {
             return (None, Some(metadata_record(record)));
         }
-        let print = |decoder: Option<Option<Decoder>>, bytes: &Option<Bytes>| {
+
+        let format = |decoder: Option<Option<Decoder>>, bytes: &Option<Bytes>| {
             let decoder = decoder.flatten().unwrap_or_default();
-            bytes.as_deref().map(|bytes| decoder.print(bytes))
+            bytes.as_deref().map(|bytes| decoder.format(bytes))
         };
-        (
-            print(options.key_decoder_class, &record.key),
-            print(options.value_decoder_class, &record.value),
-        )
+        let key = format(options.key_decoder_class, &record.key);
+        let value = format(options.value_decoder_class, &record.value);
+        (key, value)
     }
 }
 
@@ -94,34 +91,48 @@ impl Dump<'_> {
 /// key, and the record is skipped. `to_json` receives key, value and the version of the value.
 fn coordinator_record(
     record: &Record,
-    to_json: impl FnOnce(&[u8], Option<&[u8]>, i16) -> Result<(String, Option<String>), RecordError>,
+    to_json: impl FnOnce(&[u8], Option<&[u8]>, i16) -> Result<JsonRecord, RecordError>,
 ) -> (Option<String>, Option<String>) {
+    let decode = || {
+        let key = record.key.as_deref().ok_or(RecordError::NoKey)?;
+        let value = record.value.as_deref();
+        let version = match value {
+            Some(value) => group_records::value_version(value)?,
+            None => 0,
+        };
+        to_json(key, value, version)
+    };
+
     let offset = record.offset;
-    let decoded = record
-        .key
-        .as_deref()
-        .ok_or(RecordError::NoKey)
-        .and_then(|key| {
-            let value = record.value.as_deref();
-            let version = value.map_or(Ok(0), group_records::value_version)?;
-            to_json(key, value, version)
-        });
-    match decoded {
-        Ok((key, value)) => (
-            Some(key),
-            Some(value.unwrap_or_else(|| "<DELETE>".to_owned())),
-        ),
-        Err(RecordError::UnknownType(kind)) => (
-            Some(format!(
-                "Unknown record type {kind} at offset {offset}, skipping."
-            )),
-            None,
-        ),
-        Err(error) => (
-            Some(format!("Error at offset {offset}, skipping. {error}")),
-            None,
-        ),
+    match decode() {
+        Ok((key, value)) => {
+            let value = value.unwrap_or_else(|| "<DELETE>".to_owned());
+            (Some(key), Some(value))
+        }
+        Err(RecordError::UnknownType(kind)) => {
+            let message = format!("Unknown record type {kind} at offset {offset}, skipping.");
+            (Some(message), None)
+        }
+        Err(error) => {
+            let message = format!("Error at offset {offset}, skipping. {error}");
+            (Some(message), None)
+        }
     }
+}
+
+/// Decodes a record of `__consumer_offsets`, including the member data of a classic group.
+fn group_record_to_json(
+    key: &[u8],
+    value: Option<&[u8]>,
+    version: i16,
+) -> Result<JsonRecord, RecordError> {
+    let record = group_records::Record::decode(key, value)?;
+    let (key, mut value) = record.to_json(version);
+
+    if let group_records::Record::GroupMetadata(_, Some(group)) = record {
+        value = value.map(|json| consumer_protocol::explain(&group, json));
+    }
+    Ok((key, value))
 }
 
 fn metadata_record(record: &Record) -> String {

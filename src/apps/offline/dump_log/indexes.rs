@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use bytes::Buf as _;
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 use ottla_storage::batch_iter::{BatchIter, PositionedBatch};
 use ottla_storage::names::FileKind;
@@ -14,124 +15,151 @@ use ottla_storage::{batch, offset_index, time_index, txn_index};
 
 use super::Dump;
 
+/// Shown in place of the offset of a batch that the log does not contain.
+const NO_OFFSET: i64 = -1;
+const NO_TIMESTAMP: i64 = -1;
+
+/// Maps the last offset of a batch to the position of the batch in the log.
+struct OffsetEntry {
+    offset: i64,
+    position: u64,
+}
+
+/// Maps the largest timestamp so far to the last offset of the batch that contains it.
+struct TimeEntry {
+    timestamp: i64,
+    offset: i64,
+}
+
 impl Dump<'_> {
-    pub(super) fn offset_index(&mut self, path: &Path, base: i64) -> io::Result<()> {
-        let entries = read_offset_index(path, base)?;
-        if self.is_done(path, entries.is_empty(), || {
-            sane_offsets(path, base, &entries)
-        })? {
-            return Ok(());
+    /// Prints an offset index, and checks that each entry points to a batch that ends at its
+    /// offset.
+    pub(super) fn offset_index(&mut self, path: &Path, base_offset: i64) -> io::Result<()> {
+        let entries = read_offset_index(path, base_offset)?;
+        let Some(last) = entries.last() else {
+            return writeln!(self.out, "{} is empty.", path.display());
+        };
+        if self.options.index_sanity_check {
+            let is_last_plausible = last.offset > base_offset;
+            return self.sanity_check(path, offset_index::ENTRY_BYTES, is_last_plausible);
         }
-        let log = File::open(path.with_file_name(FileKind::Log.file_name(base)))?;
+
+        let log = File::open(path.with_file_name(FileKind::Log.file_name(base_offset)))?;
         let log_bytes = log.metadata()?.len();
-        for (index, (offset, position)) in entries.iter().copied().enumerate() {
+        for (index, &OffsetEntry { offset, position }) in entries.iter().enumerate() {
             // The preallocated index of an active segment can end with zeros that are not entries.
-            if offset == base && index > 0 {
-                return Ok(());
+            if offset == base_offset && index > 0 {
+                break;
             }
+
             let end = position
                 .saturating_add(self.options.max_message_size)
                 .min(log_bytes);
-            let batch = BatchIter::headers(&log, position, end).next_header();
-            let found = match batch {
+            let log_offset = match BatchIter::headers(&log, position, end).next_header() {
                 Some(Ok(positioned)) => positioned.batch.last_offset(),
-                _ => -1,
+                _ => NO_OFFSET,
             };
-            if found != offset {
-                self.problems.index_mismatch(path, offset, found);
+            if log_offset != offset {
+                self.problems.index_mismatch(path, offset, log_offset);
             }
+
             if !self.options.verify_index_only {
                 writeln!(self.out, "offset: {offset} position: {position}")?;
             }
         }
+
         Ok(())
     }
 
-    pub(super) fn time_index(&mut self, path: &Path, base: i64) -> io::Result<()> {
-        let entries = read_time_index(path, base)?;
-        if self.is_done(path, entries.is_empty(), || {
-            sane_times(path, base, &entries)
-        })? {
-            return Ok(());
+    /// Prints a time index, and checks each entry against the log.
+    pub(super) fn time_index(&mut self, path: &Path, base_offset: i64) -> io::Result<()> {
+        let entries = read_time_index(path, base_offset)?;
+        let Some(last) = entries.last() else {
+            return writeln!(self.out, "{} is empty.", path.display());
+        };
+        if self.options.index_sanity_check {
+            let is_last_plausible =
+                last.offset >= base_offset && last.timestamp >= entries[0].timestamp;
+            return self.sanity_check(path, time_index::ENTRY_BYTES, is_last_plausible);
         }
-        let log = File::open(path.with_file_name(FileKind::Log.file_name(base)))?;
-        let offsets = path.with_file_name(FileKind::OffsetIndex.file_name(base));
-        let offsets = if offsets.exists() {
-            read_offset_index(&offsets, base)?
+
+        let log = File::open(path.with_file_name(FileKind::Log.file_name(base_offset)))?;
+        let offset_index_path = path.with_file_name(FileKind::OffsetIndex.file_name(base_offset));
+        let offset_entries = if offset_index_path.exists() {
+            read_offset_index(&offset_index_path, base_offset)?
         } else {
             Vec::new()
         };
-        let mut previous = -1;
-        for (timestamp, offset) in entries {
-            let floor = offsets.partition_point(|(indexed, _)| *indexed <= offset);
-            let start = floor
-                .checked_sub(1)
-                .and_then(|i| offsets.get(i))
-                .map_or(0, |(_, p)| *p);
-            self.check_time(path, &log, start, (timestamp, offset), previous)?;
+
+        let mut previous_timestamp = NO_TIMESTAMP;
+        for entry in &entries {
+            let start = search_start(&offset_entries, entry.offset);
+            self.check_time_entry(path, &log, start, entry, previous_timestamp)?;
+            previous_timestamp = entry.timestamp;
+
             if !self.options.verify_index_only {
+                let TimeEntry { timestamp, offset } = entry;
                 writeln!(self.out, "timestamp: {timestamp} offset: {offset}")?;
             }
-            previous = timestamp;
         }
+
         Ok(())
     }
 
     /// Checks that the log contains the batch of a time index entry and that the timestamps match.
-    fn check_time(
+    fn check_time_entry(
         &mut self,
         path: &Path,
         log: &File,
         start: u64,
-        (timestamp, offset): (i64, i64),
-        previous: i64,
+        entry: &TimeEntry,
+        previous_timestamp: i64,
     ) -> io::Result<()> {
-        let mut walk = BatchIter::headers(log, start, log.metadata()?.len());
-        let mut found: Option<PositionedBatch> = None;
-        while let Some(Ok(positioned)) = walk.next_header() {
-            if positioned.batch.last_offset() >= offset {
-                found = Some(positioned);
-                break;
-            }
+        let TimeEntry { timestamp, offset } = *entry;
+        let Some(positioned) = find_batch(log, start, offset)? else {
+            self.problems.offset_not_found(path, offset, NO_OFFSET);
+            return Ok(());
+        };
+        let log_offset = positioned.batch.last_offset();
+        if log_offset != offset {
+            self.problems.offset_not_found(path, offset, log_offset);
+            return Ok(());
         }
-        match found {
-            Some(positioned) if positioned.batch.last_offset() == offset => {
-                let newest = newest_record(log, &positioned)?;
-                if newest != timestamp {
-                    self.problems.time_mismatch(path, timestamp, newest);
-                }
-                if previous >= timestamp {
-                    self.problems.time_out_of_order(path, timestamp, previous);
-                }
-            }
-            other => {
-                let found = other.map_or(-1, |positioned| positioned.batch.last_offset());
-                self.problems.offset_not_found(path, offset, found);
-            }
+
+        let log_timestamp = max_record_timestamp(log, &positioned)?;
+        if log_timestamp != timestamp {
+            self.problems.time_mismatch(path, timestamp, log_timestamp);
+        }
+        if previous_timestamp >= timestamp {
+            self.problems
+                .time_out_of_order(path, timestamp, previous_timestamp);
         }
         Ok(())
     }
 
-    /// Handles empty indexes and `--index-sanity-check`. Returns true if nothing else needs to be
-    /// printed.
-    fn is_done(
+    /// Runs Kafka's sanity check for indexes: the file contains only complete entries, and the last
+    /// one is plausible.
+    fn sanity_check(
         &mut self,
         path: &Path,
-        is_empty: bool,
-        check: impl FnOnce() -> io::Result<()>,
-    ) -> io::Result<bool> {
-        if is_empty {
-            writeln!(self.out, "{} is empty.", path.display())?;
-        } else if self.options.index_sanity_check {
-            check()?;
-            writeln!(self.out, "{} passed sanity check.", path.display())?;
+        entry_bytes: usize,
+        is_last_plausible: bool,
+    ) -> io::Result<()> {
+        let has_partial_entry = std::fs::metadata(path)?.len() % entry_bytes as u64 != 0;
+        if has_partial_entry || !is_last_plausible {
+            return Err(io::Error::other(
+                "the index is corrupt: it will be rebuilt at the next start",
+            ));
         }
-        Ok(is_empty || self.options.index_sanity_check)
+
+        writeln!(self.out, "{} passed sanity check.", path.display())
     }
 
+    /// Prints the aborted transactions of a segment.
     pub(super) fn txn_index(&mut self, path: &Path) -> io::Result<()> {
         let bytes = std::fs::read(path)?;
         let (entries, rest) = bytes.as_chunks::<{ txn_index::ENTRY_BYTES }>();
+
         for entry in entries {
             let txn = AbortedTxn::decode(entry).map_err(io::Error::other)?;
             writeln!(
@@ -140,6 +168,7 @@ impl Dump<'_> {
                 txn.producer_id, txn.first_offset, txn.last_offset, txn.last_stable_offset
             )?;
         }
+
         if !rest.is_empty() {
             return Err(io::Error::other(format!(
                 "{} bytes are not an entry",
@@ -159,15 +188,16 @@ impl Dump<'_> {
 }
 
 fn producer_line(entry: &ProducerEntry) -> String {
-    let txn = match entry.txn_first_offset {
+    let txn_first_offset = match entry.txn_first_offset {
         Some(offset) => format!("OptionalLong[{offset}]"),
         None => "OptionalLong.empty".to_owned(),
     };
     let mut line = format!(
-        "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {txn} \
-         lastTimestamp: {} ",
+        "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: \
+         {txn_first_offset} lastTimestamp: {} ",
         entry.producer_id, entry.epoch, entry.coordinator_epoch, entry.last_timestamp_ms
     );
+
     if let Some(batch) = entry.last_batch() {
         line.push_str(&format!(
             "firstSequence: {} lastSequence: {} lastOffset: {} offsetDelta: {} timestamp: {}",
@@ -181,65 +211,66 @@ fn producer_line(entry: &ProducerEntry) -> String {
     line
 }
 
-fn newest_record(log: &File, positioned: &PositionedBatch) -> io::Result<i64> {
+/// Returns the position of the last entry at or before `offset`, or the start of the log.
+fn search_start(entries: &[OffsetEntry], offset: i64) -> u64 {
+    let preceding = entries.partition_point(|entry| entry.offset <= offset);
+    match entries[..preceding].last() {
+        Some(entry) => entry.position,
+        None => 0,
+    }
+}
+
+/// Returns the first batch from the position `start` on that ends at or after `offset`.
+fn find_batch(log: &File, start: u64, offset: i64) -> io::Result<Option<PositionedBatch>> {
+    let mut batches = BatchIter::headers(log, start, log.metadata()?.len());
+    while let Some(Ok(positioned)) = batches.next_header() {
+        if positioned.batch.last_offset() >= offset {
+            return Ok(Some(positioned));
+        }
+    }
+    Ok(None)
+}
+
+/// Reads a batch, and returns the largest timestamp of its records.
+fn max_record_timestamp(log: &File, positioned: &PositionedBatch) -> io::Result<i64> {
     let mut bytes = vec![0; positioned.batch.size_bytes()];
     log.read_exact_at(&mut bytes, positioned.position)?;
     let records = batch::records(&bytes, DECOMPRESSED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
-    let mut newest = -1;
+
+    let mut max_timestamp = NO_TIMESTAMP;
     for record in records {
-        newest = newest.max(record.map_err(io::Error::other)?.timestamp);
+        let record = record.map_err(io::Error::other)?;
+        max_timestamp = max_timestamp.max(record.timestamp);
     }
-    Ok(newest)
+    Ok(max_timestamp)
 }
 
-/// Reads the entries of an offset index: offset and position.
-fn read_offset_index(path: &Path, base: i64) -> io::Result<Vec<(i64, u64)>> {
+/// Reads the complete entries of an offset index. Each has a relative offset and a position of 4
+/// bytes each.
+fn read_offset_index(path: &Path, base_offset: i64) -> io::Result<Vec<OffsetEntry>> {
     let bytes = std::fs::read(path)?;
     let (entries, _) = bytes.as_chunks::<{ offset_index::ENTRY_BYTES }>();
-    Ok(entries
-        .iter()
-        .map(|[a, b, c, d, e, f, g, h]| {
-            let delta = i32::from_be_bytes([*a, *b, *c, *d]);
-            let position = u32::from_be_bytes([*e, *f, *g, *h]);
-            (base + i64::from(delta), u64::from(position))
-        })
-        .collect())
+
+    let decode = |entry: &[u8; offset_index::ENTRY_BYTES]| {
+        let mut fields = entry.as_slice();
+        let offset = base_offset + i64::from(fields.get_i32());
+        let position = u64::from(fields.get_u32());
+        OffsetEntry { offset, position }
+    };
+    Ok(entries.iter().map(decode).collect())
 }
 
-/// Reads the entries of a time index: timestamp and offset.
-fn read_time_index(path: &Path, base: i64) -> io::Result<Vec<(i64, i64)>> {
+/// Reads the complete entries of a time index. Each has a timestamp of 8 bytes and a relative
+/// offset of 4 bytes.
+fn read_time_index(path: &Path, base_offset: i64) -> io::Result<Vec<TimeEntry>> {
     let bytes = std::fs::read(path)?;
     let (entries, _) = bytes.as_chunks::<{ time_index::ENTRY_BYTES }>();
-    Ok(entries
-        .iter()
-        .map(|[a, b, c, d, e, f, g, h, i, j, k, l]| {
-            let timestamp = i64::from_be_bytes([*a, *b, *c, *d, *e, *f, *g, *h]);
-            let delta = i32::from_be_bytes([*i, *j, *k, *l]);
-            (timestamp, base + i64::from(delta))
-        })
-        .collect())
-}
 
-fn sane_offsets(path: &Path, base: i64, entries: &[(i64, u64)]) -> io::Result<()> {
-    let last_is_sane = entries.last().is_none_or(|(offset, _)| *offset > base);
-    sane(path, offset_index::ENTRY_BYTES, last_is_sane)
-}
-
-fn sane_times(path: &Path, base: i64, entries: &[(i64, i64)]) -> io::Result<()> {
-    let (first, last) = (entries.first(), entries.last());
-    let last_is_sane = last.is_none_or(|(timestamp, offset)| {
-        *offset >= base && first.is_none_or(|(first, _)| first <= timestamp)
-    });
-    sane(path, time_index::ENTRY_BYTES, last_is_sane)
-}
-
-/// Runs Kafka's sanity check for indexes: the file contains only complete entries, and the last one
-/// is plausible.
-fn sane(path: &Path, entry_bytes: usize, last_is_sane: bool) -> io::Result<()> {
-    if std::fs::metadata(path)?.len() % entry_bytes as u64 != 0 || !last_is_sane {
-        return Err(io::Error::other(
-            "the index is corrupt: it will be rebuilt at the next start",
-        ));
-    }
-    Ok(())
+    let decode = |entry: &[u8; time_index::ENTRY_BYTES]| {
+        let mut fields = entry.as_slice();
+        let timestamp = fields.get_i64();
+        let offset = base_offset + i64::from(fields.get_i32());
+        TimeEntry { timestamp, offset }
+    };
+    Ok(entries.iter().map(decode).collect())
 }

@@ -68,9 +68,7 @@ pub struct DumpLog {
 }
 
 pub fn run(arguments: &DumpLog) -> ExitCode {
-    let mut out = terminal::record_output();
-    let outcome = Dump::new(arguments, &mut out).files();
-    match outcome.and_then(|all_read| out.flush().map(|()| all_read)) {
+    match dump_and_flush(arguments) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         // The program that reads the output, for example `head`, has closed the pipe.
@@ -80,6 +78,14 @@ pub fn run(arguments: &DumpLog) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Returns false if a file could not be read.
+fn dump_and_flush(arguments: &DumpLog) -> io::Result<bool> {
+    let mut out = terminal::record_output();
+    let all_read = Dump::new(arguments, &mut out).files()?;
+    out.flush()?;
+    Ok(all_read)
 }
 
 /// State of one run of the tool.
@@ -107,36 +113,40 @@ impl<'a> Dump<'a> {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(error),
                 Err(error) => {
+                    // Keep the message in order with the buffered output.
                     self.out.flush()?;
                     eprintln!("{}: {error}", path.display());
                     all_read = false;
                 }
             }
         }
+
         self.out.flush()?;
         eprint!("{}", self.problems);
         Ok(all_read)
     }
 
+    /// Prints one file, whose name determines its format.
     fn file(&mut self, path: &Path) -> io::Result<()> {
         if file_name(path) == BOOTSTRAP_SNAPSHOT {
             writeln!(self.out, "KRaft bootstrap snapshot")?;
             return self.log(path);
         }
-        if let Some((end_offset, epoch)) = snapshot_name(path) {
+        if let Some((end_offset, epoch)) = parse_snapshot_name(path) {
             writeln!(
                 self.out,
                 "Snapshot end offset: {end_offset}, epoch: {epoch}"
             )?;
             return self.log(path);
         }
+
         match FileKind::parse(file_name(path)) {
-            Some((FileKind::Log, base)) => {
-                writeln!(self.out, "Log starting offset: {base}")?;
+            Some((FileKind::Log, base_offset)) => {
+                writeln!(self.out, "Log starting offset: {base_offset}")?;
                 self.log(path)
             }
-            Some((FileKind::OffsetIndex, base)) => self.offset_index(path, base),
-            Some((FileKind::TimeIndex, base)) => self.time_index(path, base),
+            Some((FileKind::OffsetIndex, base_offset)) => self.offset_index(path, base_offset),
+            Some((FileKind::TimeIndex, base_offset)) => self.time_index(path, base_offset),
             Some((FileKind::TxnIndex, _)) => self.txn_index(path),
             Some((FileKind::Snapshot, _)) => self.producer_snapshot(path),
             None => {
@@ -147,10 +157,12 @@ impl<'a> Dump<'a> {
         }
     }
 
+    /// Returns whether the records are printed, in addition to their batches.
     fn prints_records(&self) -> bool {
         self.options.deep_iteration || self.prints_contents()
     }
 
+    /// Returns whether the keys and values of the records are printed.
     fn prints_contents(&self) -> bool {
         let options = self.options;
         options.print_data_log
@@ -168,7 +180,7 @@ const BOOTSTRAP_SNAPSHOT: &str = "bootstrap.checkpoint";
 
 /// Parses end offset and epoch from the file name of a metadata snapshot, such as
 /// `00000000000000000042-0000000007.checkpoint`.
-fn snapshot_name(path: &Path) -> Option<(i64, i32)> {
+fn parse_snapshot_name(path: &Path) -> Option<(i64, i32)> {
     let (end_offset, epoch) = file_name(path)
         .strip_suffix(".checkpoint")?
         .split_once('-')?;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+/// The problems of one kind, by file. Each consists of the two offsets or timestamps that conflict.
 type Pairs = BTreeMap<PathBuf, Vec<(i64, i64)>>;
 
 #[derive(Default)]
@@ -23,28 +24,35 @@ impl Problems {
         add(&mut self.index_mismatches, file, (index_offset, log_offset));
     }
 
+    /// Records that the timestamp of a time index entry is not the largest one in its batch.
     pub fn time_mismatch(&mut self, file: &Path, index_time: i64, log_time: i64) {
         add(&mut self.time_mismatches, file, (index_time, log_time));
     }
 
+    /// Records that the timestamp of a time index entry is not above that of the previous entry.
     pub fn time_out_of_order(&mut self, file: &Path, index_time: i64, previous: i64) {
         add(&mut self.times_out_of_order, file, (index_time, previous));
     }
 
-    /// Records that no batch ends at the offset of a time index entry. `found` is the last offset
-    /// of the next batch, or −1 if there is none.
-    pub fn offset_not_found(&mut self, file: &Path, offset: i64, found: i64) {
-        add(&mut self.offsets_not_found, file, (offset, found));
+    /// Records that no batch ends at the offset of a time index entry. `log_offset` is the last
+    /// offset of the next batch, or −1 if there is none.
+    pub fn offset_not_found(&mut self, file: &Path, index_offset: i64, log_offset: i64) {
+        add(
+            &mut self.offsets_not_found,
+            file,
+            (index_offset, log_offset),
+        );
     }
 
+    /// Records that the offsets of two adjacent records do not differ by 1.
     pub fn non_consecutive(&mut self, file: &Path, first: i64, second: i64) {
         add(&mut self.non_consecutive, file, (first, second));
     }
 }
 
-fn add(to: &mut Pairs, file: &Path, pair: (i64, i64)) {
+fn add(pairs: &mut Pairs, file: &Path, pair: (i64, i64)) {
     let path = std::path::absolute(file).unwrap_or_else(|_| file.to_path_buf());
-    to.entry(path).or_default().push(pair);
+    pairs.entry(path).or_default().push(pair);
 }
 
 /// Prints the problems of one kind. As in Kafka's tool, the problems of each file are listed in
@@ -72,12 +80,14 @@ impl fmt::Display for Problems {
             "Mismatches in :",
             |index, log| format!("  Index offset: {index}, log offset: {log}"),
         )?;
+
         section(
             f,
             &self.time_mismatches,
             "Found timestamp mismatch in :",
             |index, log| format!("  Index timestamp: {index}, log timestamp: {log}"),
         )?;
+
         section(
             f,
             &self.times_out_of_order,
@@ -86,12 +96,14 @@ impl fmt::Display for Problems {
                 format!("  Index timestamp: {index}, Previously indexed timestamp: {previous}")
             },
         )?;
+
         section(
             f,
             &self.offsets_not_found,
             "The following indexed offsets are not found in :",
             |offset, found| format!("Indexed offset: {offset}, found log offset: {found}"),
         )?;
+
         section(
             f,
             &self.non_consecutive,
