@@ -25,6 +25,7 @@ const HISTORY_MS: i64 = 15 * 60_000;
 const RESTART_DELAY: Duration = Duration::from_secs(10);
 /// Interval at which a stuck consumer tries its record again.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Interval at which a transactional application commits.
 const TRANSACTION_DURATION: Duration = Duration::from_secs(2);
 
 /// Settings of all applications. Requests are collected for a while, which saves CPU time.
@@ -41,6 +42,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("isolation.level", "read_committed"),
 ];
 
+/// Description of an application of the shop.
 pub struct Application {
     /// Name of its user, its group and its transactional id. The client ids also have the number of
     /// the instance.
@@ -68,7 +70,7 @@ pub struct Source {
 pub struct Processor {
     pub input: &'static str,
     pub output: Option<&'static str>,
-    /// Topic for records that fail. Without it, the application tries them again forever.
+    /// Topic for records that fail. Without it, the application retries them forever.
     pub dead_letters: Option<&'static str>,
     /// Time that each record takes.
     pub delay: Duration,
@@ -103,6 +105,7 @@ pub fn instances(login: &Login) -> Vec<Instance> {
             config.set("sasl.username", application.name);
             config.set("sasl.password", &login.password);
             config.set("client.id", &format!("{}-{number}", application.name));
+
             instances.push(Instance {
                 application,
                 bootstrap: login.bootstrap.clone(),
@@ -111,6 +114,7 @@ pub fn instances(login: &Login) -> Vec<Instance> {
             });
         }
     }
+
     instances
 }
 
@@ -121,12 +125,17 @@ impl Instance {
             Role::Source(source) if self.application.name != REFUSED => source,
             _ => return Ok(()),
         };
-        let producer = self.producer(self.connect().await?).await?;
+
+        let client = self.connect().await?;
+        let producer = self.producer(client).await?;
         let topic = producer.topic(source.topic).await?;
+
         let mut time_ms = now_ms() - HISTORY_MS;
         while time_ms < now_ms() {
-            time_ms += self.send_next(source, &topic, time_ms).await.as_millis() as i64;
+            let pause = self.send_next(source, &topic, time_ms).await;
+            time_ms += pause.as_millis() as i64;
         }
+
         producer.flush().await;
         Ok(())
     }
@@ -135,23 +144,29 @@ impl Instance {
     /// deleted ACL, can cause them. `enter_key` stops a stuck consumer, and starts it again.
     pub async fn run(mut self, enter_key: Arc<Notify>) -> Infallible {
         loop {
-            let ended = match &self.application.role {
+            let result = match &self.application.role {
                 Role::Source(source) => self.produce(source).await,
                 Role::Processor(processor) => self.consume(processor, &enter_key).await,
             };
-            if let Err(error) = ended {
-                let (application, error) = (self.application.name, format!("{error:#}"));
+
+            if let Err(error) = result {
+                let application = self.application.name;
+                let error = format!("{error:#}");
                 warn!(application, error, "application failed; restarting it");
                 sleep(RESTART_DELAY).await;
             }
         }
     }
 
+    /// Writes the records of a source. Returns only after an error.
     async fn produce(&mut self, source: &Source) -> Result<()> {
-        let producer = self.producer(self.connect().await?).await?;
+        let client = self.connect().await?;
+        let producer = self.producer(client).await?;
         let topic = producer.topic(source.topic).await?;
+
         loop {
-            sleep(self.send_next(source, &topic, now_ms()).await).await;
+            let pause = self.send_next(source, &topic, now_ms()).await;
+            sleep(pause).await;
         }
     }
 
@@ -162,51 +177,56 @@ impl Instance {
         topic: &TopicWriter<()>,
         time_ms: i64,
     ) -> Duration {
-        self.send(topic, &(source.create)(self.sequence), time_ms, None)
-            .await;
+        let event = (source.create)(self.sequence);
+        self.send(topic, &event, time_ms, None).await;
         self.sequence = self.sequence.wrapping_add(1);
-        Duration::from_secs_f64(2.0 * fastrand::f64() / (source.per_second * demand(time_ms)))
+
+        // The pause is uniformly distributed between 0 and twice its average.
+        let per_second = source.per_second * demand(time_ms);
+        Duration::from_secs_f64(2.0 * fastrand::f64() / per_second)
     }
 
-    /// Returns `Ok` if the consumer was stopped and must start again.
+    /// Processes the records of the input topic. Returns `Ok` if the consumer was stopped and must
+    /// start again.
     async fn consume(&self, processor: &Processor, enter_key: &Notify) -> Result<()> {
         let client = self.connect().await?;
-        let subscription = Subscription::Topics {
-            names: vec![processor.input.to_owned()],
-            create: false,
-        };
-        let (settings, group) = (ConsumerSettings::new(&self.config)?, self.application.name);
-        let mut consumer = GroupConsumer::new(
-            client.clone(),
-            settings,
-            &self.config,
-            Some(group),
-            subscription,
-        )?;
+        let mut consumer = self.consumer(client.clone(), processor.input)?;
         let outputs = self.outputs(&client, processor).await?;
-        let transactional = outputs.producer.as_ref();
-        let transactional = transactional.filter(|_| self.config.get("transactional.id").is_some());
+        let transactional_producer = match self.config.get("transactional.id") {
+            Some(_) => outputs.producer.as_ref(),
+            None => None,
+        };
+
         loop {
-            transactional.map(Producer::begin).transpose()?;
-            let end = Instant::now() + TRANSACTION_DURATION;
-            while let Ok(event) = timeout_at(end, consumer.next()).await {
-                if let ConsumerEvent::Record(consumed) = event?
-                    && !self.process(processor, &outputs, &consumed).await
-                {
-                    consumer.seek(consumed.partition, consumed.record.offset);
-                    if timeout(RETRY_DELAY, enter_key.notified()).await.is_ok() {
-                        return self.stop(&client, consumer, enter_key).await;
-                    }
+            if let Some(producer) = transactional_producer {
+                producer.begin()?;
+            }
+
+            let deadline = Instant::now() + TRANSACTION_DURATION;
+            while let Ok(event) = timeout_at(deadline, consumer.next()).await {
+                let ConsumerEvent::Record(consumed) = event? else {
+                    continue;
+                };
+                let is_done = self.process(processor, &outputs, &consumed).await;
+                if is_done {
+                    continue;
+                }
+
+                // The consumer is stuck: it retries the record until the user presses Enter.
+                consumer.seek(consumed.partition, consumed.record.offset);
+                if is_pressed_within(enter_key, RETRY_DELAY).await {
+                    return self.stop(&client, consumer, enter_key).await;
                 }
             }
-            if let Some(producer) = transactional {
+
+            if let Some(producer) = transactional_producer {
                 producer.commit().await?;
             }
         }
     }
 
     /// Leaves the group, because only the offsets of an empty group can be changed. Then waits
-    /// until they have changed.
+    /// until they have changed, or until the user presses Enter.
     async fn stop(
         &self,
         client: &Client,
@@ -217,18 +237,24 @@ impl Instance {
         consumer.commit(consumer.positions()).await?;
         let committed = client.group_offsets(group).await?;
         consumer.leave().await;
+
         info!(
             group,
             "stopped the consumer; skip its record now, or press Enter to start it again"
         );
-        while client.group_offsets(group).await? == committed
-            && timeout(RETRY_DELAY, enter_key.notified()).await.is_err()
-        {}
+
+        while client.group_offsets(group).await? == committed {
+            if is_pressed_within(enter_key, RETRY_DELAY).await {
+                break;
+            }
+        }
+
         info!(group, "starting the consumer");
         Ok(())
     }
 
-    /// Returns false if the record must be tried again.
+    /// Processes a record, and writes the result or a dead letter. Returns false if the record must
+    /// be retried.
     async fn process(
         &self,
         processor: &Processor,
@@ -239,32 +265,34 @@ impl Instance {
         if !processor.delay.is_zero() {
             sleep(processor.delay).await;
         }
-        match (processor.process)(record.value.as_deref().unwrap_or_default()) {
-            Ok(event) => {
-                if let (Some(event), Some(topic)) = (event, &outputs.results) {
-                    // Like Kafka Streams, keep the timestamp of the input. Back-dated records
-                    // thereby fill the whole pipeline.
-                    let trace = record.headers.slices().find(|(key, _)| *key == b"trace-id");
-                    self.send(
-                        topic,
-                        &event,
-                        record.timestamp,
-                        trace.and_then(|(_, id)| id),
-                    )
+
+        let value = record.value.as_deref().unwrap_or_default();
+        let result = match (processor.process)(value) {
+            Ok(result) => result,
+            Err(error) => {
+                let Some(topic) = &outputs.dead_letters else {
+                    return false;
+                };
+                self.send_dead_letter(topic, consumed, &format!("{error:#}"))
                     .await;
-                }
+                return true;
             }
-            Err(error) => match &outputs.dead_letters {
-                Some(topic) => {
-                    self.send_dead_letter(topic, consumed, &format!("{error:#}"))
-                        .await
-                }
-                None => return false,
-            },
+        };
+
+        if let Some(event) = result
+            && let Some(topic) = &outputs.results
+        {
+            let trace_header = record.headers.slices().find(|(key, _)| *key == b"trace-id");
+            let trace_id = trace_header.and_then(|(_, id)| id);
+
+            // Like Kafka Streams, keep the timestamp of the input. Back-dated records
+            // thereby fill the whole pipeline.
+            self.send(topic, &event, record.timestamp, trace_id).await;
         }
         true
     }
 
+    /// Sends an event. Without a `trace_id`, the record starts a new trace.
     async fn send(
         &self,
         topic: &TopicWriter<()>,
@@ -297,6 +325,7 @@ impl Instance {
         let ConsumedRecord {
             partition, record, ..
         } = consumed;
+
         let added: [(&str, &[u8]); 6] = [
             ("kafka_dlt-exception-message", reason.as_bytes()),
             ("kafka_dlt-original-topic", partition.topic.as_bytes()),
@@ -316,6 +345,7 @@ impl Instance {
         ];
         let added = added.map(|(key, value)| (key.as_bytes(), Some(value)));
         let headers: Vec<_> = record.headers.slices().chain(added).collect();
+
         let copy = Record {
             partition: None,
             timestamp: Some(record.timestamp),
@@ -331,6 +361,23 @@ impl Instance {
         Ok(Arc::new(Client::connect(settings).await?))
     }
 
+    /// Returns a consumer of `topic` in the group of the application.
+    fn consumer(&self, client: Arc<Client>, topic: &str) -> Result<GroupConsumer> {
+        let settings = ConsumerSettings::new(&self.config)?;
+        let group = Some(self.application.name);
+        let subscription = Subscription::Topics {
+            names: vec![topic.to_owned()],
+            create: false,
+        };
+        Ok(GroupConsumer::new(
+            client,
+            settings,
+            &self.config,
+            group,
+            subscription,
+        )?)
+    }
+
     /// Opens a producer that ignores failed records. The console shows the errors.
     async fn producer(&self, client: Arc<Client>) -> Result<Producer<()>> {
         let settings = ProducerSettings::new(&self.config)?;
@@ -338,25 +385,35 @@ impl Instance {
     }
 
     async fn outputs(&self, client: &Arc<Client>, processor: &Processor) -> Result<Outputs> {
-        let mut outputs = Outputs::default();
-        if let Some(output) = processor.output {
-            let producer = outputs
-                .producer
-                .insert(self.producer(client.clone()).await?);
-            outputs.results = Some(producer.topic(output).await?);
-            if let Some(topic) = processor.dead_letters {
-                outputs.dead_letters = Some(producer.topic(topic).await?);
-            }
-        }
-        Ok(outputs)
+        let Some(output) = processor.output else {
+            return Ok(Outputs::default());
+        };
+
+        let producer = self.producer(client.clone()).await?;
+        let results = producer.topic(output).await?;
+        let dead_letters = match processor.dead_letters {
+            Some(topic) => Some(producer.topic(topic).await?),
+            None => None,
+        };
+
+        Ok(Outputs {
+            producer: Some(producer),
+            results: Some(results),
+            dead_letters,
+        })
     }
 }
 
+/// The producer and the topics of a processor. All are `None` if it writes nothing.
 #[derive(Default)]
 struct Outputs {
     producer: Option<Producer<()>>,
     results: Option<TopicWriter<()>>,
     dead_letters: Option<TopicWriter<()>>,
+}
+
+async fn is_pressed_within(key: &Notify, duration: Duration) -> bool {
+    timeout(duration, key.notified()).await.is_ok()
 }
 
 /// Returns a factor between 0.55 and 1.45 for all rates: the sum of two waves with periods of about

@@ -91,9 +91,11 @@ struct Plan<'a> {
 }
 
 impl Cluster {
+    /// Formats and starts all nodes, each in a subdirectory of `dir`.
     pub async fn start(dir: &Path, client_port: u16, console_port: u16) -> Result<Self> {
-        let reserved = (0..CONTROLLERS).map(|_| ReservedPort::new());
-        let reserved: Vec<_> = reserved
+        // The addresses of the voters must be known before the nodes are formatted.
+        let reserved: Vec<_> = (0..CONTROLLERS)
+            .map(|_| ReservedPort::new())
             .collect::<std::io::Result<_>>()
             .context("failed to reserve a port")?;
         let voters = (1..).zip(&reserved).map(|(id, reserved)| InitialVoter {
@@ -102,6 +104,7 @@ impl Cluster {
             port: reserved.address.port(),
             directory_id: random_id(),
         });
+
         let plan = Plan {
             dir,
             cluster_id: uuid_to_string(random_id()),
@@ -118,20 +121,18 @@ impl Cluster {
         let brokers = try_join_all(configs.into_iter().map(open)).await?;
 
         let first = brokers.first().context("no broker has started")?;
-        let address = |listener: &str| {
-            let found = first.bound().into_iter().find(|(name, _)| name == listener);
-            found
-                .map(|(_, address)| address)
-                .context("a listener has not started")
-        };
+        let clients = listener_address(first, "PLAINTEXT")?;
+        let console = *first
+            .console()
+            .first()
+            .context("the console has not started")?;
+        let shop = listener_address(first, "SHOP")?;
+
         Ok(Self {
-            clients: address("PLAINTEXT")?,
-            console: *first
-                .console()
-                .first()
-                .context("the console has not started")?,
+            clients,
+            console,
             application_login: Login {
-                bootstrap: address("SHOP")?.to_string(),
+                bootstrap: shop.to_string(),
                 password: plan.password,
             },
             brokers,
@@ -155,6 +156,15 @@ impl Cluster {
     }
 }
 
+fn listener_address(broker: &Broker, listener: &str) -> Result<SocketAddr> {
+    let (_, address) = broker
+        .bound()
+        .into_iter()
+        .find(|(name, _)| name == listener)
+        .context("a listener has not started")?;
+    Ok(address)
+}
+
 impl Plan<'_> {
     /// Formats the log directory of a node, and returns its configuration.
     fn format(&self, id: i32) -> Result<Arc<BrokerConfig>> {
@@ -172,15 +182,34 @@ impl Plan<'_> {
             options.initial_voters.clone_from(&self.voters);
             options.scram = vec![format!("SCRAM-SHA-256=[name={VISITOR},password={VISITOR}]")];
         }
+
         format(&options).with_context(|| format!("failed to format node {id}"))?;
         Ok(Arc::new(config))
     }
 
     fn config(&self, id: i32) -> Result<BrokerConfig> {
+        let shared = SETTINGS.iter().map(|&(key, value)| (key, value.to_owned()));
+        let overrides: Vec<_> = shared
+            .chain(self.node_settings(id))
+            .map(|(key, value)| (key.to_owned(), value))
+            .collect();
+
+        let source = Source {
+            file: None,
+            overrides: &overrides,
+            environment: &|_| None,
+        };
+        Ok(BrokerConfig::load(&source)?)
+    }
+
+    /// Returns the settings that depend on the node or on the plan.
+    fn node_settings(&self, id: i32) -> Vec<(&'static str, String)> {
+        // Only the first broker has a fixed port and the console.
         let (port, console) = match id {
             1 => (self.client_port, format!("{HOST}:{}", self.console_port)),
             _ => (0, String::new()),
         };
+
         let mut roles = "broker";
         let mut listeners =
             format!("PLAINTEXT://{HOST}:{port},SHOP://{HOST}:0,INTERNAL://{HOST}:0");
@@ -188,17 +217,20 @@ impl Plan<'_> {
             roles = "broker,controller";
             listeners += &format!(",CONTROLLER://{HOST}:{}", voter.port);
         }
+
         let voters = self
             .voters
             .iter()
             .map(|voter| format!("{HOST}:{}", voter.port));
+
         // The applications use PLAIN, because a debug build needs much CPU time for each SCRAM
         // login.
-        let users = APPLICATIONS.iter();
-        let users =
-            users.map(|application| format!("user_{}=\"{}\"", application.name, self.password));
+        let users = APPLICATIONS
+            .iter()
+            .map(|application| format!("user_{}=\"{}\"", application.name, self.password));
         let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
-        let own = [
+
+        vec![
             ("node.id", id.to_string()),
             ("process.roles", roles.to_owned()),
             ("listeners", listeners),
@@ -211,18 +243,7 @@ impl Plan<'_> {
                 "listener.name.shop.plain.sasl.jaas.config",
                 format!("{module} required {};", join(users, " ")),
             ),
-        ];
-        let shared = SETTINGS
-            .iter()
-            .map(|(key, value)| (*key, (*value).to_owned()));
-        let all = shared
-            .chain(own)
-            .map(|(key, value)| (key.to_owned(), value));
-        Ok(BrokerConfig::load(&Source {
-            file: None,
-            overrides: &all.collect::<Vec<_>>(),
-            environment: &|_| None,
-        })?)
+        ]
     }
 }
 

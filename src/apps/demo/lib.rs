@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use self::application::Role;
+use self::application::{Instance, Role};
 use self::cluster::{CLIENT_PORT, CONSOLE_PORT, Cluster, VISITOR};
 use self::shop::APPLICATIONS;
 
@@ -50,10 +50,11 @@ pub struct Demo {
 pub fn run(arguments: &Demo) -> ExitCode {
     logging::init_at_level(LogFormat::Text, "error,ottla_demo=info,ottla_startup=info");
     open_file_limit::raise_open_files();
-    let ended = try_run(arguments);
+
+    let result = try_run(arguments);
     logging::flush();
 
-    match ended {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error:#}");
@@ -62,19 +63,27 @@ pub fn run(arguments: &Demo) -> ExitCode {
     }
 }
 
+/// Runs the demo in a temporary directory, and removes the directory afterwards.
 fn try_run(arguments: &Demo) -> Result<()> {
     let runtime = ottla_broker::threads().context("failed to start threads")?;
     let dir = std::env::temp_dir().join(format!("ottla-demo-{}", Uuid::new_v4().simple()));
-    let created = DirBuilder::new().mode(0o700).create(&dir);
-    created.with_context(|| format!("failed to create {}", dir.display()))?;
-    let ended = runtime.block_on(serve(arguments, &dir));
+    DirBuilder::new()
+        .mode(0o700)
+        .create(&dir)
+        .with_context(|| format!("failed to create {}", dir.display()))?;
+
+    let served = runtime.block_on(serve(arguments, &dir));
     let removed = fs::remove_dir_all(&dir);
+
     // The runtime is not dropped, because the threads of other nodes still use it if one node has
     // failed to start.
     std::mem::forget(runtime);
-    ended.and(removed.with_context(|| format!("failed to remove {}", dir.display())))
+
+    served?;
+    removed.with_context(|| format!("failed to remove {}", dir.display()))
 }
 
+/// Runs the cluster and the shop until a signal arrives or an error occurs.
 async fn serve(arguments: &Demo, dir: &Path) -> Result<()> {
     // Register the signal handlers before starting the cluster, so that its data is removed even
     // after a signal during startup.
@@ -82,46 +91,48 @@ async fn serve(arguments: &Demo, dir: &Path) -> Result<()> {
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut hangup = listen(SignalKind::hangup())?;
+
     let client_port = cluster::choose_port(arguments.port, CLIENT_PORT)?;
     let console_port = cluster::choose_port(arguments.console_port, CONSOLE_PORT)?;
     eprintln!("Starting four brokers, and writing the first records...");
     let cluster = Cluster::start(dir, client_port, console_port).await?;
-    let ended = tokio::select! {
-        ended = run_shop(&cluster, dir) => ended,
+
+    let result = tokio::select! {
+        result = run_shop(&cluster, dir) => result,
         () = cluster.failed() => Err(anyhow!("a node stopped after a fatal error; see the log")),
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
         _ = hangup.recv() => Ok(()),
     };
+
     cluster.stop().await;
-    ended
+    result
 }
 
 /// Sets the shop up and runs its applications. Returns only after an error.
 async fn run_shop(cluster: &Cluster, dir: &Path) -> Result<()> {
     let operator = cluster.connect_as_operator().await?;
-    let created = shop::create(&operator).await;
-    created.context("failed to create the topics and ACLs")?;
+    shop::create(&operator)
+        .await
+        .context("failed to create the topics and ACLs")?;
 
     let mut instances = application::instances(&cluster.application_login);
-    let written = try_join_all(
-        instances
-            .iter_mut()
-            .map(application::Instance::write_history),
-    )
-    .await;
-    written.context("failed to write the first records")?;
+    let histories = instances.iter_mut().map(Instance::write_history);
+    try_join_all(histories)
+        .await
+        .context("failed to write the first records")?;
 
     let enter_key = watch_enter_key().context("failed to start a thread")?;
-    let running = instances
+    let running: JoinSet<_> = instances
         .into_iter()
-        .map(|instance| instance.run(enter_key.clone()));
-    let running: JoinSet<_> = running.collect();
+        .map(|instance| instance.run(enter_key.clone()))
+        .collect();
 
     // A visitor who opens the console at once should find all groups there.
     let _ = timeout(GROUPS_WAIT_MAX, wait_for_groups(&operator)).await;
     drop(operator);
     writeln!(io::stdout(), "{}", banner(cluster, dir)).context("failed to print the addresses")?;
+
     running.join_all().await;
     Ok(())
 }
@@ -146,22 +157,30 @@ async fn wait_for_groups(client: &Client) {
 fn watch_enter_key() -> io::Result<Arc<Notify>> {
     let enter_key = Arc::new(Notify::new());
     let pressed = enter_key.clone();
+
     std::thread::Builder::new().spawn(move || {
         // In a background job, the read must fail instead of suspending the process.
-        if SigSet::from(Signal::SIGTTIN).thread_block().is_ok() {
-            let lines = io::stdin().lines().map_while(Result::ok);
-            lines.for_each(|_| pressed.notify_one());
+        if SigSet::from(Signal::SIGTTIN).thread_block().is_err() {
+            return;
+        }
+
+        for _line in io::stdin().lines().map_while(Result::ok) {
+            pressed.notify_one();
         }
     })?;
+
     Ok(enter_key)
 }
 
 fn banner(cluster: &Cluster, dir: &Path) -> String {
-    let (console, clients, dir) = (cluster.console, cluster.clients, dir.display());
+    let console = cluster.console;
+    let clients = cluster.clients;
+    let dir = dir.display();
     let option = match clients.port() {
         CLIENT_PORT => String::new(),
         _ => format!(" -b {clients}"),
     };
+
     format!(
         "\
 The demo is ready: four brokers, and the applications of a small shop.

@@ -160,9 +160,11 @@ const fn reader(input: &'static str) -> Processor {
 pub async fn create(client: &Client) -> Result<()> {
     let acls: Vec<Acl> = APPLICATIONS.iter().flat_map(acls).collect();
     client.create_acls(&acls).await?;
+
     let storefront = [(QuotaEntityKind::User, Some("storefront".to_owned()))].into();
     let limit = ("producer_byte_rate".to_owned(), Some(1_048_576.0));
     client.alter_quotas(&storefront, &[limit], false).await?;
+
     // The topics come last, so a broker that knows a topic also knows its ACLs.
     for &(name, partitions, policy) in TOPICS {
         let policy = policy.map(|policy| ("cleanup.policy".to_owned(), policy.to_owned()));
@@ -174,12 +176,15 @@ pub async fn create(client: &Client) -> Result<()> {
         };
         client.create_topic(&topic, false).await?;
     }
+
     Ok(())
 }
 
+/// Returns the ACLs that an application needs, except that [`REFUSED`] gets the wrong one.
 fn acls(application: &Application) -> Vec<Acl> {
     use Operation::{Read, Write};
     use ResourceType::{Group, Topic, TransactionalId};
+
     let allow = |operation, resource_type, name: &str| Acl {
         resource: ResourcePattern {
             resource_type,
@@ -193,6 +198,7 @@ fn acls(application: &Application) -> Vec<Acl> {
             permission: Permission::Allow,
         },
     };
+
     match &application.role {
         Role::Source(source) if application.name == REFUSED => {
             vec![allow(Read, Topic, source.topic)]
@@ -203,31 +209,55 @@ fn acls(application: &Application) -> Vec<Acl> {
                 allow(Read, Topic, processor.input),
                 allow(Read, Group, application.name),
             ];
-            let written = processor.output.iter().chain(&processor.dead_letters);
-            acls.extend(written.map(|topic| allow(Write, Topic, topic)));
-            let transactional = application
+
+            let output_topics = processor.output.iter().chain(&processor.dead_letters);
+            acls.extend(output_topics.map(|topic| allow(Write, Topic, topic)));
+
+            let transactional_id = application
                 .settings
                 .iter()
                 .find(|(key, _)| *key == "transactional.id");
-            acls.extend(transactional.map(|(_, id)| allow(Write, TransactionalId, id)));
+            if let Some((_, id)) = transactional_id {
+                acls.push(allow(Write, TransactionalId, id));
+            }
+
             acls
         }
     }
 }
 
-/// Article number, name and price in cents.
-const PRODUCTS: [(&str, &str, u32); 10] = [
-    ("tea-sencha", "Sencha, 100 g", 890),
-    ("tea-assam", "Assam, 250 g", 1150),
-    ("tea-oolong", "Oolong, 100 g", 1490),
-    ("tea-rooibos", "Rooibos, 200 g", 690),
-    ("coffee-kenya", "Kenya AA, 250 g", 1290),
-    ("coffee-espresso", "Espresso blend, 1 kg", 2790),
-    ("pot-iron", "Cast iron teapot", 5900),
-    ("mug-otter", "Mug with an otter", 1400),
-    ("kettle-gooseneck", "Gooseneck kettle", 7900),
-    ("grinder-hand", "Hand grinder", 4450),
+#[derive(Clone, Copy)]
+struct Product {
+    /// Article number.
+    sku: &'static str,
+    name: &'static str,
+    price_cents: u32,
+}
+
+impl Product {
+    const fn new(sku: &'static str, name: &'static str, price_cents: u32) -> Self {
+        Self {
+            sku,
+            name,
+            price_cents,
+        }
+    }
+}
+
+const PRODUCTS: [Product; 10] = [
+    Product::new("tea-sencha", "Sencha, 100 g", 890),
+    Product::new("tea-assam", "Assam, 250 g", 1150),
+    Product::new("tea-oolong", "Oolong, 100 g", 1490),
+    Product::new("tea-rooibos", "Rooibos, 200 g", 690),
+    Product::new("coffee-kenya", "Kenya AA, 250 g", 1290),
+    Product::new("coffee-espresso", "Espresso blend, 1 kg", 2790),
+    Product::new("pot-iron", "Cast iron teapot", 5900),
+    Product::new("mug-otter", "Mug with an otter", 1400),
+    Product::new("kettle-gooseneck", "Gooseneck kettle", 7900),
+    Product::new("grinder-hand", "Hand grinder", 4450),
 ];
+
+/// Name and country of each customer.
 const CUSTOMERS: [(&str, &str); 8] = [
     ("Amara Okafor", "GB"),
     ("Jonas Weber", "DE"),
@@ -276,6 +306,7 @@ struct Refund {
     reason: String,
 }
 
+/// Returns a random element. Callers repeat an element to make it more likely.
 fn pick<T: Copy>(choices: &[T]) -> T {
     choices[fastrand::usize(..choices.len())]
 }
@@ -289,91 +320,106 @@ fn event(key: impl ToString, value: &impl Serialize) -> Event {
 
 fn order(number: u32) -> Event {
     let item = |_| {
-        let (sku, _, price_cents) = pick(&PRODUCTS);
+        let product = pick(&PRODUCTS);
         Item {
-            sku: sku.to_owned(),
+            sku: product.sku.to_owned(),
             quantity: pick(&[1, 1, 1, 2, 3]),
-            price_cents,
+            price_cents: product.price_cents,
         }
     };
     let items: Vec<Item> = (0..fastrand::u8(1..=3)).map(item).collect();
+
+    let total_cents = items
+        .iter()
+        .map(|item| item.quantity * item.price_cents)
+        .sum();
+
     let id = fastrand::usize(1..500);
     let (name, country) = CUSTOMERS[id % CUSTOMERS.len()];
+    let customer = Customer {
+        id,
+        name: name.to_owned(),
+        country: country.to_owned(),
+    };
+
     let order = Order {
         order_id: FIRST_ORDER.wrapping_add(number),
-        total_cents: items
-            .iter()
-            .map(|item| item.quantity * item.price_cents)
-            .sum(),
-        customer: Customer {
-            id,
-            name: name.to_owned(),
-            country: country.to_owned(),
-        },
+        total_cents,
+        customer,
         items,
     };
     event(order.order_id, &order)
 }
 
-/// Fails at random, so a dead letter usually succeeds when it is returned to its topic.
+/// Turns an order into a payment. Fails at random, so a dead letter usually succeeds when it is
+/// returned to its topic.
 fn pay(value: &[u8]) -> Result<Option<Event>> {
     let order: Order = serde_json::from_slice(value).context("The order is malformed")?;
     ensure!(
         fastrand::u8(..100) > 0,
         "The payment provider did not respond within 5 s"
     );
+
+    let method = pick(&["card", "card", "wallet", "bank_transfer"]);
+    let is_declined = fastrand::u8(..20) == 0;
+    let status = if is_declined { "declined" } else { "paid" };
     let payment = Payment {
         order_id: order.order_id,
         amount_cents: order.total_cents,
-        method: pick(&["card", "card", "wallet", "bank_transfer"]).to_owned(),
-        status: if fastrand::u8(..20) > 0 {
-            "paid"
-        } else {
-            "declined"
-        }
-        .to_owned(),
+        method: method.to_owned(),
+        status: status.to_owned(),
     };
     Ok(Some(event(payment.order_id, &payment)))
 }
 
+/// Turns a payment into a shipment, unless it was declined.
 fn ship(value: &[u8]) -> Result<Option<Event>> {
     let Payment {
         order_id, status, ..
     } = serde_json::from_slice(value)?;
+    if status != "paid" {
+        return Ok(None);
+    }
+
     let shipment = json!({
         "order_id": order_id,
         "service": pick(&["standard", "standard", "express", "pickup"]),
         // Too large for a JavaScript number.
         "tracking_number": fastrand::i64(1 << 60..),
     });
-    Ok((status == "paid").then(|| event(order_id, &shipment)))
+    Ok(Some(event(order_id, &shipment)))
 }
 
 fn product(_: u32) -> Event {
-    let (sku, name, price_cents) = pick(&PRODUCTS);
-    let stock = fastrand::u32(..200);
-    event(
+    let Product {
         sku,
-        &json!({"name": name, "price_cents": price_cents, "stock": stock}),
-    )
+        name,
+        price_cents,
+    } = pick(&PRODUCTS);
+    let stock = fastrand::u32(..200);
+    let product = json!({"name": name, "price_cents": price_cents, "stock": stock});
+    event(sku, &product)
 }
 
 fn page_view(_: u32) -> Event {
-    let product = format!("/products/{}", pick(&PRODUCTS).0);
+    let product = format!("/products/{}", pick(&PRODUCTS).sku);
     let view = json!({
         "device": pick(&["phone", "phone", "desktop", "tablet"]),
         "load_ms": fastrand::u32(80..900),
         "path": pick(&["/", "/search", "/cart", &product, &product, &product]),
     });
-    event(format!("session-{}", fastrand::u32(1000..10_000)), &view)
+
+    let session = format!("session-{}", fastrand::u32(1000..10_000));
+    event(session, &view)
 }
 
 fn refund(number: u32) -> Event {
     let refund = Refund {
         order_id: FIRST_ORDER.wrapping_add(number),
-        amount_cents: pick(&PRODUCTS).2,
+        amount_cents: pick(&PRODUCTS).price_cents,
         reason: pick(&["damaged", "wrong_item", "late_delivery", "changed_mind"]).to_owned(),
     };
+
     let mut event = event(refund.order_id, &refund);
     if number == MALFORMED_REFUND {
         event.value = format!(
@@ -384,6 +430,7 @@ fn refund(number: u32) -> Event {
     event
 }
 
+/// Accepts every refund that is valid JSON, and writes nothing.
 fn book(value: &[u8]) -> Result<Option<Event>> {
     serde_json::from_slice::<Refund>(value)?;
     Ok(None)
@@ -391,5 +438,6 @@ fn book(value: &[u8]) -> Result<Option<Event>> {
 
 fn review(_: u32) -> Event {
     let (stars, text) = pick(&[(5, "Excellent"), (4, "Good value"), (2, "Arrived late")]);
-    event(pick(&PRODUCTS).0, &json!({"stars": stars, "text": text}))
+    let review = json!({"stars": stars, "text": text});
+    event(pick(&PRODUCTS).sku, &review)
 }
