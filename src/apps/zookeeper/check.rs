@@ -1,7 +1,7 @@
 //! `ottla zookeeper check`: runs the steps of the export, the import and the start that change
 //! nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write as _;
 use std::net::TcpListener;
@@ -20,10 +20,12 @@ use crate::findings::{Findings, abbreviated};
 use crate::import::Import;
 use crate::new_config::{MARKER, NewConfig, endpoint, voter_list};
 use crate::old_broker::{self, OldBroker};
-use crate::records::{Conversion, brokers_with_replicas};
+use crate::records::{Conversion, OriginalEpochs, brokers_with_replicas};
 use crate::znodes::{BROKERS, Znodes, parse};
 
 const FIRST_CONTROLLER_PORT: u16 = 9093;
+/// Number of controllers that the check chooses, if there are that many brokers.
+const VOTERS: usize = 3;
 const MUST_AUTHENTICATE: &str =
     "with an authorizer, the nodes must authenticate on the controller listener";
 const GUIDE: &str =
@@ -39,7 +41,12 @@ pub struct Check {
     output: Option<PathBuf>,
     /// The controllers, separated by commas; the same on all nodes. By default, three of the
     /// brokers.
-    #[arg(long, value_name = "ID@HOST:PORT", value_delimiter = ',', value_parser = |text: &str| parse_voter(text).ok_or("expected ID@HOST:PORT"))]
+    #[arg(
+        long,
+        value_name = "ID@HOST:PORT",
+        value_delimiter = ',',
+        value_parser = |text: &str| parse_voter(text).ok_or("expected ID@HOST:PORT")
+    )]
     controllers: Vec<Voter>,
     /// Create the configuration of a dedicated controller from that of a broker. Run this on the
     /// machine of the controller.
@@ -47,19 +54,33 @@ pub struct Check {
     dedicated_controller: Option<i32>,
 }
 
+/// The znode of a running broker.
 #[derive(Deserialize)]
 struct Registration {
     endpoints: Vec<String>,
     rack: Option<String>,
 }
 
+impl Registration {
+    /// Returns the name and the advertised address of each listener.
+    fn listeners(&self) -> impl Iterator<Item = (String, Address)> {
+        self.endpoints.iter().filter_map(|text| endpoint(text))
+    }
+}
+
 impl Check {
+    /// Converts the metadata and the configuration, and reports everything that would prevent the
+    /// export, the import or the start.
     pub async fn run(&self) -> Result<()> {
-        let (old, mut findings) = (self.old.load()?, Findings::default());
-        let (znodes, secrets) = (Znodes::read(&old).await?, old_broker::secrets(&old));
-        let node_id = self
-            .dedicated_controller
-            .map_or_else(|| old_broker::id(&old), Ok)?;
+        let old = self.old.load()?;
+        let znodes = Znodes::read(&old).await?;
+        let secrets = old_broker::secrets(&old);
+        let node_id = match self.dedicated_controller {
+            Some(id) => id,
+            None => old_broker::id(&old)?,
+        };
+
+        let mut findings = Findings::default();
         let Conversion {
             cluster_id,
             image,
@@ -67,83 +88,94 @@ impl Check {
             undecoded,
             ..
         } = Conversion::run(&znodes, &secrets, self.old.min_leader_epoch, &mut findings)?;
-        let (brokers, used) = (registrations(&znodes)?, brokers_with_replicas(&image));
-        for id in undecoded.intersection(&used) {
-            findings.note(format!(
-                "broker {id} has another password.encoder.secret. The export needs its file: \
-                 --secret-from FILE"
-            ));
-        }
-        let is_broker = self.dedicated_controller.is_none();
-        ensure!(
-            is_broker || !(used.contains(&node_id) || brokers.contains_key(&node_id)),
-            "a broker has the id {node_id}"
-        );
-        let absent: Vec<_> = used
-            .into_iter()
-            .filter(|id| !brokers.contains_key(id))
-            .collect();
-        if !absent.is_empty() {
-            ensure!(
-                !self.controllers.is_empty(),
-                "the brokers {absent:?} are not running. Start them, or choose the controllers \
-                 with --controllers"
-            );
-            note_absent_brokers(&absent, &image, &mut findings);
-        }
+        let brokers = registrations(&znodes)?;
+        self.check_brokers(&brokers, &image, &undecoded, &mut findings)?;
 
-        let mut config = NewConfig::new(&fs::read(&self.old.path)?, &self.old.overrides, old)?;
+        let old_file = fs::read(&self.old.path)?;
+        let mut config = NewConfig::new(&old_file, &self.old.overrides, old)?;
+        // The dynamic settings of the broker take precedence over the defaults of the cluster.
         for name in ["<default>", &node_id.to_string()] {
-            let dynamic = znodes.json(&format!("/config/brokers/{name}"));
-            findings.passed(
-                dynamic
-                    .and_then(|dynamic| config.add_dynamic(dynamic.unwrap_or_default(), &secrets)),
-            );
+            let added = znodes
+                .json(&format!("/config/brokers/{name}"))
+                .and_then(|dynamic| config.add_dynamic(dynamic.unwrap_or_default(), &secrets));
+            findings.ok_or_problem(added);
         }
         config.replace_old_settings(&mut findings);
+
         let voters = if self.controllers.is_empty() {
             choose_voters(&brokers, &config.inter_broker_listener())?
         } else {
             self.controllers.clone()
         };
+        let is_broker = self.dedicated_controller.is_none();
         config.add_kraft(node_id, is_broker, &voters)?;
-        let scratch = tempfile::tempdir()?;
-        let path = self.write(&config, scratch.path())?;
 
+        let scratch = tempfile::tempdir()?;
+        let path = self.write_config(&config, scratch.path())?;
         print_summary(&cluster_id, &image, node_id, &voters);
-        match ottla_offline::config::load_for_tool(Some(&path)) {
-            Ok((config, refused)) => {
-                Import::plan(
-                    &config,
-                    &cluster_id,
-                    &image,
-                    &original_epochs,
-                    None,
-                    &mut findings,
-                );
-                if refused.problems.is_empty() {
-                    check_start(&Arc::new(config), image, &mut findings).await;
-                }
-                findings.problems.extend(refused.problems);
-            }
-            Err(error) => findings.problems.extend(error.problems),
-        }
-        findings
-            .report()
-            .inspect(|()| eprintln!("no problems found"))
+
+        check_import_and_start(&path, &cluster_id, image, &original_epochs, &mut findings).await;
+        findings.report()?;
+        eprintln!("no problems found");
+        Ok(())
     }
 
-    fn write(&self, config: &NewConfig, scratch: &Path) -> Result<PathBuf> {
-        let path = self
-            .output
-            .clone()
-            .unwrap_or_else(|| scratch.join("kraft.properties"));
-        let is_own = !path.exists() || String::from_utf8_lossy(&fs::read(&path)?).contains(MARKER);
-        ensure!(
-            is_own,
-            "{} exists, and is not from this command. Choose another --output",
-            path.display()
-        );
+    /// Compares the running `brokers` with those that have replicas. `undecoded` are the brokers
+    /// whose passwords could not be decoded.
+    fn check_brokers(
+        &self,
+        brokers: &BTreeMap<i32, Registration>,
+        image: &Image,
+        undecoded: &BTreeSet<i32>,
+        findings: &mut Findings,
+    ) -> Result<()> {
+        let with_replicas = brokers_with_replicas(image);
+        for id in undecoded.intersection(&with_replicas) {
+            findings.note(format!(
+                "broker {id} has another password.encoder.secret. The export needs its file: \
+                 --secret-from FILE"
+            ));
+        }
+
+        if let Some(node_id) = self.dedicated_controller {
+            let is_taken = with_replicas.contains(&node_id) || brokers.contains_key(&node_id);
+            ensure!(!is_taken, "a broker has the id {node_id}");
+        }
+
+        let absent: Vec<_> = with_replicas
+            .into_iter()
+            .filter(|id| !brokers.contains_key(id))
+            .collect();
+        if !absent.is_empty() {
+            // Each node chooses the voters among the running brokers, so the nodes could otherwise
+            // choose different ones.
+            ensure!(
+                !self.controllers.is_empty(),
+                "the brokers {absent:?} are not running. Start them, or choose the controllers \
+                 with --controllers"
+            );
+            note_absent_brokers(&absent, image, findings);
+        }
+
+        Ok(())
+    }
+
+    /// Writes the new configuration, and returns its path. Without `--output`, writes it into
+    /// `scratch_dir` and prints the changes.
+    fn write_config(&self, config: &NewConfig, scratch_dir: &Path) -> Result<PathBuf> {
+        let path = match &self.output {
+            Some(output) => output.clone(),
+            None => scratch_dir.join("kraft.properties"),
+        };
+        if path.exists() {
+            let existing = fs::read(&path)?;
+            ensure!(
+                String::from_utf8_lossy(&existing).contains(MARKER),
+                "{} exists, and is not from this command. Choose another --output",
+                path.display()
+            );
+        }
+
         crate::write_private(&path, &config.to_bytes())?;
         if self.output.is_none() {
             writeln!(std::io::stdout(), "{}", config.changes().join("\n"))?;
@@ -163,6 +195,8 @@ fn print_summary(cluster_id: &str, image: &Image, node_id: i32, voters: &[Voter]
     );
 }
 
+/// Notes the brokers that have replicas but are not running, and the partitions whose ISR contains
+/// no other broker.
 pub fn note_absent_brokers(absent: &[i32], image: &Image, findings: &mut Findings) {
     findings.note(format!(
         "the brokers {absent:?} have replicas, but are not running. Import those that will \
@@ -171,11 +205,13 @@ pub fn note_absent_brokers(absent: &[i32], image: &Image, findings: &mut Finding
 
     let mut offline = Vec::new();
     for topic in image.topics.iter() {
-        let partitions = topic.partitions.iter();
-        let without_leader =
-            partitions.filter(|(_, state)| state.isr.iter().all(|id| absent.contains(id)));
-        offline.extend(without_leader.map(|(index, _)| format!("{}-{index}", topic.name)));
+        for (index, state) in &topic.partitions {
+            if state.isr.iter().all(|id| absent.contains(id)) {
+                offline.push(format!("{}-{index}", topic.name));
+            }
+        }
     }
+
     if !offline.is_empty() {
         findings.note(format!(
             "only these brokers are in sync for {}. These partitions stay offline until one \
@@ -185,6 +221,7 @@ pub fn note_absent_brokers(absent: &[i32], image: &Image, findings: &mut Finding
     }
 }
 
+/// Returns the running brokers by id.
 fn registrations(znodes: &Znodes) -> Result<BTreeMap<i32, Registration>> {
     znodes
         .below(BROKERS)
@@ -200,60 +237,78 @@ fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> R
         !brokers.is_empty(),
         "no broker is running. Choose the controllers with --controllers"
     );
-    let mut candidates = Vec::from_iter(brokers);
-    candidates.sort_by_key(|(id, broker)| {
-        brokers
-            .range(..**id)
+
+    // The first broker of each rack comes before the second broker of any rack. The sort is stable,
+    // so the ids stay in order otherwise.
+    let mut candidates: Vec<_> = brokers.iter().collect();
+    candidates.sort_by_key(|&(&id, broker)| {
+        let lower_ids = brokers.range(..id);
+        lower_ids
             .filter(|(_, other)| other.rack == broker.rack)
             .count()
     });
-    candidates.truncate(if brokers.len() < 3 { 1 } else { 3 });
-    let endpoints = |broker: &Registration| {
-        Vec::from_iter(broker.endpoints.iter().filter_map(|text| endpoint(text)))
-    };
+    let voter_count = if brokers.len() < VOTERS { 1 } else { VOTERS };
+    candidates.truncate(voter_count);
+
     let used_ports: Vec<u16> = brokers
         .values()
-        .flat_map(endpoints)
+        .flat_map(Registration::listeners)
         .map(|(_, address)| address.port)
         .collect();
+
     let mut voters: Vec<Voter> = Vec::new();
     for (&id, broker) in candidates {
-        let found = endpoints(broker)
-            .into_iter()
-            .find(|(name, _)| name == inter_broker);
         let (_, Address { host, .. }) =
-            found.with_context(|| format!("broker {id} has no listener {inter_broker}"))?;
-        let mut ports = (FIRST_CONTROLLER_PORT..u16::MAX).filter(|port| !used_ports.contains(port));
-        let port = ports
-            .nth(voters.iter().filter(|voter| voter.host == host).count())
+            broker
+                .listeners()
+                .find(|(name, _)| name == inter_broker)
+                .with_context(|| format!("broker {id} has no listener {inter_broker}"))?;
+
+        // Voters on the same host need different ports.
+        let voters_on_host = voters.iter().filter(|voter| voter.host == host).count();
+        let port = (FIRST_CONTROLLER_PORT..u16::MAX)
+            .filter(|port| !used_ports.contains(port))
+            .nth(voters_on_host)
             .context("no port is free")?;
         voters.push(Voter { id, host, port });
     }
+
     Ok(voters)
 }
 
-/// Returns the problem that the check also reports on the controllers, because the remedy changes
-/// the file of each node. `ottla check` cannot do that, because it does not know the settings of
-/// the controllers.
+/// Returns the problem with the login of a broker on the controller listener, if there is one.
+///
+/// The check on the controllers reports the same problem. Brokers report it too, because the remedy
+/// changes the file of each node. `ottla check` cannot do that, because it does not know the
+/// settings of the controllers.
 pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
-    let link = config
-        .controller_link()
-        .ok()
-        .filter(|_| !config.is_controller)?;
+    let link = config.controller_link().ok()?;
+    if config.is_controller {
+        return None;
+    }
+
     if let Some(login) = &link.login {
         let is_scram = matches!(
             login.mechanism,
             SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512
         );
-        return (is_scram && config.voters.len() > 1)
-            .then(|| format!("the controllers cannot log in to each other with SCRAM. {GUIDE}"));
+        if is_scram && config.voters.len() > 1 {
+            return Some(format!(
+                "the controllers cannot log in to each other with SCRAM. {GUIDE}"
+            ));
+        }
+        return None;
     }
 
     let authorizer = AuthorizerSettings::of(config)?;
     let client_auth = config.tls_client_auth(&link.listener);
     let has_certificate = link.tls.is_some() && client_auth != ClientAuth::None;
-    (!has_certificate && !authorizer.super_users.iter().any(|user| user == ANONYMOUS))
-        .then(|| format!("{MUST_AUTHENTICATE}. {GUIDE}"))
+    let is_anonymous_super_user = authorizer.super_users.iter().any(|user| user == ANONYMOUS);
+    if has_certificate || is_anonymous_super_user {
+        return None;
+    }
+
+    Some(format!("{MUST_AUTHENTICATE}. {GUIDE}"))
 }
 
 /// Rewrites the advice of `ottla check` for a generated file, in which manual changes would be
@@ -273,25 +328,60 @@ fn with_advice(problem: PreflightProblem) -> String {
     }
 }
 
+/// Checks the import and the start of this node with the new configuration in the file `path`.
+async fn check_import_and_start(
+    path: &Path,
+    cluster_id: &str,
+    image: Image,
+    original_epochs: &OriginalEpochs,
+    findings: &mut Findings,
+) {
+    let (config, start_error) = match ottla_offline::config::load_for_tool(Some(path)) {
+        Ok(loaded) => loaded,
+        Err(error) => {
+            findings.problems.extend(error.problems);
+            return;
+        }
+    };
+
+    // Only the findings of the plan are needed.
+    Import::plan(&config, cluster_id, &image, original_epochs, None, findings);
+
+    if start_error.problems.is_empty() {
+        check_start(&Arc::new(config), image, findings).await;
+    } else {
+        findings.problems.extend(start_error.problems);
+    }
+}
+
+/// Runs the checks of a start as if `image` were imported.
 async fn check_start(config: &Arc<BrokerConfig>, image: Image, findings: &mut Findings) {
     let preflight = Preflight::run_for_import(config, image).await;
-    findings
-        .notes
-        .extend([config.notices(), &preflight.warnings, &preflight.notes].concat());
-    preflight
-        .refusals
-        .iter()
-        .for_each(|refusal| findings.problem(refusal));
-    findings
-        .problems
-        .extend(preflight.problems.into_iter().map(with_advice));
+    findings.notes.extend_from_slice(config.notices());
+    findings.notes.extend(preflight.warnings);
+    findings.notes.extend(preflight.notes);
+
+    for refusal in &preflight.refusals {
+        findings.problem(refusal);
+    }
+    for problem in preflight.problems {
+        findings.problem(with_advice(problem));
+    }
+
     findings.problems.extend(check_controller_login(config));
+    check_controller_ports(config, findings);
+    note_controller_mechanism(config, findings);
+}
+
+/// Checks that the controller listeners can be bound. The running broker still has the other ports.
+fn check_controller_ports(config: &BrokerConfig, findings: &mut Findings) {
     for listener in config.listeners.controller() {
         let host = if listener.host.is_empty() {
             "0.0.0.0"
         } else {
             &listener.host
         };
+
         if let Err(error) = TcpListener::bind((host, listener.port)) {
             findings.problem(format!(
                 "the controller cannot listen on {host}:{}: {error}. Choose another address with \
@@ -300,6 +390,10 @@ async fn check_start(config: &Arc<BrokerConfig>, image: Image, findings: &mut Fi
             ));
         }
     }
+}
+
+/// Notes the limitations of the SASL mechanism of the controller listener.
+fn note_controller_mechanism(config: &BrokerConfig, findings: &mut Findings) {
     match config.raw_value("sasl.mechanism.controller.protocol") {
         Some("GSSAPI" | "OAUTHBEARER") if AuthorizerSettings::of(config).is_some() => {
             findings.note(

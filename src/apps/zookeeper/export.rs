@@ -1,9 +1,11 @@
-//! `ottla zookeeper export`, and its file.
+//! `ottla zookeeper export`: converts the znodes of a stopped cluster, and saves the result in a
+//! file that each node imports.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use base64::prelude::*;
 use ottla_config::{BrokerConfig, ClientConfig, Settings as _, keys};
 use ottla_metadata::{Delta, Image, Record};
@@ -34,8 +36,9 @@ pub struct ExportOptions {
 }
 
 impl ExportOptions {
-    fn secrets(&self, own: &ClientConfig) -> Result<Vec<String>> {
-        let mut secrets = old_broker::secrets(own);
+    /// Returns the secrets of this broker and of the files of `--secret-from`.
+    fn secrets(&self, broker: &ClientConfig) -> Result<Vec<String>> {
+        let mut secrets = old_broker::secrets(broker);
         for path in self.secret_from.clone() {
             let other = OldBroker {
                 path,
@@ -54,17 +57,18 @@ impl ExportOptions {
             "{} exists, and is not an export. Choose another --output",
             output.display()
         );
-        let (old, (new, _)) = (
-            self.old.load()?,
-            ottla_offline::config::load_for_tool(Some(&self.new_config))?,
-        );
+
+        let old = self.old.load()?;
+        let (new, _) = ottla_offline::config::load_for_tool(Some(&self.new_config))?;
         ensure!(
             !new.voters.is_empty(),
             "{} has no controller.quorum.voters",
             self.new_config.display()
         );
+
         let secrets = self.secrets(&old)?;
-        let (znodes, mut findings) = (Znodes::read(&old).await?, Findings::default());
+        let znodes = Znodes::read(&old).await?;
+        let mut findings = Findings::default();
         let Conversion {
             cluster_id,
             image,
@@ -72,43 +76,21 @@ impl ExportOptions {
             undecoded,
             ..
         } = Conversion::run(&znodes, &secrets, self.old.min_leader_epoch, &mut findings)?;
+
         findings.add_vendor_refusals(&new);
-        for (id, _) in znodes.below(BROKERS) {
-            findings.problem(format!(
-                "broker {id} is running. Stop it; after a crash, wait for \
-                 zookeeper.session.timeout.ms"
-            ));
-        }
-        if znodes.have_brokers_changed {
-            findings.problem("a broker has started or stopped during the export");
-        }
-        let used = brokers_with_replicas(&image);
-        for id in undecoded {
-            if used.contains(&id) {
-                findings.problem(format!(
-                    "broker {id} has another password.encoder.secret. Add its file with \
-                     --secret-from"
-                ));
-            } else {
-                findings.note(format!(
-                    "the dynamic passwords of broker {id} are not exported: it has another \
-                     secret, and no replicas"
-                ));
-            }
-        }
+        check_brokers_stopped(&znodes, &mut findings);
+        report_undecoded_passwords(&undecoded, &image, &mut findings);
         findings.report()?;
-        let registrations = znodes
-            .all
-            .get(BROKERS)
-            .map_or(0, |brokers| i64::from(brokers.children_version.max(0)));
+
         let export = Export::new(
             cluster_id,
-            1 + registrations * OFFSETS_PER_REGISTRATION,
+            metadata_offset(&znodes),
             Quorum::of(&new),
             &image,
             original_epochs,
         )?;
         crate::write_private(output, &serde_json::to_vec_pretty(&export)?)?;
+
         println!(
             "exported cluster {} to {}: {}",
             export.cluster_id,
@@ -117,6 +99,47 @@ impl ExportOptions {
         );
         Ok(())
     }
+}
+
+fn check_brokers_stopped(znodes: &Znodes, findings: &mut Findings) {
+    for (id, _) in znodes.below(BROKERS) {
+        findings.problem(format!(
+            "broker {id} is running. Stop it; after a crash, wait for \
+             zookeeper.session.timeout.ms"
+        ));
+    }
+    if znodes.have_brokers_changed {
+        findings.problem("a broker has started or stopped during the export");
+    }
+}
+
+/// Reports the brokers whose passwords none of the secrets decodes. That is a problem only if the
+/// broker has replicas.
+fn report_undecoded_passwords(undecoded: &BTreeSet<i32>, image: &Image, findings: &mut Findings) {
+    let with_replicas = brokers_with_replicas(image);
+    for id in undecoded {
+        if with_replicas.contains(id) {
+            findings.problem(format!(
+                "broker {id} has another password.encoder.secret. Add its file with \
+                 --secret-from"
+            ));
+        } else {
+            findings.note(format!(
+                "the dynamic passwords of broker {id} are not exported: it has another \
+                 secret, and no replicas"
+            ));
+        }
+    }
+}
+
+/// Returns the offset at which the metadata log starts. It grows whenever a broker registers in
+/// ZooKeeper, so a voter with an older export loses the election.
+fn metadata_offset(znodes: &Znodes) -> i64 {
+    let registrations = match znodes.all.get(BROKERS) {
+        Some(brokers) => i64::from(brokers.children_version.max(0)),
+        None => 0,
+    };
+    1 + registrations * OFFSETS_PER_REGISTRATION
 }
 
 /// The settings for the connections to the controllers, which must be the same on all nodes.
@@ -135,17 +158,17 @@ impl Quorum {
             .first()
             .map(|name| name.to_uppercase())
             .unwrap_or_default();
-        let protocols = config.get(keys::LISTENER_SECURITY_PROTOCOL_MAP);
-        let protocols = protocols.to_uppercase();
+        let protocols = config
+            .get(keys::LISTENER_SECURITY_PROTOCOL_MAP)
+            .to_uppercase();
         let protocol = protocol_of(&protocols, &name).unwrap_or("PLAINTEXT");
 
         let mut controller_listener = format!("{name} with {protocol}");
         if protocol.starts_with("SASL") {
-            controller_listener += &format!(
-                " and {}",
-                config.get(keys::SASL_MECHANISM_CONTROLLER_PROTOCOL)
-            );
+            let mechanism = config.get(keys::SASL_MECHANISM_CONTROLLER_PROTOCOL);
+            controller_listener += &format!(" and {mechanism}");
         }
+
         Self {
             voters: voter_list(&config.voters),
             controller_listener,
@@ -162,6 +185,8 @@ pub struct Export {
     /// The offset at which the metadata log starts. It is higher in each export after the old
     /// cluster has run again.
     pub metadata_offset: i64,
+    /// When the export was made. A broker that has written to its log directory since then shows
+    /// that the export is outdated.
     pub time: SystemTime,
     /// A log that has reached such an epoch shows that the export is outdated.
     pub original_epochs: OriginalEpochs,
@@ -183,7 +208,8 @@ impl Export {
             .records()
             .map(|record| Ok(BASE64_STANDARD.encode(record.encode(VERSION)?)))
             .collect::<Result<_>>()?;
-        let export = Self {
+
+        let mut export = Self {
             cluster_id,
             quorum,
             metadata_offset,
@@ -192,87 +218,83 @@ impl Export {
             checksum: String::new(),
             records,
         };
-        Ok(Self {
-            checksum: export.compute_checksum(),
-            ..export
-        })
+        export.checksum = export.compute_checksum();
+        Ok(export)
     }
 
+    /// Reads an export, and verifies its checksum.
     pub fn read(path: &Path) -> Result<Self> {
         let bytes =
             std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
-        let export = serde_json::from_slice::<Self>(&bytes)
-            .ok()
-            .filter(|export| export.checksum == export.compute_checksum());
-        export.with_context(|| {
-            format!(
+
+        match serde_json::from_slice::<Self>(&bytes) {
+            Ok(export) if export.checksum == export.compute_checksum() => Ok(export),
+            _ => bail!(
                 "{} is damaged, or is not from `ottla zookeeper export`",
                 path.display()
-            )
-        })
+            ),
+        }
     }
 
+    /// Replays the records into an image.
     pub fn image(&self) -> Result<Image> {
         let mut image = Image::empty();
         for text in &self.records {
-            image.apply(
-                &Record::decode(&BASE64_STANDARD.decode(text)?)?,
-                0,
-                &mut Delta::default(),
-            )?;
+            let bytes = BASE64_STANDARD.decode(text)?;
+            let record = Record::decode(&bytes)?;
+            image.apply(&record, 0, &mut Delta::default())?;
         }
+
         Ok(image)
     }
 
     fn compute_checksum(&self) -> String {
-        let offset = self.metadata_offset.to_string();
-        let epochs = self.original_epochs.iter();
-        let epochs =
-            Vec::from_iter(epochs.map(|(partition, epoch)| format!("{partition} {epoch}")));
-        let parts = [
-            &self.cluster_id,
-            &offset,
-            &self.quorum.voters,
-            &self.quorum.controller_listener,
-        ]
-        .into_iter()
-        .chain(&epochs)
-        .chain(&self.records);
-        BASE64_STANDARD.encode(
-            parts
-                .fold(Sha256::new(), |hash, part| {
-                    hash.chain_update(part).chain_update("\n")
-                })
-                .finalize(),
-        )
+        let mut hash = Sha256::new();
+        let mut add_line = |line: &str| {
+            hash.update(line);
+            hash.update("\n");
+        };
+
+        add_line(&self.cluster_id);
+        add_line(&self.metadata_offset.to_string());
+        add_line(&self.quorum.voters);
+        add_line(&self.quorum.controller_listener);
+        for (partition, epoch) in &self.original_epochs {
+            add_line(&format!("{partition} {epoch}"));
+        }
+        for record in &self.records {
+            add_line(record);
+        }
+
+        BASE64_STANDARD.encode(hash.finalize())
     }
 }
 
+/// Returns one line with the number of topics, partitions and other entities in the image.
 pub fn summary(image: &Image) -> String {
-    let mut counts = [
-        "topics",
-        "partitions",
-        "settings",
-        "quotas",
-        "ACLs",
-        "SCRAM credentials",
-        "delegation tokens",
-    ]
-    .map(|name| (name, 0));
+    let mut topics = 0;
+    let mut partitions = 0;
+    let mut settings = 0;
+    let mut quotas = 0;
+    let mut acls = 0;
+    let mut credentials = 0;
+    let mut tokens = 0;
+
     for record in image.records() {
-        let index = match record {
-            Record::Topic(_) => 0,
-            Record::Partition(_) => 1,
-            Record::Config(_) => 2,
-            Record::ClientQuota(_) => 3,
-            Record::AccessControlEntry(_) => 4,
-            Record::UserScramCredential(_) => 5,
-            Record::DelegationToken(_) => 6,
-            _ => continue,
-        };
-        counts[index].1 += 1;
+        match record {
+            Record::Topic(_) => topics += 1,
+            Record::Partition(_) => partitions += 1,
+            Record::Config(_) => settings += 1,
+            Record::ClientQuota(_) => quotas += 1,
+            Record::AccessControlEntry(_) => acls += 1,
+            Record::UserScramCredential(_) => credentials += 1,
+            Record::DelegationToken(_) => tokens += 1,
+            _ => {}
+        }
     }
-    counts
-        .map(|(name, count)| format!("{name} {count}"))
-        .join(", ")
+
+    format!(
+        "topics {topics}, partitions {partitions}, settings {settings}, quotas {quotas}, \
+         ACLs {acls}, SCRAM credentials {credentials}, delegation tokens {tokens}"
+    )
 }

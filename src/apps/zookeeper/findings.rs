@@ -8,7 +8,9 @@ use ottla_config::BrokerConfig;
 
 #[derive(Debug, Default)]
 pub struct Findings {
+    /// Obstacles that make the command fail.
     pub problems: Vec<String>,
+    /// Information for the operator that does not stop the command.
     pub notes: Vec<String>,
     /// Paths of the znodes that could not be converted. Each is also one of `problems`.
     failed_znodes: BTreeSet<String>,
@@ -23,8 +25,8 @@ impl Findings {
         self.notes.push(format!("{text:#}"));
     }
 
-    /// Adds the settings of other distributions. The operator may have skipped the check, which
-    /// reports them too.
+    /// Adds a problem for each unsupported setting of another Kafka distribution. The check reports
+    /// them too, but the operator may have skipped it.
     pub fn add_vendor_refusals(&mut self, config: &BrokerConfig) {
         for refusal in config.vendor_refusals() {
             self.problem(config.locate(refusal));
@@ -42,19 +44,28 @@ impl Findings {
         self.failed_znodes.contains(path)
     }
 
-    pub fn passed<T>(&mut self, result: Result<T>) -> Option<T> {
-        result.map_err(|error| self.problem(error)).ok()
+    /// Returns the value of `result`, or adds its error as a problem.
+    pub fn ok_or_problem<T>(&mut self, result: Result<T>) -> Option<T> {
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.problem(error);
+                None
+            }
+        }
     }
 
     /// Prints the findings, and fails if there is a problem.
     pub fn report(mut self) -> Result<()> {
         self.problems.dedup();
-        self.notes
-            .iter()
-            .for_each(|note| eprintln!("note     {note}"));
-        self.problems
-            .iter()
-            .for_each(|problem| eprintln!("problem  {problem}"));
+
+        for note in &self.notes {
+            eprintln!("note     {note}");
+        }
+        for problem in &self.problems {
+            eprintln!("problem  {problem}");
+        }
+
         ensure!(
             self.problems.is_empty(),
             "solve each problem, and run this command again. The cluster is unchanged"
@@ -66,10 +77,10 @@ impl Findings {
 /// Joins the first items of a list, and counts the others.
 pub fn abbreviated(items: &[String]) -> String {
     const SHOWN_MAX: usize = 10;
-    match items.split_at_checked(SHOWN_MAX) {
-        Some((shown, others @ [_, ..])) => {
-            format!("{} and {} more", shown.join(", "), others.len())
-        }
-        _ => items.join(", "),
+    if items.len() <= SHOWN_MAX {
+        return items.join(", ");
     }
+
+    let (shown, others) = items.split_at(SHOWN_MAX);
+    format!("{} and {} more", shown.join(", "), others.len())
 }

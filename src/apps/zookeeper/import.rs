@@ -14,6 +14,7 @@ use std::fs;
 use std::io::{ErrorKind, IoSlice};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_base::{Clock as _, SystemClock, Uuid};
@@ -57,21 +58,27 @@ pub struct ImportOptions {
 impl ImportOptions {
     pub fn run(&self) -> Result<()> {
         let (config, _) = load_for_tool(Some(&self.new_config))?;
-        let Some(path) = self.export.as_ref().filter(|_| !self.undo) else {
-            undo(&config, &|dir| Disk::new(dir))?;
-            println!(
-                "node {} is as before the import. Start Apache Kafka only if this has succeeded \
-                 on all nodes",
-                config.node_id
-            );
-            return Ok(());
-        };
-        import(&config, &Export::read(path)?, &|dir| Disk::new(dir))?;
-        println!(
-            "imported node {}. When all nodes are imported, start it: ottla {}",
-            config.node_id,
-            self.new_config.display()
-        );
+
+        match &self.export {
+            Some(path) if !self.undo => {
+                let export = Export::read(path)?;
+                import(&config, &export, &|dir| Disk::new(dir))?;
+                println!(
+                    "imported node {}. When all nodes are imported, start it: ottla {}",
+                    config.node_id,
+                    self.new_config.display()
+                );
+            }
+            _ => {
+                undo(&config, &|dir| Disk::new(dir))?;
+                println!(
+                    "node {} is as before the import. Start Apache Kafka only if this has \
+                     succeeded on all nodes",
+                    config.node_id
+                );
+            }
+        }
+
         Ok(())
     }
 }
@@ -79,6 +86,7 @@ impl ImportOptions {
 /// Opens a directory. Tests inject faults with it.
 pub type OpenDisk<'a> = &'a dyn Fn(&Path) -> Disk;
 
+/// The record of an import in one directory, with everything that is needed to repeat or undo it.
 #[derive(Serialize, Deserialize)]
 struct Journal {
     export_checksum: String,
@@ -93,10 +101,41 @@ struct Journal {
 impl Journal {
     fn read(dir: &Path) -> Result<Option<Self>> {
         let path = dir.join(IMPORT_JOURNAL);
-        read_if_exists(&path)?
-            .map(|text| serde_json::from_str(&text))
-            .transpose()
-            .with_context(|| format!("{} is damaged", path.display()))
+        let Some(text) = read_if_exists(&path)? else {
+            return Ok(None);
+        };
+
+        let journal = serde_json::from_str(&text)
+            .with_context(|| format!("{} is damaged", path.display()))?;
+        Ok(Some(journal))
+    }
+
+    /// Returns the journal of an earlier attempt with the same export, or else a new one. Fails if
+    /// the directory has been used with KRaft.
+    fn resume_or_start(dir: &Path, is_kraft: bool, export: Option<&Export>) -> Result<Self> {
+        if let Some(journal) = Self::read(dir)? {
+            check_not_started(dir, &journal)?;
+            ensure!(
+                export.is_none_or(|export| export.checksum == journal.export_checksum),
+                "it has the import of another export. Use --undo on all nodes first"
+            );
+            return Ok(journal);
+        }
+
+        ensure!(!is_kraft, "it already belongs to a KRaft node");
+        ensure!(
+            !dir.join(METADATA_LOG).exists(),
+            "{METADATA_LOG} is left from a live migration. If that was rolled back, move it away"
+        );
+
+        Ok(Self {
+            export_checksum: export
+                .map(|export| export.checksum.clone())
+                .unwrap_or_default(),
+            metadata_offset: export.map_or(0, |export| export.metadata_offset),
+            meta_properties: read_if_exists(&dir.join(META_PROPERTIES))?,
+            partitions: BTreeSet::new(),
+        })
     }
 }
 
@@ -105,11 +144,13 @@ pub struct Import {
     dir: PathBuf,
     journal: Journal,
     meta: MetaProperties,
+    /// The ids to write, by the name of the partition directory.
     topic_ids: BTreeMap<String, Uuid>,
 }
 
 impl Import {
-    /// Checks the directories without changing them. Without an export, the broker may be running.
+    /// Checks the directories without changing them, and returns the changes for each. `export` is
+    /// `None` during the check, when the broker may be running.
     pub fn plan(
         config: &BrokerConfig,
         cluster_id: &str,
@@ -122,57 +163,58 @@ impl Import {
             cluster_id: cluster_id.to_owned(),
             node_id: config.node_id,
         };
+
         let dirs = directories(config);
-        let plan = |dir: &PathBuf| {
-            Self::of(config, dir, &identity, export).with_context(|| dir.display().to_string())
-        };
-        let mut imports: Vec<_> = dirs
-            .iter()
-            .filter_map(|dir| findings.passed(plan(dir)))
-            .collect();
-        if imports.len() == dirs.len() {
-            let mut partitions = PartitionDirs {
-                node_id: config.node_id,
-                image,
-                original_epochs,
-                is_stopped: export.is_some(),
-                found: BTreeSet::new(),
-            };
-            for import in imports
-                .iter_mut()
-                .filter(|import| import.journal.meta_properties.is_some())
-            {
-                let ids = partitions.missing_ids(&import.dir, &import.journal.partitions, findings);
-                import.topic_ids = findings
-                    .passed(ids.with_context(|| import.dir.display().to_string()))
-                    .unwrap_or_default();
-                import
-                    .journal
-                    .partitions
-                    .extend(import.topic_ids.keys().cloned());
-            }
-            partitions.check_complete(findings);
+        let mut imports = Vec::new();
+        for dir in &dirs {
+            let import = Self::plan_dir(config, dir, &identity, export)
+                .with_context(|| dir.display().to_string());
+            imports.extend(findings.ok_or_problem(import));
         }
+        if imports.len() < dirs.len() {
+            // The partitions of a directory with a problem would all be reported as missing.
+            return imports;
+        }
+
+        let mut partitions = PartitionDirs {
+            node_id: config.node_id,
+            image,
+            original_epochs,
+            is_stopped: export.is_some(),
+            found: BTreeSet::new(),
+        };
+        for import in &mut imports {
+            let is_new_dir = import.journal.meta_properties.is_none();
+            if !is_new_dir {
+                import.plan_topic_ids(&mut partitions, findings);
+            }
+        }
+        partitions.check_complete(findings);
+
         imports
     }
 
-    fn of(
+    /// Checks that `dir` belongs to this node and can be imported. The result has no topic ids yet.
+    fn plan_dir(
         config: &BrokerConfig,
         dir: &Path,
         identity: &ClusterIdentity,
         export: Option<&Export>,
     ) -> Result<Self> {
         check_user(dir)?;
+
         let meta = match MetaProperties::read(dir)? {
             Some(meta) => meta,
-            None if config.is_broker && config.log_dirs.iter().any(|log_dir| log_dir == dir) => {
+            None if is_broker_log_dir(config, dir) => {
                 bail!("{META_PROPERTIES} is missing. Mount the disk, or correct log.dirs")
             }
+            // A directory that is only for the metadata log may be new.
             None => MetaProperties {
                 identity: identity.clone(),
                 directory_id: new_directory_id(),
             },
         };
+
         let ClusterIdentity {
             cluster_id,
             node_id,
@@ -183,43 +225,17 @@ impl Import {
             identity.node_id,
             identity.cluster_id
         );
+
         let is_kraft = Owner::read(dir)?.is_some_and(|owner| !owner.is_of_zookeeper);
-        let export_checksum = export
-            .map(|export| export.checksum.clone())
-            .unwrap_or_default();
-        let journal = match Journal::read(dir)? {
-            Some(journal) => {
-                check_not_started(dir, &journal)?;
-                ensure!(
-                    export.is_none() || journal.export_checksum == export_checksum,
-                    "it has the import of another export. Use --undo on all nodes first"
-                );
-                journal
-            }
-            None if is_kraft => bail!("it already belongs to a KRaft node"),
-            None if dir.join(METADATA_LOG).exists() => {
-                bail!(
-                    "{METADATA_LOG} is left from a live migration. If that was rolled back, move \
-                     it away"
-                )
-            }
-            None => Journal {
-                export_checksum,
-                metadata_offset: export.map_or(0, |export| export.metadata_offset),
-                meta_properties: read_if_exists(&dir.join(META_PROPERTIES))?,
-                partitions: BTreeSet::new(),
-            },
-        };
-        // A running broker writes this file every few seconds.
-        let written = fs::metadata(dir.join("replication-offset-checkpoint"))
-            .and_then(|file| file.modified())
-            .ok();
-        let is_outdated = !is_kraft && export.is_some_and(|export| written > Some(export.time));
-        ensure!(
-            !is_outdated,
-            "the broker has run after the export, or the clocks of the machines differ. Export \
-             again"
-        );
+        let journal = Journal::resume_or_start(dir, is_kraft, export)?;
+        if !is_kraft && let Some(export) = export {
+            ensure!(
+                !has_run_since(dir, export.time),
+                "the broker has run after the export, or the clocks of the machines differ. \
+                 Export again"
+            );
+        }
+
         Ok(Self {
             dir: dir.to_owned(),
             journal,
@@ -228,14 +244,35 @@ impl Import {
         })
     }
 
+    /// Finds the partitions that lack a topic id, and adds them to the journal.
+    fn plan_topic_ids(&mut self, partitions: &mut PartitionDirs<'_>, findings: &mut Findings) {
+        let topic_ids = partitions
+            .missing_ids(&self.dir, &self.journal.partitions, findings)
+            .with_context(|| self.dir.display().to_string());
+
+        self.topic_ids = findings.ok_or_problem(topic_ids).unwrap_or_default();
+        self.journal
+            .partitions
+            .extend(self.topic_ids.keys().cloned());
+    }
+
+    fn write_journal(&self, disk: &Disk) -> Result<()> {
+        disk.create_dir(&self.dir)?;
+
+        let json = serde_json::to_vec_pretty(&self.journal)?;
+        disk.replace(&self.dir.join(IMPORT_JOURNAL), &json)?;
+        Ok(())
+    }
+
+    /// Writes the `partition.metadata` files. The caller syncs them all at once.
     fn write_topic_ids(&self, disk: &Disk) -> Result<()> {
         for (name, id) in &self.topic_ids {
-            let (path, text) = (
-                self.dir.join(name).join(partition_metadata::FILE_NAME),
-                partition_metadata::text_of(*id),
-            );
+            let path = self.dir.join(name).join(partition_metadata::FILE_NAME);
+            let text = partition_metadata::text_of(*id);
+
+            let file = disk.create(&path)?;
             disk.write_at(
-                &disk.create(&path)?,
+                &file,
                 &|| path.clone(),
                 0,
                 &mut [IoSlice::new(text.as_bytes())],
@@ -245,76 +282,87 @@ impl Import {
     }
 }
 
+/// Converts the log directories of this node. Changes nothing if the checks find a problem.
 pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Result<()> {
-    let own = Quorum::of(config);
-    ensure!(
-        own.voters == export.quorum.voters,
-        "controller.quorum.voters must be the same on all nodes. The export has {}",
-        export.quorum.voters
-    );
-    ensure!(
-        own.controller_listener == export.quorum.controller_listener,
-        "the controller listener must be the same on all nodes. This node has {}, and the export \
-         has {}",
-        own.controller_listener,
-        export.quorum.controller_listener
-    );
-
-    with_locks(config, || {
-        let (image, mut findings) = (export.image()?, Findings::default());
-        let imports = Import::plan(
-            config,
-            &export.cluster_id,
-            &image,
-            &export.original_epochs,
-            Some(export),
-            &mut findings,
-        );
-        findings.add_vendor_refusals(config);
-        if config.is_broker && !config.log_dirs.iter().all(|dir| was_closed_cleanly(dir)) {
-            findings.note(
-                "this broker was not stopped cleanly. If its machine has lost power, start it \
-                 after the others, because it may lack records",
-            );
-        }
-        findings.report()?;
-        let imports: Vec<_> = imports
-            .iter()
-            .map(|import| (import, open(&import.dir)))
-            .collect();
-        for (import, disk) in &imports {
-            disk.create_dir(&import.dir)?;
-            disk.replace(
-                &import.dir.join(IMPORT_JOURNAL),
-                &serde_json::to_vec_pretty(&import.journal)?,
-            )?;
-        }
-        for (import, disk) in &imports {
-            import.write_topic_ids(disk)?;
-            if config.is_controller && import.dir == config.metadata_log_dir {
-                write_snapshot(disk, &image, export.metadata_offset)?;
-            }
-            disk.sync_all()?;
-        }
-        imports
-            .iter()
-            .try_for_each(|(import, disk)| Ok(import.meta.write(disk)?))
-    })
+    check_same_quorum(&Quorum::of(config), &export.quorum)?;
+    with_locks(config, || import_locked(config, export, open))
 }
 
-/// Unlike bootstrap records, a snapshot makes a voter with an empty log or an older export lose
-/// each election against this one.
-fn write_snapshot(disk: &Disk, image: &Image, end_offset: i64) -> Result<()> {
-    let (dir, now_ms) = (disk.root().join(METADATA_LOG), SystemClock.now_ms());
-    let path = dir.join(
-        SnapshotId {
-            end_offset,
-            epoch: SNAPSHOT_EPOCH,
-        }
-        .file_name(),
+fn check_same_quorum(local: &Quorum, exported: &Quorum) -> Result<()> {
+    ensure!(
+        local.voters == exported.voters,
+        "controller.quorum.voters must be the same on all nodes. The export has {}",
+        exported.voters
     );
+    ensure!(
+        local.controller_listener == exported.controller_listener,
+        "the controller listener must be the same on all nodes. This node has {}, and the export \
+         has {}",
+        local.controller_listener,
+        exported.controller_listener
+    );
+    Ok(())
+}
+
+fn import_locked(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Result<()> {
+    let image = export.image()?;
+    let mut findings = Findings::default();
+    let imports = Import::plan(
+        config,
+        &export.cluster_id,
+        &image,
+        &export.original_epochs,
+        Some(export),
+        &mut findings,
+    );
+
+    findings.add_vendor_refusals(config);
+    if config.is_broker && !config.log_dirs.iter().all(|dir| was_closed_cleanly(dir)) {
+        findings.note(
+            "this broker was not stopped cleanly. If its machine has lost power, start it after \
+             the others, because it may lack records",
+        );
+    }
+    findings.report()?;
+
+    // Each loop is one of the steps in the module documentation.
+    let imports: Vec<_> = imports
+        .iter()
+        .map(|import| (import, open(&import.dir)))
+        .collect();
+    for (import, disk) in &imports {
+        import.write_journal(disk)?;
+    }
+
+    for (import, disk) in &imports {
+        import.write_topic_ids(disk)?;
+        if config.is_controller && import.dir == config.metadata_log_dir {
+            write_snapshot(disk, &image, export.metadata_offset)?;
+        }
+        disk.sync_all()?;
+    }
+
+    for (import, disk) in &imports {
+        import.meta.write(disk)?;
+    }
+    Ok(())
+}
+
+/// Writes the image as the first snapshot of the metadata log. Unlike bootstrap records, a snapshot
+/// makes a voter with an empty log or an older export lose each election against this one.
+fn write_snapshot(disk: &Disk, image: &Image, end_offset: i64) -> Result<()> {
+    let now_ms = SystemClock.now_ms();
+    let id = SnapshotId {
+        end_offset,
+        epoch: SNAPSHOT_EPOCH,
+    };
+    let dir = disk.root().join(METADATA_LOG);
+    let path = dir.join(id.file_name());
+
     disk.create_dir(&dir)?;
+    // An interrupted import may have left a partial file.
     disk.remove(&snapshot_file::part_path(&path))?;
+
     let head = Head {
         epoch: SNAPSHOT_EPOCH,
         quorum: None,
@@ -325,50 +373,82 @@ fn write_snapshot(disk: &Disk, image: &Image, end_offset: i64) -> Result<()> {
     Ok(snapshot_file::write(&path, &head, image.records())?)
 }
 
+/// Restores the log directories of this node for Apache Kafka with ZooKeeper.
 pub fn undo(config: &BrokerConfig, open: OpenDisk<'_>) -> Result<()> {
-    with_locks(config, || {
-        let mut journals = Vec::new();
-        for dir in directories(config) {
-            let is_kraft = Owner::read(&dir)?.map(|owner| !owner.is_of_zookeeper);
-            ensure!(
-                is_kraft.is_some() || !(config.is_broker && config.log_dirs.contains(&dir)),
-                "{} has no {META_PROPERTIES}",
-                dir.display()
-            );
-            if let Some(journal) = Journal::read(&dir)? {
-                check_not_started(&dir, &journal)?;
-                journals.push((open(&dir), journal));
-            } else {
-                ensure!(
-                    is_kraft != Some(true),
-                    "{} has already run with KRaft, so the metadata in ZooKeeper is outdated",
-                    dir.display()
-                );
-            }
-        }
-        for (disk, journal) in &journals {
-            disk.remove(&disk.root().join(meta_copy::COPY_NAME))?;
-            match &journal.meta_properties {
-                Some(text) => disk.replace(&disk.root().join(META_PROPERTIES), text.as_bytes())?,
-                None => disk.remove(&disk.root().join(META_PROPERTIES))?,
-            }
-            disk.sync_dir(disk.root())?;
-        }
-        for (disk, journal) in &journals {
-            for name in &journal.partitions {
-                disk.remove(&disk.root().join(name).join(partition_metadata::FILE_NAME))?;
-            }
-            disk.remove_dir_all(&disk.root().join(METADATA_LOG))?;
-            disk.sync_all()?;
-        }
-        for (disk, _) in &journals {
-            disk.remove(&disk.root().join(IMPORT_JOURNAL))?;
-            disk.sync_dir(disk.root())?;
-        }
-        Ok(())
-    })
+    with_locks(config, || undo_locked(config, open))
 }
 
+fn undo_locked(config: &BrokerConfig, open: OpenDisk<'_>) -> Result<()> {
+    let mut journals = Vec::new();
+    for dir in directories(config) {
+        if let Some(journal) = journal_to_undo(config, &dir)? {
+            journals.push((open(&dir), journal));
+        }
+    }
+
+    // Each loop reverts one of the steps in the module documentation, starting with the last.
+    for (disk, journal) in &journals {
+        disk.remove(&disk.root().join(meta_copy::COPY_NAME))?;
+        let path = disk.root().join(META_PROPERTIES);
+        match &journal.meta_properties {
+            Some(text) => disk.replace(&path, text.as_bytes())?,
+            None => disk.remove(&path)?,
+        }
+        disk.sync_dir(disk.root())?;
+    }
+
+    for (disk, journal) in &journals {
+        for name in &journal.partitions {
+            disk.remove(&disk.root().join(name).join(partition_metadata::FILE_NAME))?;
+        }
+        disk.remove_dir_all(&disk.root().join(METADATA_LOG))?;
+        disk.sync_all()?;
+    }
+
+    for (disk, _) in &journals {
+        disk.remove(&disk.root().join(IMPORT_JOURNAL))?;
+        disk.sync_dir(disk.root())?;
+    }
+    Ok(())
+}
+
+/// Returns the journal of `dir`, or `None` if there is nothing to undo. Fails if the node has run
+/// with KRaft.
+fn journal_to_undo(config: &BrokerConfig, dir: &Path) -> Result<Option<Journal>> {
+    let owner = Owner::read(dir)?;
+    if owner.is_none() && is_broker_log_dir(config, dir) {
+        bail!("{} has no {META_PROPERTIES}", dir.display());
+    }
+
+    if let Some(journal) = Journal::read(dir)? {
+        check_not_started(dir, &journal)?;
+        return Ok(Some(journal));
+    }
+
+    // A node deletes the journal once it has loaded the imported metadata.
+    let is_kraft = owner.is_some_and(|owner| !owner.is_of_zookeeper);
+    ensure!(
+        !is_kraft,
+        "{} has already run with KRaft, so the metadata in ZooKeeper is outdated",
+        dir.display()
+    );
+    Ok(None)
+}
+
+/// Returns whether the old broker has used `dir`, which therefore must have a `meta.properties`.
+fn is_broker_log_dir(config: &BrokerConfig, dir: &Path) -> bool {
+    config.is_broker && config.log_dirs.iter().any(|log_dir| log_dir == dir)
+}
+
+/// Returns whether a broker has used the log directory `dir` after `time`.
+fn has_run_since(dir: &Path, time: SystemTime) -> bool {
+    // A running broker writes this file every few seconds.
+    let checkpoint = dir.join("replication-offset-checkpoint");
+    let modified = fs::metadata(checkpoint).and_then(|file| file.modified());
+    modified.is_ok_and(|modified| modified > time)
+}
+
+/// Runs `work` while all existing directories of the node are locked. Fails if a broker uses one.
 fn with_locks(config: &BrokerConfig, work: impl FnOnce() -> Result<()>) -> Result<()> {
     let mut locks = Vec::new();
     for dir in directories(config).iter().filter(|dir| dir.exists()) {
@@ -378,6 +458,7 @@ fn with_locks(config: &BrokerConfig, work: impl FnOnce() -> Result<()>) -> Resul
         }
         locks.push(DirLock::acquire(&Disk::new(dir))?);
     }
+
     let result = work();
     locks.into_iter().for_each(DirLock::release);
     result
@@ -397,34 +478,34 @@ fn check_user(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A start that has not reached a quorum leader leaves no records, and has not opened any
-/// partition.
+/// Fails if the node has run with KRaft since the import. A start that has not reached a quorum
+/// leader does not count: it leaves no records, and has not opened any partition.
 fn check_not_started(dir: &Path, journal: &Journal) -> Result<()> {
     let log = dir.join(METADATA_LOG);
-    for entry in fs::exists(&log)?
-        .then(|| fs::read_dir(&log))
-        .transpose()?
-        .into_iter()
-        .flatten()
-    {
+    if !fs::exists(&log)? {
+        return Ok(());
+    }
+
+    for entry in fs::read_dir(&log)? {
         let path = entry?.path();
         let name = file_name(&path);
-        let has_records = SnapshotId::parse(name)
-            .is_some_and(|id| id.end_offset > journal.metadata_offset)
-            || (name.ends_with(".log") && fs::metadata(&path)?.len() > 0);
+        let has_records = match SnapshotId::parse(name) {
+            Some(snapshot) => snapshot.end_offset > journal.metadata_offset,
+            None => name.ends_with(".log") && fs::metadata(&path)?.len() > 0,
+        };
         ensure!(
             !has_records,
             "this node has already run with KRaft, so the metadata in ZooKeeper is outdated"
         );
     }
+
     Ok(())
 }
 
 fn read_if_exists(path: &Path) -> Result<Option<String>> {
     match fs::read_to_string(path) {
+        Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result
-            .map(Some)
-            .with_context(|| format!("failed to read {}", path.display())),
+        Err(error) => Err(error).with_context(|| format!("failed to read {}", path.display())),
     }
 }

@@ -1,9 +1,10 @@
 //! `ottla zookeeper`: converts a stopped cluster of Apache Kafka 2.4 to 3.9 from ZooKeeper to KRaft
 //! (decision 46).
 //!
-//! `check` and `export` read the `znodes`, and convert them to metadata `records`. `check` also
-//! creates the `new_config` of a node. `import` writes the topic ids, `meta.properties` and the
-//! exported metadata into its log directories.
+//! The conversion has three commands. `check` and `export` read ZooKeeper (module `znodes`) and
+//! convert its contents to metadata records (`records`). `check` also creates the configuration of
+//! a node for KRaft (`new_config`). `import` writes the topic ids, `meta.properties` and the
+//! exported metadata into the log directories of the node.
 
 mod check;
 mod export;
@@ -26,15 +27,21 @@ use anyhow::{Context as _, Result};
 
 pub use self::new_config::{DEFAULT_PROTOCOL_MAP, OLD_AUTHORIZERS};
 
-pub const EXAMPLES: &str = "\
-Run each command as the user of the broker, and with its KAFKA_OPTS. docs/operating/zookeeper.md has the details.
-
-  1. On each broker, while it runs:  ottla zookeeper check server.properties --output kraft.properties
-  2. Stop all brokers. On one:       ottla zookeeper export server.properties kraft.properties --output cluster.export
-  3. On each node:                   ottla zookeeper import cluster.export kraft.properties
-  4. On each node:                   ottla kraft.properties
-
-There is no way back to ZooKeeper after step 4.";
+pub const EXAMPLES: &str = concat!(
+    "Run each command as the user of the broker, and with its KAFKA_OPTS. ",
+    "docs/operating/zookeeper.md has the details.\n",
+    "\n",
+    "  1. On each broker, while it runs:  ",
+    "ottla zookeeper check server.properties --output kraft.properties\n",
+    "  2. Stop all brokers. On one:       ",
+    "ottla zookeeper export server.properties kraft.properties --output cluster.export\n",
+    "  3. On each node:                   ",
+    "ottla zookeeper import cluster.export kraft.properties\n",
+    "  4. On each node:                   ",
+    "ottla kraft.properties\n",
+    "\n",
+    "There is no way back to ZooKeeper after step 4.",
+);
 
 #[derive(clap::Subcommand)]
 pub enum Command {
@@ -53,14 +60,7 @@ impl Command {
         match self.try_run() {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
-                // Some errors already contain their source.
-                let mut text = "error".to_owned();
-                for cause in error.chain().map(ToString::to_string) {
-                    if !text.ends_with(&cause) {
-                        text = format!("{text}: {cause}");
-                    }
-                }
-                eprintln!("{text}");
+                eprintln!("{}", describe_error(&error));
                 ExitCode::FAILURE
             }
         }
@@ -70,12 +70,25 @@ impl Command {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
+
         match self {
             Self::Check(check) => runtime.block_on(check.run()),
             Self::Export(export) => runtime.block_on(export.run()),
             Self::Import(import) => import.run(),
         }
     }
+}
+
+/// Joins the messages of an error and its causes. Skips a cause that the previous message already
+/// ends with.
+fn describe_error(error: &anyhow::Error) -> String {
+    let mut text = "error".to_owned();
+    for cause in error.chain().map(ToString::to_string) {
+        if !text.ends_with(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }
 
 /// Replaces a file atomically. Only its owner can read it, because it may contain passwords.
@@ -87,5 +100,6 @@ fn write_private(path: &Path, bytes: &[u8]) -> Result<()> {
         file.persist(path)?;
         anyhow::Ok(())
     };
+
     write().with_context(|| format!("failed to write {}", path.display()))
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail};
 use ottla_config::compound_values::{Voter, split_host_port};
 use ottla_config::properties::{self, Property};
 use ottla_config::releases::{OLD_DEFAULTS, Replacement, removal_warning};
@@ -17,6 +17,7 @@ use crate::records::{
     ConfigZnode, LISTENER_KEYS, UNCLEAN_ELECTION, UNCLEAN_ELECTION_RISK, VERSION,
 };
 
+/// Precedes the new settings, and identifies a file that the check may overwrite.
 pub const MARKER: &str = "# Added by `ottla zookeeper check`.";
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 pub const DEFAULT_PROTOCOL_MAP: &str =
@@ -26,8 +27,11 @@ pub const OLD_AUTHORIZERS: [&str; 2] = [
     "kafka.security.authorizer.AclAuthorizer",
 ];
 
+/// The configuration of a node during its conversion.
 pub struct NewConfig {
+    /// The old file.
     text: String,
+    /// The settings in the old file.
     entries: Vec<Property>,
     /// The new settings as they are written.
     values: BTreeMap<String, String>,
@@ -41,13 +45,15 @@ impl NewConfig {
         overrides: &[(String, String)],
         resolved: ClientConfig,
     ) -> Result<Self> {
-        let text = properties::latin1(file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file));
+        let without_bom = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
+        let text = properties::latin1(without_bom);
         let entries = properties::parse(&text)?;
         let values = entries
             .iter()
             .map(|entry| (entry.key.clone(), entry.value.clone()))
             .chain(overrides.iter().cloned())
             .collect();
+
         Ok(Self {
             text,
             entries,
@@ -56,6 +62,7 @@ impl NewConfig {
         })
     }
 
+    /// Returns the resolved value of a setting, unless it is empty.
     fn get(&self, key: &str) -> Option<&str> {
         self.resolved
             .get(key)
@@ -90,6 +97,7 @@ impl NewConfig {
                     format!("password.encoder.secret does not decode the dynamic setting {key}")
                 })?;
             }
+
             let is_security = [".ssl.", ".sasl."]
                 .iter()
                 .any(|part| format!(".{key}").contains(part));
@@ -97,12 +105,37 @@ impl NewConfig {
                 self.set(&key, &value);
             }
         }
+
         Ok(())
     }
 
     /// Replaces the settings that no longer exist, and keeps the old defaults.
     pub fn replace_old_settings(&mut self, findings: &mut Findings) {
-        let first = |keys: &[&str]| keys.iter().find_map(|key| self.get(key));
+        self.replace_host_and_port();
+        self.replace_removed_settings(findings);
+
+        if self.resolved.flag(UNCLEAN_ELECTION, false) == Ok(true) {
+            self.set(UNCLEAN_ELECTION, "false");
+            findings.note(format!(
+                "{UNCLEAN_ELECTION} is now false, because {UNCLEAN_ELECTION_RISK}. Enable it when \
+         the imported cluster is healthy"
+            ));
+        }
+
+        self.keep_old_defaults();
+
+        let authorizer = self.get("authorizer.class.name");
+        if authorizer.is_some_and(|class| OLD_AUTHORIZERS.contains(&class)) {
+            self.set(
+                "authorizer.class.name",
+                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            );
+        }
+    }
+
+    /// Turns the settings that predate `listeners` and `advertised.listeners` into these two. Also
+    /// removes `broker.id`, which becomes `node.id`.
+    fn replace_host_and_port(&mut self) {
         let listener = |host: Option<&str>, port: Option<&str>| {
             format!(
                 "PLAINTEXT://{}:{}",
@@ -110,15 +143,18 @@ impl NewConfig {
                 port.unwrap_or("9092")
             )
         };
-        let bound = listener(self.get("host.name"), self.get("port"));
-        let advertised = listener(
-            first(&["advertised.host.name", "host.name"]),
-            first(&["advertised.port", "port"]),
-        );
-        if first(&["advertised.host.name", "advertised.port"]).is_some() {
+        let host = self.get("host.name");
+        let port = self.get("port");
+        let advertised_host = self.get("advertised.host.name");
+        let advertised_port = self.get("advertised.port");
+
+        let bound = listener(host, port);
+        if advertised_host.is_some() || advertised_port.is_some() {
+            let advertised = listener(advertised_host.or(host), advertised_port.or(port));
             self.set_default("advertised.listeners", &advertised);
         }
         self.set_default("listeners", &bound);
+
         for key in [
             "broker.id",
             "host.name",
@@ -128,93 +164,95 @@ impl NewConfig {
         ] {
             self.values.remove(key);
         }
+    }
+
+    /// Moves the value of each removed setting to its successors. A setting without one is dropped,
+    /// with a note if that has an effect.
+    fn replace_removed_settings(&mut self, findings: &mut Findings) {
         for (key, value) in self.values.clone() {
-            match Replacement::of(&key, &value) {
-                None => continue,
-                Some(Replacement::Keys(keys)) => {
-                    keys.iter().for_each(|key| self.set_default(key, &value))
+            let Some(replacement) = Replacement::of(&key, &value) else {
+                continue;
+            };
+
+            if let Replacement::Keys(successors) = replacement {
+                for successor in successors {
+                    self.set_default(successor, &value);
                 }
-                Some(_) => findings
-                    .notes
-                    .extend(removal_warning(&key, &value, |_| false)),
+            } else if let Some(warning) = removal_warning(&key, &value, |_| false) {
+                findings.note(warning);
             }
             self.values.remove(&key);
         }
-        if self.resolved.flag(UNCLEAN_ELECTION, false) == Ok(true) {
-            self.set(UNCLEAN_ELECTION, "false");
-            findings.note(format!(
-                "{UNCLEAN_ELECTION} is now false, because {UNCLEAN_ELECTION_RISK}. Enable it when \
-                 the imported cluster is healthy"
-            ));
+    }
+
+    /// Sets the defaults that the old cluster had and that later releases have changed.
+    fn keep_old_defaults(&mut self) {
+        for old in OLD_DEFAULTS {
+            if MetadataVersion::parse(old.until) >= Some(VERSION) {
+                self.set_default(old.key, old.value);
+            }
         }
-        for old in OLD_DEFAULTS
-            .iter()
-            .filter(|old| MetadataVersion::parse(old.until) >= Some(VERSION))
-        {
-            self.set_default(old.key, old.value);
-        }
+
         // With ZooKeeper, the error for a new topic was one that all clients retry.
         self.set_default(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE.name(), "true");
-        if self
-            .get("authorizer.class.name")
-            .is_some_and(|class| OLD_AUTHORIZERS.contains(&class))
-        {
-            self.set(
-                "authorizer.class.name",
-                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-            );
-        }
     }
 
     /// Adds the roles and the quorum.
     pub fn add_kraft(&mut self, node_id: i32, is_broker: bool, voters: &[Voter]) -> Result<()> {
-        let own = voters.iter().find(|voter| voter.id == node_id);
-        ensure!(
-            is_broker || own.is_some(),
-            "--controllers does not contain node {node_id}"
-        );
-        let roles = [is_broker.then_some("broker"), own.map(|_| "controller")];
-        self.set(
-            "process.roles",
-            &Vec::from_iter(roles.into_iter().flatten()).join(","),
-        );
+        let voter = voters.iter().find(|voter| voter.id == node_id);
+        let roles = match (is_broker, voter) {
+            (true, Some(_)) => "broker,controller",
+            (true, None) => "broker",
+            (false, Some(_)) => "controller",
+            (false, None) => bail!("--controllers does not contain node {node_id}"),
+        };
+
+        self.set("process.roles", roles);
         self.set("node.id", &node_id.to_string());
         self.set("controller.quorum.voters", &voter_list(voters));
-        let name = self.add_controller_security()?;
-        let Some(own) = own else { return Ok(()) };
-        // Voters without the import must not start a new metadata log (decision 14).
-        self.set("ottla.first.election.requires.all.voters", "true");
-        let (mut listeners, mut host) = (String::new(), own.host.clone());
-        if is_broker {
+        let listener = self.add_controller_security()?;
+
+        if let Some(voter) = voter {
+            // Voters without the import must not start a new metadata log (decision 14).
+            self.set("ottla.first.election.requires.all.voters", "true");
+            self.add_controller_listener(&listener, voter, is_broker);
+        }
+        Ok(())
+    }
+
+    /// Adds the listener `name` to those of a broker, or makes it the only one of a dedicated
+    /// controller.
+    fn add_controller_listener(&mut self, name: &str, voter: &Voter, is_broker: bool) {
+        let listeners = if is_broker {
             // An advertised address may not be a local one, so the controller binds like the
             // inter-broker listener.
-            let (old, inter_broker) = (
-                self.get("listeners").unwrap_or_default(),
-                self.inter_broker_listener(),
-            );
-            let bound = old
-                .split(',')
-                .filter_map(endpoint)
-                .find(|(name, _)| *name == inter_broker);
-            host = bound
-                .map(|(_, address)| address.host)
-                .filter(|host| host != "0.0.0.0")
-                .unwrap_or_default();
-            listeners = format!("{},", self.values["listeners"].trim().trim_end_matches(','));
+            let address = Address {
+                host: self.inter_broker_bind_host(),
+                port: voter.port,
+            };
+            let broker_listeners = self.values["listeners"].trim().trim_end_matches(',');
+            format!("{broker_listeners},{name}://{address}")
         } else {
             self.values.remove("advertised.listeners");
+            format!("{name}://{}", address_of(voter))
+        };
+
+        self.set("listeners", &listeners);
+    }
+
+    /// Returns the host to which the inter-broker listener binds. It is empty for all interfaces.
+    fn inter_broker_bind_host(&self) -> String {
+        let inter_broker = self.inter_broker_listener();
+        let listeners = self.get("listeners").unwrap_or_default();
+        let listener = listeners
+            .split(',')
+            .filter_map(endpoint)
+            .find(|(name, _)| *name == inter_broker);
+
+        match listener {
+            Some((_, address)) if address.host != "0.0.0.0" => address.host,
+            _ => String::new(),
         }
-        self.set(
-            "listeners",
-            &format!(
-                "{listeners}{name}://{}",
-                Address {
-                    host,
-                    port: own.port
-                }
-            ),
-        );
-        Ok(())
     }
 
     /// Gives the controller listener the security settings of the inter-broker listener, unless it
@@ -224,59 +262,67 @@ impl NewConfig {
             .get(PROTOCOL_MAP)
             .unwrap_or(DEFAULT_PROTOCOL_MAP)
             .to_uppercase();
-        let protocol_of = |name: &str| protocol_of(&map, name);
-        let unused = if protocol_of("CONTROLLER").is_some() {
+        let unused_name = if protocol_of(&map, "CONTROLLER").is_some() {
             "KRAFT"
         } else {
             "CONTROLLER"
         };
-        let (name, model) = (
-            self.get("controller.listener.names")
-                .unwrap_or(unused)
-                .to_uppercase(),
-            self.inter_broker_listener(),
-        );
+        let name = self
+            .get("controller.listener.names")
+            .unwrap_or(unused_name)
+            .to_uppercase();
+        let inter_broker = self.inter_broker_listener();
         self.set("controller.listener.names", &name);
-        let [from, to] =
-            [&model, &name].map(|name| format!("listener.name.{}.", name.to_lowercase()));
-        if protocol_of(&name).is_some() {
-            if !self
-                .values
-                .keys()
-                .any(|key| key.starts_with(&format!("{to}ssl.")))
-            {
-                self.copy(&format!("{from}ssl."), &format!("{to}ssl."));
+
+        let from_prefix = listener_prefix(&inter_broker);
+        let to_prefix = listener_prefix(&name);
+        if protocol_of(&map, &name).is_some() {
+            // The operator has chosen the protocol, so at most the TLS settings are copied.
+            let ssl_prefix = format!("{to_prefix}ssl.");
+            let has_ssl_settings = self.values.keys().any(|key| key.starts_with(&ssl_prefix));
+            if !has_ssl_settings {
+                self.copy_settings(&format!("{from_prefix}ssl."), &ssl_prefix);
             }
             return Ok(name);
         }
-        let protocol = protocol_of(&model)
-            .with_context(|| format!("{PROTOCOL_MAP} lacks the listener {model}"))?;
-        self.set(
-            PROTOCOL_MAP,
-            &format!("{},{name}:{protocol}", map.trim_end_matches(',')),
-        );
-        self.copy(&from, &to);
+
+        let protocol = protocol_of(&map, &inter_broker)
+            .with_context(|| format!("{PROTOCOL_MAP} lacks the listener {inter_broker}"))?;
+        let new_map = format!("{},{name}:{protocol}", map.trim_end_matches(','));
+        self.set(PROTOCOL_MAP, &new_map);
+        self.copy_settings(&from_prefix, &to_prefix);
+
         if protocol.starts_with("SASL") {
-            let mechanism = self
-                .get("sasl.mechanism.inter.broker.protocol")
-                .unwrap_or("GSSAPI")
-                .to_owned();
-            self.set_default("sasl.mechanism.controller.protocol", &mechanism);
-            // The listener would otherwise accept the users of the section KafkaServer.
-            let [from, to] =
-                [&model, &name].map(|name| format!("{}.KafkaServer", name.to_lowercase()));
-            ensure!(
-                !self.resolved.has_jaas_section(&from) || self.resolved.has_jaas_section(&to),
-                "copy the section {from} of the JAAS file to {to}"
-            );
+            self.add_controller_sasl(&inter_broker, &name)?;
         }
         Ok(name)
     }
 
-    fn copy(&mut self, from_prefix: &str, to_prefix: &str) {
+    /// Gives the listener `controller` the SASL mechanism of the listener `inter_broker`. Fails if
+    /// only the latter has a section in the JAAS file.
+    fn add_controller_sasl(&mut self, inter_broker: &str, controller: &str) -> Result<()> {
+        let mechanism = self
+            .get("sasl.mechanism.inter.broker.protocol")
+            .unwrap_or("GSSAPI")
+            .to_owned();
+        self.set_default("sasl.mechanism.controller.protocol", &mechanism);
+
+        // Without a section of its own, the listener would accept the users of the section
+        // KafkaServer.
+        let from = format!("{}.KafkaServer", inter_broker.to_lowercase());
+        let to = format!("{}.KafkaServer", controller.to_lowercase());
+        if self.resolved.has_jaas_section(&from) && !self.resolved.has_jaas_section(&to) {
+            bail!("copy the section {from} of the JAAS file to {to}");
+        }
+        Ok(())
+    }
+
+    /// Copies each setting with `from_prefix` to the same key with `to_prefix`, unless that is set.
+    fn copy_settings(&mut self, from_prefix: &str, to_prefix: &str) {
         for (key, value) in self.values.clone() {
-            key.strip_prefix(from_prefix)
-                .inspect(|key| self.set_default(&format!("{to_prefix}{key}"), &value));
+            if let Some(suffix) = key.strip_prefix(from_prefix) {
+                self.set_default(&format!("{to_prefix}{suffix}"), &value);
+            }
         }
     }
 
@@ -289,42 +335,60 @@ impl NewConfig {
         let describe = |key: &String| match (old.get(key), self.values.get(key)) {
             (None, _) => Some(format!("added    {key}")),
             (_, None) => Some(format!("removed  {key}")),
-            (Some(old), Some(new)) => (*old != new).then(|| format!("changed  {key}")),
+            (Some(old), Some(new)) if *old != new => Some(format!("changed  {key}")),
+            (Some(_), Some(_)) => None,
         };
         keys.into_iter().filter_map(describe).collect()
     }
 
     fn old_values(&self) -> BTreeMap<&String, &String> {
-        let entries = self.entries.iter();
-        entries.map(|entry| (&entry.key, &entry.value)).collect()
+        self.entries
+            .iter()
+            .map(|entry| (&entry.key, &entry.value))
+            .collect()
     }
 
-    /// Returns the file in ISO 8859-1.
+    /// Returns the new file in ISO 8859-1: the old one without the settings that have changed, then
+    /// [`MARKER`] and the new values.
     pub fn to_bytes(&self) -> Vec<u8> {
         let old = self.old_values();
         let has_changed = |key: &String| old.get(key).copied() != self.values.get(key);
-        let removed: BTreeSet<_> = self
+        let removed_lines: BTreeSet<_> = self
             .entries
             .iter()
             .filter(|entry| has_changed(&entry.key))
             .map(|entry| entry.line)
             .collect();
-        let (mut text, mut is_continued) = (String::new(), false);
+
+        let mut text = String::new();
+        let mut continues_removed_line = false;
         for (line, number) in self.text.lines().zip(1..) {
-            if is_continued || removed.contains(&number) {
-                is_continued = (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
+            if continues_removed_line || removed_lines.contains(&number) {
+                continues_removed_line = has_continuation(line);
             } else {
                 let _ = writeln!(text, "{line}");
             }
         }
+
         let _ = writeln!(text, "\n{MARKER}");
         for (key, value) in self.values.iter().filter(|(key, _)| has_changed(key)) {
             let _ = writeln!(text, "{key}={}", escape(value));
         }
-        text.chars().map(|c| c as u8).collect()
+
+        // All characters fit into a byte: the old text was decoded as ISO 8859-1, and the new
+        // values are escaped.
+        text.chars().map(|character| character as u8).collect()
     }
 }
 
+/// Returns whether a line of a properties file continues on the next one: it ends with a backslash
+/// that is not itself escaped.
+fn has_continuation(line: &str) -> bool {
+    let backslashes = line.len() - line.trim_end_matches('\\').len();
+    backslashes % 2 == 1
+}
+
+/// Escapes a value for a properties file, so that it contains only printable ASCII.
 fn escape(value: &str) -> String {
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(b'\\') => "\\\\".to_owned(),
@@ -337,34 +401,42 @@ fn escape(value: &str) -> String {
 
 /// Returns the security protocol of a listener in a value of `listener.security.protocol.map`.
 pub fn protocol_of<'a>(map: &'a str, listener: &str) -> Option<&'a str> {
-    let mut entries = map.split(',').filter_map(|entry| entry.split_once(':'));
-    entries.find_map(|(name, protocol)| (name.trim() == listener).then_some(protocol.trim()))
+    let (_, protocol) = map
+        .split(',')
+        .filter_map(|entry| entry.split_once(':'))
+        .find(|(name, _)| name.trim() == listener)?;
+    Some(protocol.trim())
+}
+
+/// Returns the prefix of the settings that apply only to this listener.
+fn listener_prefix(listener: &str) -> String {
+    format!("listener.name.{}.", listener.to_lowercase())
 }
 
 /// Parses `NAME://HOST:PORT`.
 pub fn endpoint(text: &str) -> Option<(String, Address)> {
     let (name, address) = text.trim().split_once("://")?;
     let (host, port) = split_host_port(address)?;
-    Some((
-        name.to_uppercase(),
-        Address {
-            host: host.to_owned(),
-            port,
-        },
-    ))
+
+    let address = Address {
+        host: host.to_owned(),
+        port,
+    };
+    Some((name.to_uppercase(), address))
 }
 
 /// Returns the value of `controller.quorum.voters`, in a fixed order.
 pub fn voter_list(voters: &[Voter]) -> String {
-    let entries = voters.iter().map(|voter| {
-        format!(
-            "{}@{}",
-            voter.id,
-            Address {
-                host: voter.host.clone(),
-                port: voter.port
-            }
-        )
-    });
-    Vec::from_iter(BTreeSet::from_iter(entries)).join(",")
+    let entries: BTreeSet<_> = voters
+        .iter()
+        .map(|voter| format!("{}@{}", voter.id, address_of(voter)))
+        .collect();
+    Vec::from_iter(entries).join(",")
+}
+
+fn address_of(voter: &Voter) -> Address {
+    Address {
+        host: voter.host.clone(),
+        port: voter.port,
+    }
 }

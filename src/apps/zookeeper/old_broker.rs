@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use ottla_config::ClientConfig;
 use ottla_offline::config::parse_override;
 use ottla_storage::dirs::Owner;
@@ -16,28 +16,29 @@ pub struct OldBroker {
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_override)]
     pub overrides: Vec<(String, String)>,
     /// Start all partitions at least in this leader epoch. The check says if that is necessary.
-    #[arg(long, value_name = "EPOCH", default_value_t = 0, value_parser = clap::value_parser!(i32).range(0..=1_000_000_000))]
+    #[arg(
+        long,
+        value_name = "EPOCH",
+        default_value_t = 0,
+        value_parser = clap::value_parser!(i32).range(0..=1_000_000_000)
+    )]
     pub min_leader_epoch: i32,
 }
 
 impl OldBroker {
     /// Returns the settings with resolved references, and without any validation.
     pub fn load(&self) -> Result<ClientConfig> {
-        Ok(ClientConfig::load(
-            Some(&self.path),
-            &self.overrides,
-            &|name| std::env::var(name).ok(),
-        )?)
+        let environment = |name: &str| std::env::var(name).ok();
+        let config = ClientConfig::load(Some(&self.path), &self.overrides, &environment)?;
+        Ok(config)
     }
 }
 
 /// Returns the secrets with which the broker may have encoded its dynamic passwords.
 pub fn secrets(broker: &ClientConfig) -> Vec<String> {
-    let secrets =
-        ["password.encoder.secret", "password.encoder.old.secret"].map(|key| broker.get(key));
-    secrets
+    ["password.encoder.secret", "password.encoder.old.secret"]
         .into_iter()
-        .flatten()
+        .filter_map(|key| broker.get(key))
         .map(|secret| secret.trim().to_owned())
         .collect()
 }
@@ -49,11 +50,11 @@ pub fn id(broker: &ClientConfig) -> Result<i32> {
         .or(broker.get("log.dir"))
         .unwrap_or("/tmp/kafka-logs");
     let dir = dirs.split(',').next().unwrap_or(dirs).trim();
+
     let owner = Owner::read(Path::new(dir))
         .context("the import needs the log directories of Apache Kafka 2.4 or later")?;
-    Ok(owner
-        .with_context(|| {
-            format!("{dir} has no meta.properties. Run this command on the machine of the broker")
-        })?
-        .node_id)
+    let Some(owner) = owner else {
+        bail!("{dir} has no meta.properties. Run this command on the machine of the broker");
+    };
+    Ok(owner.node_id)
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_base::ids::METADATA_TOPIC;
@@ -16,12 +16,14 @@ use ottla_storage::{partition_metadata, read_topic_id};
 use crate::findings::Findings;
 use crate::records::OriginalEpochs;
 
+/// State of the comparison, across all log directories of a broker.
 pub struct PartitionDirs<'a> {
     pub node_id: i32,
     pub image: &'a Image,
     pub original_epochs: &'a OriginalEpochs,
     /// Whether the cluster has stopped, so that the image must be current.
     pub is_stopped: bool,
+    /// The partitions whose current directory has been seen so far.
     pub found: BTreeSet<TopicPartition>,
 }
 
@@ -37,29 +39,37 @@ impl PartitionDirs<'_> {
         let mut missing = BTreeMap::new();
         for entry in fs::read_dir(log_dir)? {
             let path = entry?.path();
-            if path.is_dir() {
-                let name = file_name(&path).to_owned();
-                let id = self
-                    .missing_id(&path, attempted.contains(&name), findings)
-                    .with_context(|| path.display().to_string());
-                missing.extend(findings.passed(id).flatten().map(|id| (name, id)));
+            if !path.is_dir() {
+                continue;
+            }
+
+            let name = file_name(&path);
+            let id = self
+                .missing_id(&path, attempted.contains(name), findings)
+                .with_context(|| path.display().to_string());
+            if let Some(id) = findings.ok_or_problem(id).flatten() {
+                missing.insert(name.to_owned(), id);
             }
         }
+
         Ok(missing)
     }
 
+    /// Checks one partition directory. Returns its topic id if `partition.metadata` must be
+    /// written.
     fn missing_id(
         &mut self,
         path: &Path,
         was_attempted: bool,
         findings: &mut Findings,
     ) -> Result<Option<Uuid>> {
-        let partition = match PartitionDirName::parse(file_name(path))
-            .context("not a partition. Move it out of the log directory")?
-        {
+        let dir_name = PartitionDirName::parse(file_name(path))
+            .context("not a partition. Move it out of the log directory")?;
+        let partition = match dir_name {
             PartitionDirName::Current(partition) if &*partition.topic != METADATA_TOPIC => {
+                let is_first_copy = self.found.insert(partition.clone());
                 ensure!(
-                    self.found.insert(partition.clone()),
+                    is_first_copy,
                     "another log directory has this partition, too. Move the older copy away"
                 );
                 partition
@@ -67,11 +77,15 @@ impl PartitionDirs<'_> {
             PartitionDirName::Future(partition) => partition,
             _ => return Ok(None),
         };
+
+        let topic = self.image.topics.by_name(&partition.topic);
         let state = self
             .image
             .partition(&partition.topic, partition.partition)
             .filter(|state| state.replicas.contains(&self.node_id));
-        let Some((topic, state)) = self.image.topics.by_name(&partition.topic).zip(state) else {
+        let Some((topic, state)) = topic.zip(state) else {
+            // A topic that could not be converted is missing from the image, and is already
+            // reported.
             if !findings.has_problem_at(&format!("/brokers/topics/{}", partition.topic)) {
                 findings.note(format!(
                     "{} is not assigned to this broker. The first start renames it to *-stray",
@@ -80,20 +94,23 @@ impl PartitionDirs<'_> {
             }
             return Ok(None);
         };
+
         let epochs = checkpointed_epochs(path);
-        if let Some((epoch, _)) = epochs.last() {
-            self.check_epoch(*epoch, self.original_epoch(&partition, state.leader_epoch))?;
+        if let Some(&(last_epoch, _)) = epochs.last() {
+            let original_epoch = self.original_epoch(&partition, state.leader_epoch);
+            self.check_epoch(last_epoch, original_epoch)?;
         }
-        if let Some((_, start_offset)) = epochs.first() {
-            note_epoch_reset(path, *start_offset, state.leader_epoch, findings);
+        if let Some(&(_, start_offset)) = epochs.first() {
+            note_epoch_reset(path, start_offset, state.leader_epoch, findings);
         }
+
         let is_empty = fs::metadata(path.join(partition_metadata::FILE_NAME))
             .is_ok_and(|file| file.len() == 0);
-        match if was_attempted || is_empty {
-            None
-        } else {
-            read_topic_id(path)?
-        } {
+        if was_attempted || is_empty {
+            return Ok(Some(topic.id));
+        }
+
+        match read_topic_id(path)? {
             None => Ok(Some(topic.id)),
             Some(id) if id == topic.id => Ok(None),
             Some(_) => bail!(
@@ -103,12 +120,14 @@ impl PartitionDirs<'_> {
         }
     }
 
-    /// Returns the epoch after that in ZooKeeper, or 0 for a partition without a state.
+    /// Returns the leader epoch that the partition would have without `--min-leader-epoch`: the one
+    /// after that in ZooKeeper, or 0 for a partition without a state znode.
     fn original_epoch(&self, partition: &TopicPartition, exported_epoch: i32) -> i32 {
-        let original = self
-            .original_epochs
-            .get(&format!("{}-{}", partition.topic, partition.partition));
-        original.copied().unwrap_or(exported_epoch)
+        let name = format!("{}-{}", partition.topic, partition.partition);
+        self.original_epochs
+            .get(&name)
+            .copied()
+            .unwrap_or(exported_epoch)
     }
 
     /// Fails if the last epoch of a log is later than that in ZooKeeper.
@@ -118,6 +137,7 @@ impl PartitionDirs<'_> {
         } else {
             "Repeat the check if a leader has just changed"
         };
+
         ensure!(
             epoch < original_epoch,
             "the log has leader epoch {epoch}, which ZooKeeper had not reached. {cause}. If it is \
@@ -134,10 +154,10 @@ impl PartitionDirs<'_> {
         for topic in self.image.topics.iter() {
             for (index, state) in &topic.partitions {
                 let partition = TopicPartition::new(&*topic.name, *index);
-                if self.original_epoch(&partition, state.leader_epoch) > 0
-                    && state.isr.contains(&self.node_id)
-                    && !self.found.contains(&partition)
-                {
+                let has_had_leader = self.original_epoch(&partition, state.leader_epoch) > 0;
+                let is_in_isr = state.isr.contains(&self.node_id);
+
+                if has_had_leader && is_in_isr && !self.found.contains(&partition) {
                     findings.problem(format!(
                         "this broker is in the ISR of {partition}, but no directory in log.dirs \
                          has that partition"
@@ -152,10 +172,13 @@ impl PartitionDirs<'_> {
 /// the broker rebuilds.
 fn checkpointed_epochs(dir: &Path) -> Vec<(i32, i64)> {
     let text = fs::read_to_string(dir.join("leader-epoch-checkpoint")).unwrap_or_default();
-    let entries = text.lines().filter_map(|line| line.split_once(' '));
-    entries
-        .filter_map(|(epoch, offset)| epoch.parse().ok().zip(offset.parse().ok()))
-        .collect()
+
+    // The two lines of the header, a version and a count, contain no space.
+    let parse_entry = |line: &str| {
+        let (epoch, start_offset) = line.split_once(' ')?;
+        Some((epoch.parse().ok()?, start_offset.parse().ok()?))
+    };
+    text.lines().filter_map(parse_entry).collect()
 }
 
 /// Notes a batch before the checkpointed epochs whose epoch the partition has not reached.
@@ -165,8 +188,8 @@ fn note_epoch_reset(
     leader_epoch: i32,
     findings: &mut Findings,
 ) {
-    if let Some(epoch) =
-        highest_epoch_before(dir, first_cached_offset).filter(|epoch| *epoch >= leader_epoch)
+    if let Some(epoch) = highest_epoch_before(dir, first_cached_offset)
+        && epoch >= leader_epoch
     {
         findings.note(format!(
             "{} has leader epoch {epoch} from before its znodes were rebuilt, so new replicas \
@@ -182,19 +205,26 @@ fn note_epoch_reset(
 /// starts with its first segment, so little is read. Unreadable segments are skipped, because the
 /// running broker may delete them.
 fn highest_epoch_before(dir: &Path, end_offset: i64) -> Option<i32> {
-    let highest_in = |path: PathBuf| {
-        let base_offset: i64 = file_name(&path).strip_suffix(".log")?.parse().ok()?;
-        let file = (base_offset < end_offset).then(|| File::open(&path).ok())??;
-        let mut batches = BatchIter::headers(&file, 0, file.metadata().ok()?.len());
-
-        std::iter::from_fn(|| batches.next_header()?.ok())
-            .take_while(|found| found.first_offset() < end_offset)
-            .map(|found| found.batch.leader_epoch())
-            .max()
-    };
     fs::read_dir(dir)
         .ok()?
         .flatten()
-        .filter_map(|entry| highest_in(entry.path()))
+        .filter_map(|entry| highest_epoch_in_segment(&entry.path(), end_offset))
+        .max()
+}
+
+/// Returns `None` if `path` is not a readable segment with batches before `end_offset`.
+fn highest_epoch_in_segment(path: &Path, end_offset: i64) -> Option<i32> {
+    let base_offset: i64 = file_name(path).strip_suffix(".log")?.parse().ok()?;
+    if base_offset >= end_offset {
+        return None;
+    }
+
+    let file = File::open(path).ok()?;
+    let file_bytes = file.metadata().ok()?.len();
+    let mut batches = BatchIter::headers(&file, 0, file_bytes);
+
+    std::iter::from_fn(|| batches.next_header()?.ok())
+        .take_while(|positioned| positioned.first_offset() < end_offset)
+        .map(|positioned| positioned.batch.leader_epoch())
         .max()
 }

@@ -7,10 +7,12 @@ use base64::prelude::*;
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt as _, KeyInit, KeyIvInit as _};
 use pbkdf2::pbkdf2_hmac;
-use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, Algorithm, LessSafeKey, Nonce, UnboundKey};
+use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
+/// Limits the time that the derivation of a key can take.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
+/// Returns whether the value of a dynamic setting is an encrypted password.
 pub fn is_encoded(value: &str) -> bool {
     field(value, "encryptedPassword:").is_ok()
 }
@@ -22,34 +24,30 @@ pub fn field<'a>(list: &'a str, prefix: &str) -> Result<&'a str> {
         .with_context(|| format!("\"{prefix}\" is missing"))
 }
 
-/// Returns `None` if none of the secrets fits.
+/// Decrypts a password. `value` is a list of fields with the ciphertext and all parameters of the
+/// encryption. Returns `None` if none of the secrets fits.
 pub fn decode(value: &str, secrets: &[String]) -> Result<Option<String>> {
     let bytes = |prefix| anyhow::Ok(BASE64_STANDARD.decode(field(value, prefix)?)?);
     let number = |prefix| anyhow::Ok(field(value, prefix)?.parse::<u32>()?);
-    let (encrypted, salt, iv) = (
-        bytes("encryptedPassword:")?,
-        bytes("salt:")?,
-        bytes("initializationVector:")?,
-    );
-    let (iterations, key_bits, length) = (
-        number("iterations:")?,
-        number("keyLength:")?,
-        number("passwordLength:")?,
-    );
+
+    let encrypted = bytes("encryptedPassword:")?;
+    let salt = bytes("salt:")?;
+    let iv = bytes("initializationVector:")?;
+    let iterations = number("iterations:")?;
+    let key_bits = number("keyLength:")?;
+    let password_length = number("passwordLength:")?;
     ensure!(iterations <= ITERATIONS_MAX, "too many iterations");
-    let derive = match field(value, "keyFactoryAlgorithm:")?
-        .to_uppercase()
-        .as_str()
-    {
+
+    let key_algorithm = field(value, "keyFactoryAlgorithm:")?.to_uppercase();
+    let derive_key = match key_algorithm.as_str() {
         "PBKDF2WITHHMACSHA1" => pbkdf2_hmac::<sha1::Sha1>,
         "PBKDF2WITHHMACSHA256" => pbkdf2_hmac::<sha2::Sha256>,
         "PBKDF2WITHHMACSHA512" => pbkdf2_hmac::<sha2::Sha512>,
         other => bail!("{other} is not supported; move the setting into server.properties"),
     };
-    let decrypt = match (
-        field(value, "cipherAlgorithm:")?.to_uppercase().as_str(),
-        key_bits,
-    ) {
+
+    let cipher = field(value, "cipherAlgorithm:")?.to_uppercase();
+    let decrypt = match (cipher.as_str(), key_bits) {
         ("AES/CBC/PKCS5PADDING", 128) => cbc::<Aes128>,
         ("AES/CBC/PKCS5PADDING", 192) => cbc::<Aes192>,
         ("AES/CBC/PKCS5PADDING", 256) => cbc::<Aes256>,
@@ -61,13 +59,18 @@ pub fn decode(value: &str, secrets: &[String]) -> Result<Option<String>> {
             )
         }
     };
-    Ok(secrets.iter().find_map(|secret| {
+
+    let try_secret = |secret: &String| {
         let mut key = vec![0; key_bits as usize / 8];
-        derive(secret.as_bytes(), &salt, iterations, &mut key);
-        let text = String::from_utf8(decrypt(&key, &iv, &encrypted)?).ok()?;
-        // CBC has no authentication, so a wrong key can give a valid padding.
-        (text.encode_utf16().count() == length as usize).then_some(text)
-    }))
+        derive_key(secret.as_bytes(), &salt, iterations, &mut key);
+        let password = String::from_utf8(decrypt(&key, &iv, &encrypted)?).ok()?;
+
+        // CBC has no authentication, so a wrong key can give a valid padding. The length, which
+        // Java counts in UTF-16 code units, is a second check.
+        let has_expected_length = password.encode_utf16().count() == password_length as usize;
+        has_expected_length.then_some(password)
+    };
+    Ok(secrets.iter().find_map(try_secret))
 }
 
 fn cbc<C: KeyInit + BlockCipherDecrypt>(
@@ -75,26 +78,20 @@ fn cbc<C: KeyInit + BlockCipherDecrypt>(
     iv: &[u8],
     encrypted: &[u8],
 ) -> Option<Vec<u8>> {
-    cbc::Decryptor::<C>::new_from_slices(key, iv)
-        .ok()?
-        .decrypt_padded_vec::<Pkcs7>(encrypted)
-        .ok()
+    let decryptor = cbc::Decryptor::<C>::new_from_slices(key, iv).ok()?;
+    decryptor.decrypt_padded_vec::<Pkcs7>(encrypted).ok()
 }
 
 fn gcm(key: &[u8], iv: &[u8], encrypted: &[u8]) -> Option<Vec<u8>> {
-    let algorithms: [&Algorithm; 2] = [&AES_128_GCM, &AES_256_GCM];
-    let key = LessSafeKey::new(
-        algorithms
-            .into_iter()
-            .find_map(|algorithm| UnboundKey::new(algorithm, key).ok())?,
-    );
-    Some(
-        key.open_in_place(
-            Nonce::try_assume_unique_for_key(iv).ok()?,
-            Aad::empty(),
-            &mut encrypted.to_vec(),
-        )
-        .ok()?
-        .to_vec(),
-    )
+    // Each algorithm accepts only keys of its own length.
+    let key = UnboundKey::new(&AES_128_GCM, key)
+        .or_else(|_| UnboundKey::new(&AES_256_GCM, key))
+        .ok()?;
+    let nonce = Nonce::try_assume_unique_for_key(iv).ok()?;
+
+    let mut buffer = encrypted.to_vec();
+    let plaintext = LessSafeKey::new(key)
+        .open_in_place(nonce, Aad::empty(), &mut buffer)
+        .ok()?;
+    Some(plaintext.to_vec())
 }

@@ -1,4 +1,4 @@
-//! A copy of the znodes of a Kafka cluster.
+//! Reads the znodes of a Kafka cluster into memory, and parses their JSON.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,9 +11,12 @@ use ottla_peers::zookeeper::{Znode, ZooKeeper};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+/// Parent of the ephemeral znodes of the running brokers.
 pub const BROKERS: &str = "/brokers/ids";
+/// Parent of the groups of the consumers that use ZooKeeper directly.
 pub const CONSUMERS: &str = "/consumers";
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The znodes that are read, with their descendants.
 const ROOTS: [&str; 16] = [
     BROKERS,
     CONSUMERS,
@@ -33,6 +36,7 @@ const ROOTS: [&str; 16] = [
     "/migration",
 ];
 
+/// A copy of the znodes of a Kafka cluster.
 #[derive(Default)]
 pub struct Znodes {
     /// By their paths below the chroot.
@@ -46,59 +50,75 @@ impl Znodes {
     pub async fn read(broker: &ClientConfig) -> Result<Self> {
         const INVALID: &str = "invalid settings for ZooKeeper";
         let settings = ZooKeeperSettings::of(broker).context(INVALID)?;
-        let (security, mut failures) = (
-            Security::open(settings.connection).context(INVALID)?,
-            Vec::new(),
-        );
+        let security = Security::open(settings.connection).context(INVALID)?;
+
+        let mut failures = Vec::new();
         for server in &settings.servers {
-            match ZooKeeper::connect(server, &settings.chroot, &security, SESSION_TIMEOUT).await {
-                Ok(session) => {
-                    let mut znodes = Self::read_from(session)
-                        .await
-                        .with_context(|| format!("failed to read from ZooKeeper at {server}"))?;
-                    // With this setting, Apache Kafka ignores the deletion markers and keeps the
-                    // topics.
-                    if !broker.flag("delete.topic.enable", true)? {
-                        znodes
-                            .all
-                            .retain(|path, _| !path.starts_with("/admin/delete_topics/"));
-                    }
-                    return Ok(znodes);
+            let connected =
+                ZooKeeper::connect(server, &settings.chroot, &security, SESSION_TIMEOUT).await;
+            let session = match connected {
+                Ok(session) => session,
+                Err(error) => {
+                    failures.push(format!("{server}: {error}"));
+                    continue;
                 }
-                Err(error) => failures.push(format!("{server}: {error}")),
+            };
+
+            let mut znodes = Self::read_from(session)
+                .await
+                .with_context(|| format!("failed to read from ZooKeeper at {server}"))?;
+            // If deletion is disabled, Apache Kafka ignores the deletion markers and keeps the
+            // topics.
+            if !broker.flag("delete.topic.enable", true)? {
+                znodes
+                    .all
+                    .retain(|path, _| !path.starts_with("/admin/delete_topics/"));
             }
+            return Ok(znodes);
         }
+
         bail!("failed to connect to ZooKeeper: {}", failures.join("; "))
     }
 
+    /// Reads the trees below [`ROOTS`], one level at a time.
     async fn read_from(mut session: ZooKeeper) -> Result<Self> {
+        // The server may be a follower that lags behind the leader of the ensemble.
         session.sync().await?;
-        let (mut all, mut level) = (BTreeMap::new(), Vec::from(ROOTS.map(str::to_owned)));
+
+        let mut all = BTreeMap::new();
+        let mut level = Vec::from(ROOTS.map(str::to_owned));
         while !level.is_empty() {
+            let znodes = session.data(&level).await?;
             let mut parents = Vec::new();
-            for (znode, path) in session.data(&level).await?.into_iter().zip(level.drain(..)) {
+            for (znode, path) in znodes.into_iter().zip(level.drain(..)) {
                 let Some(znode) = znode else { continue };
                 if znode.has_children {
                     parents.push(path.clone());
                 }
                 all.insert(path, znode);
             }
-            for (names, parent) in session.children(&parents).await?.into_iter().zip(&parents) {
+
+            let children = session.children(&parents).await?;
+            for (names, parent) in children.into_iter().zip(&parents) {
                 let paths = names
                     .into_iter()
                     .flatten()
                     .map(|name| format!("{parent}/{name}"));
-                // Only the names of these groups are needed.
                 if parent == CONSUMERS {
+                    // Only the names of these groups are needed.
                     all.extend(paths.map(|path| (path, Znode::default())));
                 } else {
                     level.extend(paths);
                 }
             }
         }
+
+        // ZooKeeper has no consistent read of a tree. A broker that has run in the meantime may
+        // have changed any znode.
         session.sync().await?;
-        let have_brokers_changed =
-            session.data(&[BROKERS.to_owned()]).await? != [all.get(BROKERS).cloned()];
+        let brokers_now = session.data(&[BROKERS.to_owned()]).await?;
+        let have_brokers_changed = brokers_now != [all.get(BROKERS).cloned()];
+
         Ok(Self {
             all,
             have_brokers_changed,
@@ -118,6 +138,7 @@ impl Znodes {
         self.all.get(path).filter(|znode| !znode.data.is_empty())
     }
 
+    /// Parses the znode at `path`. Returns `None` if it is missing or empty.
     pub fn json<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>> {
         self.get(path)
             .map(parse)
@@ -130,13 +151,13 @@ impl Znodes {
         struct Cluster {
             id: String,
         }
+
         let cluster: Option<Cluster> = self.json("/cluster/id")?;
-        Ok(cluster
-            .context(
-                "ZooKeeper has no Kafka cluster at this path; check the chroot in \
-                 zookeeper.connect",
-            )?
-            .id)
+        let cluster = cluster.context(
+            "ZooKeeper has no Kafka cluster at this path; check the chroot in \
+     zookeeper.connect",
+        )?;
+        Ok(cluster.id)
     }
 }
 
@@ -159,7 +180,11 @@ fn parse_with_advice<T: DeserializeOwned>(znode: &Znode, advice: &str) -> Result
         .data
         .strip_prefix("\u{feff}".as_bytes())
         .unwrap_or(&znode.data);
-    let value = serde_json::Value::deserialize(&mut serde_json::Deserializer::from_slice(data))
+
+    // Unlike `serde_json::from_slice`, this accepts trailing text. The detour through a `Value`
+    // removes duplicate keys.
+    let mut deserializer = serde_json::Deserializer::from_slice(data);
+    let value = serde_json::Value::deserialize(&mut deserializer)
         .with_context(|| format!("{advice}; it is not valid JSON"))?;
     serde_json::from_value(value).context("invalid content")
 }

@@ -9,6 +9,7 @@ use ottla_metadata::image::ConfigKind;
 use ottla_metadata::records::{ClientQuotaRecord, ConfigRecord, QuotaEntityRecord};
 use ottla_peers::zookeeper::Znode;
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::{Conversion, url_decode};
 use crate::passwords;
@@ -24,6 +25,7 @@ pub const LISTENER_KEYS: [&str; 3] = [
 pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 pub const UNCLEAN_ELECTION_RISK: &str =
     "the broker that starts first would become the leader, even if it lacks records";
+/// Name of the znode with the defaults for all entities of a type.
 const DEFAULT: &str = "<default>";
 const QUOTAS: [&str; 5] = [
     "connection_creation_rate",
@@ -35,146 +37,178 @@ const QUOTAS: [&str; 5] = [
 
 type Values = BTreeMap<String, String>;
 
-/// Apache Kafka finds no settings in JSON of any other structure, so this type accepts all.
+/// A znode below `/config`, such as `{"config": {"key": "value"}}`. Accepts any JSON, because
+/// Apache Kafka treats other structures as having no settings.
 #[derive(Default, Deserialize)]
-pub struct ConfigZnode(serde_json::Value);
+pub struct ConfigZnode(Value);
 
 impl ConfigZnode {
-    /// Tools that write to ZooKeeper directly may store numbers and nulls.
+    /// Returns the settings. Tools that write to ZooKeeper directly may store numbers, which become
+    /// text, and nulls, which are skipped.
     pub fn values(self) -> Values {
         let config = self.0["config"].as_object().cloned().unwrap_or_default();
-        let values = config.into_iter().filter(|(_, value)| !value.is_null());
+
+        let mut values = Values::new();
+        for (key, value) in config {
+            let text = match value {
+                Value::Null => continue,
+                Value::String(text) => text,
+                other => other.to_string(),
+            };
+            values.insert(key, text);
+        }
         values
-            .map(|(key, value)| {
-                (
-                    key,
-                    value
-                        .as_str()
-                        .map_or_else(|| value.to_string(), str::to_owned),
-                )
-            })
-            .collect()
     }
 }
 
 impl Conversion<'_> {
-    pub(super) fn config(&mut self, path: &str, znode: &Znode) -> Result<()> {
+    /// Converts a znode below `/config`. Its `path` names the entity, such as `topics/orders`.
+    pub(super) fn add_config(&mut self, path: &str, znode: &Znode) -> Result<()> {
+        // A znode that is skipped is not parsed, so it cannot cause a problem.
         let values = || parse_deletable(znode).map(ConfigZnode::values);
-        match Vec::from_iter(path.split('/'))[..] {
+
+        let parts: Vec<_> = path.split('/').collect();
+        match parts[..] {
             ["topics", name] if self.image.topics.by_name(name).is_some() => {
-                self.settings(path, ConfigKind::Topic, name, &values()?)
+                self.add_settings(path, ConfigKind::Topic, name, &values()?)
             }
-            ["brokers", DEFAULT] => self.settings(path, ConfigKind::Broker, "", &values()?),
+            ["brokers", DEFAULT] => self.add_settings(path, ConfigKind::Broker, "", &values()?),
             ["brokers", id] => {
-                self.broker(path, id.parse().context("invalid broker id")?, values()?)
+                let id = id.parse().context("invalid broker id")?;
+                self.add_broker_settings(path, id, values()?)
             }
-            ["users", user] => self.quotas(path, &[("user", user)], &values()?),
+
+            ["users", user] => self.add_quotas(path, &[("user", user)], &values()?),
             ["users", user, "clients", client] => {
-                self.quotas(path, &[("user", user), ("client-id", client)], &values()?)
+                self.add_quotas(path, &[("user", user), ("client-id", client)], &values()?)
             }
-            ["clients", client] => self.quotas(path, &[("client-id", client)], &values()?),
-            ["ips", address] => self.quotas(path, &[("ip", address)], &values()?),
+            ["clients", client] => self.add_quotas(path, &[("client-id", client)], &values()?),
+            ["ips", address] => self.add_quotas(path, &[("ip", address)], &values()?),
+
+            // The parents of entities, and the topics that are not imported.
             [_] | ["topics", _] | ["users", _, "clients"] => Ok(()),
             _ => bail!("unknown type of entity"),
         }
     }
 
-    fn broker(&mut self, path: &str, id: i32, mut values: Values) -> Result<()> {
-        for (key, value) in
-            Vec::from_iter(values.extract_if(.., |_, value| passwords::is_encoded(value)))
-        {
-            if let Some(password) =
-                passwords::decode(&value, self.secrets).with_context(|| key.clone())?
-            {
+    /// Adds the dynamic settings of one broker, with decoded passwords.
+    fn add_broker_settings(&mut self, path: &str, id: i32, mut values: Values) -> Result<()> {
+        let encoded: Vec<_> = values
+            .extract_if(.., |_, value| passwords::is_encoded(value))
+            .collect();
+        for (key, value) in encoded {
+            let password = passwords::decode(&value, self.secrets).with_context(|| key.clone())?;
+            if let Some(password) = password {
                 values.insert(key, password);
             } else {
                 self.undecoded.insert(id);
             }
         }
-        self.settings(path, ConfigKind::Broker, &id.to_string(), &values)
+
+        self.add_settings(path, ConfigKind::Broker, &id.to_string(), &values)
     }
 
-    fn settings(
+    /// Adds the settings of the topic or broker `name`.
+    fn add_settings(
         &mut self,
         path: &str,
         kind: ConfigKind,
         name: &str,
         values: &Values,
     ) -> Result<()> {
-        for (key, value) in values
-            .iter()
-            .filter(|(key, _)| !LISTENER_KEYS.contains(&key.as_str()))
-        {
-            if key == UNCLEAN_ELECTION && value.trim().eq_ignore_ascii_case("true") {
-                self.findings.problem(format!(
-                    "/config/{path}: disable {key} until the imported cluster is healthy, because \
-                     {UNCLEAN_ELECTION_RISK}"
-                ));
-            }
-            if let Some(why) = vendors::refusal(key, value) {
-                self.findings
-                    .problem(format!("/config/{path}: {key}: {why}"));
+        for (key, value) in values {
+            if LISTENER_KEYS.contains(&key.as_str()) {
                 continue;
             }
-            let definition = find(kind.scope(), key);
-            let keys = match Replacement::of(key, value) {
-                Some(Replacement::Keys(keys)) => keys
-                    .iter()
-                    .copied()
-                    .filter(|key| !values.contains_key(*key))
-                    .collect(),
-                Some(_) => {
-                    self.findings.notes.extend(
-                        removal_warning(key, value, |_| false)
-                            .map(|warning| format!("/config/{path}: {warning}")),
-                    );
-                    continue;
-                }
-                None if kind == ConfigKind::Topic && definition.is_none() => {
-                    self.findings.note(format!(
-                        "/config/{path}: {key} is unknown, and is not imported"
-                    ));
-                    continue;
-                }
-                None => vec![key.as_str()],
-            };
-            if let Some(Err(error)) = definition.map(|definition| parse_value(definition, value)) {
-                self.findings.problem(format!(
-                    "/config/{path}: {error}. Change it with kafka-configs.sh"
-                ));
-                continue;
-            }
-            for key in keys {
+
+            for imported_key in self.imported_keys(path, kind, key, value, values) {
                 self.add(ConfigRecord {
                     resource_type: kind.code(),
                     resource_name: name.to_owned(),
-                    name: key.to_owned(),
+                    name: imported_key.to_owned(),
                     value: Some(value.clone()),
                 })?;
             }
         }
+
         Ok(())
     }
 
-    fn quotas(&mut self, path: &str, names: &[(&str, &str)], values: &Values) -> Result<()> {
+    /// Checks a setting, and returns the keys under which its value is imported: `key` itself, or
+    /// those of its successors that are not among `values`. Returns none if the setting is dropped
+    /// or invalid.
+    fn imported_keys<'k>(
+        &mut self,
+        path: &str,
+        kind: ConfigKind,
+        key: &'k str,
+        value: &str,
+        values: &Values,
+    ) -> Vec<&'k str> {
+        if key == UNCLEAN_ELECTION && value.trim().eq_ignore_ascii_case("true") {
+            self.findings.problem(format!(
+                "/config/{path}: disable {key} until the imported cluster is healthy, because \
+                 {UNCLEAN_ELECTION_RISK}"
+            ));
+        }
+        if let Some(why) = vendors::refusal(key, value) {
+            self.findings
+                .problem(format!("/config/{path}: {key}: {why}"));
+            return Vec::new();
+        }
+
+        let definition = find(kind.scope(), key);
+        let keys = match Replacement::of(key, value) {
+            Some(Replacement::Keys(successors)) => successors
+                .iter()
+                .copied()
+                .filter(|successor| !values.contains_key(*successor))
+                .collect(),
+            Some(_) => {
+                if let Some(warning) = removal_warning(key, value, |_| false) {
+                    self.findings.note(format!("/config/{path}: {warning}"));
+                }
+                return Vec::new();
+            }
+            None if kind == ConfigKind::Topic && definition.is_none() => {
+                self.note_unknown(path, key);
+                return Vec::new();
+            }
+            None => vec![key],
+        };
+
+        if let Some(definition) = definition
+            && let Err(error) = parse_value(definition, value)
+        {
+            self.findings.problem(format!(
+                "/config/{path}: {error}. Change it with kafka-configs.sh"
+            ));
+            return Vec::new();
+        }
+        keys
+    }
+
+    /// Adds the quotas of an entity, which `names` gives as pairs of a type and an encoded name.
+    /// The znode of a user also contains its SCRAM credentials.
+    fn add_quotas(&mut self, path: &str, names: &[(&str, &str)], values: &Values) -> Result<()> {
         let mut entity = Vec::new();
-        for (kind, name) in names {
+        for &(entity_type, name) in names {
             entity.push(QuotaEntityRecord {
-                entity_type: (*kind).to_owned(),
-                entity_name: (*name != DEFAULT).then(|| url_decode(name)),
+                entity_type: entity_type.to_owned(),
+                entity_name: (name != DEFAULT).then(|| url_decode(name)),
             });
         }
+
         for (key, value) in values {
-            if let ([("user", user)], true) = (names, key.starts_with("SCRAM-")) {
-                self.scram(url_decode(user), key, value)
+            if let [("user", user)] = names
+                && key.starts_with("SCRAM-")
+            {
+                self.add_scram_credential(url_decode(user), key, value)
                     .with_context(|| key.clone())?;
             } else if QUOTAS.contains(&key.as_str()) {
                 // Java accepts a suffix for the type of a number.
-                let value = value
-                    .trim()
-                    .trim_end_matches(['d', 'D', 'f', 'F'])
-                    .parse()
-                    .with_context(|| key.clone())?;
+                let number = value.trim().trim_end_matches(['d', 'D', 'f', 'F']);
+                let value = number.parse().with_context(|| key.clone())?;
                 self.add(ClientQuotaRecord {
                     entity: entity.clone(),
                     key: key.clone(),
@@ -182,11 +216,16 @@ impl Conversion<'_> {
                     remove: false,
                 })?;
             } else {
-                self.findings.note(format!(
-                    "/config/{path}: {key} is unknown, and is not imported"
-                ));
+                self.note_unknown(path, key);
             }
         }
+
         Ok(())
+    }
+
+    fn note_unknown(&mut self, path: &str, key: &str) {
+        self.findings.note(format!(
+            "/config/{path}: {key} is unknown, and is not imported"
+        ));
     }
 }

@@ -21,19 +21,21 @@ pub use self::configs::{ConfigZnode, LISTENER_KEYS, UNCLEAN_ELECTION, UNCLEAN_EL
 use crate::findings::{Findings, abbreviated};
 use crate::znodes::{CONSUMERS, Znodes};
 
-/// 3.9-IV0, so that Apache Kafka 3.9 and 4 can take over.
+/// Metadata version of the imported cluster: 3.9-IV0, so that Apache Kafka 3.9 and 4 can take over.
 pub const VERSION: MetadataVersion = MetadataVersion(21);
 
 /// The leader epochs that partitions would have without `--min-leader-epoch`, by `topic-partition`.
 /// Contains only the raised ones.
 pub type OriginalEpochs = BTreeMap<String, i32>;
 
+/// The state of a conversion. The public fields are its result.
 pub struct Conversion<'a> {
     pub cluster_id: String,
     pub image: Image,
     pub original_epochs: OriginalEpochs,
     /// The brokers with a password that none of the secrets decodes. It is missing from the image.
     pub undecoded: BTreeSet<i32>,
+
     znodes: &'a Znodes,
     secrets: &'a [String],
     min_leader_epoch: i32,
@@ -41,15 +43,15 @@ pub struct Conversion<'a> {
 }
 
 impl<'a> Conversion<'a> {
-    /// The image is incomplete if a problem was added to `findings`. `secrets` are values of
-    /// `password.encoder.secret`.
+    /// Converts all znodes. The image is incomplete if a problem was added to `findings`. `secrets`
+    /// are values of `password.encoder.secret`.
     pub fn run(
         znodes: &'a Znodes,
         secrets: &'a [String],
         min_leader_epoch: i32,
         findings: &'a mut Findings,
     ) -> Result<Self> {
-        let mut this = Self {
+        let mut conversion = Self {
             cluster_id: znodes.cluster_id()?,
             image: Image::empty(),
             original_epochs: OriginalEpochs::new(),
@@ -59,29 +61,38 @@ impl<'a> Conversion<'a> {
             min_leader_epoch,
             findings,
         };
-        this.check_state();
-        this.add(FeatureLevelRecord {
+
+        conversion.check_migration();
+        conversion.check_reassignment();
+        conversion.note_zookeeper_consumers();
+
+        conversion.add(FeatureLevelRecord {
             name: METADATA_VERSION.to_owned(),
             feature_level: VERSION.0,
         })?;
-        this.each("/brokers/topics", Self::topic);
-        this.each("/config", Self::config);
-        this.each("/kafka-acl", Self::literal_acls);
-        this.each("/kafka-acl-extended", Self::acls);
-        this.each("/delegation_token/tokens", Self::token);
-        let producer_ids = this.producer_ids();
-        this.findings.passed(producer_ids);
-        Ok(this)
+        // Topics come first, because only the configs of imported topics are converted.
+        conversion.convert_each("/brokers/topics", Self::add_topic);
+        conversion.convert_each("/config", Self::add_config);
+        conversion.convert_each("/kafka-acl", Self::add_literal_acls);
+        conversion.convert_each("/kafka-acl-extended", Self::add_acls);
+        conversion.convert_each("/delegation_token/tokens", Self::add_token);
+        if let Err(error) = conversion.add_producer_ids() {
+            conversion.findings.problem(error);
+        }
+
+        Ok(conversion)
     }
 
-    fn check_state(&mut self) {
+    fn check_migration(&mut self) {
         if self.znodes.get("/migration").is_some() {
             self.findings.problem(
                 "/migration: a live migration to KRaft has started. Finalize it, or roll it back \
                  and delete this znode",
             );
         }
-        self.check_reassignment();
+    }
+
+    fn note_zookeeper_consumers(&mut self) {
         let groups: Vec<_> = self
             .znodes
             .below(CONSUMERS)
@@ -110,12 +121,20 @@ impl<'a> Conversion<'a> {
         }
 
         // Apache Kafka ignores a znode that it cannot parse.
-        let reassignment = self.znodes.json::<Reassignment>(PATH).ok().flatten();
-        let moves = reassignment
-            .into_iter()
-            .flat_map(|reassignment| reassignment.partitions);
-        let moves: Vec<_> = moves
-            .map(|one| format!("{}-{} to {:?}", one.topic, one.partition, one.replicas))
+        let Ok(Some(reassignment)) = self.znodes.json::<Reassignment>(PATH) else {
+            return;
+        };
+
+        let moves: Vec<_> = reassignment
+            .partitions
+            .iter()
+            .map(
+                |Move {
+                     topic,
+                     partition,
+                     replicas,
+                 }| format!("{topic}-{partition} to {replicas:?}"),
+            )
             .collect();
         if !moves.is_empty() {
             self.findings.problem(format!(
@@ -128,47 +147,57 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    /// Converts each znode with data below `root`.
-    fn each(&mut self, root: &str, convert: fn(&mut Self, &str, &Znode) -> Result<()>) {
-        for (path, znode) in self
-            .znodes
-            .below(root)
-            .filter(|(_, znode)| !znode.data.is_empty())
-        {
+    /// Calls `convert` for each znode with data below `root`, with its path relative to `root`. An
+    /// error becomes a problem, and the conversion continues.
+    fn convert_each(&mut self, root: &str, convert: fn(&mut Self, &str, &Znode) -> Result<()>) {
+        for (path, znode) in self.znodes.below(root) {
+            if znode.data.is_empty() {
+                continue;
+            }
+
             if let Err(error) = convert(self, path, znode) {
                 self.findings.problem_at(format!("{root}/{path}"), &error);
             }
         }
     }
 
+    /// Applies a record to the image.
     fn add(&mut self, record: impl Into<Record>) -> Result<()> {
         let record = record.into();
+
+        // Report a record that cannot be encoded now, while its znode is known.
         record.encode(VERSION)?;
-        Ok(self.image.apply(&record, 0, &mut Delta::default())?)
+        self.image.apply(&record, 0, &mut Delta::default())?;
+        Ok(())
     }
 
-    /// Nodes that import different exports of one cluster must agree on the ids. A topic that is
-    /// created again gets another one.
+    /// Returns an id for a topic or an ACL that has none in ZooKeeper.
+    ///
+    /// The id is a hash, because nodes that import different exports of one cluster must agree on
+    /// it. The hash covers the creation of the znode, so a topic that is created again gets another
+    /// id.
     fn derive_id(&self, name: &str, znode: &Znode) -> Uuid {
-        let mut hash = Sha256::digest(format!(
-            "{} {} {name}",
-            self.cluster_id, znode.creation_zxid
-        ));
+        let seed = format!("{} {} {name}", self.cluster_id, znode.creation_zxid);
+        let mut hash = Sha256::digest(seed);
+
         id_without_dash(|| {
             hash = Sha256::digest(hash);
             Uuid::from_bytes(std::array::from_fn(|index| hash[index]))
         })
     }
 
-    fn producer_ids(&mut self) -> Result<()> {
+    /// Makes the new cluster allocate producer ids after the last block of the old one.
+    fn add_producer_ids(&mut self) -> Result<()> {
         const PATH: &str = "/latest_producer_id_block";
         #[derive(Deserialize)]
         struct Block {
             block_end: String,
         }
+
         let Some(Block { block_end }) = self.znodes.json(PATH)? else {
             return Ok(());
         };
+
         let next_producer_id = block_end.parse::<i64>().context(PATH)?.saturating_add(1);
         self.add(ProducerIdsRecord {
             broker_id: -1,
@@ -180,16 +209,15 @@ impl<'a> Conversion<'a> {
 
 /// Returns the ids of the brokers that have a replica.
 pub fn brokers_with_replicas(image: &Image) -> BTreeSet<i32> {
-    let partitions = image
+    image
         .topics
         .iter()
-        .flat_map(|topic| topic.partitions.values());
-    partitions
+        .flat_map(|topic| topic.partitions.values())
         .flat_map(|partition| partition.replicas.iter().copied())
         .collect()
 }
 
-/// Names of users and clients are encoded as in the query of a URL.
+/// Decodes the name of a user or a client, which is encoded as in the query of a URL.
 fn url_decode(text: &str) -> String {
     percent_encoding::percent_decode_str(&text.replace('+', " "))
         .decode_utf8_lossy()

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{Engine as _, alphabet};
 use ottla_metadata::records::{
@@ -16,12 +16,28 @@ use super::{Conversion, url_decode};
 use crate::passwords::field;
 use crate::znodes::{parse, parse_deletable};
 
-/// The first code of an enumeration in the Kafka protocol, and the names from that code on.
-type Codes = (i8, &'static [&'static str]);
+/// An enumeration of the Kafka protocol: the names of consecutive codes.
+struct Codes {
+    /// Code of the first name.
+    first: i8,
+    names: &'static [&'static str],
+}
 
-const RESOURCES: Codes = (
-    2,
-    &[
+impl Codes {
+    /// Returns the code of `name`, regardless of its case and its underscores.
+    fn code_of(&self, name: &str) -> Result<i8> {
+        let normalized = name.replace('_', "");
+        let (code, _) = (self.first..)
+            .zip(self.names)
+            .find(|(_, candidate)| candidate.eq_ignore_ascii_case(&normalized))
+            .with_context(|| format!("{name} is not one of {}", self.names.join(", ")))?;
+        Ok(code)
+    }
+}
+
+const RESOURCES: Codes = Codes {
+    first: 2,
+    names: &[
         "Topic",
         "Group",
         "Cluster",
@@ -29,10 +45,10 @@ const RESOURCES: Codes = (
         "DelegationToken",
         "User",
     ],
-);
-const OPERATIONS: Codes = (
-    2,
-    &[
+};
+const OPERATIONS: Codes = Codes {
+    first: 2,
+    names: &[
         "All",
         "Read",
         "Write",
@@ -47,25 +63,25 @@ const OPERATIONS: Codes = (
         "CreateTokens",
         "DescribeTokens",
     ],
-);
-const PERMISSIONS: Codes = (2, &["Deny", "Allow"]);
-const PATTERNS: Codes = (3, &["literal", "prefixed"]);
-const MECHANISMS: Codes = (1, &["SCRAM-SHA-256", "SCRAM-SHA-512"]);
+};
+const PERMISSIONS: Codes = Codes {
+    first: 2,
+    names: &["Deny", "Allow"],
+};
+const PATTERNS: Codes = Codes {
+    first: 3,
+    names: &["literal", "prefixed"],
+};
+const MECHANISMS: Codes = Codes {
+    first: 1,
+    names: &["SCRAM-SHA-256", "SCRAM-SHA-512"],
+};
 
 /// Java does not require the padding.
 const JAVA_BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
-
-fn code((first, names): Codes, name: &str) -> Result<i8> {
-    let found = (first..)
-        .zip(names)
-        .find(|(_, known)| known.eq_ignore_ascii_case(&name.replace('_', "")));
-    Ok(found
-        .with_context(|| format!("{name} is not one of {}", names.join(", ")))?
-        .0)
-}
 
 #[derive(Deserialize)]
 struct AclsZnode {
@@ -94,34 +110,46 @@ struct TokenZnode {
     expiry_timestamp: i64,
 }
 
+/// Parses the ACLs of a resource.
+///
 /// Releases before 1.0.1 did not escape the backslashes in a principal. The supported releases
-/// ignore all ACLs of such a znode, so importing them would change the permissions.
+/// ignore all ACLs of such a znode, so importing them would change the permissions. The error then
+/// contains the corrected JSON.
 fn parse_acls(znode: &Znode) -> Result<AclsZnode> {
-    parse_deletable(znode).map_err(|error| {
-        let escaped = String::from_utf8_lossy(&znode.data).replace('\\', "\\\\");
-        match serde_json::from_str::<AclsZnode>(&escaped) {
-            Ok(_) => anyhow!(
-                "an old release has written a backslash without an escape. Apache Kafka 2.4 and \
-                 later ignore all ACLs in this znode, and kafka-acls.sh cannot remove them. With \
-                 zookeeper-shell.sh, delete the znode, or apply its ACLs by setting it to \
-                 {escaped}"
-            ),
-            Err(_) => error,
-        }
-    })
+    let error = match parse_deletable(znode) {
+        Ok(acls) => return Ok(acls),
+        Err(error) => error,
+    };
+
+    let escaped = String::from_utf8_lossy(&znode.data).replace('\\', "\\\\");
+    if serde_json::from_str::<AclsZnode>(&escaped).is_ok() {
+        bail!(
+            "an old release has written a backslash without an escape. Apache Kafka 2.4 and \
+             later ignore all ACLs in this znode, and kafka-acls.sh cannot remove them. With \
+             zookeeper-shell.sh, delete the znode, or apply its ACLs by setting it to \
+             {escaped}"
+        );
+    }
+    Err(error)
 }
 
 impl Conversion<'_> {
-    pub(super) fn literal_acls(&mut self, path: &str, znode: &Znode) -> Result<()> {
-        self.acls(&format!("literal/{path}"), znode)
+    /// Converts a znode below `/kafka-acl`, whose `path` is `RESOURCE_TYPE/NAME`.
+    pub(super) fn add_literal_acls(&mut self, path: &str, znode: &Znode) -> Result<()> {
+        self.add_acls(&format!("literal/{path}"), znode)
     }
 
-    pub(super) fn acls(&mut self, path: &str, znode: &Znode) -> Result<()> {
+    /// Converts a znode below `/kafka-acl-extended`, whose `path` is
+    /// `PATTERN_TYPE/RESOURCE_TYPE/NAME`.
+    pub(super) fn add_acls(&mut self, path: &str, znode: &Znode) -> Result<()> {
         // The name of a group or a transactional id may contain slashes.
-        let [pattern, resource, name] = Vec::from_iter(path.splitn(3, '/'))[..] else {
+        let parts: Vec<_> = path.splitn(3, '/').collect();
+        let [pattern, resource, name] = parts[..] else {
             return Ok(());
         };
-        for (index, acl) in parse_acls(znode)?.acls.into_iter().enumerate() {
+
+        let AclsZnode { acls } = parse_acls(znode)?;
+        for (index, acl) in acls.into_iter().enumerate() {
             ensure!(
                 acl.principal.contains(':'),
                 "the principal {} has no type",
@@ -132,25 +160,38 @@ impl Conversion<'_> {
                 "the host {} matches no client now, but would be an address range. Remove this ACL",
                 acl.host
             );
+
             self.add(AccessControlEntryRecord {
                 id: self.derive_id(&format!("{index} {path}"), znode),
-                resource_type: code(RESOURCES, resource)?,
+                resource_type: RESOURCES.code_of(resource)?,
                 resource_name: name.to_owned(),
-                pattern_type: code(PATTERNS, pattern)?,
-                operation: code(OPERATIONS, &acl.operation)?,
-                permission_type: code(PERMISSIONS, &acl.permission_type)?,
+                pattern_type: PATTERNS.code_of(pattern)?,
+                operation: OPERATIONS.code_of(&acl.operation)?,
+                permission_type: PERMISSIONS.code_of(&acl.permission_type)?,
                 principal: acl.principal,
                 host: acl.host,
             })?;
         }
+
         Ok(())
     }
 
-    pub(super) fn scram(&mut self, name: String, mechanism: &str, credential: &str) -> Result<()> {
-        let bytes = |prefix| anyhow::Ok(JAVA_BASE64.decode(field(credential, prefix)?)?.into());
+    /// Converts a credential of the user `name`, which has the form
+    /// `salt=...,stored_key=...,server_key=...,iterations=...`.
+    pub(super) fn add_scram_credential(
+        &mut self,
+        name: String,
+        mechanism: &str,
+        credential: &str,
+    ) -> Result<()> {
+        let bytes = |prefix| {
+            let decoded = JAVA_BASE64.decode(field(credential, prefix)?)?;
+            anyhow::Ok(decoded.into())
+        };
+
         self.add(UserScramCredentialRecord {
             name,
-            mechanism: code(MECHANISMS, mechanism)?,
+            mechanism: MECHANISMS.code_of(mechanism)?,
             salt: bytes("salt=")?,
             stored_key: bytes("stored_key=")?,
             server_key: bytes("server_key=")?,
@@ -158,11 +199,13 @@ impl Conversion<'_> {
         })
     }
 
-    pub(super) fn token(&mut self, _: &str, znode: &Znode) -> Result<()> {
+    pub(super) fn add_token(&mut self, _path: &str, znode: &Znode) -> Result<()> {
         let token: TokenZnode = parse(znode)?;
+        let requester = token.token_requester.as_ref().unwrap_or(&token.owner);
+
         self.add(DelegationTokenRecord {
             owner: url_decode(&token.owner),
-            requester: url_decode(token.token_requester.as_ref().unwrap_or(&token.owner)),
+            requester: url_decode(requester),
             renewers: token.renewers.iter().map(|name| url_decode(name)).collect(),
             issue_timestamp: token.issue_timestamp,
             max_timestamp: token.max_timestamp,

@@ -16,6 +16,7 @@ use crate::znodes::parse;
 /// Replicas by the number of the partition, which may have a sign or leading zeros.
 type Assignments = BTreeMap<String, Vec<i32>>;
 
+/// The znode `/brokers/topics/NAME`.
 #[derive(Deserialize)]
 struct TopicZnode {
     /// Missing below `inter.broker.protocol.version` 2.8.
@@ -33,6 +34,7 @@ struct TopicZnode {
     confluent_cluster_link: Option<IgnoredAny>,
 }
 
+/// The znode `/brokers/topics/NAME/partitions/INDEX/state`.
 #[derive(Deserialize)]
 struct StateZnode {
     leader_epoch: i32,
@@ -42,15 +44,15 @@ struct StateZnode {
 }
 
 impl Conversion<'_> {
-    pub(super) fn topic(&mut self, name: &str, znode: &Znode) -> Result<()> {
+    /// Converts a topic with its partitions. `name` is a path below `/brokers/topics`.
+    pub(super) fn add_topic(&mut self, name: &str, znode: &Znode) -> Result<()> {
+        // The znodes of the partitions are converted with their topic.
         if name.contains('/') {
             return Ok(());
         }
-        if self
-            .znodes
-            .all
-            .contains_key(&format!("/admin/delete_topics/{name}"))
-        {
+
+        let deletion_marker = format!("/admin/delete_topics/{name}");
+        if self.znodes.all.contains_key(&deletion_marker) {
             self.findings.note(format!(
                 "topic {name} is marked for deletion, and is not imported"
             ));
@@ -60,6 +62,7 @@ impl Conversion<'_> {
             name != METADATA_TOPIC,
             "KRaft reserves this name. Delete the topic"
         );
+
         let topic: TopicZnode = parse(znode)?;
         if topic.partitions.is_empty() {
             self.findings.note(format!(
@@ -88,14 +91,16 @@ impl Conversion<'_> {
             self.image.topics.by_id(topic_id).is_none(),
             "another topic has the same id"
         );
+
         self.add(TopicRecord {
             name: name.to_owned(),
             topic_id,
         })?;
-        self.partitions(name, topic_id, topic)
+        self.add_partitions(name, topic_id, topic)
     }
 
-    fn partitions(&mut self, name: &str, topic_id: Uuid, mut topic: TopicZnode) -> Result<()> {
+    fn add_partitions(&mut self, name: &str, topic_id: Uuid, mut topic: TopicZnode) -> Result<()> {
+        // Sort by number. The keys are sorted as text.
         let mut partitions = BTreeMap::new();
         for (key, replicas) in topic.partitions {
             let partition_id: i32 = key.parse().with_context(|| format!("partition {key}"))?;
@@ -108,6 +113,7 @@ impl Conversion<'_> {
                 BTreeSet::from_iter(&replicas).len() == replicas.len(),
                 "partition {partition_id} lists a replica twice. Reassign it"
             );
+
             // The controller elects a member of the ISR when its broker has registered.
             let record = PartitionRecord {
                 partition_id,
@@ -122,25 +128,31 @@ impl Conversion<'_> {
                 partition_epoch: 0,
                 ..PartitionRecord::default()
             };
-            self.partition(name, record)?;
+            self.add_partition(name, record)?;
         }
+
         Ok(())
     }
 
-    fn partition(&mut self, name: &str, mut record: PartitionRecord) -> Result<()> {
+    /// Completes `record` with the state of the partition in ZooKeeper, and adds it. The partition
+    /// continues in the next leader epoch.
+    fn add_partition(&mut self, name: &str, mut record: PartitionRecord) -> Result<()> {
         let partition_id = record.partition_id;
+
         // A partition that has never had a leader has no state.
-        if let Some(znode) = self.znodes.all.get(&format!(
-            "/brokers/topics/{name}/partitions/{partition_id}/state"
-        )) {
+        let state_path = format!("/brokers/topics/{name}/partitions/{partition_id}/state");
+        if let Some(znode) = self.znodes.all.get(&state_path) {
             let state: StateZnode =
                 parse(znode).with_context(|| format!("state of partition {partition_id}"))?;
-            let mut seen = BTreeSet::new();
-            record.isr = state
-                .isr
-                .into_iter()
-                .filter(|id| record.replicas.contains(id) && seen.insert(*id))
-                .collect();
+
+            // Keep only current replicas, and each only once.
+            record.isr.clear();
+            for id in state.isr {
+                if record.replicas.contains(&id) && !record.isr.contains(&id) {
+                    record.isr.push(id);
+                }
+            }
+
             record.leader_recovery_state = state.leader_recovery_state;
             record.leader_epoch = state.leader_epoch.saturating_add(1);
             record.partition_epoch = znode.version.saturating_add(1);
